@@ -201,6 +201,10 @@ impl NodeFailure {
                 "Give all clients the same nodes and quorum, and end those that had others: redlock members names them. If they have \
                  the same, a name leads to another server there: redlock doctor says on each host where it leads."
             }
+            Self::NodesLeftOut => {
+                "Name all nodes that the other clients use. To go on with fewer nodes, change by both lists: docs/operations.md. If \
+                 the other nodes or their clients are gone for good, stop all clients and run redlock nodes forget."
+            }
             Self::NotMaster { .. } => {
                 "If it was made a replica by mistake, make it a master again: REPLICAOF NO ONE. Otherwise name its master instead or, \
                  if that is a node already, another independent master; in the settings of all clients, because all name the same \
@@ -342,6 +346,7 @@ mod tests {
             NodeFailure::NodesNotYetInUse,
             NodeFailure::NodesGivenUp,
             NodeFailure::NodesInDispute,
+            NodeFailure::NodesLeftOut,
             NodeFailure::NotMaster { role: detail() },
             NodeFailure::NotStandalone { mode: detail() },
             NodeFailure::Duplicate { other: detail() },

@@ -126,6 +126,12 @@ pub enum NodeFailure {
          others"
     )]
     NodesInDispute,
+    /// This client's list is new to the nodes, and is only a part of a list that other clients have used in the last
+    /// eight days. Its locks would not exclude theirs. Name all of their nodes: `redlock members` shows them.
+    #[error(
+        "other clients use it together with more nodes; name all of them, see `redlock members`"
+    )]
+    NodesLeftOut,
     /// The client has not observed the node recently, so the node's grants do not count. Either the client
     /// has just connected to the node and has not yet announced to all other nodes that it uses this one, or
     /// the client's process was stopped. The next observation, which is about to run, ends this state.
@@ -229,6 +235,7 @@ impl NodeFailure {
             Self::NodesNotYetInUse => "node list not yet in use",
             Self::NodesGivenUp => "node list given up",
             Self::NodesInDispute => "two node lists in use",
+            Self::NodesLeftOut => "part of a node list",
             Self::NotObserved => "not looked at",
             Self::NotMaster { .. } => "not a master",
             Self::NotStandalone { .. } => "not standalone",

@@ -165,6 +165,7 @@ fn forgets(standing: &Standing, now: Moment) -> Option<NodeFailure> {
         Some(ListRefusal::TooEarly) => NodeFailure::NodesNotYetInUse,
         Some(ListRefusal::TooLate) => NodeFailure::NodesGivenUp,
         Some(ListRefusal::InDispute) => NodeFailure::NodesInDispute,
+        Some(ListRefusal::OnlyAPart) => NodeFailure::NodesLeftOut,
         None => match standing.quarantine {
             Some(Quarantine { until, cause, .. }) if now < until => NodeFailure::Quarantined {
                 left: now.until(until),

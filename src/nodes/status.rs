@@ -53,6 +53,7 @@ impl NodeStatus {
                     | NodeFailure::NodesNotYetInUse
                     | NodeFailure::NodesGivenUp
                     | NodeFailure::NodesInDispute
+                    | NodeFailure::NodesLeftOut
                     | NodeFailure::NotObserved
             )
         )

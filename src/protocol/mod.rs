@@ -23,7 +23,7 @@ pub(crate) use memory::{
     gains::{Delay, Gains},
     holders::Holders,
     intervals::{LONGEST_LEASE, ORDINARY_TTL, observation_lasts, observe_every, span, used_for},
-    node_list::{ListRefusal, ListUse, NamedNodes, NodeList, taken_over},
+    node_list::{ListRefusal, ListUse, NamedNodes, NodeList, taken_over, whole_of},
     quarantine::{
         NodeView, Purpose, Quarantine, RestartGuard, Standing, is_introduced, lacking,
         longest_lease,

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::{Member, Roster};
 use crate::protocol::{
-    ChangeProgress, Holders, ListQuorum, ListUse, NamedNodes, NodeList, NodeSet, NodeView, span,
-    taken_over,
+    ChangeProgress, Holders, ListQuorum, ListUse, NamedNodes, NodeList, NodeSet, NodeView, Record,
+    span, taken_over, whole_of,
 };
-use crate::types::{Moment, NodeId};
+use crate::types::{Guarding, Moment, NodeId};
 
 /// Whether other clients use one of our nodes together with other nodes or another quorum. Quorums of two
 /// different lists need not intersect.
@@ -45,6 +45,9 @@ pub struct ListInUse {
     /// Whether clients use the list, and one of them and this one may hold one lock: a quorum of the list may
     /// have no node in common with a quorum of ours.
     pub misses_ours: bool,
+    /// Whether clients with our list get no votes, because ours is new and only a part of this list:
+    /// [`NodeFailure::NodesLeftOut`](crate::NodeFailure::NodesLeftOut). Also a client that only looks is told.
+    pub keeps_ours_out: bool,
     /// Whether this client changes lists, and that waits for the clients of this list to end.
     pub hinders_ours: bool,
     /// How far a change of lists has got on the node; `None` for a single list.
@@ -71,11 +74,39 @@ impl Roster {
             let Some(known) = &members[node.0].known else {
                 return Vec::new();
             };
+            let whole = self.whole(members, &ours, None);
             let lists = known.record.lists.iter();
             lists
-                .map(|(list, used)| list_in_use(list, *used, &ours, known))
+                .map(|(list, used)| ListInUse {
+                    keeps_ours_out: whole == Some(list),
+                    ..list_in_use(list, *used, &ours, known)
+                })
                 .collect()
         })
+    }
+
+    /// The list that [keeps ours out](whole_of), by the records of the connected nodes. `read` is a node with the record
+    /// and the clock that are being observed.
+    pub(super) fn whole<'a>(
+        &self,
+        members: &'a [Member],
+        ours: &NamedNodes,
+        read: Option<(NodeId, &'a Record, u64)>,
+    ) -> Option<&'a NamedNodes> {
+        // Without the restart guard all votes count, so that others have to know of us.
+        if self.guard.guarding == Guarding::Off {
+            return None;
+        }
+        let records = members
+            .iter()
+            .enumerate()
+            .filter_map(|(i, member)| match read {
+                Some((node, record, clock)) if node.0 == i => Some((record, clock)),
+                Some(_) | None => member
+                    .up()
+                    .map(|known| (&*known.record, known.reading.clock)),
+            });
+        whole_of(ours, &records.collect::<Vec<_>>())
     }
 
     /// By which quorums clients may hold locks now; by ours, if the nodes know of no client.
@@ -241,6 +272,7 @@ fn list_in_use(list: &NamedNodes, used: ListUse, ours: &NamedNodes, known: &Node
         announced: time_since(used.last, now),
         may_hold_locks,
         misses_ours: may_miss_ours && !list.meets(ours),
+        keeps_ours_out: false,
         hinders_ours: may_hold_locks && list.hinders(ours),
         progress: list.next.is_some().then_some(used.progress),
     }
@@ -254,7 +286,7 @@ fn time_since(at: u64, now: u64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::{ClockReading, Record};
+    use crate::protocol::ClockReading;
 
     /// The bug: after a `FLUSHALL` on all nodes, "another client uses other nodes" until the list that a client had
     /// announced before it knew their new ids was over.

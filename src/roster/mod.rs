@@ -283,7 +283,9 @@ impl Roster {
                 let met = own.map(|own| own.record.change());
                 lacks.extend(met.filter(|met| !record.knows(met)));
             }
+            let read = record.map(|record| (node, record, reading.clock));
             Observation {
+                is_kept_out: !self.terms.only_looks && self.whole(members, &list, read).is_some(),
                 is_declared: self.terms.new_nodes == NewNodes::Free,
                 is_copy: record.is_some_and(|record| {
                     let mut others = others.clone();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redlock_quorum::testing::LocalCluster;
 use redlock_quorum::testing::history::{Section, check};
-use redlock_quorum::{ChangeProgress, LeaderState, LockError, LockState, Redlock};
+use redlock_quorum::{ChangeProgress, LeaderState, LockError, LockState, NodeFailure, Redlock};
 
 use crate::stress::{has_begun, see};
 use crate::support::{
@@ -83,6 +83,34 @@ async fn a_client_that_only_looks_uses_no_list() {
     }
     let service = client(&cluster, Lists::New).await;
     give_back(try_lock(&service, KEY).await.unwrap()).await;
+}
+
+/// Jobs of three nodes come and go. Between two of them a client names one of the nodes, and stays. The bug: it was the
+/// older client then, and no job got a lock.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newcomer_with_a_part_of_the_nodes_is_refused_and_stops_no_job() {
+    let cluster = servers(3);
+    let job = client(&cluster, Lists::Old).await;
+    give_back(try_lock(&job, KEY).await.unwrap()).await;
+    job.shutdown().await;
+
+    let newcomer = leases_of(TTL).nodes(&cluster.urls()[..1]);
+    let newcomer = newcomer.connect().await.unwrap();
+    let refused = try_lock(&newcomer, KEY).await.unwrap_err();
+    let (_, failure) = refused.votes().unwrap().failures().next().unwrap();
+    assert_eq!(*failure, NodeFailure::NodesLeftOut);
+
+    let job = client(&cluster, Lists::Old).await;
+    give_back(try_lock(&job, KEY).await.unwrap()).await;
+    let nodes = job.nodes();
+    let lists = nodes[0].lists();
+    assert!(lists.iter().all(|list| list.is_ours), "{lists:?}");
+    job.shutdown().await;
+
+    newcomer.dangerous_forget_clients().await[0]
+        .result()
+        .unwrap();
+    give_back(newcomer.lock(KEY).await.unwrap()).await;
 }
 
 #[tokio::test]

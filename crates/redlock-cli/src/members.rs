@@ -197,10 +197,13 @@ impl Stage {
                 let told = lists.iter().map(|other| {
                     format!("Other clients use {}. {}", named(&other.list, nodes), other.advice())
                 });
+                let told = told.collect::<Vec<_>>().join(" ");
+                if lists.iter().any(|other| other.keeps_ours_out) {
+                    return format!("Clients with this list get no lock. {told}");
+                }
                 format!(
-                    "{} Until then two of you may hold one lock. {} If it is only that a node lost its data or was replaced, this \
+                    "{told} Until then two of you may hold one lock. {} If it is only that a node lost its data or was replaced, this \
                      passes within a longest lease.",
-                    told.collect::<Vec<_>>().join(" "),
                     others.told()
                 )
             }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::ExitStatus;
 
 use nix::errno::Errno;
-use redlock_quorum::{LockError, Loss, SettingsError, Votes};
+use redlock_quorum::{LockError, Loss, NodeFailure, SettingsError, Votes};
 use redlock_testing::ClusterError;
 
 use crate::exit::Exit;
@@ -73,6 +73,16 @@ pub enum Failure {
         nodes: Vec<String>,
         /// Who they are, as a sentence.
         clients: String,
+    },
+    /// These nodes are only a part of those that other clients use.
+    #[error(
+        "other clients use more nodes ({list}), so their locks and ours would not exclude each other\n  The command was not \
+         run. {}",
+        NodeFailure::NodesLeftOut.advice()
+    )]
+    NodesLeftOut {
+        /// Their list of nodes.
+        list: String,
     },
     /// The nodes shall forget their clients, and some that use other nodes are there.
     #[error(
@@ -165,7 +175,9 @@ impl Failure {
             Self::Held { exit, .. } | Self::OtherData { exit, .. } | Self::Nested { exit, .. } => {
                 *exit
             }
-            Self::OtherLists { .. } | Self::OthersThere { .. } => Exit::CONFIGURATION,
+            Self::OtherLists { .. } | Self::NodesLeftOut { .. } | Self::OthersThere { .. } => {
+                Exit::CONFIGURATION
+            }
             Self::LockLost { .. } => Exit::LOCK_LOST,
             Self::Command { source, .. } if source.kind() == io::ErrorKind::NotFound => {
                 Exit::NOT_FOUND

@@ -22,6 +22,10 @@ use super::record::{Observation, Record, is_due, limit, micros};
 /// operators.
 pub(super) const LISTS_MAX: usize = 16;
 
+/// For how long a list keeps new clients from using only a part of its nodes: jobs that run once a week come back
+/// within this time.
+const EXPECTED_BACK: Duration = Duration::from_secs(8 * 24 * 60 * 60);
+
 /// In texts, the mark for a node that the client has not met.
 const UNMET: &str = "~";
 /// In texts, what stands between the present list and the next one.
@@ -81,6 +85,8 @@ pub(crate) enum ListRefusal {
     TooLate,
     /// Clients go on using a list that ours would miss, and neither has priority.
     InDispute,
+    /// Our list is new, and only a part of a list that it would miss: see [`whole_of`].
+    OnlyAPart,
 }
 
 impl ListUse {
@@ -111,6 +117,39 @@ pub(crate) fn bar(named: &NamedNodes, record: &Record, now: u64) -> Option<ListR
         let is_closed = used.progress > ChangeProgress::Begun;
         let is_late = is_closed && named.meets_list(present) && !named.keeps_meeting(next, present);
         is_late.then_some(ListRefusal::TooLate)
+    })
+}
+
+/// The list of other clients that keeps a client with `named` out, by the records of its nodes, each with its node's
+/// clock. Such a client announces nothing, and has no votes.
+///
+/// An example: jobs use `2 of a b c` every night, and a client comes with `1 of a`. If it announced its list between two
+/// jobs, the next job would be the newcomer, and would get no lock. So a list is kept out that is new to all of its
+/// nodes, and only a part of a list that it would miss. A list with a node that was not met may be any list.
+pub(crate) fn whole_of<'a>(
+    named: &NamedNodes,
+    records: &[(&'a Record, u64)],
+) -> Option<&'a NamedNodes> {
+    if named.is_empty() || named.next.is_some() || !named.is_complete() {
+        return None;
+    }
+    let ours = &named.present;
+    let mut expected = Vec::new();
+    for (record, now) in records {
+        let lists = record.lists.iter();
+        let lists = lists.filter(|(_, used)| used.is_in_use(*now, EXPECTED_BACK));
+        expected.extend(lists.map(|(list, _)| list));
+    }
+    let is_known = expected
+        .iter()
+        .any(|list| *list == named || list.next.as_ref().is_some_and(|next| next.looks_like(ours)));
+    if is_known {
+        return None;
+    }
+    expected.into_iter().find(|list| {
+        list.next.is_none()
+            && ours.misses_as_part_of(&list.present)
+            && !records.iter().any(|(record, _)| record.has_given_up(list))
     })
 }
 
@@ -379,6 +418,13 @@ impl NodeList {
     /// Whether our quorums of nodes that we have met share a node with all that the others may have.
     fn always_meets(&self, other: &Self) -> bool {
         self.of_shared(other) + other.needed > other.nodes()
+    }
+
+    /// Whether `whole` has all of our nodes and more, and a quorum of it may have no node of a quorum of ours.
+    fn misses_as_part_of(&self, whole: &Self) -> bool {
+        self.shared(whole) == self.nodes()
+            && self.nodes() < whole.nodes()
+            && !self.always_meets(whole)
     }
 
     fn shared(&self, other: &Self) -> usize {

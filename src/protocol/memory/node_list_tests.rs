@@ -389,3 +389,59 @@ fn a_change_back_to_a_list_with_another_server_forgets_the_first_change() {
     let back = done.later(150).changed("3 of c d e f > 3 of a b c y");
     assert_eq!(back.bar("3 of a b c y"), None);
 }
+
+fn is_kept_out(list: &str, nodes: &[&Node]) -> bool {
+    let records: Vec<_> = nodes.iter().map(|node| (&node.record, node.now)).collect();
+    whole_of(&list.into(), &records).is_some()
+}
+
+#[test]
+fn a_new_list_is_kept_out_that_is_a_part_of_another_and_would_miss_it() {
+    let five = "3 of a b c d e";
+    for (theirs, ours, expected) in [
+        (OLD, "1 of a", true),
+        ("2 of a b ~", "1 of a", true),
+        (five, OLD, true),
+        // Their quorums meet.
+        (OLD, "2 of a b", false),
+        ("3 of a b c", "1 of a", false),
+        // Other nodes, or nodes that may be others.
+        (OLD, "2 of a d e", false),
+        (five, "2 of a b x", false),
+        (five, "2 of a b ~", false),
+        (OLD, "2 of a b ~", false),
+        ("1 of a", OLD, false),
+        (OLD, "2 of a b c > 1 of a", false),
+        (OLD, "", false),
+    ] {
+        let node = Node::new().told(theirs);
+        assert_eq!(is_kept_out(ours, &[&node]), expected, "{theirs}, {ours}");
+    }
+}
+
+#[test]
+fn a_list_is_expected_back_for_eight_days() {
+    const DAY: u64 = 24 * 60 * 60;
+    let weekly = Node::new().told(OLD);
+    assert!(is_kept_out("1 of a", &[&weekly.later(7 * DAY + 3600)]));
+    assert!(!is_kept_out("1 of a", &[&weekly.later(9 * DAY)]));
+    // Somebody names three nodes between the jobs of one.
+    let alone = Node::new().told("1 of a");
+    assert!(!is_kept_out("1 of a", &[&alone.later(7 * DAY).told(OLD)]));
+    assert!(is_kept_out("1 of a", &[&alone.later(9 * DAY).told(OLD)]));
+}
+
+#[test]
+fn a_change_of_lists_leads_to_a_part() {
+    // `x` has been replaced by `c` before.
+    let three = Node::new().told("2 of a b x").told(OLD);
+    let one = three.changed("2 of a b c > 1 of a");
+    assert!(!is_kept_out("1 of a", &[&one]));
+    // A node of a list that was given up is free for others.
+    let moved = Node::new().told(OLD).changed(BOTH);
+    assert!(!is_kept_out("1 of a", &[&moved]));
+    // `c` was down during the change.
+    let missed = Node::new().told("3 of a b c d e");
+    let changed = missed.changed("3 of a b d e ~ > 2 of a b ~");
+    assert!(!is_kept_out(OLD, &[&changed, &changed, &missed]));
+}

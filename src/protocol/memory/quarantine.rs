@@ -42,6 +42,8 @@ pub(crate) struct NodeView {
     pub(crate) is_up: bool,
     /// The list that we announced with the observation, or would have if we took locks.
     pub(crate) told: NamedNodes,
+    /// Whether we did not announce that list, because it is [kept out](super::node_list::whole_of).
+    pub(crate) is_kept_out: bool,
     /// When this client met a node with another id under the same name.
     pub(crate) replaced: Option<Moment>,
 }
@@ -114,6 +116,7 @@ impl RestartGuard {
         };
         let bar = own
             .bar()
+            .or_else(|| judge.is_kept_out().then_some(ListRefusal::OnlyAPart))
             .or_else(|| judge.is_in_dispute().then_some(ListRefusal::InDispute));
         let from = quarantine.map_or(Moment::default(), |quarantine| quarantine.until);
         let until = if bar.is_none() && is_introduced(node, known) {
@@ -303,6 +306,12 @@ impl Judge<'_> {
             until,
             cause: QuarantineCause::Replaced,
         })
+    }
+
+    /// Whether the node, or another one that can be observed, does not know our list because it is kept out.
+    fn is_kept_out(&self) -> bool {
+        let mut reached = self.others().filter(|other| other.is_up);
+        self.own.is_kept_out || reached.any(|other| other.is_kept_out)
     }
 
     /// Whether clients go on using another of our nodes without this one, although both have been known to belong

@@ -14,6 +14,7 @@ impl NodeView {
             reading,
             is_up: true,
             told: told.into(),
+            is_kept_out: false,
             replaced: None,
         }
     }
@@ -274,6 +275,17 @@ fn a_node_counts_when_all_others_have_been_told_of_it() {
         assert_eq!(is_introduced(0, &known.map(Some)), expected, "{told}");
     }
     assert!(!is_introduced(0, &[None, None, None]));
+}
+
+#[test]
+fn no_node_counts_while_one_was_not_told_a_list_that_is_kept_out() {
+    for (kept_out, is_up, expected) in [(0, true, false), (2, true, false), (2, false, true)] {
+        let mut known = ["a", "b", "c"].map(|id| node(id, 0));
+        known[kept_out].is_kept_out = true;
+        known[kept_out].is_up = is_up;
+        let standing = GUARD.standing(0, &known.map(Some), Purpose::Renewal);
+        assert_eq!(standing.counts.contains(&at(100)), expected, "{kept_out}");
+    }
 }
 
 #[test]

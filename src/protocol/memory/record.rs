@@ -144,6 +144,8 @@ pub(crate) struct Observation<'a> {
     pub(crate) lacks: Vec<RecordChange>,
     /// Whether the client takes no locks, so that nobody has to know its leases and its nodes.
     pub(crate) only_looks: bool,
+    /// Whether the client wants locks, but has a list that is [kept out](super::node_list::whole_of).
+    pub(crate) is_kept_out: bool,
     /// How long its leases may last, up to [`ORDINARY_TTL`](super::intervals::ORDINARY_TTL).
     pub(crate) max_ttl: Ttl,
     /// The age of the client, during which it may have held such leases on other nodes.
@@ -187,7 +189,7 @@ impl Record {
         record.handle_eviction(look);
         // A client that only looks holds no lease, and may name any nodes. So it writes only what it sees of
         // this node.
-        if look.only_looks {
+        if look.only_looks || look.is_kept_out {
             record.forget_announced(look.now);
         } else {
             record.handle_announcement(look);

@@ -101,13 +101,19 @@ fn expiring(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
     })
 }
 
-/// What follows from the lists of others, each of which makes two holders of one lock possible.
+/// What follows from the lists of others, each of which makes two holders of one lock possible, or keeps ours out.
 fn of_other_list(other: &OtherList, nodes: &[SurveyedNode]) -> Finding {
     let theirs = with_names(&other.list, |id| {
         let mut known = nodes.iter();
         let node = known.find(|node| node.id.as_deref() == Some(id))?;
         Some(&node.name)
     });
+    if other.keeps_ours_out {
+        let what = format!(
+            "other clients use more nodes ({theirs}), so clients with your list get no votes"
+        );
+        return problem(other.nodes.clone(), what, other.advice());
+    }
     let is_on_it = |node: &&SurveyedNode| {
         let id = node.id.as_deref();
         id.is_some_and(|id| other.list.contains(id))

@@ -157,6 +157,7 @@ async fn examine(redlock: &Redlock, settings: &Settings, sample: Duration) -> Ex
         spare: settings.tolerated_failures().saturating_sub(lost),
         obstacle: match skew {
             Some(_) => Some(Obstacle::Clock),
+            None if others.iter().any(|other| other.keeps_ours_out) => Some(Obstacle::OtherLists),
             None if !other_lists::differing(&redlock.nodes(), settings).is_empty() => {
                 Some(Obstacle::OtherLists)
             }

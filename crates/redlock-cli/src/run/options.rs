@@ -9,7 +9,7 @@ use redlock_quorum::{Redlock, Settings, SettingsError};
 use rustix::process::Signal;
 
 use super::command::Ending;
-use super::other_lists::OtherLists;
+use super::other_lists::{OtherLists, check_whole};
 use super::reaper::Reaper;
 
 /// Anything shorter is rejected as too short.
@@ -121,7 +121,10 @@ impl CommonArgs {
             other_lists,
             report,
         };
-        let result = work(&client, &mut events).await;
+        let result = match check_whole(&client.redlock) {
+            Ok(()) => work(&client, &mut events).await,
+            Err(failure) => Err(failure),
+        };
         tokio::select! {
             () = client.redlock.shutdown() => {}
             never = events.reaper.reap_all() => match never {},

@@ -11,7 +11,7 @@ use redlock_quorum::{
 use tokio::time::{sleep, timeout};
 
 use super::options::Client;
-use crate::node_lists::Others;
+use crate::node_lists::{Others, named};
 use crate::surveyed::are_quorum;
 
 /// How often to check whether all nodes have been asked.
@@ -49,6 +49,7 @@ pub(super) async fn check(client: &Client) -> Result<(), Failure> {
     };
     // After the timeout the nodes that have answered decide.
     let _ = timeout(settings.node_timeout(), told).await;
+    check_whole(redlock)?;
     let different = differing(&redlock.nodes(), settings);
     if different.is_empty() {
         return Ok(());
@@ -66,6 +67,20 @@ pub(super) async fn check(client: &Client) -> Result<(), Failure> {
     }
 }
 
+/// # Errors
+///
+/// [`Failure::NodesLeftOut`] if our nodes do not vote, because they are only a part of those that others use.
+pub(super) fn check_whole(redlock: &Redlock) -> Result<(), Failure> {
+    let nodes = redlock.nodes();
+    let mut lists = nodes.iter().flat_map(NodeStatus::lists);
+    match lists.find(|list| list.keeps_ours_out) {
+        Some(whole) => Err(Failure::NodesLeftOut {
+            list: named(&whole.list, &nodes),
+        }),
+        None => Ok(()),
+    }
+}
+
 /// A list of nodes that other clients use, and whose locks and ours may not exclude each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OtherList {
@@ -75,12 +90,16 @@ pub(crate) struct OtherList {
     pub(crate) nodes: Vec<String>,
     /// Whether its clients have used the nodes for longer than those of ours.
     was_first: bool,
+    /// As in [`ListInUse`].
+    pub(crate) keeps_ours_out: bool,
 }
 
 impl OtherList {
     /// Which list to correct.
     pub(crate) fn advice(&self) -> &'static str {
-        if self.was_first {
+        if self.keeps_ours_out {
+            NodeFailure::NodesLeftOut.advice()
+        } else if self.was_first {
             "Correct `nodes` and `quorum` in this host's settings: the others were there first."
         } else {
             "Correct `nodes` and `quorum` in their settings, and restart them: clients with this host's list were there first."
@@ -88,13 +107,15 @@ impl OtherList {
     }
 }
 
-/// The lists of others that make two holders of one lock possible now.
+/// The lists of others that make two holders of one lock possible now, or keep ours out.
 pub(crate) fn in_use(nodes: &[NodeStatus], settings: &Settings) -> Vec<OtherList> {
     let mut found: Vec<OtherList> = Vec::new();
     for node in nodes {
         let lists = node.lists().iter();
-        for list in lists.filter(|list| list.misses_ours && list.progress.is_none()) {
-            if is_explained(&list.list, nodes, settings, has_forgotten) {
+        for list in lists.filter(|list| list.progress.is_none()) {
+            let is_missed =
+                list.misses_ours && !is_explained(&list.list, nodes, settings, has_forgotten);
+            if !is_missed && !list.keeps_ours_out {
                 continue;
             }
             let name = node.name().to_owned();
@@ -104,6 +125,7 @@ pub(crate) fn in_use(nodes: &[NodeStatus], settings: &Settings) -> Vec<OtherList
                     list: list.list.clone(),
                     nodes: vec![name],
                     was_first: began_first(list, node),
+                    keeps_ours_out: list.keeps_ours_out,
                 }),
             }
         }
@@ -118,10 +140,13 @@ fn began_first(list: &ListInUse, node: &NodeStatus) -> bool {
 }
 
 /// Returns why waiting for a lock is useless: other clients keep ours from a quorum, and that does not end by itself.
-/// Never returns where such clients are allowed. Cancel safe.
+/// Cancel safe.
 pub(super) async fn in_dispute(client: &Client) -> Failure {
     loop {
         sleep(DISPUTE_LOOK).await;
+        if let Err(failure) = check_whole(&client.redlock) {
+            return failure;
+        }
         let nodes = client.redlock.nodes();
         let different = differing(&nodes, &client.settings);
         let is_possible = are_quorum(&nodes, &client.settings, |node| !is_in_dispute(node));

@@ -120,7 +120,7 @@ fn nodes_forget_nobody_who_is_there() {
     let three = scene.nodes(&[0, 1, 2]);
     let service = scene.holder(&format!("run {five} ready"), "ready");
     let forget = format!("nodes forget --yes {three}");
-    let advice = "…nothing was forgotten…Correct `nodes`…in this host's settings…";
+    let advice = "…nothing was forgotten…Name all nodes that the other clients use…";
     scene.run(&forget).tells(78, advice);
     let nightly = format!("run --no-wait {three} nightly -- touch ran");
     scene.run(&nightly).ends(78);

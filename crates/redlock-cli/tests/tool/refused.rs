@@ -75,30 +75,62 @@ fn a_process_that_a_run_has_left_may_lock_the_same_key() {
 
 #[test]
 fn other_clients_with_another_list_are_told_and_refused() {
-    let scene = Scene::new(5);
+    let scene = Scene::new(6);
+    let five = scene.nodes(&[0, 1, 2, 3, 4]);
     // The bug: one job that wanted all nodes stopped everybody, although any two of its quorums and theirs
     // have a node in common.
     for quorum in ["", "--set=quorum=5", "--set=quorum=3"] {
-        scene.run(&format!("run {quorum} k -- true")).quietly(0);
+        scene
+            .run(&format!("run {five} {quorum} k -- true"))
+            .quietly(0);
     }
-    let two = scene.nodes(&[0, 1]);
+    let three = scene.nodes(&[0, 1, 5]);
     let told = format!(
         "redlock: other clients use these nodes together with…\n  {}\n…--allow-other-lists…",
         scene.name(0)
     );
     scene
-        .run(&format!("run {two} k -- touch ran"))
+        .run(&format!("run {three} k -- touch ran"))
         .tells(78, &told);
     assert!(!scene.has("ran"));
     scene.assert_no_keys();
     // The bug: the doctor said that locks can be taken.
     scene
-        .run(&format!("doctor --sample=0s {two}"))
+        .run(&format!("doctor --sample=0s {three}"))
         .prints(1, "…; `redlock run` refuses to start…");
     scene
-        .run(&format!("run {two} --allow-other-lists k -- touch ran"))
+        .run(&format!("run {three} --allow-other-lists k -- touch ran"))
         .tells(0, "redlock: warning: other clients use 127.0.0.1:…");
     assert!(scene.has("ran"));
+}
+
+/// The bug: after one command with `--node` and one of the three nodes of a crontab, all jobs ended with 78.
+#[test]
+fn a_part_of_the_nodes_is_refused_until_they_forget_the_others() {
+    let scene = Scene::new(3);
+    let job = "run --no-wait job -- true";
+    scene.run(job).quietly(0);
+    let one = scene.nodes(&[0]);
+    let told =
+        "redlock: other clients use more nodes (2 of 3: …Name all nodes…redlock nodes forget…";
+    for command in ["run", "run --no-wait", "run --allow-other-lists", "elect"] {
+        let line = format!("{command} {one} k -- touch ran");
+        scene.run(&line).tells(78, told);
+    }
+    assert!(!scene.has("ran"));
+    scene
+        .run(&format!("doctor --sample=0s {one}"))
+        .prints(1, "…other clients use more nodes…Name all nodes…");
+    scene
+        .run(&format!("members {one}"))
+        .prints(1, "…divided: Clients with this list get no lock.…");
+    scene.run(job).quietly(0);
+
+    scene.kill(&[1, 2]);
+    scene.run(&format!("nodes forget --yes {one}")).ends(0);
+    scene
+        .run(&format!("run --no-wait {one} k -- true"))
+        .quietly(0);
 }
 
 /// The bugs: `members` raised an alarm after a job that had asked for more votes, and `doctor` had no word for

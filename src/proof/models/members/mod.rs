@@ -156,7 +156,7 @@ impl Changes {
             let is_heeded = |bar: &ListRefusal| match bar {
                 ListRefusal::TooEarly => self.rule != Rule::NextNotAwaited,
                 ListRefusal::TooLate => self.rule != Rule::PresentNotClosed,
-                ListRefusal::InDispute => true,
+                ListRefusal::InDispute | ListRefusal::OnlyAPart => true,
             };
             let bar = view.bar().filter(is_heeded);
             client.seen[node] = Some((state.now, bar, progress.unwrap_or_default()));
