@@ -42,6 +42,8 @@ pub(crate) trait Listener: Send + Sync + 'static {
     fn handle_read(&self);
     /// The number of unanswered releases is now `releases`.
     fn handle_pending(&self, releases: usize);
+    /// Whether the client holds a lock, or waits for one.
+    fn is_busy(&self) -> bool;
 }
 
 /// The channel on which a client is notified, the same on all nodes. Its name ends with the owner label, for

@@ -2,6 +2,7 @@
 //! supervisors write into the roster what they observe. The rules are in `protocol/`.
 
 mod clocks;
+mod idle;
 mod lists;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::protocol::{
 };
 use crate::types::{Ambient, Moment, NewNodes, NodeId, Published, Ttl};
 pub(crate) use clocks::Clocks;
+use idle::KeptBy;
 use lists::List;
 pub use lists::{ListInUse, OtherClients};
 
@@ -35,6 +37,8 @@ pub(crate) struct Roster {
     members: Published<Vec<Member>>,
     /// When the last look at a connected node will be too long ago, in nanoseconds of our clock.
     outdated_at: AtomicU64,
+    /// When the client was last used, in nanoseconds of our clock, or that it dozes.
+    used: AtomicU64,
     pub(crate) list: Published<List>,
     /// The clock guard.
     pub(crate) clocks: Clocks,
@@ -59,6 +63,7 @@ struct Member {
     left: NamedNodes,
     /// Whether the node's answers count, for each [`Purpose`], by what is known of all nodes.
     standings: [Standing; 2],
+    kept_by: KeptBy,
 }
 
 fn wall_clocks(members: &[Member], now: Moment) -> impl Iterator<Item = (NodeId, u64)> {
@@ -84,6 +89,7 @@ impl Roster {
             has_left: AtomicBool::new(false),
             since: now,
             outdated_at: AtomicU64::new(u64::MAX),
+            used: AtomicU64::new(now.as_nanos()),
             list: Published::new(List::default()),
             clocks,
         };
@@ -166,8 +172,8 @@ impl Roster {
     }
 
     /// Whether too few nodes have a vote at `now`, although a quorum is connected, because the last look at some is too long
-    /// ago: this process has stood still.
-    pub(crate) fn is_outdated(&self, now: Moment) -> bool {
+    /// ago: this process has stood still, or has dozed.
+    fn is_outdated(&self, now: Moment) -> bool {
         // Asked before every lock, and mostly no.
         if now.as_nanos() <= self.outdated_at.load(Ordering::Relaxed) {
             return false;
@@ -189,10 +195,28 @@ impl Roster {
     }
 
     fn outdated_at(&self, members: &[Member]) -> Moment {
-        let lasts = observation_lasts(observe_every(self.guard.max_ttl));
         let looks = members.iter().filter_map(Member::up);
-        let first = looks.map(|known| known.reading.sent + lasts).min();
+        let first = looks.map(|known| self.lasts_until(known)).min();
         first.unwrap_or(Moment::NEVER)
+    }
+
+    fn lasts_until(&self, known: &NodeView) -> Moment {
+        known.reading.sent + observation_lasts(observe_every(self.guard.max_ttl))
+    }
+
+    /// Whether we follow the clock of a node at `now`. Readings that are far apart hide a step in their drift.
+    fn follows(&self, known: &NodeView, now: Moment) -> bool {
+        known.is_up && now <= self.lasts_until(known)
+    }
+
+    /// The number of changes of what is known so far, for [`changed_since`](Self::changed_since).
+    pub(crate) fn version(&self) -> u64 {
+        self.members.version()
+    }
+
+    /// Returns when more is known of a node. Cancel safe.
+    pub(crate) async fn changed_since(&self, version: u64) {
+        self.members.changed_since(version).await;
     }
 
     /// Lets the server process `run_id` vote under the name of `node`.
@@ -273,9 +297,10 @@ impl Roster {
             let others = members.iter().enumerate().filter(|(i, _)| *i != node.0);
             let known = others.clone();
             let known = known.filter_map(|(i, other)| Some((NodeId(i), other.known.as_ref()?)));
-            // A clock that we have just met is compared with what others wrote before we write.
-            let is_met = own.up().is_some();
-            let compared = known.clone().filter(|(_, other)| is_met && other.is_up);
+            // A clock that we have not followed is compared with what others wrote before we write.
+            let follows = |known| self.follows(known, reading.sent);
+            let is_met = own.known.as_ref().is_some_and(follows);
+            let compared = known.clone().filter(|(_, other)| is_met && follows(other));
             let mut lacks = Vec::new();
             if let Some(record) = record {
                 lacks = lacking(record, known.clone().map(|(_, other)| other));
@@ -329,6 +354,7 @@ impl Roster {
                  still does, two quorums may not meet: see redlock members"
             );
         }
+        let is_kept = self.is_kept_by_another(node, &seen.record, seen.reading.clock);
         self.members.change(|members| {
             let member = &mut members[node.0];
             let before = member.known.take();
@@ -345,13 +371,20 @@ impl Roster {
             }
             member.known = Some(seen);
             member.others = others;
-            let known = self.judge(members);
+            member.kept_by = if is_kept { KeptBy::Both } else { KeptBy::Us };
+            let mut known = self.judge(members);
+            for known in known.iter_mut().flatten() {
+                known.is_up = self.follows(known, now);
+            }
             // In the same step, because all nodes are observed at once: what was known a moment ago would replace
             // what is known now.
             let longest = longest_lease(&known, self.guard.max_ttl);
             self.clocks.handle_known(&known, longest, now);
         });
         self.handle_members(now);
+        if !is_kept {
+            self.wake();
+        }
     }
 
     /// Marks a node as disconnected.

@@ -16,6 +16,9 @@ const PIPE: usize = 64 * 1024;
 struct Deaf;
 
 impl Listener for Deaf {
+    fn is_busy(&self) -> bool {
+        false
+    }
     fn handle_notified(&self, _: &str) {}
     fn handle_wanted(&self, _: &Claim, _: KeySet) {}
     fn handle_up(&self) {}

@@ -11,11 +11,11 @@ use super::clock::{ClientAmbient, Rate, TrueTime};
 use super::network::Internet;
 use super::sockets::Sockets;
 use super::storms::Storms;
-use crate::Redlock;
 use crate::types::Published;
+use crate::{Redlock, RedlockBuilder};
 
 const CLIENTS: usize = 100;
-const NODES: usize = 3;
+pub(super) const NODES: usize = 3;
 /// For each piece of a client. To connect all clients takes longer than the connect timeout.
 const WORK: Duration = Duration::from_millis(3);
 /// Every tenth client wants the lock that was held.
@@ -23,14 +23,14 @@ const RIVALS: usize = 10;
 const TTL: Duration = Duration::from_secs(10);
 
 /// Clients and three nodes that keep nothing.
-struct Crowd {
-    time: TrueTime,
-    internet: Arc<Internet>,
+pub(super) struct Crowd {
+    pub(super) time: TrueTime,
+    pub(super) internet: Arc<Internet>,
     storms: Arc<Storms>,
 }
 
 impl Crowd {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let time = TrueTime::start();
         let server = |_| {
             let settings = Settings {
@@ -48,12 +48,19 @@ impl Crowd {
         }
     }
 
-    async fn connect(&self, client: usize) -> Redlock {
+    pub(super) fn builder() -> RedlockBuilder {
+        Redlock::builder().nodes((0..NODES).map(|node| format!("redis://n{node}")))
+    }
+
+    pub(super) async fn connect(&self, client: usize) -> Redlock {
+        self.connect_with(client, Self::builder()).await
+    }
+
+    pub(super) async fn connect_with(&self, client: usize, builder: RedlockBuilder) -> Redlock {
         let sendings = Arc::new(Published::new(0));
         let sockets = Sockets::new(&self.internet, &self.storms, client, sendings);
         let ambient = ClientAmbient::new(self.time, exact(), client as u64);
-        let nodes = (0..NODES).map(|node| format!("redis://n{node}"));
-        let settings = Redlock::builder().nodes(nodes).validate().unwrap();
+        let settings = builder.validate().unwrap();
         settings.connect_by(ambient, &sockets).await
     }
 

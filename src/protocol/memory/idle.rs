@@ -1,0 +1,68 @@
+//! When a client that uses no lock may doze: it leaves the observations to another client.
+//!
+//! An observation costs a node ten times as much as a reading of its record. Of many idle clients that announce the same,
+//! one is enough to keep the record: it notes evictions, lost durability and the distances of the clocks, and keeps the
+//! list in use. The client that wrote last finds nobody else who did, so one client always stays awake. The others only
+//! read the record now and then, and wake up when that client has gone.
+//!
+//! No lock rests on this. The observations of a client that dozes get too old, so it has no votes until it has looked again.
+
+use std::time::Duration;
+
+use super::intervals::observe_every;
+use super::quarantine::NodeView;
+use super::record::{Record, micros};
+use crate::types::Ttl;
+
+/// For how many observation intervals the announcement of another client shows that this client is still there.
+const FRESH_FOR: u32 = 2;
+/// After how many intervals a client that dozes reads the record: at least and at most. With [`FRESH_FOR`] that is less
+/// than the eight intervals after which a list is out of use, so a list keeps its age when the awake client dies.
+const READS_AFTER: (u32, u32) = (3, 5);
+/// After how many intervals a client that dozes observes the nodes all the same: two minutes by default. A record does
+/// not tell every reason for which a node has no vote.
+const OBSERVES_AFTER: u32 = 48;
+
+/// What a client announces beside its list.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Announced {
+    pub(crate) max_ttl: Ttl,
+    /// In seconds.
+    pub(crate) retention: u64,
+}
+
+impl Announced {
+    /// Whether another client keeps the record for us: it has lately announced all that we do, and the record tells no
+    /// news. `known` is our last observation, and `now` the node's clock when the record was read or written.
+    pub(crate) fn is_kept_by_another(self, known: &NodeView, record: &Record, now: u64) -> bool {
+        let every = observe_every(self.max_ttl);
+        let before = &*known.record;
+        let is_as_before = record.memory_since == before.memory_since
+            && record.evicted == before.evicted
+            && record.lists.keys().eq(before.lists.keys());
+        let has_looked_lately = now.abs_diff(known.reading.clock) < micros(every * OBSERVES_AFTER);
+        // Our own observations write the time `known.reading.clock` or `now`.
+        let is_theirs = |last: u64| {
+            known.reading.clock < last && last < now && now - last <= micros(every * FRESH_FOR)
+        };
+        let list = record.lists.get(&known.told);
+        let length = record.announced.get(&self.max_ttl.as_millis());
+        let keeps_tokens = record.retention.is_some_and(|(longest, last)| {
+            longest > self.retention || longest == self.retention && is_theirs(last)
+        });
+        is_as_before
+            && has_looked_lately
+            && list.is_some_and(|list| is_theirs(list.last))
+            && length.is_some_and(|length| is_theirs(length.last))
+            && keeps_tokens
+    }
+
+    /// How long a client that dozes waits before it reads the record. Random, so that one of many is the first to notice that
+    /// the awake client has gone.
+    pub(crate) fn pause(self, random: u128) -> Duration {
+        let every = observe_every(self.max_ttl);
+        let (least, most) = READS_AFTER;
+        let share = u32::from(random as u8);
+        every * least + every * (most - least) * share / 256
+    }
+}

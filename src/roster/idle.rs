@@ -1,0 +1,99 @@
+//! Whether the client dozes; the rule is in `protocol/memory/idle.rs`.
+
+use std::sync::atomic::Ordering;
+
+use super::{Member, Roster};
+use crate::protocol::{Announced, Purpose, Record};
+use crate::types::{Guarding, Moment, NodeId};
+
+/// In the place of the time of the last use, while the client dozes.
+const DOZES: u64 = u64::MAX;
+
+/// Who keeps the record of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum KeptBy {
+    #[default]
+    Us,
+    /// Another client does, and we observe the node as well.
+    Both,
+    /// We have left out an observation.
+    Another,
+}
+
+impl Roster {
+    pub(crate) fn announced(&self) -> Announced {
+        Announced {
+            max_ttl: self.guard.max_ttl,
+            retention: self.terms.retention,
+        }
+    }
+
+    /// The client is used at `now`. Returns whether the nodes have to be observed first, because it has dozed or its process
+    /// has stood still.
+    pub(crate) fn handle_use(&self, now: Moment) -> bool {
+        self.used.swap(now.as_nanos(), Ordering::Relaxed) == DOZES || self.is_outdated(now)
+    }
+
+    pub(crate) fn dozes(&self) -> bool {
+        self.used.load(Ordering::Relaxed) == DOZES
+    }
+
+    /// Has all nodes observed, if the client dozes. It may doze again at once.
+    pub(crate) fn wake(&self) {
+        let order = Ordering::Relaxed;
+        if self.used.compare_exchange(DOZES, 0, order, order).is_ok() {
+            self.clocks.jumps.set(());
+        }
+    }
+
+    /// An observation of `node` is due, while the client holds no lock and waits for none. Returns whether it is left out.
+    pub(crate) fn leaves_out(&self, node: NodeId, now: Moment) -> bool {
+        let mut leaves_out = false;
+        self.members.change_if(|members| {
+            leaves_out = members[node.0].up().is_some() && self.doze(members, now);
+            if leaves_out {
+                members[node.0].kept_by = KeptBy::Another;
+            }
+            false
+        });
+        leaves_out
+    }
+
+    /// Whether the client has left out an observation of `node` since the last one.
+    pub(crate) fn has_left_out(&self, node: NodeId) -> bool {
+        self.members.with(|members| {
+            let member = &members[node.0];
+            member.up().is_some() && member.kept_by == KeptBy::Another
+        })
+    }
+
+    /// Whether another client keeps the record of `node`, which we have read or written at this time of the node's clock.
+    pub(crate) fn is_kept_by_another(&self, node: NodeId, record: &Record, clock: u64) -> bool {
+        self.members.with(|members| {
+            let known = members[node.0].up();
+            known.is_some_and(|known| self.announced().is_kept_by_another(known, record, clock))
+        })
+    }
+
+    /// Begins to doze if all is well, and no lease of ours can be left. Returns whether the client dozes.
+    fn doze(&self, members: &[Member], now: Moment) -> bool {
+        let used = self.used.load(Ordering::Relaxed);
+        if used == DOZES {
+            return true;
+        }
+        // Without the restart guard, old observations would count. Who only looks is there to watch the nodes.
+        let may_doze = self.guard.guarding == Guarding::On && !self.terms.only_looks;
+        let is_idle = Moment::from_nanos(used) + self.guard.max_ttl.as_duration() < now;
+        let mut connected = members.iter().filter(|member| member.up().is_some());
+        let is_all_well = connected.all(|member| {
+            let standing = &member.standings[Purpose::Grant as usize];
+            member.kept_by == KeptBy::Both && standing.counts.contains(&now)
+        });
+        if !may_doze || !is_idle || !is_all_well || self.clocks.gains.are_any(now) {
+            return false;
+        }
+        let order = Ordering::Relaxed;
+        let dozes = self.used.compare_exchange(used, DOZES, order, order);
+        dozes.is_ok()
+    }
+}
