@@ -54,13 +54,6 @@ pub struct ListInUse {
     pub progress: Option<ChangeProgress>,
 }
 
-/// The nodes and the quorum that we use; empty until we have met a quorum.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct List {
-    pub(crate) now: NamedNodes,
-    pub(super) before: NamedNodes,
-}
-
 impl Roster {
     /// Whether other clients of `node` use other nodes or another quorum.
     pub(crate) fn others(&self, node: NodeId) -> OtherClients {
@@ -69,7 +62,7 @@ impl Roster {
 
     /// The lists in the node's record at its last observation.
     pub(crate) fn lists(&self, node: NodeId) -> Vec<ListInUse> {
-        let ours = self.list.with(|list| list.now.clone());
+        let ours = self.list.with(NamedNodes::clone);
         self.members.with(|members| {
             let Some(known) = &members[node.0].known else {
                 return Vec::new();
@@ -129,7 +122,7 @@ impl Roster {
     pub(crate) async fn heard(&self, node: NodeId) {
         if self
             .list
-            .with(|list| list.now.is_empty() || !list.now.is_complete())
+            .with(|list| list.is_empty() || !list.is_complete())
         {
             return;
         }
@@ -145,7 +138,7 @@ impl Roster {
         let Some(next) = self.quorum.next() else {
             return self.quorum.all();
         };
-        let ours = self.list.with(|list| list.now.clone());
+        let ours = self.list.with(NamedNodes::clone);
         let is_closed = self
             .members
             .with(|members| self.is_present_closed(members, &ours));
@@ -171,10 +164,10 @@ impl Roster {
     pub(super) fn handle_members(&self, now: Moment) {
         // The nodes are read in the same step, because another one may be observed at the same time.
         self.list.change_if(|list| {
-            let met = self.met(now).filter(|met| list.now != *met);
+            let met = self.met(now).filter(|met| list != met);
             let is_news = met.is_some();
             if let Some(met) = met {
-                list.before = std::mem::replace(&mut list.now, met);
+                *list = met;
             }
             is_news
         });
@@ -286,7 +279,57 @@ fn time_since(at: u64, now: u64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::ClockReading;
+    use crate::protocol::{ClockReading, Drift, Observation, Quorum, QuorumSize, RestartGuard};
+    use crate::roster::{Clocks, Terms};
+    use crate::types::{Eviction, NewNodes, Ttl};
+
+    fn client_of_three() -> Roster {
+        let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
+        let terms = Terms {
+            retention: 0,
+            only_looks: false,
+            new_nodes: NewNodes::Free,
+        };
+        let guard = RestartGuard {
+            guarding: Guarding::On,
+            clock_drift_factor: Drift::USUAL.factor,
+            eviction: Eviction::Refused,
+            max_ttl: Ttl::default(),
+            are_here: true,
+        };
+        let clocks = Clocks::new(Guarding::On, Drift::USUAL, guard.max_ttl, quorum, || ());
+        let names = ["a", "b", "c"].map(Into::into).to_vec();
+        Roster::new(names, quorum, terms, guard, Moment::default(), clocks)
+    }
+
+    /// Observes the node, which has lost its record unless that has this id.
+    fn observe(roster: &Roster, node: usize, id: &str) {
+        let reading = ClockReading::at(Moment::default(), 0);
+        let known = roster.known().swap_remove(node);
+        let old = known.as_ref().map(|known| &*known.record);
+        let old = old.filter(|record| record.id == id);
+        let look = Observation {
+            new_id: id.to_owned(),
+            ..roster.announcement(NodeId(node), old, reading)
+        };
+        let seen = NodeView::new(Record::after(old, &look), reading, look.list.clone());
+        roster.handle_observed(NodeId(node), seen, &look);
+    }
+
+    /// All nodes are flushed. The client announces `2 of b c x` to the first, and then meets `y` and `z`. The bug: it told
+    /// the first node that it had left `2 of c x y`, and `2 of b c x` looked like the list of another client.
+    #[test]
+    fn a_node_learns_that_the_list_is_left_which_it_was_told() {
+        let roster = client_of_three();
+        let before = [(0, "a"), (1, "b"), (2, "c")];
+        let after = [(0, "x"), (0, "x"), (1, "y"), (2, "z"), (0, "x")];
+        for (node, id) in before.into_iter().chain(after) {
+            observe(&roster, node, id);
+        }
+        let lists = roster.lists(NodeId(0));
+        assert!(lists.iter().any(|list| list.list == "2 of b c x"));
+        assert!(lists.iter().all(|list| !list.misses_ours), "{lists:#?}");
+    }
 
     /// The bug: after a `FLUSHALL` on all nodes, "another client uses other nodes" until the list that a client had
     /// announced before it knew their new ids was over.

@@ -20,7 +20,6 @@ use crate::protocol::{
 use crate::types::{Ambient, Moment, NewNodes, NodeId, Published, Ttl};
 pub(crate) use clocks::Clocks;
 use idle::KeptBy;
-use lists::List;
 pub use lists::{ListInUse, OtherClients};
 
 /// The nodes of one client: which server may vote under which name, so that no server votes twice, and the
@@ -39,7 +38,8 @@ pub(crate) struct Roster {
     outdated_at: AtomicU64,
     /// When the client was last used, in nanoseconds of our clock, or that it dozes.
     used: AtomicU64,
-    pub(crate) list: Published<List>,
+    /// The nodes and the quorum that we use; empty until we have met a quorum.
+    pub(crate) list: Published<NamedNodes>,
     /// The clock guard.
     pub(crate) clocks: Clocks,
 }
@@ -59,8 +59,6 @@ struct Member {
     run_id: String,
     known: Option<NodeView>,
     others: OtherClients,
-    /// The former list that we announced to this node last as one that we have left.
-    left: NamedNodes,
     /// Whether the node's answers count, for each [`Purpose`], by what is known of all nodes.
     standings: [Standing; 2],
     kept_by: KeptBy,
@@ -90,7 +88,7 @@ impl Roster {
             since: now,
             outdated_at: AtomicU64::new(u64::MAX),
             used: AtomicU64::new(now.as_nanos()),
-            list: Published::new(List::default()),
+            list: Published::new(NamedNodes::default()),
             clocks,
         };
         // Without the restart guard, also nodes count that nobody has met.
@@ -291,7 +289,7 @@ impl Roster {
         reading: ClockReading,
     ) -> Observation<'a> {
         self.handle_reading(node, reading);
-        let List { now: list, before } = self.list.with(List::clone);
+        let list = self.list.with(NamedNodes::clone);
         self.members.with(|members| {
             let own = &members[node.0];
             let others = members.iter().enumerate().filter(|(i, _)| *i != node.0);
@@ -321,12 +319,7 @@ impl Roster {
                 max_ttl: self.guard.max_ttl,
                 age: self.since.until(reading.sent),
                 retention: self.terms.retention,
-                // A list is announced as left only once: a client that still uses it announces it again.
-                left: if own.left == before {
-                    NamedNodes::default()
-                } else {
-                    before
-                },
+                left: own.left_for(&list),
                 is_present_closed: self.is_present_closed(members, &list),
                 list,
                 met: known
@@ -366,9 +359,6 @@ impl Roster {
             });
             let replaced = before.and_then(|before| before.replaced);
             seen.replaced = if is_same { replaced } else { Some(now) };
-            if !announced.left.is_empty() {
-                announced.left.clone_into(&mut member.left);
-            }
             member.known = Some(seen);
             member.others = others;
             member.kept_by = if is_kept { KeptBy::Both } else { KeptBy::Us };
@@ -417,6 +407,14 @@ impl Member {
     /// to another is no copy, because its process is the same.
     fn has_copy(&self, record: &Record, run_id: &str) -> bool {
         !self.run_id.is_empty() && self.id() == record.id && self.run_id != run_id
+    }
+
+    /// The list that we announced to this node last, if we have left it for `list`; otherwise an empty one.
+    fn left_for(&self, list: &NamedNodes) -> NamedNodes {
+        let told = self.known.as_ref().map(|known| &known.told);
+        told.filter(|told| *told != list)
+            .cloned()
+            .unwrap_or_default()
     }
 
     fn id(&self) -> &str {

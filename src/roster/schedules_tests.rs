@@ -67,7 +67,7 @@ fn what_all_nodes_tell_is_seen_when_they_are_met_at_once() {
             look.join().unwrap();
         }
         assert!(roster.clocks.gains.delay(NodeId(0), NOW).is_some());
-        assert!(roster.list.with(|list| list.now.is_complete()));
+        assert!(roster.list.with(NamedNodes::is_complete));
     });
 }
 

@@ -154,8 +154,7 @@ pub(crate) struct Observation<'a> {
     pub(crate) retention: u64,
     /// The nodes and the quorum that the client uses.
     pub(crate) list: NamedNodes,
-    /// The client's list before the last change of one of its nodes' ids; empty if there is none, or if this
-    /// node knows.
+    /// The list that the client has announced to this node last, if it uses another one now; otherwise empty.
     pub(crate) left: NamedNodes,
     /// Whether a quorum of the present list has closed it, for a client that changes lists.
     pub(crate) is_present_closed: bool,
