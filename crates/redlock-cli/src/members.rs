@@ -9,7 +9,7 @@ use redlock_console::{Exit, Failure};
 use redlock_quorum::{ChangeProgress, ListInUse, NodeFailure, NodeStatus, Settings};
 use serde_json::{Value, json};
 
-use crate::node_lists::{self, Others, named, state};
+use crate::node_lists::{self, Moved, Others, named, state};
 use crate::run::other_lists::{self, OtherList};
 use crate::surveyed::{are_quorum, is_of_newcomers};
 
@@ -190,9 +190,12 @@ impl Stage {
             Self::NoVotes => "The votes of too few of these nodes count, so clients with this list get no lock. `redlock \
                               doctor` says why, and for how long."
                 .to_owned(),
-            Self::Steady => "Nothing to do. To change the nodes, give every client the new ones as next_nodes beside its \
-                             nodes, and restart the clients one by one."
-                .to_owned(),
+            Self::Steady => match Moved::among(nodes) {
+                Some(moved) => format!("{} did not answer, and {}. {}", moved.nodes.join(", "), moved.what(), Moved::ADVICE),
+                None => "Nothing to do. To change the nodes, give every client the new ones as next_nodes beside its nodes, \
+                         and restart the clients one by one."
+                    .to_owned(),
+            },
             Self::Divided { others: lists } => {
                 let told = lists.iter().map(|other| {
                     format!("Other clients use {}. {}", named(&other.list, nodes), other.advice())

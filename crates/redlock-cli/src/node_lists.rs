@@ -50,6 +50,44 @@ pub(crate) fn state(list: &ListInUse) -> (&'static str, Tone) {
     }
 }
 
+/// Our nodes that did not answer, and may be those that a change of lists has given up. The nodes know each other by ids,
+/// and the id of a node that does not answer is not known. So only people can tell.
+pub(crate) struct Moved {
+    pub(crate) nodes: Vec<String>,
+    /// How long ago clients last named both lists.
+    ago: Duration,
+}
+
+impl Moved {
+    pub(crate) const ADVICE: &str = "Compare `nodes` with the settings of the other clients. If they name another server in its \
+                                     place, name that one, and do not start the former one.";
+
+    pub(crate) fn among(nodes: &[NodeStatus]) -> Option<Self> {
+        let lists = nodes.iter().flat_map(NodeStatus::lists);
+        let done = lists.filter(|list| list.progress == Some(ChangeProgress::Done));
+        let moves = done.filter(|change| gives_up_a_node(&change.list));
+        let ago = moves.map(|change| change.announced).min()?;
+        let unmet = nodes.iter().filter(|node| node.id().is_none());
+        let nodes: Vec<_> = unmet.map(|node| node.name().to_owned()).collect();
+        (!nodes.is_empty()).then_some(Self { nodes, ago })
+    }
+
+    /// What stands behind the names of the nodes.
+    pub(crate) fn what(&self) -> String {
+        format!(
+            "it may have moved: clients changed their list {}, and gave up a node",
+            ago(self.ago)
+        )
+    }
+}
+
+/// Whether the next list of a change lacks a node of the present one.
+fn gives_up_a_node(change: &str) -> bool {
+    let (present, next) = change.split_once(" > ").unwrap_or_default();
+    let (_, ids) = present.split_once(" of ").unwrap_or_default();
+    ids.split(' ').any(|id| !next.contains(id))
+}
+
 /// The clients that use another list of nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Others {

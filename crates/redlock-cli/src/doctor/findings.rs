@@ -7,7 +7,7 @@ use redlock_console::output::short;
 use redlock_quorum::{Persistence, Settings, TlsCause};
 
 use super::tuning;
-use crate::node_lists::with_names;
+use crate::node_lists::{Moved, with_names};
 use crate::run::other_lists::OtherList;
 use crate::surveyed::{Expiring, SurveyedNode};
 
@@ -49,12 +49,14 @@ pub(super) fn note(nodes: Vec<String>, what: String, advice: impl Into<String>) 
 pub(super) fn of(
     nodes: &[SurveyedNode],
     others: &[OtherList],
+    moved: Option<Moved>,
     settings: &Settings,
     longest_max_ttl: Duration,
     skew: Option<Duration>,
 ) -> Vec<Finding> {
     let mut findings: Vec<_> = nodes.iter().filter_map(lost_vote).collect();
     findings.extend(others.iter().map(|other| of_other_list(other, nodes)));
+    findings.extend(moved.map(|moved| note(moved.nodes.clone(), moved.what(), Moved::ADVICE)));
     findings.extend(expiring(nodes));
     findings.extend(eviction(nodes));
     findings.extend(forgetful(nodes, settings.quarantine()));

@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use findings::{Finding, Severity};
 
+use crate::node_lists::Moved;
 use crate::run::other_lists;
 use crate::surveyed::{self, SurveyedNode, are_quorum};
 use crate::watch::{View, WatchArgs};
@@ -146,7 +147,9 @@ async fn examine(redlock: &Redlock, settings: &Settings, sample: Duration) -> Ex
         Ok(()) | Err(_) => None,
     };
     let others = other_lists::in_use(&redlock.nodes(), settings);
-    let findings = findings::of(&nodes, &others, settings, redlock.longest_max_ttl(), skew);
+    let moved = Moved::among(&redlock.nodes());
+    let longest = redlock.longest_max_ttl();
+    let findings = findings::of(&nodes, &others, moved, settings, longest, skew);
     let voting = nodes.iter().filter(|node| node.votes()).count();
     let lost = settings.nodes() - voting;
     let quorum = Quorum {

@@ -129,3 +129,25 @@ fn nodes_forget_nobody_who_is_there() {
     service.finish().ends(0);
     scene.run(&forget).ends(0);
 }
+
+/// The bug: a host that was forgotten in a change was told to start the node that the others had given up, and that there
+/// was nothing to do.
+#[test]
+fn a_host_with_the_former_list_is_told_that_a_node_may_have_moved() {
+    let scene = Scene::new(4);
+    let former = lists(&scene, [0, 1, 2], &[]);
+    let both = lists(&scene, [0, 1, 2], &[0, 1, 3]);
+    eventually("the change is done", || {
+        job(&scene, &both);
+        scene.run(&format!("members {both}")).code == 0
+    });
+    let next = lists(&scene, [0, 1, 3], &[]);
+    job(&scene, &next);
+    scene.kill(&[2]);
+    let moved = format!("…{}…it may have moved…Compare `nodes`…", scene.name(2));
+    scene.run(&format!("members {former}")).prints(0, &moved);
+    let doctor = format!("doctor --sample=0s {former}");
+    scene.run(&doctor).prints(1, &moved);
+    let steady = "…steady: Nothing to do…";
+    scene.run(&format!("members {next}")).prints(0, steady);
+}
