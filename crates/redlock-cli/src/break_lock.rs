@@ -30,6 +30,8 @@ Examples:
 
 const MEANING: &str = "\
 The holder continues until it notices, and until then it and the next holder may work at the same time.";
+/// In the place of [`MEANING`], for locks that are only left taken.
+const MEANING_AFTER_END: &str = "Nobody works under it. The next host that starts the job, or still waits for it, runs it again.";
 
 /// The options of `redlock break`. Has no `Debug`, because URLs hold passwords.
 #[derive(clap::Args)]
@@ -126,7 +128,13 @@ impl Change for Break {
                 told += &format!("{}\n", medium.fill("  ", &other));
             }
         }
-        (!told.is_empty()).then(|| told + &medium.fill("", MEANING))
+        let mut meant = before.iter().filter(|target| self.is_to_break(target));
+        let meaning = if meant.all(Target::has_ended) {
+            MEANING_AFTER_END
+        } else {
+            MEANING
+        };
+        (!told.is_empty()).then(|| told + &medium.fill("", meaning))
     }
 
     /// Others who have come since keep the lock, and are shown if the lock is theirs alone now.
@@ -235,6 +243,11 @@ fn is_among(holder: &Holder, former: &[Holder]) -> bool {
 }
 
 impl Target {
+    /// Whether its holder has said that the work is over.
+    fn has_ended(&self) -> bool {
+        matches!(self.before.state(), LockState::Held(holder) if holder.ended().is_some())
+    }
+
     /// Whether any node has readers, be they a quorum or not.
     fn has_readers(&self) -> bool {
         self.before

@@ -242,6 +242,20 @@ fn only_the_holder_that_was_shown_is_broken() {
     }
 }
 
+/// The bug: "the holder continues until it notices" of a job that had ended.
+#[test]
+fn only_a_holder_that_still_works_is_said_to_continue() {
+    let scene = Scene::new(3);
+    scene.run("run --hold-at-least=1h ended -- false").ends(1);
+    let _holder = scene.holder("run --hold-at-least=1h runs", "ready");
+    for (key, meaning) in [("ended", "…Nobody works…"), ("runs", "…holder continues…")] {
+        let mut breaking = scene.talk(&format!("break {key}"));
+        breaking.hear("[y/N]", 1);
+        breaking.say("n\n");
+        assert_like(&breaking.finish(1), meaning);
+    }
+}
+
 /// The order of events: `break` shows one of two readers and asks; another one comes; the answer is yes.
 #[test]
 fn who_has_come_beside_those_that_were_shown_stays() {
