@@ -74,6 +74,12 @@ impl Skipping {
                 by_whom(kind, &found, taken)
             ),
             Some(Blocker {
+                holder, freed_by, ..
+            }) if holder.remaining().is_none() => format!(
+                "{}; nothing was run. If it is data of an application, give the lock another name. Otherwise `{freed_by}` removes it",
+                by_whom(kind, &found, taken)
+            ),
+            Some(Blocker {
                 holder,
                 freed_by,
                 is_of_earlier_run: true,
@@ -95,6 +101,8 @@ impl Skipping {
         };
         let audience = match blocker {
             Some(blocker) if blocker.is_of_earlier_run => Audience::Everybody,
+            // No later run would get the lock either.
+            Some(blocker) if blocker.holder.remaining().is_none() => Audience::Everybody,
             _ => Audience::Terminal,
         };
         Failure::Held {

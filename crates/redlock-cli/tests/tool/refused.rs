@@ -32,6 +32,10 @@ fn data_of_an_application_is_told_even_if_a_conflict_is_a_success() {
     scene
         .run("run --no-wait --conflict-exit-code=0 k -- touch ran")
         .tells(0, "redlock: \"k\" is no lock: …");
+    scene.redis(0, "SET text value");
+    scene
+        .run("run --no-wait --conflict-exit-code=0 text -- touch ran")
+        .tells(0, "…its key does not expire; nothing was run…");
     assert!(!scene.has("ran"));
 }
 
