@@ -11,7 +11,7 @@ use std::time::Duration;
 use redlock_console::output::{self, Format, Medium};
 use redlock_console::settings::{NodeArgs, after_help, checked, duration_of};
 use redlock_console::{Exit, Failure};
-use redlock_quorum::{LockError, Redlock, Settings};
+use redlock_quorum::{LockError, Settings};
 use serde_json::Value;
 
 use findings::{Finding, Severity};
@@ -116,9 +116,8 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
         prometheus,
     } = args;
     let settings = checked(nodes.builder().only_looks())?;
-    let redlock = settings.clone().connect().await;
     if prometheus {
-        let examined = examine(&redlock, &settings, sample).await;
+        let examined = examine(&settings, sample).await;
         let Examined {
             nodes,
             findings,
@@ -128,11 +127,13 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
         output::print(&prometheus::as_gauges(nodes, findings, *quorum))?;
         return Ok(examined.exit());
     }
-    let look = async || Ok(examine(&redlock, &settings, sample).await);
+    let look = async || Ok(examine(&settings, sample).await);
     watch.show(format, look).await
 }
 
-async fn examine(redlock: &Redlock, settings: &Settings, sample: Duration) -> Examined {
+/// Connects each time, because a client learns the facts of a node when it connects.
+async fn examine(settings: &Settings, sample: Duration) -> Examined {
+    let redlock = settings.clone().connect().await;
     let earlier = redlock.survey().await;
     tokio::time::sleep(sample).await;
     let surveys = redlock.survey().await;

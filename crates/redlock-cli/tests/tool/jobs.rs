@@ -165,6 +165,17 @@ fn a_watched_list_is_one_screen_that_stays() {
     plain.end(Signal::INT, 130);
 }
 
+/// The bug: the screen kept uptime and settings of the nodes as they were at its start.
+#[test]
+fn a_watching_doctor_sees_that_a_setting_was_changed() {
+    let scene = Scene::new(1);
+    let doctor = scene.start("doctor --watch --json --sample=0s");
+    doctor.prints("\"durable\":true");
+    scene.redis(0, "CONFIG SET appendfsync everysec");
+    doctor.prints("\"durable\":false");
+    doctor.end(Signal::INT, 130);
+}
+
 /// Those who know other tools type what these call it.
 #[test]
 fn names_of_other_tools_lead_to_ours() {
