@@ -135,15 +135,25 @@ fn screen(text: &str, width: usize, rows: usize) -> String {
     let left_out = lines.len() - first - last;
     let mut screen = "\u{1b}[H".to_owned();
     for line in &lines[..first] {
-        let _ = writeln!(screen, "{line}\u{1b}[K");
+        screen += &drawn_over(line, width);
     }
     if left_out > 0 {
         let _ = writeln!(screen, "... {left_out} lines ...\u{1b}[K");
     }
     for line in &lines[lines.len() - last..] {
-        let _ = writeln!(screen, "{line}\u{1b}[K");
+        screen += &drawn_over(line, width);
     }
     screen + "\u{1b}[J"
+}
+
+/// A line that erases the rest of its row. Behind a full row the cursor stays on the last character, which xterm would
+/// erase.
+fn drawn_over(line: &str, width: usize) -> String {
+    if !line.is_empty() && shown_chars(line).is_multiple_of(width) {
+        format!("{line}\n")
+    } else {
+        format!("{line}\u{1b}[K\n")
+    }
 }
 
 /// How many lines with these heights fit into so many rows.
@@ -168,6 +178,12 @@ fn shown_chars(line: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_row_keeps_its_last_character() {
+        let drawn = "\u{1b}[Habc\nd\u{1b}[K\n\u{1b}[K\n\u{1b}[J";
+        assert_eq!(screen("abc\nd\n\n", 3, 9), drawn);
+    }
 
     #[test]
     fn a_screen_is_never_higher_than_the_terminal() {
