@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use super::intervals::observe_every;
+use super::node_list::ChangeProgress;
 use super::quarantine::NodeView;
 use super::record::{Record, micros};
 use crate::types::Ttl;
@@ -39,7 +40,8 @@ impl Announced {
         let before = &*known.record;
         let is_as_before = record.memory_since == before.memory_since
             && record.evicted == before.evicted
-            && record.lists.keys().eq(before.lists.keys());
+            && record.lists.keys().eq(before.lists.keys())
+            && progress(record).eq(progress(before));
         let has_looked_lately = now.abs_diff(known.reading.clock) < micros(every * OBSERVES_AFTER);
         // Our own observations write the time `known.reading.clock` or `now`.
         let is_theirs = |last: u64| {
@@ -65,4 +67,9 @@ impl Announced {
         let share = u32::from(random as u8);
         every * least + every * (most - least) * share / 256
     }
+}
+
+/// How far each change of lists has got.
+fn progress(record: &Record) -> impl Iterator<Item = ChangeProgress> {
+    record.lists.values().map(|used| used.progress)
 }
