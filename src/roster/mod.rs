@@ -62,6 +62,7 @@ struct Member {
     /// Whether the node's answers count, for each [`Purpose`], by what is known of all nodes.
     standings: [Standing; 2],
     kept_by: KeptBy,
+    was_down: bool,
 }
 
 fn wall_clocks(members: &[Member], now: Moment) -> impl Iterator<Item = (NodeId, u64)> {
@@ -288,10 +289,17 @@ impl Roster {
         record: Option<&Record>,
         reading: ClockReading,
     ) -> Observation<'a> {
-        self.handle_reading(node, reading);
-        let list = self.list.with(NamedNodes::clone);
+        let ours = self.list.with(NamedNodes::clone);
         self.members.with(|members| {
             let own = &members[node.0];
+            // Our list lacks a node that we only meet now. It need not know that list while no other node does.
+            let mut met = members.iter().filter_map(|member| member.known.as_ref());
+            let is_early = own.known.is_none() && met.all(|known| known.told.is_empty());
+            let list = if is_early {
+                NamedNodes::default()
+            } else {
+                ours
+            };
             let others = members.iter().enumerate().filter(|(i, _)| *i != node.0);
             let known = others.clone();
             let known = known.filter_map(|(i, other)| Some((NodeId(i), other.known.as_ref()?)));
@@ -331,6 +339,30 @@ impl Roster {
         })
     }
 
+    /// Lets the last observation of `node` count for our present list, if it would have written nothing with that list either.
+    /// So a client that joins others needs one observation of each node. Returns when the next one is due.
+    pub(crate) fn announce_by_last(&self, node: NodeId, now: Moment) -> Option<Moment> {
+        let known = self.members.with(|members| members[node.0].up().cloned())?;
+        let due = known.reading.sent + observe_every(self.guard.max_ttl);
+        let look = Observation {
+            now: known.reading.clock,
+            ..self.announcement(node, Some(&known.record), known.reading)
+        };
+        if due <= now || known.is_kept_out || !known.record.has_all_of(&look) {
+            return None;
+        }
+        let told = look.list.clone();
+        self.handle_observed(node, NodeView { told, ..known }, &look);
+        Some(due)
+    }
+
+    /// Returns when each node was met, or an attempt to connect to it has failed. Cancel safe.
+    pub(crate) async fn all_tried(&self) {
+        let is_tried = |member: &Member| member.known.is_some() || member.was_down;
+        let all_tried = self.members.wait_for(|all| all.iter().all(is_tried));
+        all_tried.await;
+    }
+
     /// Handles an observation of a node, with the record as it was written.
     pub(crate) fn handle_observed(
         &self,
@@ -363,6 +395,9 @@ impl Roster {
             member.others = others;
             member.kept_by = if is_kept { KeptBy::Both } else { KeptBy::Us };
             let mut known = self.judge(members);
+            // Another node may have been observed since.
+            let readings = known.iter().flatten().map(|known| known.reading.received);
+            let now = readings.fold(now, Moment::max);
             for known in known.iter_mut().flatten() {
                 known.is_up = self.follows(known, now);
             }
@@ -385,7 +420,8 @@ impl Roster {
             if is_news {
                 self.judge(members);
             }
-            is_news
+            let was_down = std::mem::replace(&mut members[node.0].was_down, true);
+            is_news || !was_down
         });
     }
 

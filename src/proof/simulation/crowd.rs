@@ -124,3 +124,31 @@ async fn many_clients_start_at_servers_that_have_just_restarted() {
     assert_eq!(crowd.connects(), 1);
     drop(clients);
 }
+
+/// The first observation shows that another client has announced the same list, so a second one would write nothing. That is
+/// not so for a client with another list.
+#[tokio::test(start_paused = true)]
+async fn a_client_that_joins_others_has_votes_after_one_observation() {
+    const WAY: Duration = Duration::from_millis(10);
+    let crowd = Crowd::new();
+    let first = crowd.connect(0).await;
+    first.ready(TTL * 3).await.unwrap();
+    let roster = &first.coordinator.nodes.roster;
+    roster.changed_since(roster.version()).await;
+    for node in 0..NODES {
+        let wire = crowd.internet.wire((1, node));
+        wire.change(|wire| (wire.shortest, wire.longest) = (WAY, WAY));
+    }
+    let began = first.coordinator.nodes.now();
+    let second = crowd.connect(1).await;
+    assert!(second.has_quorum());
+    for known in second.coordinator.nodes.roster.known() {
+        // The connection and the greeting take two round trips at most.
+        assert!(known.unwrap().reading.sent < began + WAY * 5);
+    }
+    let of_all = Crowd::builder().quorum(NODES);
+    let _third = crowd.connect_with(2, of_all).await;
+    let fourth = crowd.connect(3).await;
+    let nodes = fourth.nodes();
+    assert!(nodes.iter().all(|node| node.lists().len() == 2));
+}

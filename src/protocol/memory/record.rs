@@ -186,20 +186,18 @@ impl Record {
         record.handle_clock(look.now);
         record.handle_process(look);
         record.handle_eviction(look);
-        // A client that only looks holds no lease, and may name any nodes. So it writes only what it sees of
-        // this node.
-        if look.only_looks || look.is_kept_out {
-            record.forget_announced(look.now);
-        } else {
-            record.handle_announcement(look);
-            record.handle_retention(look);
-            record.handle_list(look);
-            record.handle_others(look, old);
-        }
+        record.handle_client(look, old);
         if old != Some(&record) {
             record.sequence += 1;
         }
         record
+    }
+
+    /// Whether the record has all that a client tells with this observation. What the node says of itself is not compared.
+    pub(crate) fn has_all_of(&self, look: &Observation<'_>) -> bool {
+        let mut record = self.clone();
+        record.handle_client(look, Some(self));
+        record == *self && look.lacks.is_empty() && !look.is_copy && !look.is_kept_out
     }
 
     /// Returns the record without the announcements of clients: their node lists, their `max_ttl`s, and the
@@ -357,6 +355,19 @@ impl Record {
             self.evicted = Some(look.now);
         }
         self.evicted_keys = look.evicted_keys;
+    }
+
+    fn handle_client(&mut self, look: &Observation<'_>, old: Option<&Self>) {
+        // A client that only looks holds no lease, and may name any nodes. So it writes only what it sees of
+        // this node.
+        if look.only_looks || look.is_kept_out {
+            self.forget_announced(look.now);
+        } else {
+            self.handle_announcement(look);
+            self.handle_retention(look);
+            self.handle_list(look);
+            self.handle_others(look, old);
+        }
     }
 
     fn handle_announcement(&mut self, look: &Observation<'_>) {
