@@ -41,8 +41,8 @@ pub(super) struct Stored {
     pub(super) record: Option<Record>,
     /// Whether an operator declared the node new; true even before there is a record.
     pub(super) is_declared: bool,
-    /// The fields that the next record replaces, also those of an incomplete one.
-    replaced: Texts,
+    /// The fields of an incomplete record, which the next one replaces.
+    remains: Texts,
 }
 
 pub(super) fn read() -> Question {
@@ -56,8 +56,8 @@ impl Stored {
             ["id", "sequence"].map(|name| get(&fields, name).unwrap_or_default().to_owned());
         let record = record(&fields);
         let is_declared = get(&fields, "declared").is_some();
-        let replaced = match &record {
-            Some(record) => texts(record),
+        let remains = match &record {
+            Some(_) => Texts::new(),
             None => fields
                 .into_iter()
                 .filter(|(name, _)| is_ours(name))
@@ -67,7 +67,7 @@ impl Stored {
             version,
             record,
             is_declared,
-            replaced,
+            remains,
         })
     }
 }
@@ -347,7 +347,9 @@ impl Stored {
         if self.record.as_ref() == Some(record) {
             return Ok(RecordWrite::Written);
         }
-        let (gone, changed) = changes(&self.replaced, texts(record));
+        let replaced = self.record.as_ref().map(texts);
+        let replaced = replaced.as_ref().unwrap_or(&self.remains);
+        let (gone, changed) = changes(replaced, texts(record));
         let part = Part::new(&WRITE_RECORD, 256).key(&internal_key(RECORD));
         let part = self.version.iter().fold(part, Part::arg);
         let part = gone.iter().fold(part.arg(gone.len() as u64), Part::arg);
@@ -573,7 +575,7 @@ mod tests {
         let stored = Stored::parse(&Value::Map(fields.into())).unwrap();
         assert!(stored.is_declared);
         assert_eq!(
-            stored.replaced.into_keys().collect::<Vec<_>>(),
+            stored.remains.into_keys().collect::<Vec<_>>(),
             ["declared", "ttl:5"]
         );
     }
