@@ -21,7 +21,7 @@ pub(super) enum KeptBy {
 }
 
 impl Roster {
-    pub(crate) fn announced(&self) -> Announced {
+    fn announced(&self) -> Announced {
         Announced {
             max_ttl: self.guard.max_ttl,
             retention: self.terms.retention,
@@ -50,13 +50,33 @@ impl Roster {
     pub(crate) fn leaves_out(&self, node: NodeId, now: Moment) -> bool {
         let mut leaves_out = false;
         self.members.change_if(|members| {
-            leaves_out = members[node.0].up().is_some() && self.doze(members, now);
+            let known = members[node.0].up();
+            let may = known.is_some_and(|known| now < self.announced().dozes_until(known));
+            leaves_out = may && self.doze(members, now);
             if leaves_out {
                 members[node.0].kept_by = KeptBy::Another;
             }
             false
         });
         leaves_out
+    }
+
+    /// Whether a client that dozes reads the record of `node` now. The connected nodes take turns, because a client that has
+    /// gone is missed on each of them.
+    pub(crate) fn takes_turn(&self, node: NodeId, now: Moment) -> bool {
+        let mut takes_turn = false;
+        self.members.change_if(|members| {
+            let connected = members.iter().filter(|member| member.up().is_some());
+            let reads: Vec<_> = connected.map(Member::last_read).collect();
+            let is_next = reads.iter().min() == Some(&members[node.0].last_read());
+            let pause = self.announced().pause();
+            takes_turn = is_next && reads.iter().all(|read| *read + pause <= now);
+            if takes_turn {
+                members[node.0].read = now;
+            }
+            false
+        });
+        takes_turn
     }
 
     /// Whether the client has left out an observation of `node` since the last one.
@@ -95,5 +115,13 @@ impl Roster {
         let order = Ordering::Relaxed;
         let dozes = self.used.compare_exchange(used, DOZES, order, order);
         dozes.is_ok()
+    }
+}
+
+impl Member {
+    /// When we last asked for the node's record.
+    fn last_read(&self) -> Moment {
+        let observed = self.known.as_ref().map(|known| known.reading.sent);
+        self.read.max(observed.unwrap_or_default())
     }
 }

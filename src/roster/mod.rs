@@ -62,6 +62,8 @@ struct Member {
     /// Whether the node's answers count, for each [`Purpose`], by what is known of all nodes.
     standings: [Standing; 2],
     kept_by: KeptBy,
+    /// When we last read the record while we dozed.
+    read: Moment,
     was_down: bool,
 }
 

@@ -3,7 +3,7 @@
 //! An observation costs a node ten times as much as a reading of its record. Of many idle clients that announce the same,
 //! one is enough to keep the record: it notes evictions, lost durability and the distances of the clocks, and keeps the
 //! list in use. The client that wrote last finds nobody else who did, so one client always stays awake. The others only
-//! read the record now and then, and wake up when that client has gone.
+//! read a record now and then, and wake up when that client has gone.
 //!
 //! No lock rests on this. The observations of a client that dozes get too old, so it has no votes until it has looked again.
 
@@ -13,13 +13,14 @@ use super::intervals::observe_every;
 use super::node_list::ChangeProgress;
 use super::quarantine::NodeView;
 use super::record::{Record, micros};
-use crate::types::Ttl;
+use crate::types::{Moment, Ttl};
 
 /// For how many observation intervals the announcement of another client shows that this client is still there.
 const FRESH_FOR: u32 = 2;
-/// After how many intervals a client that dozes reads the record: at least and at most. With [`FRESH_FOR`] that is less
-/// than the eight intervals after which a list is out of use, so a list keeps its age when the awake client dies.
-const READS_AFTER: (u32, u32) = (3, 5);
+/// After how many intervals a client that dozes reads the record of its next node. It may be one
+/// interval late. With [`FRESH_FOR`] that is less than the eight intervals after which a list is out of use, so a list keeps
+/// its age when the awake client dies.
+const READS_AFTER: u32 = 4;
 /// After how many intervals a client that dozes observes the nodes all the same: two minutes by default. A record does
 /// not tell every reason for which a node has no vote.
 const OBSERVES_AFTER: u32 = 48;
@@ -42,7 +43,6 @@ impl Announced {
             && record.evicted == before.evicted
             && record.lists.keys().eq(before.lists.keys())
             && progress(record).eq(progress(before));
-        let has_looked_lately = now.abs_diff(known.reading.clock) < micros(every * OBSERVES_AFTER);
         // Our own observations write the time `known.reading.clock` or `now`.
         let is_theirs = |last: u64| {
             known.reading.clock < last && last < now && now - last <= micros(every * FRESH_FOR)
@@ -53,19 +53,19 @@ impl Announced {
             longest > self.retention || longest == self.retention && is_theirs(last)
         });
         is_as_before
-            && has_looked_lately
             && list.is_some_and(|list| is_theirs(list.last))
             && length.is_some_and(|length| is_theirs(length.last))
             && keeps_tokens
     }
 
-    /// How long a client that dozes waits before it reads the record. Random, so that one of many is the first to notice that
-    /// the awake client has gone.
-    pub(crate) fn pause(self, random: u128) -> Duration {
-        let every = observe_every(self.max_ttl);
-        let (least, most) = READS_AFTER;
-        let share = u32::from(random as u8);
-        every * least + every * (most - least) * share / 256
+    /// When a client that dozes observes the node again, all the same.
+    pub(crate) fn dozes_until(self, known: &NodeView) -> Moment {
+        known.reading.sent + observe_every(self.max_ttl) * OBSERVES_AFTER
+    }
+
+    /// How long a client that dozes waits between two readings of records.
+    pub(crate) fn pause(self) -> Duration {
+        observe_every(self.max_ttl) * READS_AFTER
     }
 }
 
