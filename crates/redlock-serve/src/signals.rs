@@ -25,7 +25,7 @@ impl Signals {
                 Reply::Int(1)
             }
             ("LTRIM", [_, _, _]) => Reply::ok(),
-            ("DEL" | "EXPIRE" | "PEXPIRE", [key, ..]) if key != lock => {
+            ("DEL", [key]) | ("EXPIRE" | "PEXPIRE", [key, _]) if key != lock => {
                 self.others.push(request.to_vec());
                 return Some(Reply::Int(1));
             }

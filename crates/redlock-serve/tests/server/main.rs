@@ -504,6 +504,7 @@ fn a_script_may_tell_others_that_it_releases_the_lock() {
         a: SET k me NX PX 60000 => +OK
         a: EVAL 'redis.call("lpush",KEYS[2],ARGV[1]) return redis.call("del",KEYS[1])' 2 k queue job-7 => -REFUSED…'LPUSH'
         a: EVAL 'redis.call("del",KEYS[2]) return redis.call("del",KEYS[1])' 2 k l => -REFUSED…one lock
+        a: EVAL 'redis.call("del",KEYS[2],KEYS[3]) redis.call("lpush",KEYS[2],1) return redis.call("del",KEYS[1])' 3 k signal l => -REFUSED…one lock
         a: EVAL 'return redis.call("publish",ARGV[1],KEYS[1])' 1 k channel => -REFUSED…'PUBLISH'
         a: DEL k => :1"#;
     play(&mut [Scene::new().client()], conversation);
