@@ -11,8 +11,9 @@ use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// How many locks are remembered at least, for all connections together; twice as many at most, which is some
-/// 20 MB. A late `DEL` for an older one ends the next holder's lock, as on one Redis.
+/// How many entries are kept at least; twice as many at most, which is some 20 MB. A lock has one for its connection
+/// and one for its host, until it is released. A late `DEL` for an older lock ends the next holder's lock, as on one
+/// Redis.
 const REMEMBERED: usize = 50_000;
 
 /// A lock that a connection took or read.
@@ -67,6 +68,17 @@ impl LastLocks {
         locks.old.remove(&place);
     }
 
+    /// Forgets a lock, unless a later one has taken its place.
+    pub(crate) fn forget_ended(&self, whose: Whose, name: &str, ended: &LastLock) {
+        let Generations { young, old } = &mut *self.lock();
+        let place = (whose, name.to_owned());
+        for locks in [young, old] {
+            if locks.get(&place) == Some(ended) {
+                locks.remove(&place);
+            }
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Generations> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -90,6 +102,7 @@ mod tests {
         locks.put(Whose::Connection(1), "k", lock("a"));
         locks.put(Whose::Connection(2), "k", lock("b"));
         locks.put(Whose::Connection(1), "k", lock("c"));
+        locks.forget_ended(Whose::Connection(1), "k", &lock("a"));
         assert_eq!(locks.get(Whose::Connection(1), "k"), Some(lock("c")));
         for name in 0..3 * REMEMBERED {
             locks.put(Whose::Connection(3), &name.to_string(), lock("d"));

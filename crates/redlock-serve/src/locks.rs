@@ -100,9 +100,12 @@ impl Lock {
 
     /// Whether a client on the same host has taken the lock through this server.
     fn is_of_this_host(&self, token: &str) -> bool {
+        self.last_of_host().is_some_and(|last| last.token == token)
+    }
+
+    fn last_of_host(&self) -> Option<LastLock> {
         let whose = Whose::Host(self.client.host);
-        let last = self.locks().last.get(whose, &self.name);
-        last.is_some_and(|last| last.token == token)
+        self.locks().last.get(whose, &self.name)
     }
 
     fn draft<'a>(&'a self, found: Option<&'a Held>) -> Draft<'a> {
@@ -347,6 +350,8 @@ impl Lock {
         if held.owner == Owner::Other {
             return Ok(false);
         }
+        // Before the release, after which another thread of the host may take the next lock.
+        let of_host = self.last_of_host();
         let releasing = release(self.lock.clone(), held.clone(), self.last());
         let mut releasing = Box::pin(releasing);
         let released = match self.in_time(&mut releasing).await {
@@ -363,6 +368,10 @@ impl Lock {
         if is_released {
             self.turn.attempts.handle_released(now());
             self.forget_last();
+            if let Some(ended) = of_host {
+                let host = Whose::Host(self.client.host);
+                self.locks().last.forget_ended(host, &self.name, &ended);
+            }
         }
         Ok(is_released)
     }
@@ -409,6 +418,7 @@ impl Lock {
                 let host = Whose::Host(self.client.host);
                 self.locks().last.put(host, &self.name, lock.clone());
                 self.put_last(lock);
+                self.locks().left.handle_answer(now);
                 *finding = found(now, Ok(()));
                 return Ok(true);
             }
@@ -527,4 +537,53 @@ fn value_of(token: &str) -> Vec<u8> {
 )]
 pub(crate) fn now() -> Instant {
     Instant::now()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use redlock_quorum::testing::InProcessCluster;
+
+    use super::*;
+    use crate::{Options, Shared};
+
+    /// The lock `job` for a client of a new server.
+    async fn job(cluster: &InProcessCluster) -> Lock {
+        let client = Client {
+            server: Shared::new(cluster.connect().await, Options::default()),
+            connection: 1,
+            host: Ipv4Addr::LOCALHOST.into(),
+        };
+        client.lock(b"job").unwrap()
+    }
+
+    async fn is_done(lock: &Lock, command: &str) -> bool {
+        let request = command.split(' ').map(Vec::from).collect();
+        [Ok(Reply::ok()), Ok(Reply::Int(1))].contains(&lock.run(&request).await)
+    }
+
+    /// The bug: the host's entry stayed after the release. Names that were used once pushed out the lock of a late
+    /// holder, whose `DEL` then ended the lock of another host.
+    #[tokio::test(start_paused = true)]
+    async fn a_released_lock_takes_no_room_from_those_that_are_held() {
+        let cluster = InProcessCluster::new();
+        let lock = job(&cluster).await;
+        assert!(is_done(&lock, "SET job me NX EX 5").await);
+        assert!(lock.last_of_host().is_some());
+        assert!(is_done(&lock, "DEL job").await);
+        assert_eq!([lock.last(), lock.last_of_host()], [None, None]);
+    }
+
+    /// The bug: only a release ended an outage. A server whose clients let their locks run out said at its end that too
+    /// few nodes answer, waited for them, and named the locks of an outage long ago.
+    #[tokio::test(start_paused = true)]
+    async fn a_lock_that_is_taken_shows_that_an_outage_is_over() {
+        let cluster = InProcessCluster::new();
+        let lock = job(&cluster).await;
+        let long_ago = now().checked_sub(Duration::from_secs(5)).unwrap();
+        lock.locks().left.add("asked", long_ago);
+        assert!(is_done(&lock, "SET job me NX EX 5").await);
+        assert!(lock.locks().left.names().is_empty());
+    }
 }
