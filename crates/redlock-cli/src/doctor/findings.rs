@@ -6,7 +6,7 @@ use std::time::Duration;
 use redlock_console::output::short;
 use redlock_quorum::{Persistence, Settings, TlsCause};
 
-use super::tuning;
+use super::{crowded, tuning};
 use crate::node_lists::{Moved, with_names};
 use crate::run::other_lists::OtherList;
 use crate::surveyed::{Expiring, SurveyedNode};
@@ -62,6 +62,7 @@ pub(super) fn of(
     findings.extend(forgetful(nodes, settings.quarantine()));
     findings.extend(not_tried(nodes));
     findings.extend(tuning::findings(nodes, settings, longest_max_ttl, skew));
+    findings.extend(crowded::findings(nodes));
     findings.sort_by_key(|finding| finding.severity);
     findings
 }

@@ -1,6 +1,7 @@
 //! `redlock doctor`: examines the nodes, and says what to do.
 
 mod clocks;
+mod crowded;
 mod findings;
 mod prometheus;
 mod result;

@@ -275,6 +275,20 @@ fn a_user_who_may_not_lock_is_told_so() {
     assert!(!text.contains(told), "{text}");
 }
 
+#[test]
+fn a_node_that_soon_refuses_clients_is_a_problem() {
+    let scene = Scene::new(1);
+    scene.redis(0, "CONFIG SET maxclients 100");
+    let connect = |_| std::net::TcpStream::connect(("127.0.0.1", scene.cluster.port(0))).unwrap();
+    let _clients: Vec<_> = (0..80).map(connect).collect();
+    let result = scene.run("doctor --sample=0s --json").json(1);
+    let findings = result["findings"].to_string();
+    assert!(
+        findings.contains("refuses more than 100 (maxclients)"),
+        "{findings}"
+    );
+}
+
 /// Each node refuses in a way of its own, and the doctor says of each what the table says.
 #[test]
 fn refusals_are_told_as_in_the_table_of_messages() {

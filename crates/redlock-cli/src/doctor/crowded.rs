@@ -1,0 +1,63 @@
+//! Whether nodes have nearly as many clients as they serve. Pure.
+
+use redlock_quorum::NodeFacts;
+
+use super::findings::{Finding, note, problem};
+use crate::surveyed::SurveyedNode;
+
+/// How many clients a node serves: they take a third of its core when all use locks. docs/nodes.md has the costs.
+const SERVED: u64 = 3000;
+
+pub(super) fn findings(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
+    nodes.iter().filter_map(|node| {
+        let allowed = node.facts.as_ref().and_then(NodeFacts::max_clients);
+        finding(&node.name, node.measured.as_ref()?.clients, allowed)
+    })
+}
+
+fn finding(node: &str, clients: u64, allowed: Option<u64>) -> Option<Finding> {
+    let nodes = vec![node.to_owned()];
+    if let Some(allowed) = allowed.filter(|allowed| is_near(clients, *allowed)) {
+        return Some(problem(
+            nodes,
+            format!("it has {clients} connections, and refuses more than {allowed} (maxclients)"),
+            "Raise maxclients, and with it the limit of open files. CLIENT LIST shows who is connected.",
+        ));
+    }
+    is_near(clients, SERVED).then(|| {
+        note(
+            nodes,
+            format!(
+                "it has {clients} connections, and a node should have {SERVED} clients at most"
+            ),
+            "Share one client in each process, or give a part of your services their own nodes.",
+        )
+    })
+}
+
+/// A fifth is left for a rollout, in which old and new processes run together.
+fn is_near(clients: u64, limit: u64) -> bool {
+    clients >= limit - limit / 5
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::findings::Severity;
+    use super::*;
+
+    #[test]
+    fn a_warning_comes_before_each_limit() {
+        let table = [
+            (79, Some(100), None),
+            (80, Some(100), Some(Severity::Problem)),
+            (2399, None, None),
+            (2400, None, Some(Severity::Note)),
+            (2400, Some(10_000), Some(Severity::Note)),
+            (8000, Some(10_000), Some(Severity::Problem)),
+        ];
+        for (clients, allowed, expected) in table {
+            let severity = finding("a", clients, allowed).map(|finding| finding.severity);
+            assert_eq!(severity, expected, "{clients} of {allowed:?}");
+        }
+    }
+}
