@@ -18,7 +18,7 @@ export RUST_TEST_THREADS ?= 10
 # `idna_adapter` is pinned to 1.0.0 in Cargo.lock: later ones bring some twenty crates of Unicode tables for host names.
 MAX_CRATES := 60
 
-.PHONY: help setup tool demo test check deep fmt clippy features doc crates patch locks pasted api released foreign chaos planted servers matrix model \
+.PHONY: help setup tool demo test check deep fmt clippy features doc crates patch locks pasted api package released foreign chaos planted servers matrix model \
 	schedules sim sim-bugs fuzz bench counts docker-image docker-up docker-down docker-test
 .DEFAULT_GOAL := help
 
@@ -74,6 +74,10 @@ api: ## see that the public API still has all that was released; RECORD=1 adds t
 	RUSTDOC=$(CURDIR)/scripts/rustdoc-json.sh RUSTDOCFLAGS="-Z unstable-options --output-format json" \
 		$(CARGO) doc --quiet --no-deps --lib $(TESTED)
 	$(CARGO) test --quiet $(TESTED) --test api
+
+# `cargo package -p` alone looks for the other members in the registry, which has them only after their release.
+package: ## pack the crates in the order of publishing into target/package, and build each from its package; publishes nothing
+	$(CARGO) package --locked --workspace --exclude redlock-bench --exclude redlock-examples --exclude redlock-foreign $(ARGS)
 
 patch:
 	git apply --check tests/planted.patch
