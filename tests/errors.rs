@@ -8,7 +8,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use redlock_quorum::testing::{InProcessCluster, contended, no_quorum};
-use redlock_quorum::{LockError, Loss, Redlock, RunError, SettingsError};
+use redlock_quorum::{Guard, LockError, Loss, Redlock, RunError, SettingsError};
 
 const WAIT: Duration = Duration::from_secs(5);
 /// Long enough to be renewed in time although the machine stands still for a while. A renewal, after a third
@@ -132,6 +132,47 @@ async fn run_tells_the_whole_chain_of_its_body() {
         paid.to_string(),
         "marking the invoice as paid: no such table"
     );
+}
+
+/// The bug: the README promised one error, and `?` refused those of `ready` and `run`.
+#[tokio::test(start_paused = true)]
+async fn the_one_error_takes_that_of_ready() {
+    async fn start(redlock: &Redlock) -> Result<(), LockError> {
+        redlock.ready(WAIT).await?;
+        Ok(())
+    }
+    let (cluster, redlock) = service().await;
+    cluster.cut_off();
+    let error = start(&redlock).await.unwrap_err();
+    let LockError::NotReady(not_ready) = &error else {
+        panic!("{error:?}")
+    };
+    assert_eq!(chain(&error), not_ready.to_string());
+    assert_eq!(error.votes(), Some(not_ready.votes()));
+    assert!(error.is_retryable() && !error.is_contended());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_one_error_takes_that_of_run() {
+    async fn run(
+        redlock: &Redlock,
+        name: &str,
+        body: impl AsyncFnOnce(&Guard) -> Result<(), LockError>,
+    ) -> Result<(), LockError> {
+        redlock.mutex(name)?.try_run(body).await?;
+        Ok(())
+    }
+    let (cluster, redlock) = service().await;
+    let refused = run(&redlock, "taken", async |_| Ok(())).await;
+    assert!(refused.unwrap_err().is_contended());
+    let failed = run(&redlock, "free", async |_| Err(LockError::OnlyLooks)).await;
+    assert_eq!(failed, Err(LockError::OnlyLooks));
+    let lost = run(&redlock, "other", async |_| {
+        cluster.take("other");
+        std::future::pending().await
+    });
+    let lost = lost.await;
+    assert!(matches!(lost, Err(LockError::Lost(_))), "{lost:?}");
 }
 
 /// The bug: a worker tried once by `max_wait(ZERO).run(..)`, met `Timeout` where it matched `Contended`, and

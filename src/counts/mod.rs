@@ -51,6 +51,7 @@ impl Outcome {
             | LockError::Lost(_)
             | LockError::NotExtended(_)
             | LockError::NotReleased(_)
+            | LockError::NotReady(_)
             | LockError::OnlyLooks
             | LockError::ShutDown
             | LockError::RuntimeEnded => Self::Refused,

@@ -174,15 +174,14 @@ fn holders(resource: &str, taken: &[Taken]) -> String {
     }
 }
 
-/// The one error that a service needs from this crate: `?` turns all others into it, except [`ReadyError`] and
-/// [`RunError`].
+/// The one error that a service needs from this crate: `?` turns all others into it.
 pub type Error = LockError;
 
 /// Why a lock was not acquired. No key is left behind: every node that may have set the key is sent a
 /// release.
 ///
-/// In a function that returns this error, `?` also accepts a [`Loss`], a [`SettingsError`], an [`ExtendError`]
-/// and a [`ReleaseError`].
+/// In a function that returns this error, `?` also accepts a [`Loss`], a [`SettingsError`], a [`ReadyError`],
+/// an [`ExtendError`], a [`ReleaseError`], and a [`RunError`] whose body fails with one of them or with this error.
 ///
 /// An enum of your own with `#[from] LockError` accepts what [`lock`](crate::Redlock::lock),
 /// [`try_lock`](crate::Redlock::try_lock) and [`finish`](crate::Guard::finish) return. For the others, such as
@@ -274,7 +273,8 @@ pub enum LockError {
     Timeout {
         /// The setting `max_wait`.
         max_wait: Duration,
-        /// The error of the last attempt: the `source()`, as a `Box<LockError>`, and also a part of the text.
+        /// The error of the last attempt: the `source()`, as a `Box<LockError>`, and also a part of the text. So a
+        /// report of all causes, such as anyhow's `{:#}`, has it twice: print this error by `{}`.
         #[source]
         last: Box<LockError>,
     },
@@ -291,6 +291,9 @@ pub enum LockError {
     /// The release of a lock is not confirmed yet.
     #[error(transparent)]
     NotReleased(#[from] ReleaseError),
+    /// [`Redlock::ready`](crate::Redlock::ready) found no quorum in time. The text says what to do about each node.
+    #[error(transparent)]
+    NotReady(#[from] ReadyError),
     /// The client was built with [`only_looks`](crate::RedlockBuilder::only_looks), so no node would know of
     /// its leases. Nothing was sent. Take locks with a client that is built without it.
     #[error(
@@ -325,6 +328,7 @@ impl LockError {
                 ReleaseError::Unconfirmed { votes, .. } | ReleaseError::UnknownToken { votes, .. },
             ) => Some(votes),
             Self::Lost(loss) => loss.votes(),
+            Self::NotReady(error) => Some(error.votes()),
             Self::Timeout { .. }
             | Self::NotExtended(ExtendError::Invalid(_))
             | Self::ClockSkew { .. }
@@ -340,9 +344,10 @@ impl LockError {
     /// be no quorum even then.
     #[must_use]
     pub fn quarantine(&self) -> Option<Duration> {
-        let Self::NoQuorum { votes, .. } = self.reason() else {
+        if !matches!(self.reason(), Self::NoQuorum { .. } | Self::NotReady(_)) {
             return None;
-        };
+        }
+        let votes = self.votes()?;
         // In order of the time, the nodes that did not fail are first.
         let left = votes
             .quorum
@@ -388,7 +393,9 @@ impl LockError {
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Contended { .. } => Some(AFTER_CONTENTION),
-            Self::NoQuorum { .. } => self.quarantine().map(whole_seconds).or(Some(AFTER_OUTAGE)),
+            Self::NoQuorum { .. } | Self::NotReady(_) => {
+                self.quarantine().map(whole_seconds).or(Some(AFTER_OUTAGE))
+            }
             // Another instance may have a right clock, the right number of permits, or a client that is not
             // shut down.
             Self::TooLate { .. }

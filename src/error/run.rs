@@ -89,6 +89,17 @@ impl<E> From<Loss> for RunError<E> {
     }
 }
 
+/// For `?` after `run`, where the body fails with an error of this crate. How the release ended is left out.
+impl<E: Into<LockError>> From<RunError<E>> for LockError {
+    fn from(error: RunError<E>) -> Self {
+        match error {
+            RunError::NotAcquired(error) => error,
+            RunError::Lost(loss) => loss.into(),
+            RunError::Body { error, .. } => error.into(),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::error::Error;
