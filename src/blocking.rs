@@ -30,7 +30,6 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use crate::error::{
     ExtendError, LockError, Loss, ReadyError, ReleaseError, Released, RunError, SettingsError,
 };
-use crate::lock::end;
 use crate::{Holder, Inspection, LeaderState, NodeOptions, RedlockBuilder, Retry};
 
 /// A [client](crate::Redlock).
@@ -346,9 +345,8 @@ fn run<T, E>(guard: Guard, body: impl FnOnce(&Guard) -> Result<T, E>) -> Result<
         }
     };
     let Guard { inner, home } = guard;
-    home.handle
-        .block_on(end(inner, value))
-        .map_err(RunError::Lost)
+    home.handle.block_on(inner.end()).map_err(RunError::Lost)?;
+    Ok(value)
 }
 
 macro_rules! guard_methods {

@@ -62,9 +62,21 @@ fn parts_name_only_what_they_may() {
 }
 
 /// The files of `src/lease/`, from top to bottom.
-const LEASE: [&str; 11] = [
-    "wait", "intent", "by_token", "attempt", "keeper", "watch", "renewal", "held", "release",
-    "denials", "fencing",
+const LEASE: [&str; 14] = [
+    "wait",
+    "intent",
+    "by_token",
+    "attempt",
+    "keeper",
+    "watch",
+    "renewal",
+    "extension",
+    "held",
+    "release",
+    "loss",
+    "denials",
+    "fencing",
+    "schedule",
 ];
 
 #[test]

@@ -379,7 +379,7 @@ impl Redlock {
                 tokio::time::sleep(READY_LOOK).await;
             }
         };
-        self.coordinator.keeper.with_timers(ready).await
+        self.coordinator.with_timers(ready).await
     }
 
     /// Counters of this client since it was connected. Sends nothing and acquires no lock.
@@ -400,8 +400,8 @@ impl Redlock {
     ///
     /// Cancel safe; the key that is written is no lock, and expires within a second.
     pub async fn survey(&self) -> Vec<NodeSurvey> {
-        let Coordinator { nodes, keeper, .. } = &*self.coordinator;
-        keeper.with_timers(nodes.survey()).await
+        let coordinator = &self.coordinator;
+        coordinator.with_timers(coordinator.nodes.survey()).await
     }
 
     /// Whether this machine's clock is near enough to those of the nodes for a lock with a fencing token.
@@ -416,8 +416,10 @@ impl Redlock {
     /// Cancel safe; nothing is changed.
     pub async fn check_clock(&self) -> Result<(), LockError> {
         self.coordinator.observed().await;
-        let Coordinator { tokens, keeper, .. } = &*self.coordinator;
-        keeper.with_timers(tokens.check_clock()).await
+        let coordinator = &self.coordinator;
+        coordinator
+            .with_timers(coordinator.tokens.check_clock())
+            .await
     }
 
     /// The longest `max_ttl` of all clients, as far as this client knows, and 20 s at most. Only clients of an
@@ -487,8 +489,10 @@ impl Redlock {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn search(&self, beginning: impl AsRef<str>) -> Vec<NodeResult<BTreeSet<String>>> {
-        let Coordinator { nodes, keeper, .. } = &*self.coordinator;
-        keeper.with_timers(nodes.names(beginning.as_ref())).await
+        let coordinator = &self.coordinator;
+        coordinator
+            .with_timers(coordinator.nodes.names(beginning.as_ref()))
+            .await
     }
 
     /// Asks every node which clients of this library are connected to it: program, process and host of each,
@@ -499,8 +503,8 @@ impl Redlock {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn clients(&self) -> Vec<NodeResult<BTreeSet<String>>> {
-        let Coordinator { nodes, keeper, .. } = &*self.coordinator;
-        keeper.with_timers(nodes.clients()).await
+        let coordinator = &self.coordinator;
+        coordinator.with_timers(coordinator.nodes.clients()).await
     }
 
     /// Asks every node who holds the permits of a semaphore. Returns one [`Inspection`] for each slot, in the
@@ -651,8 +655,10 @@ impl Redlock {
     ///
     /// When the future is dropped, only some nodes may have been declared new.
     pub async fn dangerous_declare_new(&self) -> Vec<NodeResult<Declared>> {
-        let Coordinator { nodes, keeper, .. } = &*self.coordinator;
-        keeper.with_timers(nodes.declare_new()).await
+        let coordinator = &self.coordinator;
+        coordinator
+            .with_timers(coordinator.nodes.declare_new())
+            .await
     }
 
     /// Deletes what clients have announced to the nodes: which nodes and quorum each client uses, and its
@@ -669,8 +675,10 @@ impl Redlock {
     ///
     /// When the future is dropped, only some nodes may have forgotten their clients.
     pub async fn dangerous_forget_clients(&self) -> Vec<NodeResult<()>> {
-        let Coordinator { nodes, keeper, .. } = &*self.coordinator;
-        keeper.with_timers(nodes.forget_clients()).await
+        let coordinator = &self.coordinator;
+        coordinator
+            .with_timers(coordinator.nodes.forget_clients())
+            .await
     }
 
     /// Refuses further locks, ends all waits, releases all held locks, and waits until the nodes have

@@ -238,7 +238,7 @@ impl TokenLock {
     pub async fn release(&self, token: &str) -> Result<Released, ReleaseError> {
         self.coordinator.connected().await;
         let keys = self.keys(Token::stored(token));
-        self.coordinator.keeper.with_timers(keys.release()).await
+        self.coordinator.with_timers(keys.release()).await
     }
 
     /// As [`release`](Self::release), for whoever knows the value with which the lock was
@@ -256,7 +256,7 @@ impl TokenLock {
         self.coordinator.connected().await;
         let keys = self.keys(Token::any_of(value));
         let released = keys.release_of_value();
-        self.coordinator.keeper.with_timers(released).await
+        self.coordinator.with_timers(released).await
     }
 
     fn keys(&self, token: Token) -> TokenKeys<'_> {
@@ -277,7 +277,7 @@ impl TokenLock {
         self.coordinator.observed().await;
         let limit = self.coordinator.settings().node_timeout() * PATIENCE;
         let holder = self.coordinator.nodes.holder(self.claim.clone(), limit);
-        self.coordinator.keeper.with_timers(holder).await
+        self.coordinator.with_timers(holder).await
     }
 
     /// For how long a holder may count on the lock: what is left on the nodes, less what [`take`](Self::take)

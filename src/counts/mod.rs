@@ -70,14 +70,6 @@ impl Outcome {
     }
 }
 
-/// How a lock ended.
-#[derive(Debug)]
-pub(crate) enum LeaseEnd {
-    Released,
-    /// In a box, because most locks are released.
-    Lost(Box<Loss>),
-}
-
 pub(crate) struct Counts {
     pub(crate) ambient: Arc<dyn Ambient>,
     totals: Totals,
@@ -216,15 +208,16 @@ impl Counts {
         change("redlock_leases_held", None, &[], Update::Level(1.0));
     }
 
-    pub(crate) fn observe_end(&self, end: &LeaseEnd, held: Duration) {
+    /// Counts the end of a lock, which was released unless there is a loss.
+    pub(crate) fn observe_end(&self, loss: Option<&Loss>, held: Duration) {
         let totals = &self.totals;
         totals.held.fetch_sub(1, Ordering::Relaxed);
         change("redlock_leases_held", None, &[], Update::Level(-1.0));
         change("redlock_hold_seconds", None, &[], Update::Took(held));
-        let LeaseEnd::Lost(loss) = end else {
-            return add(&totals.released, 1);
-        };
-        self.observe_loss(loss);
+        match loss {
+            Some(loss) => self.observe_loss(loss),
+            None => add(&totals.released, 1),
+        }
     }
 
     /// A lease that counted as released had been lost before.

@@ -2,18 +2,19 @@
 //! `protocol/hold.rs` decides what follows from the answers.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Coordinator;
-use super::denials::{Again, AttemptFailure, any_slot, failure, settle, to_notify};
+use super::denials::{Again, AttemptFailure, any_slot, failure, owners_disagree, to_notify};
 use super::held::{HeldLease, handle_acquired};
 use crate::clock::Alarm;
 use crate::config::{Keep, LeaseTerms};
 use crate::error::{LockError, NodeVote};
 use crate::node::{Acquired, acquire as acquire_keys, raise_fence};
 use crate::nodes::{Acquiring, Fanout, Nodes, vote_of};
-use crate::protocol::{Decision, Fence, Next, NodeSet, Retry, RoundFailure, Vote};
+use crate::protocol::{Decision, Fence, Next, NodeSet, Retry, Round, RoundFailure};
 use crate::types::{Claim, FencingToken, Moment, Notifies, Precedence, Token, leader_label};
 
 /// How many slots of a semaphore one attempt tries in a row. A second try at a slot that was said to be free
@@ -101,13 +102,8 @@ async fn acquire(
     mut limits: Limits,
     rollback: Notifies,
 ) -> Result<Arc<HeldLease>, AttemptFailure> {
-    let Coordinator {
-        nodes,
-        tokens,
-        keeper,
-        ..
-    } = &**coordinator;
-    keeper.check_open().map_err(LockError::from)?;
+    let Coordinator { nodes, tokens, .. } = &**coordinator;
+    coordinator.check_open()?;
     if let TokenLabel::Leader(_) = request.label {
         let give_up = nodes.now() + limits.in_all;
         tokens.learn(claim, limits.in_all).await?;
@@ -193,31 +189,42 @@ async fn ask_nodes(
 ) -> Result<Vec<NodeVote>, AttemptFailure> {
     let Coordinator { nodes, counts, .. } = &*lease.coordinator;
     let sent_at = lease.lock().hold.sent_at();
+    let (mut fanout, mut round) = send(lease, request, sent_at);
     let mut denials = Vec::new();
-    let mut fanout = send(lease, request, sent_at);
-    fanout.contended_for = limits.contended;
-    let decided = fanout.decide(limits.in_all, |node, reply| {
-        if let Ok(Acquired::Denied(denial)) = reply {
-            denials.push(denial.clone());
+    let mut limit = limits.contended.min(limits.in_all);
+    let mut timer = pin!(tokio::time::sleep(limit));
+    loop {
+        let is_open = match round.decision() {
+            Decision::Won => false,
+            Decision::Pending => true,
+            Decision::Failed => request.names_holder && owners_disagree(&denials),
+        };
+        if let Some((node, reply)) = fanout.next(is_open.then_some(timer.as_mut())).await {
+            let now = nodes.now();
+            let name = nodes.node(node).name();
+            tracing::trace!(node = %name, vote = ?vote_of(&reply), elapsed = ?sent_at.until(now), "vote");
+            let hold = &mut lease.lock().hold;
+            handle_acquired(hold, node, &reply, now);
+            round = hold.round();
+            if let Ok(Acquired::Denied(denial)) = reply {
+                denials.push(denial);
+            }
+        } else if round.decision() != Decision::Pending {
+            break;
+        } else if limit == limits.in_all || round.is_answered() {
+            fanout.handle_timeout(limit);
+            break;
+        } else {
+            timer.set(tokio::time::sleep(limits.in_all - limit));
+            limit = limits.in_all;
         }
-        let now = nodes.now();
-        let name = nodes.node(node).name();
-        tracing::trace!(node = %name, vote = ?vote_of(reply), elapsed = ?sent_at.until(now), "vote");
-        handle_acquired(&mut lease.lock().hold, node, reply, now);
-    });
-    let decided = decided.await;
-    let Fanout {
-        votes, mut answers, ..
-    } = fanout;
-    if request.names_holder && decided.is_err() {
-        let rest = nodes.now().until(sent_at + limits.in_all);
-        let _ = tokio::time::timeout(rest, settle(&mut denials, &mut answers)).await;
     }
+    let Fanout { votes, answers, .. } = fanout;
     if !answers.is_empty() {
         lease.lock().late_answers = answers;
     }
     counts.observe_votes(&votes);
-    match decided {
+    match round.outcome() {
         Ok(()) => Ok(votes),
         Err(why) => Err(failure(
             &lease.coordinator,
@@ -231,23 +238,30 @@ async fn ask_nodes(
 
 /// Queues the command that sets the keys for every connected node. Those in quarantine get it too: they learn again who
 /// holds the lock. Nobody gets it if too few votes are left for a quorum.
-fn send(lease: &HeldLease, request: &LockRequest<'_>, sent_at: Moment) -> Fanout<Acquiring> {
+fn send(
+    lease: &HeldLease,
+    request: &LockRequest<'_>,
+    sent_at: Moment,
+) -> (Fanout<Acquiring>, Round) {
     let nodes = &lease.coordinator.nodes;
     let links = nodes.links();
     let mut fanout = Fanout::new(nodes.settings.quorum);
     let mut state = lease.lock();
     let latest_start = nodes.latest_start(&links, request.terms, sent_at);
     for (node, link) in nodes.ids().zip(&links) {
-        if let Err(failure) = link {
-            fanout.handle_unreachable(node, failure.clone());
-        } else if let Some(failure) = nodes.refusal(node, &links, sent_at, latest_start) {
-            state.hold.handle_quarantined(node);
-            fanout.handle_quarantined(node, failure);
+        let failure = match link {
+            Ok(_) => nodes.refusal(node, &links, sent_at, latest_start),
+            Err(failure) => Some(failure.clone()),
+        };
+        if let Some(failure) = failure {
+            state.hold.handle_no_vote(node);
+            fanout.votes[node.0] = NodeVote::Unknown(failure);
         }
     }
+    let round = state.hold.round();
     // Thousands may wait for a quarantine to end, and their commands would fill the memory.
-    if fanout.round.decision() == Decision::Failed {
-        return fanout;
+    if round.decision() == Decision::Failed {
+        return (fanout, round);
     }
     let claim = lease.claim();
     let naming = request.names_holder.then(|| claim.naming_the_holder());
@@ -270,7 +284,7 @@ fn send(lease: &HeldLease, request: &LockRequest<'_>, sent_at: Moment) -> Fanout
         };
         fanout.answers.push((node, acquiring));
     }
-    fanout
+    (fanout, round)
 }
 
 /// Reads the fencing tokens of these nodes, and has them raise theirs to one above all of them. If others were
@@ -287,13 +301,9 @@ async fn raise_tokens(lease: &HeldLease, holders: NodeSet) -> Result<(), LockErr
     let token = tokens.above(claim, &known, |known| {
         lease.lock().hold.handle_tokens(known, wall_micros)
     })?;
-    let mut round = nodes.ask(holders, &raise_fence(claim, FencingToken::new(token)));
-    let decided = round.decide(spare(lease), |node, reply| {
-        if vote_of(reply) == Vote::Granted {
-            lease.lock().hold.handle_raised(node);
-        }
-    });
-    let Err(why) = decided.await else {
+    let mut fanout = nodes.ask(holders, &raise_fence(claim, FencingToken::new(token)));
+    let Err(why) = fanout.decide(spare(lease), |_, _| {}).await else {
+        lease.lock().hold.handle_raised();
         return Ok(());
     };
     let random = nodes.random();
@@ -301,7 +311,7 @@ async fn raise_tokens(lease: &HeldLease, holders: NodeSet) -> Result<(), LockErr
     if lease.lock().hold.handle_not_raised(why, random, now) {
         return Ok(());
     }
-    Err(nodes.failed(claim, why, round.votes, Vec::new()))
+    Err(nodes.failed(claim, why, fanout.votes, Vec::new()))
 }
 
 /// How long nodes have to answer before the lock is held.

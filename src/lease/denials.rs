@@ -5,10 +5,10 @@ use std::borrow::Borrow;
 
 use super::Coordinator;
 use crate::error::{LockError, NodeVote, Taken};
-use crate::node::{Acquired, Denial, TakenKey};
-use crate::nodes::{Acquiring, Nodes, next_answer};
+use crate::node::{Denial, TakenKey};
+use crate::nodes::Nodes;
 use crate::protocol::{Quorum, RoundFailure};
-use crate::types::{Claim, FoundValue, KeySet, LeaderLabel, NodeId, Resource};
+use crate::types::{Claim, FoundValue, KeySet, LeaderLabel, Resource};
 
 /// Why an attempt has failed, and what to do next.
 pub(super) struct AttemptFailure {
@@ -73,21 +73,11 @@ fn owners(denials: &[Denial]) -> Vec<Owner<'_>> {
 
 /// Whether several owners of one resource are named by equally many nodes: one node may have the key of somebody
 /// who is gone.
-fn owners_disagree(denials: &[Denial]) -> bool {
+pub(super) fn owners_disagree(denials: &[Denial]) -> bool {
     let owners = owners(denials);
     let named = owners.iter().map(|owner| (owner.nodes, owner.key));
     let most = named.clone().max();
     named.filter(|named| Some(*named) == most).count() > 1
-}
-
-/// Awaits further answers while it is unclear who holds the lock.
-pub(super) async fn settle(denials: &mut Vec<Denial>, answers: &mut Vec<(NodeId, Acquiring)>) {
-    while owners_disagree(denials) && !answers.is_empty() {
-        let (_, reply) = next_answer(answers).await;
-        if let Ok(Acquired::Denied(denial)) = reply {
-            denials.push(denial);
-        }
-    }
 }
 
 /// Why an attempt has failed. `denials` is what the nodes say that denied it.
@@ -169,7 +159,7 @@ fn is_ours(coordinator: &Coordinator, value: &FoundValue) -> bool {
     value
         .label()
         .is_some_and(|label| label == owner || LeaderLabel::parse(label).is_some())
-        && coordinator.keeper.has(value.as_bytes())
+        && coordinator.holds(value)
 }
 
 /// Any of a semaphore's slots.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use shuttle::{future, thread};
 
 use super::*;
+use crate::error::LockError;
 use crate::proof::schedules::{explore, with_client};
 
 pub(in crate::lease) const NODE: NodeId = NodeId(0);
@@ -16,7 +17,7 @@ pub(in crate::lease) fn hold(coordinator: &Arc<Coordinator>) -> Result<Arc<HeldL
         alive: true,
         max_hold: None,
     };
-    lease.keep(keep).map(|()| lease)
+    crate::lease::keeper::keep(&lease, keep).map(|()| lease)
 }
 
 /// Watches the lease as its holder does: a lease that was over is never valid again.
@@ -39,7 +40,7 @@ fn a_lease_ends_once_and_all_who_watch_learn_of_it() {
             let token = lease.cancellation_token();
             let [dropped, asked] = [(); 2].map(|()| Arc::clone(&lease));
             for thread in [
-                thread::spawn(move || dropped.give_up()),
+                thread::spawn(move || dropped.end(End::Released)),
                 thread::spawn(move || future::block_on(asked.cancellation_token().cancelled())),
                 thread::spawn(move || clock.advance(ttl)),
                 watch(&lease),

@@ -3,9 +3,8 @@
 use shuttle::{future, thread};
 
 use super::*;
-use crate::error::LockError;
-use crate::lease::Coordinator;
 use crate::lease::held::schedules::hold;
+use crate::lease::schedule::IDLE;
 use crate::proof::schedules::{explore, finds, with_client};
 
 /// A lease is taken while the task of an earlier one ends.
@@ -13,7 +12,7 @@ use crate::proof::schedules::{explore, finds, with_client};
 fn a_lease_that_is_taken_as_the_task_ends_is_kept_all_the_same() {
     explore(|| {
         with_client(|coordinator, clock| {
-            hold(&coordinator).unwrap().give_up();
+            hold(&coordinator).unwrap().end(End::Released);
             let time = Arc::clone(&clock);
             let idle = thread::spawn(move || (0..3).for_each(|_| time.advance(IDLE)));
             let lease = hold(&coordinator).unwrap();
@@ -54,12 +53,8 @@ fn no_lease_outlives_the_shutdown() {
 fn a_shutdown_that_forgets_leases_under_check_is_found() {
     finds("a lease outlives the shutdown", || {
         shut_down_beside_a_check(|coordinator| {
-            let mut schedule = coordinator.keeper.schedule.lock();
-            schedule.closed = Some(Closed::ShutDown);
-            let leases = schedule.take_all();
-            drop(schedule);
-            coordinator.keeper.wake.notify_one();
-            leases.iter().for_each(|lease| lease.lose(Closed::ShutDown));
+            let leases = coordinator.schedule.close(End::ShutDown);
+            leases.iter().for_each(|lease| lease.end(End::ShutDown));
         });
     });
 }

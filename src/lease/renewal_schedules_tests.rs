@@ -6,7 +6,7 @@ use super::*;
 use crate::lease::held::schedules::{NODE, hold, watch};
 use crate::proof::planted::Fault;
 use crate::proof::schedules::{explore, finds_planted, with_client};
-use crate::protocol::{NodeSet, Raise};
+use crate::protocol::{End, NodeSet, Raise};
 
 /// The answer to a command that was sent at this time comes as the lease expires, while the holder looks.
 fn expire_beside(answer: fn(Arc<HeldLease>, Moment)) {
@@ -22,7 +22,7 @@ fn expire_beside(answer: fn(Arc<HeldLease>, Moment)) {
         ] {
             thread.join().unwrap();
         }
-        lease.give_up();
+        lease.end(End::Released);
     });
 }
 
@@ -80,7 +80,7 @@ fn renew_beside<const N: usize>(others: [fn(&Arc<HeldLease>); N]) {
         for other in others {
             other.join().unwrap();
         }
-        lease.give_up();
+        lease.end(End::Released);
         let stats = coordinator.counts.stats(std::iter::empty());
         assert_eq!((stats.released, stats.lost.expired), (1, 0));
     });
@@ -120,5 +120,5 @@ fn a_lease_that_keeper_and_watch_renew_goes_on() {
 
 #[test]
 fn a_lease_that_is_renewed_beside_its_release_is_not_lost() {
-    explore(|| renew_beside([|lease| lease.give_up()]));
+    explore(|| renew_beside([|lease| lease.end(End::Released)]));
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tracing::{Instrument as _, warn};
 
-use super::Coordinator;
 use super::attempt::{Limits, LockRequest, try_slots};
 use super::denials::{to_wait_for, with_holder};
 use super::held::HeldLease;
 use super::intent::{INTENT_MARGIN, Intent};
+use super::{Coordinator, keeper};
 use crate::error::{LockError, NodeFailure};
 use crate::protocol::{Pause, Step, Strategy};
 use crate::queues::{HeldBy, Position, Waiter};
@@ -160,7 +160,7 @@ async fn try_once(
     };
     let attempt = async {
         let won = try_slots(coordinator, request, limits, rollback, free).await;
-        let held = won.and_then(|lease| lease.keep(keep).map(|()| lease));
+        let held = won.and_then(|lease| keeper::keep(&lease, keep).map(|()| lease));
         match &held {
             Ok(_) => {
                 tracing::debug!(elapsed = ?started.until(coordinator.nodes.now()), "acquired");

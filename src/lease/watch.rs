@@ -6,6 +6,7 @@
 //! are idle. An empty task wakes one of these, which then attends to them; mostly the client then renews its locks itself.
 //! What is late all the same the thread renews.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
@@ -14,22 +15,24 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use super::Coordinator;
 use super::held::HeldLease;
 use super::renewal::renew_elsewhere;
-use crate::types::sync::{Mutex, spawn_thread};
+use crate::types::Moment;
+use crate::types::sync::{AtomicU64, Mutex, spawn_on, spawn_thread};
 
 /// How often the thread looks at the clients.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The thread ends after this time without locks. To start it costs as much as a short lock.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// A client that keeps locks.
-pub(super) trait Watched: Send + Sync {
-    /// Sees to it that the client's runtime runs. Returns the locks that have to be renewed for it; `None` when the client
-    /// needs the watch no more.
-    fn look_after(&self) -> Option<Vec<Arc<HeldLease>>>;
-}
+/// Leases that were asked for in vain are checked again within this time.
+const CHECKED_WITHIN: Duration = Duration::from_millis(500);
+
+/// After this time in which no thread of the runtime has run, all of them wait for each other, or for nothing. Others get
+/// the locks then.
+const DEAD_AFTER: Duration = Duration::from_secs(10 * 60);
 
 static NEWCOMERS: LazyLock<Mutex<Newcomers>> = LazyLock::new(Mutex::default);
 static WAKE: Notify = Notify::const_new();
@@ -37,14 +40,14 @@ static WAKE: Notify = Notify::const_new();
 /// The clients that the thread has not seen yet.
 #[derive(Default)]
 struct Newcomers {
-    clients: Vec<Weak<dyn Watched>>,
+    clients: Vec<Client>,
     /// The process in which the thread runs. After a fork it is missing in the child, whose parent's locks are none of its
     /// business.
     process: Option<u32>,
 }
 
-/// Watches a client until [`Watched::look_after`] returns `None`.
-pub(super) fn watch(client: Weak<dyn Watched>) {
+/// Watches a client as long as its keeper's task runs.
+pub(super) fn watch(coordinator: Weak<Coordinator>) {
     let mut newcomers = NEWCOMERS.lock();
     let process = Some(std::process::id());
     if newcomers.process != process {
@@ -56,7 +59,7 @@ pub(super) fn watch(client: Weak<dyn Watched>) {
             }
         }
     }
-    newcomers.clients.push(client);
+    newcomers.clients.push(Client::new(coordinator));
     drop(newcomers);
     WAKE.notify_one();
 }
@@ -74,11 +77,7 @@ fn run() {
 async fn look_after_all() {
     let mut all = Vec::new();
     loop {
-        let newcomers = std::mem::take(&mut NEWCOMERS.lock().clients);
-        all.extend(newcomers.into_iter().map(|client| Client {
-            client,
-            renewing: None,
-        }));
+        all.append(&mut NEWCOMERS.lock().clients);
         all.retain_mut(Client::look_after);
         if !all.is_empty() {
             sleep(LOOK_EVERY).await;
@@ -92,17 +91,27 @@ async fn look_after_all() {
     }
 }
 
+/// A client that keeps locks.
 struct Client {
-    client: Weak<dyn Watched>,
+    coordinator: Weak<Coordinator>,
+    /// When the runtime got an empty task that it has not run yet, in nanoseconds; 0 if it has run it.
+    roused: Arc<AtomicU64>,
     /// One renewal at a time, so that a node that hangs gets no pile of connections.
     renewing: Option<JoinHandle<()>>,
 }
 
 impl Client {
+    fn new(coordinator: Weak<Coordinator>) -> Self {
+        Self {
+            coordinator,
+            roused: Arc::default(),
+            renewing: None,
+        }
+    }
+
     /// Returns whether to look again.
     fn look_after(&mut self) -> bool {
-        let client = self.client.upgrade();
-        let Some(late) = client.and_then(|client| client.look_after()) else {
+        let Some(late) = self.late() else {
             return false;
         };
         let is_renewing = self
@@ -114,4 +123,51 @@ impl Client {
         }
         true
     }
+
+    /// Sees to it that the client's runtime runs. Returns the locks that have to be renewed for it; `None` when the client
+    /// needs the watch no more.
+    fn late(&self) -> Option<Vec<Arc<HeldLease>>> {
+        let coordinator = self.coordinator.upgrade()?;
+        let schedule = &coordinator.schedule;
+        let now = coordinator.nodes.now();
+        // The task would have checked the earlier ones if it ran.
+        let due = schedule.due_before(if schedule.is_any_late.swap(false, Ordering::Relaxed) {
+            now + CHECKED_WITHIN
+        } else {
+            now.ago(LOOK_EVERY)
+        })?;
+        if due.is_empty() {
+            return Some(due);
+        }
+        let dead_for = self.rouse(&coordinator, now);
+        if dead_for > DEAD_AFTER {
+            schedule.is_watched.store(false, Ordering::Relaxed);
+            tracing::error!(
+                locks = due.len(),
+                ?dead_for,
+                "no thread of the client's runtime runs; its locks are not renewed any more"
+            );
+            return None;
+        }
+        let is_late = due.iter().any(|lease| lease.is_late(now));
+        Some(if is_late { due } else { Vec::new() })
+    }
+
+    /// Gives the runtime an empty task, unless it still has one. Returns for how long none of its threads has run.
+    fn rouse(&self, coordinator: &Coordinator, now: Moment) -> Duration {
+        let since = self.roused.load(Ordering::Relaxed);
+        if since > 0 {
+            return Moment::from_nanos(since).until(now);
+        }
+        self.roused.store(now.as_nanos(), Ordering::Relaxed);
+        let roused = Arc::clone(&self.roused);
+        spawn_on(&coordinator.runtime, async move {
+            roused.store(0, Ordering::Relaxed);
+        });
+        Duration::ZERO
+    }
 }
+
+#[cfg(test)]
+#[path = "watch_tests.rs"]
+mod tests;

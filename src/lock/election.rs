@@ -7,7 +7,7 @@ use super::Guard;
 use super::guard::is_a_guard;
 use super::leader::{LeaderState, LeaderWatch};
 use super::locking::{Locking, lock_settings};
-use super::run::{end, until_lost};
+use super::run::until_lost;
 use crate::config::{Fencing, check};
 use crate::error::{LockError, SettingsError};
 use crate::lease::Coordinator;
@@ -174,7 +174,7 @@ impl Election {
             let leadership = self.campaign().await?;
             // A loss is logged where the lease ends.
             if let Ok(value) = until_lost(&leadership, body.clone()(&leadership)).await
-                && let Ok(value) = end(leadership.into(), value).await
+                && Guard::from(leadership).end().await.is_ok()
             {
                 return Ok(value);
             }
@@ -188,9 +188,9 @@ impl Election {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn leader(&self) -> LeaderState {
-        let Coordinator { nodes, keeper, .. } = &*self.locking.coordinator;
-        let seen = nodes.inspect(self.locking.claim.clone());
-        let seen = keeper.with_timers(seen).await;
+        let coordinator = &self.locking.coordinator;
+        let seen = coordinator.nodes.inspect(self.locking.claim.clone());
+        let seen = coordinator.with_timers(seen).await;
         LeaderState::of(seen.holders(), seen.silent(), seen.values())
     }
 

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::lease::{Lease, deadline};
-use super::run::end;
 use crate::config::check;
 use crate::error::{ExtendError, LockError, Loss, ReleaseError, Released};
 use crate::lease::HeldLease;
+use crate::protocol::End;
 use crate::types::{FencingToken, Resource};
 
 /// Longest time for which a lock is left taken. No job has a longer period, and nobody is there to end a
@@ -150,7 +150,17 @@ impl Guard {
     ///
     /// When the future is dropped, the release continues in the background.
     pub async fn finish(self) -> Result<(), LockError> {
-        Ok(end(self, ()).await?)
+        Ok(self.end().await?)
+    }
+
+    /// As [`finish`](Self::finish), with the loss itself.
+    pub(crate) async fn end(self) -> Result<(), Loss> {
+        match self.held.release().await {
+            Ok(Released::InTime) => {}
+            Ok(Released::AlreadyExpired) => self.check()?,
+            Err(error) => tracing::warn!(%error, "work done, release unconfirmed"),
+        }
+        Ok(())
     }
 
     /// Releases the lock. Returns when a quorum of nodes has confirmed the release, after at most
@@ -369,7 +379,7 @@ pub(super) use is_a_guard;
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        self.held.give_up();
+        self.held.end(End::Released);
     }
 }
 

@@ -19,8 +19,6 @@ pub use leader::{Leader, LeaderState, LeaderWatch};
 pub use lease::Lease;
 pub use multi::Multi;
 pub use mutex::Mutex;
-#[cfg(feature = "blocking")]
-pub(crate) use run::end;
 pub use rwlock::{RwLock, WriteGuard};
 pub use semaphore::{Permit, Semaphore};
 

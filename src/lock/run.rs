@@ -3,7 +3,6 @@
 use std::borrow::Borrow;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
 use std::task::Poll;
 
 use super::Guard;
@@ -21,7 +20,10 @@ where
             error,
             released: held.into().release().await,
         }),
-        Ok(Ok(value)) => end(held.into(), value).await.map_err(RunError::Lost),
+        Ok(Ok(value)) => {
+            held.into().end().await.map_err(RunError::Lost)?;
+            Ok(value)
+        }
     }
 }
 
@@ -79,16 +81,4 @@ pub(super) async fn until_lost<T>(guard: &Guard, body: impl Future<Output = T>) 
         Poll::Pending => body.as_mut().poll(cx).map(Ok),
     })
     .await
-}
-
-/// Releases the lock after the body has returned `value`.
-pub(crate) async fn end<T>(guard: Guard, value: T) -> Result<T, Loss> {
-    // The lease may have been lost during the body's last poll.
-    guard.check()?;
-    let held = Arc::clone(&guard.held);
-    if let Err(error) = guard.release().await {
-        tracing::warn!(%error, "work done, release unconfirmed");
-    }
-    // Short work ends before any renewal could notice that the keys are gone.
-    held.loss().map_or(Ok(value), Err)
 }

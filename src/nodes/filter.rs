@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::votes::{Ballot, Reply, vote_of};
 use crate::config::Settings;
 use crate::error::NodeFailure;
-use crate::node::{AcquireReply, Acquired, KeyReply, Pending};
+use crate::node::{AcquireReply, Acquired, Pending};
 use crate::protocol::{Delay, ListRefusal, Purpose, Quarantine, Standing, Vote};
 use crate::roster::Roster;
 use crate::types::{Moment, NodeId, QuarantineCause};
@@ -136,23 +136,6 @@ impl Acquiring {
             .filter
             .clock_refusal(self.node, reading.received, self.latest_start);
         refusal.map_or(Ok(acquired), Err)
-    }
-}
-
-/// The pending answer of a node to an extension.
-pub(crate) struct Extending {
-    pub(crate) answer: Pending<KeyReply>,
-    pub(crate) filter: Arc<VoteFilter>,
-    pub(crate) node: NodeId,
-    pub(crate) sent_at: Moment,
-}
-
-impl Future for Extending {
-    type Output = Reply<KeyReply>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let reply = ready!(Pin::new(&mut self.answer).poll(cx));
-        Poll::Ready(self.filter.renewed(self.node, self.sent_at, reply))
     }
 }
 

@@ -1,7 +1,7 @@
 //! One lock from its question to its release, and the rule of its deadline.
 
 use super::*;
-use crate::protocol::{QuorumSize, spread};
+use crate::protocol::{Decision, QuorumSize, spread};
 use proptest::prelude::*;
 
 /// For models.
@@ -13,10 +13,6 @@ impl Hold {
             min_validity: Duration::ZERO,
         };
         Self::new(quorum, Drift::NONE, Gains::none(), terms, fence, now)
-    }
-
-    pub(crate) fn is_quarantined(&self, node: NodeId) -> bool {
-        self.quarantined.contains(node)
     }
 
     /// Goes by these from now on.
@@ -45,6 +41,14 @@ fn nodes<const N: usize>(nodes: [usize; N]) -> NodeSet {
 impl Hold {
     fn granted(&mut self, node: usize, raise: Raise) {
         self.handle_acquired(NodeId(node), Vote::Granted, raise, at(1));
+    }
+
+    /// The nodes that get a release.
+    fn releases(&mut self) -> Vec<(NodeId, SetStatus)> {
+        let nodes = self.quorum.all().iter();
+        nodes
+            .filter_map(|node| Some((node, self.release(node)?)))
+            .collect()
     }
 
     /// The node answers an extension, which was sent at one time, and whose answer is known at the other.
@@ -102,15 +106,36 @@ fn a_lock_is_held_from_its_quorum_to_its_release() {
         (NodeId(1), SetStatus::Answered),
         (NodeId(2), SetStatus::Unanswered(Epoch::FIRST)),
     ];
-    assert_eq!(hold.release(at(200)), released);
+    assert_eq!(hold.end(End::Released, at(200)), Some(End::Released));
+    assert_eq!(hold.releases(), released);
     assert_eq!(hold.deadline(at(200)), None);
     // The answer to an earlier renewal comes between those to the releases.
     hold.handle_renewed(NodeId(0), at(190), Vote::Granted, at(201));
-    assert_eq!(hold.lost_before_release(nodes([2])), None);
-    assert_eq!(hold.lost_before_release(nodes([0, 2])), Some(Lost::Denied));
+    assert_eq!(hold.poll_end(at(2000)), None, "it ends once");
     let is_restored = hold.restore(NodeId(0), Epoch::FIRST, at(201));
     assert!(!is_restored, "it is over");
-    assert_eq!(hold.release(at(202)), [], "once");
+    assert_eq!(hold.releases(), [], "once");
+}
+
+#[test]
+fn a_lock_that_is_lost_ends_by_its_loss_whatever_its_holder_wishes() {
+    let mut hold = held();
+    assert_eq!(hold.poll_end(at(987)), None);
+    assert_eq!(hold.end(End::Released, at(988)), Some(End::Expired));
+    assert_eq!(hold.end(End::ShutDown, at(989)), None, "once");
+    assert_eq!(hold.poll_end(at(989)), None);
+}
+
+#[test]
+fn an_attempt_fails_as_soon_as_no_quorum_is_left() {
+    let mut hold = asked(3, Fence::Off);
+    hold.handle_acquired(NodeId(0), Vote::Denied, Raise::Off, at(1));
+    assert_eq!(hold.round().decision(), Decision::Pending);
+    hold.handle_acquired(NodeId(1), Vote::Unknown, Raise::Off, at(1));
+    assert_eq!(hold.round().decision(), Decision::Failed);
+    assert_eq!(hold.round().outcome(), Err(RoundFailure::Contended));
+    hold.handle_acquired(NodeId(2), Vote::Unknown, Raise::Off, at(1));
+    assert_eq!(hold.round().outcome(), Err(RoundFailure::NoQuorum));
 }
 
 #[test]
@@ -133,11 +158,9 @@ fn a_node_that_knows_the_token_does_not_count_and_a_higher_one_is_raised() {
     assert_eq!(hold.handle_tokens(&[100.0, 150.0], 0), Ok(151));
     // The answer to the first question says nothing about the new token.
     hold.granted(2, Raise::Raised);
-    hold.handle_raised(NodeId(0));
     assert_eq!(hold.next(at(3)), Next::Raise(nodes([0, 1, 2])));
     assert_eq!(hold.handle_tokens(&[151.0, 150.0], 0), Ok(152));
-    hold.handle_raised(NodeId(0));
-    hold.handle_raised(NodeId(1));
+    hold.handle_raised();
     assert_eq!(hold.next(at(4)), Next::Held);
     assert_eq!(hold.fence(), Some(152));
 }
@@ -185,7 +208,7 @@ fn max_hold_ends_the_lock_whatever_the_nodes_say() {
     hold.keep(None, Some(Duration::from_millis(100)), at(2));
     assert_eq!(hold.deadline(at(101)), Some(at(102)));
     assert_eq!(hold.deadline(at(102)), None);
-    assert_eq!(hold.why_lost(at(102)), Lost::MaxHold);
+    assert_eq!(hold.poll_end(at(102)), Some(End::MaxHold));
 }
 
 #[test]
@@ -202,13 +225,13 @@ fn no_command_asks_for_more_than_is_left_of_max_hold() {
 fn a_lock_that_expired_before_max_hold_was_over_has_expired() {
     let mut hold = held();
     hold.keep(None, Some(Duration::from_millis(2000)), at(2));
-    assert_eq!(hold.why_lost(at(3000)), Lost::Expired);
+    assert_eq!(hold.poll_end(at(3000)), Some(End::Expired));
 }
 
 #[test]
 fn the_deadline_itself_is_too_late() {
     assert_eq!(held().deadline(at(988)), None);
-    assert_eq!(held().why_lost(at(988)), Lost::Expired);
+    assert_eq!(held().poll_end(at(988)), Some(End::Expired));
 }
 
 /// Also the last answer that makes a quorum has to be in time.
@@ -243,7 +266,7 @@ fn a_denied_extension_takes_the_node_away() {
     let mut hold = held();
     hold.extended(1, 500, 501, Vote::Denied);
     assert_eq!(hold.deadline(at(501)), None);
-    assert_eq!(hold.why_lost(at(501)), Lost::Denied);
+    assert_eq!(hold.poll_end(at(501)), Some(End::Denied));
 }
 
 /// Node 1 restarts empty, while the answers of node 2 do not count yet, which has restarted before. The bug: the lock was
@@ -256,7 +279,7 @@ fn a_node_that_has_forgotten_our_keys_counts_until_their_deadline() {
     hold.extended(0, 500, 501, Vote::Granted);
     assert_eq!(hold.deadline(at(501)), Some(at(988)));
     assert_eq!(hold.known_of(NodeId(1), at(501)), Vote::Denied);
-    assert_eq!(hold.why_lost(at(988)), Lost::Denied);
+    assert_eq!(hold.clone().poll_end(at(988)), Some(End::Denied));
     // It gets the key again, which is then removed by hand.
     assert!(hold.restore(NodeId(1), Epoch::FIRST, at(510)));
     hold.handle_restored(NodeId(1), at(510), Vote::Granted, at(511));
@@ -278,11 +301,12 @@ fn a_forgotten_extension_counts_for_no_longer_than_a_quarantine() {
 #[test]
 fn a_grant_in_quarantine_counts_from_its_first_renewal_on_and_is_released() {
     let mut hold = asked(3, Fence::Off);
-    hold.handle_quarantined(NodeId(1));
+    hold.handle_no_vote(NodeId(1));
     hold.granted(0, Raise::Off);
     hold.granted(1, Raise::Off);
+    assert_eq!(hold.round().decision(), Decision::Pending);
     assert_eq!(hold.deadline(at(1)), None, "one of three counts");
-    let released = hold.clone().release(at(1));
+    let released = hold.clone().releases();
     assert_eq!(released[1], (NodeId(1), SetStatus::Answered));
     hold.granted(2, Raise::Off);
     assert_eq!(hold.deadline(at(1)), Some(at(988)));
@@ -303,7 +327,7 @@ fn released_wherever_the_key_may_be() {
         (NodeId(0), SetStatus::Answered),
         (NodeId(2), SetStatus::Unanswered(Epoch::FIRST)),
     ];
-    assert_eq!(hold.release(at(2)), released);
+    assert_eq!(hold.releases(), released);
 }
 
 /// Node 2 answers that it lacks the key, and the key is set there again.
@@ -349,7 +373,7 @@ fn a_stray_key_is_released_whatever_the_node_answers_later() {
         // Some of several keys may be there.
         (Epoch::FIRST, Vote::Denied, SetStatus::Answered),
     ] {
-        let released = restored(epoch, vote).release(at(600));
+        let released = restored(epoch, vote).releases();
         assert!(released.contains(&(NodeId(2), status)), "{vote:?}");
     }
 }

@@ -9,7 +9,7 @@ mod votes;
 mod waiting;
 
 pub(crate) use crate::types::NodeSet;
-pub(crate) use hold::{Fence, Hold, LeaseTerms, Lost, Next, SetStatus};
+pub(crate) use hold::{End, Fence, Hold, LeaseTerms, Next, SetStatus};
 pub(crate) use holding::{
     drift::Drift,
     fencing::{Raise, ScoreTooHigh, TOKEN_MAX, next_token, proposal},

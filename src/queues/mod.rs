@@ -413,8 +413,8 @@ impl Notifying {
     }
 
     /// The same without these nodes.
-    pub(crate) fn without(mut self, nodes: impl Iterator<Item = NodeId>) -> Self {
-        nodes.for_each(|node| self.0[node.0] = KeySet::EMPTY);
+    pub(crate) fn without(mut self, nodes: NodeSet) -> Self {
+        nodes.iter().for_each(|node| self.0[node.0] = KeySet::EMPTY);
         self
     }
 }

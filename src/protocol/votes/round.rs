@@ -28,64 +28,42 @@ pub(crate) enum RoundFailure {
     NoQuorum,
 }
 
-/// Collects one vote from each node and decides as early as possible.
-///
-/// Only the first vote of a node counts, so that a node can never count twice.
-#[derive(Clone, Debug)]
+/// The votes on one question, which decide it as early as possible. A node that is in none of the last three sets has no
+/// vote: it was not asked, or its answer is unknown.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Round {
-    quorum: Quorum,
-    granted: NodeSet,
-    denied: NodeSet,
-    unknown: NodeSet,
+    pub(crate) quorum: Quorum,
+    /// The nodes that the question concerns. The others are known to lack what is asked for.
+    pub(crate) asked: NodeSet,
+    pub(crate) granted: NodeSet,
+    pub(crate) denied: NodeSet,
+    /// The nodes whose votes are awaited.
+    pub(crate) open: NodeSet,
 }
 
 impl Round {
+    /// A round in which the votes of all nodes are awaited.
     pub(crate) fn new(quorum: Quorum) -> Self {
         Self {
             quorum,
+            asked: quorum.all(),
             granted: NodeSet::EMPTY,
             denied: NodeSet::EMPTY,
-            unknown: NodeSet::EMPTY,
+            open: quorum.all(),
         }
     }
 
-    /// Counts the vote of `node` and returns the decision so far.
-    pub(crate) fn handle_vote(&mut self, node: NodeId, vote: Vote) -> Decision {
-        if !self.has_voted(node) {
-            match vote {
-                Vote::Granted => self.granted.insert(node),
-                Vote::Denied => self.denied.insert(node),
-                Vote::Unknown => self.unknown.insert(node),
-            }
+    /// Counts the vote of `node`. Only its first vote counts, so that a node can never count twice.
+    pub(crate) fn handle_vote(&mut self, node: NodeId, vote: Vote) {
+        if !self.open.contains(node) {
+            return;
         }
-        self.decision()
-    }
-
-    /// Ends the time for answers: every node that has not voted counts as `Unknown`.
-    pub(crate) fn handle_timeout(&mut self) -> Decision {
-        self.unknown = self.quorum.all().without(self.granted).without(self.denied);
-        self.decision()
-    }
-
-    pub(crate) fn has_voted(&self, node: NodeId) -> bool {
-        self.granted
-            .union(self.denied)
-            .union(self.unknown)
-            .contains(node)
-    }
-
-    pub(crate) fn quorum(&self) -> Quorum {
-        self.quorum
-    }
-
-    /// The nodes that have denied.
-    pub(crate) fn denied(&self) -> NodeSet {
-        self.denied
-    }
-
-    /// Whether enough nodes for a quorum have answered, whatever they say.
-    pub(crate) fn is_answered(&self) -> bool {
-        self.quorum.is_met_by(self.granted.union(self.denied))
+        self.open.remove(node);
+        match vote {
+            Vote::Granted => self.granted.insert(node),
+            Vote::Denied => self.denied.insert(node),
+            Vote::Unknown => {}
+        }
     }
 
     /// The earliest possible decision: won when enough nodes have granted, failed as soon as they cannot any
@@ -93,19 +71,32 @@ impl Round {
     pub(crate) fn decision(&self) -> Decision {
         if self.quorum.is_met_by(self.granted) {
             Decision::Won
-        } else if self.quorum.is_met_without(self.denied.union(self.unknown)) {
+        } else if self.quorum.is_met_by(self.granted.union(self.open)) {
             Decision::Pending
         } else {
             Decision::Failed
         }
     }
 
-    /// Why the round failed. Call this after all votes that have arrived are counted.
-    pub(crate) fn failure(&self) -> RoundFailure {
-        if self.quorum.is_met_without(self.unknown) {
-            RoundFailure::Contended
-        } else {
-            RoundFailure::NoQuorum
+    /// Whether enough nodes for a quorum have answered, whatever they say.
+    pub(crate) fn is_answered(&self) -> bool {
+        self.quorum.is_met_by(self.granted.union(self.denied))
+    }
+
+    /// Whether so many nodes lack our keys that the others are no quorum: the lock is lost. A round may fail before that is
+    /// certain.
+    pub(crate) fn is_denied(&self) -> bool {
+        !self.quorum.is_met_by(self.asked.without(self.denied))
+    }
+
+    /// How the round ends if nobody waits for further votes. One that is still pending has run out of time.
+    pub(crate) fn outcome(&self) -> Result<(), RoundFailure> {
+        let alive = self.granted.union(self.denied).union(self.open);
+        match self.decision() {
+            Decision::Won => Ok(()),
+            Decision::Failed if self.quorum.is_met_by(alive) => Err(RoundFailure::Contended),
+            Decision::Pending if self.is_answered() => Err(RoundFailure::Contended),
+            Decision::Failed | Decision::Pending => Err(RoundFailure::NoQuorum),
         }
     }
 }
@@ -146,7 +137,8 @@ mod tests {
                 for votes in vectors(nodes) {
                     let mut round = Round::new(quorum);
                     for (i, vote) in votes.iter().enumerate() {
-                        let decision = round.handle_vote(NodeId(i), *vote);
+                        round.handle_vote(NodeId(i), *vote);
+                        let decision = round.decision();
                         let so_far = &votes[..=i];
                         let expected = if count(so_far, Vote::Granted) >= quorum.needed() {
                             Decision::Won
@@ -160,7 +152,7 @@ mod tests {
                     assert_ne!(round.decision(), Decision::Pending, "all votes decide");
                     let no_quorum = nodes - count(&votes, Vote::Unknown) < quorum.needed();
                     assert_eq!(
-                        round.failure() == RoundFailure::NoQuorum,
+                        round.outcome() == Err(RoundFailure::NoQuorum),
                         no_quorum,
                         "{quorum:?} {votes:?}"
                     );
@@ -186,7 +178,8 @@ mod tests {
                 let mut round = Round::new(quorum);
                 let mut first = None;
                 for node in order {
-                    let decision = round.handle_vote(NodeId(*node), votes[*node]);
+                    round.handle_vote(NodeId(*node), votes[*node]);
+                    let decision = round.decision();
                     match (first, decision) {
                         (None, Decision::Pending) => {}
                         (None, Decision::Won | Decision::Failed) => first = Some(decision),
@@ -205,29 +198,37 @@ mod tests {
     #[test]
     fn a_node_counts_once() {
         let mut round = Round::new(Quorum::new(3, QuorumSize::Majority).unwrap());
-        assert_eq!(
-            round.handle_vote(NodeId(0), Vote::Granted),
-            Decision::Pending
-        );
-        assert_eq!(
-            round.handle_vote(NodeId(0), Vote::Granted),
-            Decision::Pending
-        );
+        round.handle_vote(NodeId(0), Vote::Granted);
+        round.handle_vote(NodeId(0), Vote::Granted);
+        round.handle_vote(NodeId(1), Vote::Unknown);
+        round.handle_vote(NodeId(1), Vote::Granted);
+        assert_eq!(round.decision(), Decision::Pending);
     }
 
     #[test]
-    fn a_timeout_makes_silent_nodes_unknown() {
-        for (granted, expected) in [
-            (0, Decision::Failed),
-            (2, Decision::Failed),
-            (3, Decision::Won),
+    fn nodes_that_are_silent_when_time_is_up_have_no_vote() {
+        for (granted, denied, expected) in [
+            (0, 0, Err(RoundFailure::NoQuorum)),
+            (2, 0, Err(RoundFailure::NoQuorum)),
+            (2, 1, Err(RoundFailure::Contended)),
+            (3, 0, Ok(())),
         ] {
-            let mut round = Round::new(Quorum::new(5, QuorumSize::Majority).unwrap());
-            for node in 0..granted {
-                round.handle_vote(NodeId(node), Vote::Granted);
-            }
-            assert_eq!(round.handle_timeout(), expected);
+            let mut round = Round::new(Quorum::majority(5));
+            (0..granted).for_each(|node| round.handle_vote(NodeId(node), Vote::Granted));
+            (0..denied).for_each(|node| round.handle_vote(NodeId(4 - node), Vote::Denied));
+            assert_eq!(round.outcome(), expected);
         }
+    }
+
+    #[test]
+    fn a_lock_is_denied_when_no_quorum_can_have_its_keys() {
+        let mut round = Round::new(Quorum::majority(3));
+        round.handle_vote(NodeId(0), Vote::Denied);
+        round.handle_vote(NodeId(1), Vote::Unknown);
+        assert_eq!(round.decision(), Decision::Failed);
+        assert!(!round.is_denied(), "node 1 may have them");
+        round.asked.remove(NodeId(1));
+        assert!(round.is_denied(), "it never had them");
     }
 
     /// The bug: a round ended early with one denial, and the others seemed to be down.
@@ -246,12 +247,11 @@ mod tests {
         let mut round = Round::new(Quorum::new(4, QuorumSize::Majority).unwrap());
         round.handle_vote(NodeId(0), Vote::Granted);
         round.handle_vote(NodeId(1), Vote::Granted);
-        assert_eq!(
-            round.handle_vote(NodeId(2), Vote::Denied),
-            Decision::Pending
-        );
-        assert_eq!(round.handle_vote(NodeId(3), Vote::Denied), Decision::Failed);
-        assert_eq!(round.failure(), RoundFailure::Contended);
+        round.handle_vote(NodeId(2), Vote::Denied);
+        assert_eq!(round.decision(), Decision::Pending);
+        round.handle_vote(NodeId(3), Vote::Denied);
+        assert_eq!(round.decision(), Decision::Failed);
+        assert_eq!(round.outcome(), Err(RoundFailure::Contended));
     }
 
     fn permutations(n: usize) -> Vec<Vec<usize>> {

@@ -1,6 +1,6 @@
 //! The clock guard: clients and three nodes whose clocks race and step, without restarts.
 //!
-//! The shipped `ClockHistory`, `Gains`, `ahead`, `Record::after`, `Round` and `Hold` decide. Time passes in
+//! The shipped `ClockHistory`, `Gains`, `ahead`, `Record::after` and `Hold` decide. Time passes in
 //! steps of [`STEP`]. In each step a node's clock advances by the drift factor too much, or not. Each step of
 //! a clock on the menu happens at most once, at any time, between any two observations and commands of any
 //! client. Clients that are there observe all nodes whenever time has passed, but for the first one, which
@@ -15,7 +15,7 @@ use stateright::{Model, Property};
 
 use crate::protocol::{
     ClockHistory, ClockReading, ClockRule, Decision, Drift, Fence, Gains, Hold, NodeView,
-    Observation, PeerClock, Quorum, Raise, Record, Round, Vote, ahead, used_for,
+    Observation, PeerClock, Quorum, Raise, Record, Vote, ahead, used_for,
 };
 use crate::types::{Moment, NodeId, Ttl};
 
@@ -305,13 +305,7 @@ impl Clocks {
             .hold
             .handle_acquired(NodeId(node), vote, Raise::Off, now);
         client.votes[node] = Some(vote);
-        let mut round = Round::new(Quorum::majority(NODES));
-        for (i, vote) in client.votes.iter().enumerate() {
-            if let Some(vote) = vote {
-                round.handle_vote(NodeId(i), *vote);
-            }
-        }
-        match round.decision() {
+        match client.hold.round().decision() {
             // Perhaps later.
             Decision::Won => client.phase = Phase::Holding,
             Decision::Failed => client.phase = Phase::Over,

@@ -4,7 +4,7 @@ use super::observing::{ask, at, ttl};
 use super::{
     Aim, Client, Command, Key, KeyReply, Message, NODES, Phase, Renewals, Restarts, State,
 };
-use crate::protocol::{Decision, Next, NodeSet, Purpose, Quorum, Raise, Renewal, Round, Vote};
+use crate::protocol::{Decision, Next, NodeSet, Purpose, Quorum, Raise, Renewal, Vote};
 use crate::types::{Epoch, NodeId};
 
 impl Restarts {
@@ -44,7 +44,7 @@ impl Restarts {
             }
             client.hold.handle_queued(NodeId(node), Epoch::FIRST);
             if !counts[node] {
-                client.hold.handle_quarantined(NodeId(node));
+                client.hold.handle_no_vote(NodeId(node));
             }
             client.messages[node] = Message::Sent(Command::Acquire);
         }
@@ -139,21 +139,14 @@ impl Client {
         seen.is_some_and(|seen| seen.is_up && seen.at == now && seen.told == self.list)
     }
 
-    /// Decides as the coordinator does: quarantined nodes count as unknown at once, and the clock is checked
-    /// last.
+    /// Decides as `lease/attempt.rs` does.
     fn decide(&mut self, now: u8) {
-        let mut round = Round::new(Quorum::majority(NODES));
         for (i, message) in self.messages.iter().enumerate() {
-            let vote = match message {
-                _ if self.hold.is_quarantined(NodeId(i)) => Vote::Unknown,
-                Message::AcquireReply(_, KeyReply::Yes) => Vote::Granted,
-                Message::AcquireReply(_, KeyReply::No) => Vote::Denied,
-                Message::Lost(_) => Vote::Unknown,
-                Message::None | Message::Sent(_) => continue,
-            };
-            round.handle_vote(NodeId(i), vote);
+            if let Message::Lost(_) = message {
+                self.hold.handle_no_vote(NodeId(i));
+            }
         }
-        self.phase = match round.decision() {
+        self.phase = match self.hold.round().decision() {
             Decision::Pending => return,
             Decision::Won if self.hold.next(at(now)) == Next::Held => Phase::Holding,
             Decision::Won | Decision::Failed => Phase::Over,

@@ -1,0 +1,144 @@
+//! A holder's wishes that change how long the keys of its lock live: to extend the lock, to leave it taken, and to go on as
+//! a reader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::FutureExt as _;
+
+use super::held::HeldLease;
+use super::loss::{not_extended, over};
+use crate::error::{ExtendError, Released};
+use crate::node::{extend, leave_taken};
+use crate::protocol::Decision;
+use crate::queues::Notifying;
+use crate::types::{Claim, EndedLabel, KeySet, Token, Ttl};
+
+impl HeldLease {
+    /// Asks every connected node to keep our key for `ttl` from now.
+    ///
+    /// # Cancel safety
+    ///
+    /// When the future is dropped, the old deadline stands. Nodes may have extended the key, which does no
+    /// harm.
+    pub(crate) async fn extend(self: &Arc<Self>, ttl: Ttl) -> Result<(), ExtendError> {
+        self.coordinator.observed().await;
+        let nodes = &self.coordinator.nodes;
+        let claim = self.claim();
+        let ttl = self.lock().hold.allowed(ttl, nodes.now());
+        let (sent_at, deadline) = self.update(|hold, now| (now, hold.extend(ttl, now)));
+        let deadline = deadline.ok_or_else(|| over(nodes, claim))?;
+        let command = extend(claim, &self.token, ttl);
+        let lease = Arc::downgrade(self);
+        let all = nodes.settings.quorum.all();
+        let mut fanout = nodes.extend(all, &command, sent_at, move |node, vote| {
+            if let Some(lease) = lease.upgrade() {
+                lease.handle_vote(node, vote, |hold, now| {
+                    hold.handle_extended(node, sent_at, ttl, vote, now);
+                });
+            }
+        });
+        let limit = nodes.settings.node_timeout().min(sent_at.until(deadline));
+        let decided = fanout.decide(limit, |_, _| {}).await;
+        // They count as well: a lock that is not renewed has nothing but these answers.
+        nodes.see_through(fanout.answers);
+        let left = self.deadline().map(|(now, deadline)| now.until(deadline));
+        if decided.is_ok() && left.is_some() {
+            return Ok(());
+        }
+        Err(not_extended(nodes, claim, left, fanout.votes))
+    }
+
+    /// Turns the hold of a writer into that of a reader, without a gap: from now on all commands of the lease
+    /// are a reader's, and each node changes the key at the next extension or renewal that reaches it. Until
+    /// then the node goes on excluding everybody. An answer of a node that has not changed is no reason to
+    /// fail.
+    ///
+    /// # Cancel safety
+    ///
+    /// When the future is dropped, the lease is a reader's; nodes that were not reached change at the next
+    /// renewal.
+    pub(crate) async fn downgrade(self: &Arc<Self>) {
+        let key = self.claim().first().clone();
+        // Ordered before or after the end of the lease, whose releases are those of its claim then.
+        let state = self.lock();
+        let _ = self.downgraded.set(Claim::Shared { key: key.clone() });
+        drop(state);
+        // For the rest of the lease: the deadline stays, and a node whose grant came too late to be counted
+        // counts from now on.
+        let extended = self.extend(Ttl::from_duration(self.remaining().max(Ttl::MIN)));
+        let _ = self.coordinator.with_timers(extended).await;
+        self.coordinator.queues.handle_readable(&key);
+    }
+
+    /// Ends the lease, but leaves the lock taken until `at_least` after it was acquired: the keys stay, and
+    /// expire then.
+    ///
+    /// # Cancel safety
+    ///
+    /// When the future is dropped, keys may be removed or expire earlier.
+    pub(crate) async fn leave(
+        &self,
+        at_least: Duration,
+        exit_code: Option<u8>,
+    ) -> Result<(), ExtendError> {
+        let nodes = &self.coordinator.nodes;
+        let claim = self.claim();
+        let (now, deadline) = self.deadline().ok_or_else(|| over(nodes, claim))?;
+        let rest = now.until(self.lock().hold.held_since() + at_least);
+        if rest.is_zero() {
+            return match self.release().await {
+                Ok(Released::AlreadyExpired) => Err(over(nodes, claim)),
+                // An unconfirmed release continues in the background.
+                Ok(Released::InTime) | Err(_) => Ok(()),
+            };
+        }
+        // Rounded up to whole milliseconds.
+        let rest = Ttl::from_duration(rest + Duration::from_nanos(999_999));
+        self.lock().hold.extend(rest, now);
+        if !self.end_in_time() {
+            return Err(over(nodes, claim));
+        }
+        // A renewal that is being written would let the keys last for their whole TTL, if it came later.
+        self.coordinator.schedule.until_checked();
+        let stays = self.ended_token(exit_code);
+        let leave = leave_taken(claim, &self.token, &stays, rest);
+        let mut fanout = nodes.fan_out(nodes.settings.quorum.all(), |node, link| {
+            // Also if this future is dropped: otherwise the lock would stay taken for its whole TTL.
+            let answer = link.send(leave.clone()).shared();
+            nodes.node(node).see_through(answer.clone());
+            answer
+        });
+        // The next waiter of this process learns when the lock ends.
+        let queues = &self.coordinator.queues;
+        queues.handle_released(claim, queues.to_hand_over(claim), &Notifying::NOBODY);
+        let limit = nodes.settings.node_timeout();
+        let round = fanout.confirm(limit, |_, _| {}).await;
+        if round.decision() == Decision::Won {
+            return Ok(());
+        }
+        let mut left = Some(nodes.now().until(deadline));
+        if round.is_denied() {
+            self.handle_denied(fanout.votes.clone());
+            // The names that were not lost would stay taken.
+            self.release_keys(&stays, &queues.notifying(claim, claim.all()), KeySet::EMPTY);
+            left = None;
+        }
+        Err(not_extended(nodes, claim, left, fanout.votes))
+    }
+
+    /// The value of the keys after the work has ended. It says how, and that a leader leads no more.
+    fn ended_token(&self, exit_code: Option<u8>) -> Token {
+        if self.claim().is_shared() {
+            // A reader stays in the set of readers as it is.
+            return self.token.clone();
+        }
+        let nodes = &self.coordinator.nodes;
+        let ended = EndedLabel {
+            at_ms: nodes.ambient.wall_micros() / 1000,
+            exit_code,
+            owner: &nodes.settings.owner,
+        };
+        self.token.relabelled(&ended.to_string())
+    }
+}
