@@ -30,7 +30,9 @@ pub use login::Login;
 pub(crate) use published::Published;
 pub(crate) use resource::{Resource, name_of, slot_of};
 pub(crate) use set::{NodeSet, Set};
-pub(crate) use waiting::{Notifies, Precedence, QueueReply, Ticket};
+pub(crate) use waiting::{
+    ForWhom, Notifies, Precedence, QueueReply, Registered, Subscription, Ticket,
+};
 
 /// Longest prefix of keys in bytes: it is part of every command.
 const PREFIX_BYTES_MAX: usize = 64;

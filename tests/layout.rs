@@ -62,9 +62,8 @@ fn parts_name_only_what_they_may() {
 }
 
 /// The files of `src/lease/`, from top to bottom.
-const LEASE: [&str; 14] = [
+const LEASE: [&str; 13] = [
     "wait",
-    "intent",
     "by_token",
     "attempt",
     "keeper",

@@ -10,7 +10,7 @@ use crate::error::{ExtendError, LockError, ReleaseError, Released, SettingsError
 use crate::lease::{Coordinator, LockRequest, TokenKeys, TokenLabel, take};
 use crate::node::{Command, KeyReply, extend, extend_exactly, extend_of_value};
 use crate::nodes::{Holder, LockState};
-use crate::types::{Claim, FencingToken, Precedence, Token, Ttl};
+use crate::types::{Claim, FencingToken, Token, Ttl};
 
 /// Longest value in bytes: it is part of every command.
 const VALUE_BYTES_MAX: usize = 512;
@@ -160,8 +160,6 @@ impl TokenLock {
             },
             retry: self.coordinator.settings().values.retry,
             max_wait: Duration::ZERO,
-            precedence: Precedence::New,
-            names_holder: false,
             label: TokenLabel::Value(value),
         })
     }

@@ -6,16 +6,18 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tracing::{Instrument as _, debug};
+
 use super::Coordinator;
 use super::denials::{Again, AttemptFailure, any_slot, failure, owners_disagree, to_notify};
 use super::held::{HeldLease, handle_acquired};
 use crate::clock::Alarm;
 use crate::config::{Keep, LeaseTerms};
 use crate::error::{LockError, NodeVote};
-use crate::node::{Acquired, acquire as acquire_keys, raise_fence};
+use crate::node::{Acquired, Denial, acquire as acquire_keys, raise_fence};
 use crate::nodes::{Acquiring, Fanout, Nodes, vote_of};
-use crate::protocol::{Decision, Fence, Next, NodeSet, Retry, Round, RoundFailure};
-use crate::types::{Claim, FencingToken, Moment, Notifies, Precedence, Token, leader_label};
+use crate::protocol::{Attempt, Decision, Fence, Next, NodeSet, Retry, Round, RoundFailure};
+use crate::types::{Claim, FencingToken, Moment, Notifies, Token, leader_label};
 
 /// How many slots of a semaphore one attempt tries in a row. A second try at a slot that was said to be free
 /// fails only if another client is faster.
@@ -29,10 +31,6 @@ pub(crate) struct LockRequest<'a> {
     pub(crate) retry: Retry,
     /// Longest time that `lock` takes in all; zero means a single attempt.
     pub(crate) max_wait: Duration,
-    pub(crate) precedence: Precedence,
-    /// Whether the nodes that deny the attempt say who holds the lock. Who waits in a queue learns that
-    /// there.
-    pub(crate) names_holder: bool,
     pub(crate) label: TokenLabel<'a>,
 }
 
@@ -46,41 +44,66 @@ pub(crate) enum TokenLabel<'a> {
     Leader(&'a str),
 }
 
-/// How long an attempt waits for answers.
-#[derive(Clone, Copy)]
-pub(super) struct Limits {
-    pub(super) in_all: Duration,
-    /// The same if a quorum has answered by then, but not granted.
-    pub(super) contended: Duration,
-}
-
-/// Acquires what is claimed; of a semaphore, any slot, and first the one that is said to be `free`. Tries again
-/// at once where the nodes' answers say that this helps.
-pub(super) async fn try_slots(
+/// Makes an attempt. The lease that it wins is not kept yet.
+///
+/// # Cancel safety
+///
+/// When the future is dropped, every node that may hold the key is asked to remove it.
+pub(super) async fn attempt(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
-    mut limits: Limits,
-    rollback: Notifies,
-    free: Option<usize>,
+    mut attempt: Attempt,
+) -> Result<Arc<HeldLease>, LockError> {
+    let nodes = &coordinator.nodes;
+    let LeaseTerms { ttl, min_validity } = request.terms;
+    // An answer after this limit is useless: less than `min_validity` of the lease would be left.
+    attempt.limit = attempt
+        .limit
+        .min(ttl.as_duration().saturating_sub(min_validity));
+    let span = tracing::debug_span!(
+        "attempt",
+        resource = request.claim.name(),
+        attempt = attempt.number
+    );
+    let started = nodes.now();
+    let won = try_slots(coordinator, request, attempt, started)
+        .instrument(span.clone())
+        .await;
+    match &won {
+        Ok(_) => debug!(parent: &span, elapsed = ?started.until(nodes.now()), "acquired"),
+        Err(error) => {
+            debug!(parent: &span, elapsed = ?started.until(nodes.now()), %error, "attempt failed");
+        }
+    }
+    won
+}
+
+/// Acquires what is claimed; of a semaphore, any slot, and first the one that is said to be free. Tries again
+/// at once where the nodes' answers say that this helps.
+async fn try_slots(
+    coordinator: &Arc<Coordinator>,
+    request: &LockRequest<'_>,
+    mut attempt: Attempt,
+    started: Moment,
 ) -> Result<Arc<HeldLease>, LockError> {
     let Coordinator { nodes, counts, .. } = &**coordinator;
-    let give_up = nodes.now() + limits.in_all;
+    let give_up = started + attempt.limit;
     let mut slot = request.claim.as_slot().map(|slot| {
         let slots = slot.of.slots().len();
-        let free = free.filter(|free| *free < slots);
+        let free = attempt.slot.filter(|free| *free < slots);
         // Clients that all try the same slot are in each other's way.
         Claim::slot(&slot.of, free.unwrap_or_else(|| any_slot(nodes, slots)))
     });
     let mut tries = 1;
     loop {
         let claim = slot.as_ref().unwrap_or(request.claim);
-        let attempt = acquire(coordinator, request, claim, limits, rollback);
-        let AttemptFailure { error, again } = match counts.attempt(attempt).await {
+        let acquired = acquire(coordinator, request, claim, attempt);
+        let AttemptFailure { error, again } = match counts.attempt(acquired).await {
             Ok(lease) => return Ok(lease),
             Err(failure) => failure,
         };
-        limits.in_all = nodes.now().until(give_up);
-        if tries == TRIES_MAX || limits.in_all.is_zero() {
+        attempt.limit = nodes.now().until(give_up);
+        if tries == TRIES_MAX || attempt.limit.is_zero() {
             return Err(error);
         }
         match again {
@@ -99,15 +122,14 @@ async fn acquire(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
     claim: &Claim,
-    mut limits: Limits,
-    rollback: Notifies,
+    mut attempt: Attempt,
 ) -> Result<Arc<HeldLease>, AttemptFailure> {
     let Coordinator { nodes, tokens, .. } = &**coordinator;
     coordinator.check_open()?;
     if let TokenLabel::Leader(_) = request.label {
-        let give_up = nodes.now() + limits.in_all;
-        tokens.learn(claim, limits.in_all).await?;
-        limits.in_all = nodes.now().until(give_up);
+        let give_up = nodes.now() + attempt.limit;
+        tokens.learn(claim, attempt.limit).await?;
+        attempt.limit = nodes.now().until(give_up);
     }
     let fence = match (tokens.propose(claim).await?, request.label) {
         (None, _) => Fence::Off,
@@ -116,10 +138,10 @@ async fn acquire(
     };
     let token = new_token(nodes, request.label, fence);
     let lease = HeldLease::new(coordinator, claim, token, request.terms, fence);
-    let won = win(&lease, request, limits).await;
+    let won = win(&lease, request, attempt).await;
     // The caller goes on waiting. Otherwise `Drop` rolls back, and notifies the next waiters of all keys.
     if let Err(failure) = &won
-        && rollback == Notifies::Nobody
+        && attempt.rollback == Notifies::Nobody
     {
         lease.roll_back(to_notify(claim, failure));
     }
@@ -147,9 +169,9 @@ fn new_token(nodes: &Nodes, label: TokenLabel<'_>, fence: Fence) -> Token {
 async fn win(
     lease: &HeldLease,
     request: &LockRequest<'_>,
-    limits: Limits,
+    attempt: Attempt,
 ) -> Result<(), AttemptFailure> {
-    let votes = ask_nodes(lease, request, limits).await?;
+    let votes = ask_nodes(lease, request, attempt).await?;
     let nodes = &lease.coordinator.nodes;
     let claim = lease.claim();
     loop {
@@ -185,69 +207,75 @@ async fn win(
 async fn ask_nodes(
     lease: &HeldLease,
     request: &LockRequest<'_>,
-    limits: Limits,
+    attempt: Attempt,
 ) -> Result<Vec<NodeVote>, AttemptFailure> {
-    let Coordinator { nodes, counts, .. } = &*lease.coordinator;
-    let sent_at = lease.lock().hold.sent_at();
-    let (mut fanout, mut round) = send(lease, request, sent_at);
+    let coordinator = &lease.coordinator;
+    let mut fanout = send(lease, request.terms, attempt);
     let mut denials = Vec::new();
-    let mut limit = limits.contended.min(limits.in_all);
+    let round = await_votes(lease, &mut fanout, attempt, &mut denials).await;
+    let Fanout { votes, answers, .. } = fanout;
+    if !answers.is_empty() {
+        lease.lock().late_answers = answers;
+    }
+    coordinator.counts.observe_votes(&votes);
+    match round.outcome() {
+        Ok(()) => Ok(votes),
+        Err(why) => Err(failure(coordinator, lease.claim(), &denials, why, votes)),
+    }
+}
+
+/// Hands the answers to the `Hold` until they decide the attempt, or time is up. After a refusal, goes on while it is unclear
+/// who holds the lock.
+async fn await_votes(
+    lease: &HeldLease,
+    fanout: &mut Fanout<Acquiring>,
+    attempt: Attempt,
+    denials: &mut Vec<Denial>,
+) -> Round {
+    let Coordinator { nodes, queues, .. } = &*lease.coordinator;
+    let mut round = lease.lock().hold.round();
+    let mut limit = attempt.limit;
+    if attempt.is_hasty() {
+        limit = limit.min(queues.late_after());
+    }
     let mut timer = pin!(tokio::time::sleep(limit));
     loop {
         let is_open = match round.decision() {
             Decision::Won => false,
             Decision::Pending => true,
-            Decision::Failed => request.names_holder && owners_disagree(&denials),
+            Decision::Failed => attempt.names_holder && owners_disagree(denials),
         };
         if let Some((node, reply)) = fanout.next(is_open.then_some(timer.as_mut())).await {
             let now = nodes.now();
-            let name = nodes.node(node).name();
-            tracing::trace!(node = %name, vote = ?vote_of(&reply), elapsed = ?sent_at.until(now), "vote");
             let hold = &mut lease.lock().hold;
+            let name = nodes.node(node).name();
+            tracing::trace!(node = %name, vote = ?vote_of(&reply), elapsed = ?hold.sent_at().until(now), "vote");
             handle_acquired(hold, node, &reply, now);
             round = hold.round();
             if let Ok(Acquired::Denied(denial)) = reply {
                 denials.push(denial);
             }
         } else if round.decision() != Decision::Pending {
-            break;
-        } else if limit == limits.in_all || round.is_answered() {
+            return round;
+        } else if limit == attempt.limit || round.is_answered() {
             fanout.handle_timeout(limit);
-            break;
+            return round;
         } else {
-            timer.set(tokio::time::sleep(limits.in_all - limit));
-            limit = limits.in_all;
+            timer.set(tokio::time::sleep(attempt.limit - limit));
+            limit = attempt.limit;
         }
-    }
-    let Fanout { votes, answers, .. } = fanout;
-    if !answers.is_empty() {
-        lease.lock().late_answers = answers;
-    }
-    counts.observe_votes(&votes);
-    match round.outcome() {
-        Ok(()) => Ok(votes),
-        Err(why) => Err(failure(
-            &lease.coordinator,
-            lease.claim(),
-            &denials,
-            why,
-            votes,
-        )),
     }
 }
 
 /// Queues the command that sets the keys for every connected node. Those in quarantine get it too: they learn again who
 /// holds the lock. Nobody gets it if too few votes are left for a quorum.
-fn send(
-    lease: &HeldLease,
-    request: &LockRequest<'_>,
-    sent_at: Moment,
-) -> (Fanout<Acquiring>, Round) {
+fn send(lease: &HeldLease, terms: LeaseTerms, attempt: Attempt) -> Fanout<Acquiring> {
     let nodes = &lease.coordinator.nodes;
     let links = nodes.links();
     let mut fanout = Fanout::new(nodes.settings.quorum);
     let mut state = lease.lock();
-    let latest_start = nodes.latest_start(&links, request.terms, sent_at);
+    let sent_at = state.hold.sent_at();
+    let latest_start = nodes.latest_start(&links, terms, sent_at);
     for (node, link) in nodes.ids().zip(&links) {
         let failure = match link {
             Ok(_) => nodes.refusal(node, &links, sent_at, latest_start),
@@ -258,18 +286,17 @@ fn send(
             fanout.votes[node.0] = NodeVote::Unknown(failure);
         }
     }
-    let round = state.hold.round();
     // Thousands may wait for a quarantine to end, and their commands would fill the memory.
-    if round.decision() == Decision::Failed {
-        return (fanout, round);
+    if state.hold.round().decision() == Decision::Failed {
+        return fanout;
     }
     let claim = lease.claim();
-    let naming = request.names_holder.then(|| claim.naming_the_holder());
+    let naming = attempt.names_holder.then(|| claim.naming_the_holder());
     let command = acquire_keys(
         naming.as_ref().unwrap_or(claim),
-        request.precedence,
+        attempt.precedence,
         lease.token(),
-        request.terms.ttl,
+        terms.ttl,
         state.hold.fence().map(FencingToken::new),
         nodes.roster.clocks.are_guarded(),
     );
@@ -284,7 +311,7 @@ fn send(
         };
         fanout.answers.push((node, acquiring));
     }
-    (fanout, round)
+    fanout
 }
 
 /// Reads the fencing tokens of these nodes, and has them raise theirs to one above all of them. If others were

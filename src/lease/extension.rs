@@ -68,7 +68,9 @@ impl HeldLease {
         // counts from now on.
         let extended = self.extend(Ttl::from_duration(self.remaining().max(Ttl::MIN)));
         let _ = self.coordinator.with_timers(extended).await;
-        self.coordinator.queues.handle_readable(&key);
+        self.coordinator
+            .queues
+            .change(|local| local.handle_readable(&key));
     }
 
     /// Ends the lease, but leaves the lock taken until `at_least` after it was acquired: the keys stay, and
@@ -111,7 +113,8 @@ impl HeldLease {
         });
         // The next waiter of this process learns when the lock ends.
         let queues = &self.coordinator.queues;
-        queues.handle_released(claim, queues.to_hand_over(claim), &Notifying::NOBODY);
+        let handed_over = queues.change(|local| local.promise(claim));
+        queues.handle_released(claim, handed_over, &Notifying::NOBODY);
         let limit = nodes.settings.node_timeout();
         let round = fanout.confirm(limit, |_, _| {}).await;
         if round.decision() == Decision::Won {

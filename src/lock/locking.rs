@@ -9,7 +9,7 @@ use crate::config::Keep;
 use crate::error::LockError;
 use crate::lease::{Coordinator, LockRequest, TokenLabel, lock, try_lock};
 use crate::protocol::Retry;
-use crate::types::{Claim, Precedence};
+use crate::types::Claim;
 
 /// How many node timeouts may pass while attempts are in each other's way.
 const IN_THE_WAY_FOR: u32 = 4;
@@ -128,8 +128,6 @@ impl Locking {
             keep: self.keep,
             retry: self.retry,
             max_wait: self.max_wait,
-            precedence: Precedence::New,
-            names_holder: true,
             label: self
                 .leads_as
                 .as_deref()

@@ -14,7 +14,7 @@ use super::connection::Link;
 use super::wire::{Question, Shape, Wire};
 use super::{NodeConfig, failure};
 use crate::error::NodeFailure;
-use crate::types::{Claim, KeySet, internal_key};
+use crate::types::{Claim, KeySet, Subscription, internal_key};
 
 /// The first pause before a client tries again to subscribe.
 const SUBSCRIBE_FIRST: Duration = Duration::from_secs(2);
@@ -91,15 +91,6 @@ impl NotifyWarning {
             );
         }
     }
-}
-
-/// Whether this client receives notifications on a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Subscription {
-    Active,
-    /// The node speaks only RESP2, our user may not subscribe or publish, or the node's memory was full.
-    /// Waiters then go by timers.
-    Absent,
 }
 
 impl Notifications {

@@ -13,27 +13,9 @@ use super::wire::{Part, Question, Replies, Shape};
 use crate::error::NodeFailure;
 use crate::protocol::{CROWDS, kept_for};
 use crate::types::{
-    Claim, FoundValue, Notifies, QueueReply, Resource, Ticket, Token, internal_key, slot_of,
+    ForWhom, FoundValue, Notifies, QueueReply, Registered, Resource, Ticket, Token, internal_key,
+    slot_of,
 };
-
-/// For whom a lock counts as free.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ForWhom {
-    /// Only if nobody has the lock.
-    Owner,
-    /// Also while others read.
-    Reader,
-}
-
-impl ForWhom {
-    pub(crate) fn of(claim: &Claim) -> Self {
-        if claim.is_shared() {
-            Self::Reader
-        } else {
-            Self::Owner
-        }
-    }
-}
 
 /// A call of a script with the keys of a lock.
 fn lock_call(script: &'static Lua, resource: &Resource) -> Part {
@@ -44,23 +26,6 @@ fn lock_call(script: &'static Lua, resource: &Resource) -> Part {
         .slots()
         .iter()
         .fold(part, |part, slot| part.key(&**slot))
-}
-
-/// A node's answer to a client that has registered.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Registered {
-    pub(crate) reply: QueueReply,
-    pub(crate) ticket: Ticket,
-    /// Of a semaphore a slot that is free, or is the first to expire.
-    pub(crate) slot: Option<usize>,
-    /// How many clients wait before this one for a lock that others hold; `None` if the lock is free.
-    pub(crate) ahead: Option<usize>,
-    /// Who holds the lock; `None` if nobody does, and for a semaphore.
-    pub(crate) holder: Option<FoundValue>,
-    /// Whether that is a reader.
-    pub(crate) is_read: bool,
-    /// Which of the [`CROWDS`] is exceeded by those who wait; 0 if none is.
-    pub(crate) waiting: u64,
 }
 
 /// Adds this client to the queue of a lock, and reads the state of the lock. `grace` is how long a notified
@@ -191,23 +156,15 @@ fn is_done(mut replies: Replies) -> Result<(), NodeFailure> {
 
 /// Keeps new readers of a lock out for a while, because somebody waits to have it alone. `wait` is a token of
 /// this wait alone: a writer that goes must not let readers in while another one waits. A writer that has
-/// died is waited for at most this long.
-pub(crate) fn intend(key: &Resource, wait: &Token, lasts: Duration) -> Command<()> {
-    Command::new(
-        Part::new(&INTEND, 256)
-            .key(&intent_key(key))
-            .arg(wait.as_str())
-            .arg(millis(lasts)),
-        is_done,
-    )
-}
-
-/// Lets new readers in again: the writer waits no more.
-pub(crate) fn intend_no_more(key: &Resource, wait: &Token) -> Command<()> {
-    let withdraw = Question::new("HDEL", Shape::Number(0, 1))
-        .arg(intent_key(key))
-        .arg(wait.as_str());
-    Command::new(&withdraw, is_done)
+/// died is waited for at most this long. Without a time, the writer waits no more.
+pub(crate) fn intend(key: &Resource, wait: &Token, lasts: Option<Duration>) -> Command<()> {
+    let key = intent_key(key);
+    let Some(lasts) = lasts else {
+        let withdraw = Question::new("HDEL", Shape::Number(0, 1));
+        return Command::new(&withdraw.arg(key).arg(wait.as_str()), is_done);
+    };
+    let part = Part::new(&INTEND, 256).key(&key).arg(wait.as_str());
+    Command::new(part.arg(millis(lasts)), is_done)
 }
 
 /// The key of a lock's queue.

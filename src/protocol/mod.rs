@@ -37,7 +37,9 @@ pub(crate) use votes::{
 };
 pub use waiting::backoff::Retry;
 pub(crate) use waiting::backoff::{LOOK_AGAIN, Pause, Strategy};
-pub(crate) use waiting::contender::{Contender, Step};
-pub(crate) use waiting::looks::{CROWDS, kept_for, look_again};
+pub(crate) use waiting::looks::{CROWDS, kept_for};
 pub(crate) use waiting::queue_node::{Health, nodes_to_notify, queue_rank};
-pub(crate) use waiting::wait_queue::{AfterLeaving, Company, WaitQueue};
+pub(crate) use waiting::wait::{
+    Attempt, Failure, Manner, QueueAnswer, Registration, Step, Wait, WaitTerms,
+};
+pub(crate) use waiting::wait_queues::{Message, WaitQueues};

@@ -1,31 +1,26 @@
-//! Who waits in this process, and whom a release notifies. The rules are in `protocol/waiting/wait_queue.rs`
-//! and `protocol/waiting/contender.rs`.
+//! Who waits in this process, and whom a release notifies. `protocol/waiting/wait.rs` decides what a waiter does; this room
+//! chooses the nodes that keep queues, sends to them, and wakes the waiters.
 
 mod waiter;
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::counts::Counts;
 use crate::error::LockError;
-use crate::node::{
-    Channel, ForWhom, Link, NotifyWarning, Subscription, leave, notify_next, pass_on,
-};
+use crate::node::{Channel, Link, NotifyWarning, intend, leave, notify_next, pass_on};
 use crate::nodes::{HUNG_AFTER_NODE_TIMEOUTS, Nodes};
-use crate::protocol::{Health, NODES_MAX, NodeSet, WaitQueue, nodes_to_notify, queue_rank};
+use crate::protocol::{
+    Health, Message, NODES_MAX, NodeSet, WaitQueues, nodes_to_notify, queue_rank,
+};
 use crate::types::sync::{AtomicU64, Mutex, Notify};
 use crate::types::{
-    Claim, Epoch, FoundValue, KeySet, Moment, NodeId, Notifies, QueueReply, Resource, Ticket,
-    slot_of,
+    Claim, ForWhom, KeySet, Moment, NodeId, Resource, Subscription, Token, slot_of,
 };
 
-pub(crate) use waiter::{HeldBy, Position, Waiter};
-
-/// How many wanted locks are remembered. Forgetting one costs one failed attempt.
-const WANTED_MAX: usize = 1024;
+pub(crate) use waiter::Waiter;
 
 /// A node whose answers take this much longer than those of a quorum keeps no queue.
 const LATE_BY: Duration = Duration::from_millis(30);
@@ -36,37 +31,15 @@ pub(crate) struct Queues {
     counts: Arc<Counts>,
     channel: Channel,
     notify_warning: NotifyWarning,
-    local: Mutex<LocalQueues>,
+    local: Mutex<Local>,
+    /// With its number, makes the token of a wait that keeps readers out.
+    random: u128,
     /// For each node, until when it is not used as a queue node: nanoseconds of our clock, 0 for a node that
     /// always answered.
     avoided: Box<[AtomicU64]>,
 }
 
-/// The wait queues of this process.
-#[derive(Default)]
-struct LocalQueues {
-    queues: HashMap<Resource, Queue>,
-    /// Whether the client is shut down: nobody waits any more.
-    is_closed: bool,
-    /// How many waiters have come.
-    numbers: u64,
-    /// The locks that other clients want, as far as is known. An attempt at such a lock registers first:
-    /// otherwise it could overtake the clients that wait. A lock is wanted until the queue node says that it is
-    /// free, and nobody comes before us. That costs a free lock one more round trip, once.
-    wanted: HashSet<Resource>,
-}
-
-/// The wait queue of one lock.
-struct Queue {
-    waiters: WaitQueue<Arc<Notify>>,
-    /// The queue node, and the connection, where a head has registered. The client may stay registered there
-    /// until the wait queue is empty or a head registers elsewhere.
-    at: Option<(NodeId, Epoch)>,
-    /// How the last attempt of a head failed, and at what.
-    last: Option<(Claim, LockError)>,
-    /// Who held the lock when a head last registered.
-    holder: Option<FoundValue>,
-}
+type Local = WaitQueues<Arc<Notify>, LockError>;
 
 impl Queues {
     /// `channel` and `notify_warning` as the nodes know them.
@@ -78,67 +51,62 @@ impl Queues {
     ) -> Self {
         let avoided = nodes.ids().map(|_| AtomicU64::new(0)).collect();
         Self {
+            random: nodes.ambient.random(),
             nodes,
             counts,
             channel,
             notify_warning,
-            local: Mutex::default(),
+            local: Mutex::new(Local::new()),
             avoided,
         }
     }
 
-    /// Promises keys of a claim to waiters of this process, and returns them. Called just before the release;
-    /// `handle_released` redeems the promise.
-    pub(crate) fn to_hand_over(&self, claim: &Claim) -> KeySet {
-        // Other readers may go on reading.
-        if claim.is_shared() {
-            return KeySet::EMPTY;
-        }
+    /// Changes the wait queues, and does what follows from it.
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Local) -> T) -> T {
         let mut local = self.local.lock();
-        let keys = claim.resources().iter().enumerate();
-        let for_us = keys.filter(|(_, key)| {
-            let queue = local.queues.get_mut(*key);
-            queue.is_some_and(|queue| queue.waiters.notifies() == Notifies::Nobody)
-        });
-        for_us.map(|(i, _)| i).collect()
-    }
-
-    /// The position of a resource that other clients want, besides these. A waiter for several resources has
-    /// to have its turn in the queue of each: from one queue it would take all of them, each time before
-    /// those who wait for another one alone.
-    pub(crate) fn wanted(&self, claim: &Claim, besides: KeySet) -> Option<usize> {
-        if claim.resources().len() == besides.iter().count() {
-            return None;
+        let changed = change(&mut local);
+        for (resource, message) in local.messages.drain(..) {
+            self.send(&resource, message);
         }
-        let local = self.local.lock();
-        let mut keys = (0..).zip(claim.resources());
-        keys.find(|(i, key)| !besides.contains(*i) && local.wanted.contains(key))
-            .map(|(i, _)| i)
+        let woken = std::mem::take(&mut local.woken);
+        // Unlocked first, because wakers run other code.
+        drop(local);
+        woken.iter().for_each(|waiter| waiter.notify_one());
+        changed
     }
 
-    /// The position of a resource for which a single attempt has to stand in line, because others want it.
-    pub(crate) fn contended(&self, claim: &Claim) -> Option<usize> {
-        let local = self.local.lock();
-        claim
-            .resources()
-            .iter()
-            .position(|key| local.queues.contains_key(key) || local.wanted.contains(key))
-    }
-
-    /// Whether somebody waits for a resource in this process.
-    pub(crate) fn is_waited_for(&self, resource: &Resource) -> bool {
-        self.local.lock().queues.contains_key(resource)
-    }
-
-    /// Lets waiting readers continue, because a writer has become a reader.
-    pub(crate) fn handle_readable(&self, resource: &Resource) {
-        let readers = match self.local.lock().queues.get_mut(resource) {
-            Some(queue) => queue.waiters.let_in(usize::MAX),
-            None => Vec::new(),
+    fn send(&self, resource: &Resource, message: Message) {
+        let settings = &self.nodes.settings;
+        let all = settings.quorum.all();
+        let grace = settings.node_timeout();
+        let (nodes, command) = match message {
+            Message::Leave(node, for_whom) => (
+                [node].into_iter().collect(),
+                leave(resource, for_whom, &self.channel, grace),
+            ),
+            Message::LeaveAll => (all, leave(resource, ForWhom::Reader, &self.channel, grace)),
+            Message::NotifyNext(for_whom) => (
+                self.nodes_to_notify(resource),
+                notify_next(resource, for_whom, grace),
+            ),
+            Message::PassOn(slot, ticket) => {
+                let Ok(plain) = settings.resource(resource.name()) else {
+                    return;
+                };
+                let slot = plain.semaphore(slot..slot + 1);
+                (
+                    self.nodes_to_notify(resource),
+                    pass_on(&slot, &self.channel, ticket.as_ref(), grace),
+                )
+            }
+            Message::Intend(wait, lasts) => {
+                let token = Token::new(&settings.owner, self.random ^ u128::from(wait));
+                (all, intend(resource, &token, lasts))
+            }
         };
-        // Unlocked before, because wakers run other code.
-        readers.iter().for_each(|reader| reader.notify_one());
-        self.notify_next(resource, self.nodes_to_notify(resource), ForWhom::Reader);
+        for node in nodes.iter() {
+            self.nodes.node(node).send_and_forget(command.clone());
+        }
     }
 
     /// The nodes on which the releases of a claim notify the next waiters of these keys.
@@ -188,55 +156,14 @@ impl Queues {
         notifying: &Notifying,
     ) {
         for resource in claim.of(handed_over) {
-            self.hand_over(resource, claim.as_slot().map(|slot| slot.number));
+            self.change(|local| local.hand_over(resource, claim.as_slot().map(|slot| slot.number)));
         }
         for node in self.nodes.ids() {
             for resource in claim.of(notifying.on(node)) {
-                self.notify_next(resource, [node].into_iter().collect(), ForWhom::Owner);
+                let notify =
+                    notify_next(resource, ForWhom::Owner, self.nodes.settings.node_timeout());
+                self.nodes.node(node).send_and_forget(notify);
             }
-        }
-    }
-
-    /// A release of ours notified another client for each of these keys.
-    pub(crate) fn handle_wanted(&self, claim: &Claim, notified: KeySet) {
-        let mut local = self.local.lock();
-        for resource in claim.of(notified) {
-            local.remember_wanted(resource);
-        }
-    }
-
-    /// A quorum has refused an attempt because of this resource.
-    pub(crate) fn handle_refused(&self, resource: &Resource) {
-        self.local.lock().remember_wanted(resource);
-    }
-
-    /// The queue node has said whose turn it is.
-    fn handle_reply(&self, resource: &Resource, reply: QueueReply) {
-        let mut local = self.local.lock();
-        match reply {
-            QueueReply::Ours => {
-                local.wanted.remove(resource);
-            }
-            QueueReply::Free
-            | QueueReply::Expected(_)
-            | QueueReply::Others(_)
-            | QueueReply::Endless => {
-                local.remember_wanted(resource);
-            }
-        }
-    }
-
-    /// Hands a released lock over to a waiter of this process, which attempts at once. If nobody waits, other
-    /// clients are notified. The queued release itself notified nobody.
-    pub(crate) fn hand_over(&self, resource: &Resource, slot: Option<usize>) {
-        let next = match self.local.lock().queues.get_mut(resource) {
-            Some(queue) => queue.waiters.handle_handed_over(slot),
-            None => None,
-        };
-        // Unlocked before, because wakers run other code.
-        match next {
-            Some(waiter) => waiter.notify_one(),
-            None => self.notify_next(resource, self.nodes_to_notify(resource), ForWhom::Owner),
         }
     }
 
@@ -256,85 +183,10 @@ impl Queues {
         let resource = slot.map_or(resource.clone(), |slot| resource.semaphore(slot..slot + 1));
         let name = self.nodes.node(node).name();
         tracing::debug!(resource = resource.name(), node = %name, is_free = told.is_none(), "notified");
-        let mut local = self.local.lock();
-        let Some(queue) = local.queues.get_mut(&resource) else {
-            // The waiter has left: the node notifies the next one. Locked, as in `leave_queues`.
-            return self.leave_queue(&resource, node, ForWhom::Owner);
-        };
-        let contender = &mut queue.waiters.contender;
-        if told.is_none() {
-            contender.handle_notified();
-            queue.waiters.free_slot = slot;
-        } else {
-            contender.handle_first(self.nodes.now(), self.nodes.random());
-        }
-        let head = queue.waiters.head();
-        // Unlocked first, because wakers run other code.
-        drop(local);
-        head.iter().for_each(|head| head.notify_one());
-    }
-
-    /// Notifies the clients that wait for a slot behind the one with this ticket, which is ours.
-    fn pass_on(&self, semaphore: &Resource, slot: usize, ticket: Option<&Ticket>) {
-        let Nodes { settings, .. } = &*self.nodes;
-        let Ok(plain) = settings.resource(semaphore.name()) else {
-            return;
-        };
-        let slot = plain.semaphore(slot..slot + 1);
-        let pass_on = pass_on(&slot, &self.channel, ticket, settings.node_timeout());
-        for node in self.nodes_to_notify(semaphore).iter() {
-            self.nodes.node(node).send_and_forget(pass_on.clone());
-        }
-    }
-
-    /// Makes nodes notify the first waiter in their queues if the lock is free there.
-    fn notify_next(&self, resource: &Resource, nodes: NodeSet, for_whom: ForWhom) {
-        for node in nodes.iter() {
-            let leave = notify_next(resource, for_whom, self.nodes.settings.node_timeout());
-            self.nodes.node(node).send_and_forget(leave);
-        }
-    }
-
-    /// Ends all waits. The commands that remove the client from the nodes' queues are sent before any later
-    /// command.
-    pub(crate) fn close(&self) {
-        let queues = {
-            let mut local = self.local.lock();
-            local.is_closed = true;
-            std::mem::take(&mut local.queues)
-        };
-        // In an order that is the same in every run; that of a hash map is not.
-        let mut queues: Vec<_> = queues.into_iter().collect();
-        queues.sort_unstable_by(|(a, _), (b, _)| a.key().cmp(b.key()));
-        for (resource, queue) in queues {
-            self.leave_queues(&resource);
-            queue
-                .waiters
-                .wakers()
-                .for_each(|waiter| waiter.notify_one());
-        }
-    }
-
-    /// Leaves the lock's queue on all nodes, because no waiter is left in this process. Each node notifies
-    /// its next waiter if the lock is free: a notification sent to us, or an attempt dropped half way, must
-    /// not leave the others asleep. The waiter that has left may have kept readers out.
-    ///
-    /// The wait queues are locked until the commands are queued. Otherwise the next waiter of this process
-    /// could come and register first, and would then be taken out of the queue.
-    fn leave_queues(&self, resource: &Resource) {
-        self.nodes
-            .ids()
-            .for_each(|node| self.leave_queue(resource, node, ForWhom::Reader));
-    }
-
-    fn leave_queue(&self, resource: &Resource, node: NodeId, for_whom: ForWhom) {
-        let leave = leave(
-            resource,
-            for_whom,
-            &self.channel,
-            self.nodes.settings.node_timeout(),
-        );
-        self.nodes.node(node).send_and_forget(leave);
+        self.change(|local| match told {
+            None => local.handle_notified(&resource, node, slot),
+            Some(_) => local.handle_first(&resource, node, self.nodes.now(), self.nodes.random()),
+        });
     }
 
     /// The node that keeps the queue of a lock now: one that can notify us, if there is one. `None` if none can
@@ -386,18 +238,6 @@ impl Queues {
         let until =
             self.nodes.now() + self.nodes.settings.node_timeout() * HUNG_AFTER_NODE_TIMEOUTS * 2;
         self.avoided[node.0].store(until.as_nanos(), Ordering::Relaxed);
-    }
-}
-
-impl LocalQueues {
-    fn remember_wanted(&mut self, resource: &Resource) {
-        if self.wanted.contains(resource) {
-            return;
-        }
-        if self.wanted.len() >= WANTED_MAX {
-            self.wanted.clear();
-        }
-        self.wanted.insert(resource.clone());
     }
 }
 

@@ -8,8 +8,8 @@ use super::*;
 use crate::lease::Coordinator;
 use crate::proof::planted::Fault;
 use crate::proof::schedules::{ALL_WAIT, Clock, explore, finds_planted, with_client};
-use crate::protocol::{Retry, Step};
-use crate::types::{Notifies, QueueReply, Ticket};
+use crate::protocol::{Failure, Manner, QueueAnswer, Retry, Step, WaitTerms};
+use crate::types::{Notifies, QueueReply, Registered, Ticket};
 
 /// A lock as its nodes have it, and what the queue node knows of this client.
 struct Place {
@@ -46,36 +46,39 @@ impl Place {
         })
     }
 
-    /// Waits as `lock_in_queue` does. Each pause stands for the time until a node has answered.
+    /// Waits as `lease/wait.rs` does. Each pause stands for the time until a node has answered.
     async fn lock(&self) -> Waited {
-        let Self {
-            coordinator, claim, ..
-        } = self;
-        let waiter = Waiter::join(&coordinator.queues, claim, 0, Retry::default(), false);
+        let nodes = &self.coordinator.nodes;
+        let terms = WaitTerms {
+            manner: Manner::InQueue,
+            retry: Retry::default(),
+            give_up: Moment::NEVER,
+            node_timeout: nodes.settings.node_timeout(),
+        };
+        let mut waiter = Waiter::new(&self.coordinator.queues, &self.claim, terms);
         loop {
-            match waiter.position(coordinator.nodes.now()) {
-                Position::Closed => return Waited::Closed,
-                Position::Beside(_) => unreachable!("one owner at a time"),
-                Position::Behind | Position::Head(Step::Sleep(_)) => {
-                    waiter.changed(Moment::NEVER).await
-                }
-                Position::Head(Step::Register(notifies)) => {
-                    let turn = self.turn(notifies);
+            match waiter.next(nodes.now()) {
+                Step::Closed => return Waited::Closed,
+                Step::Pause(_) | Step::GiveUp => unreachable!("the wait has no end"),
+                Step::Sleep(..) => waiter.sleep(Moment::NEVER, None).await,
+                Step::Register(registration) => {
+                    let turn = self.turn(registration.notifies);
                     future::yield_now().await;
-                    self.handle_registered(turn);
+                    self.handle_registered(&mut waiter, turn);
                 }
-                Position::Head(Step::Attempt) => {
-                    waiter.handle_attempt();
+                Step::Attempt(attempt) => {
                     future::yield_now().await;
                     if std::mem::take(&mut self.on_node.lock().unwrap().is_free) {
-                        waiter.handle_acquired(claim);
+                        waiter.handle_acquired();
                         return Waited::Acquired;
                     }
-                    waiter.handle_failed(
-                        claim,
-                        waiter.reason(claim),
-                        coordinator.nodes.settings.node_timeout(),
-                    );
+                    let failure = Failure::Contended {
+                        taken: None,
+                        is_split: false,
+                    };
+                    waiter
+                        .handle_failed(attempt, failure, LockError::OnlyLooks)
+                        .unwrap();
                 }
             }
         }
@@ -91,32 +94,29 @@ impl Place {
         }
     }
 
-    fn handle_registered(&self, turn: QueueReply) {
-        let (now, look_again) = (self.coordinator.nodes.now(), Retry::default().look_again);
-        if let Some(queue) = self
-            .coordinator
-            .queues
-            .local
-            .lock()
-            .queues
-            .get_mut(self.claim.first())
-        {
-            let ticket = Ticket::new("1");
-            queue
-                .waiters
-                .contender
-                .handle_registered(turn, ticket, look_again, now, 0);
-        }
+    fn handle_registered(&self, waiter: &mut Waiter<'_>, turn: QueueReply) {
+        let registered = Registered {
+            reply: turn,
+            ticket: Ticket::new("1"),
+            slot: None,
+            ahead: None,
+            holder: None,
+            is_read: false,
+            waiting: 0,
+        };
+        waiter.handle_answer(QueueAnswer::Registered(registered, Subscription::Active));
         if turn == QueueReply::Free {
             // The pause after a free lock that could not be acquired.
-            self.clock.advance(look_again);
+            self.clock.advance(Retry::default().look_again);
         }
     }
 
     /// Releases the lock, as the end of a lease does.
     fn release(&self) {
         let coordinator = &self.coordinator;
-        let handed_over = coordinator.queues.to_hand_over(&self.claim);
+        let handed_over = coordinator
+            .queues
+            .change(|local| local.promise(&self.claim));
         let is_notified = {
             let mut on_node = self.on_node.lock().unwrap();
             on_node.is_free = true;
@@ -157,7 +157,10 @@ fn release_beside_waiters() {
         caller.join().unwrap();
         let _ = future::block_on(dropped);
         assert!(
-            place.coordinator.queues.local.lock().queues.is_empty(),
+            !place
+                .coordinator
+                .queues
+                .change(|local| local.is_waited_for(place.claim.first())),
             "a waiter is left behind"
         );
     });
@@ -196,7 +199,7 @@ fn a_shutdown_ends_all_waits() {
                     }
                 })
             });
-            place.coordinator.queues.close();
+            place.coordinator.queues.change(Local::close);
             place.release();
             for wait in waits {
                 future::block_on(wait).unwrap();

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::{Claim, FoundValue};
+
 /// Position of a client in the wait queue of a lock: the time at which the client registered, given by the
 /// node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,4 +54,49 @@ pub(crate) enum Notifies {
     /// Nobody. After a release, because the client has a waiter of its own for the lock. After a registration, because
     /// the lock was free on the node before, and the client's attempt failed all the same.
     Nobody,
+}
+
+/// For whom a lock counts as free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ForWhom {
+    /// Only if nobody has the lock.
+    Owner,
+    /// Also while others read.
+    Reader,
+}
+
+impl ForWhom {
+    pub(crate) fn of(claim: &Claim) -> Self {
+        if claim.is_shared() {
+            Self::Reader
+        } else {
+            Self::Owner
+        }
+    }
+}
+
+/// A node's answer to a client that has registered.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Registered {
+    pub(crate) reply: QueueReply,
+    pub(crate) ticket: Ticket,
+    /// Of a semaphore a slot that is free, or is the first to expire.
+    pub(crate) slot: Option<usize>,
+    /// How many clients wait before this one for a lock that others hold; `None` if the lock is free.
+    pub(crate) ahead: Option<usize>,
+    /// Who holds the lock; `None` if nobody does, and for a semaphore.
+    pub(crate) holder: Option<FoundValue>,
+    /// Whether that is a reader.
+    pub(crate) is_read: bool,
+    /// Which of the crowds of `looks.rs` is exceeded by those who wait; 0 if none is.
+    pub(crate) waiting: u64,
+}
+
+/// Whether this client receives notifications on a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Subscription {
+    Active,
+    /// The node speaks only RESP2, our user may not subscribe or publish, or the node's memory was full.
+    /// Waiters then go by timers.
+    Absent,
 }

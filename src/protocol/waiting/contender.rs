@@ -34,9 +34,9 @@ const LOOK_FIRST_AGAIN: Duration = Duration::from_millis(200);
 /// for which it was held.
 const FREE_PART: u32 = 8;
 
-/// The next action.
+/// What the head does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(super) enum Plan {
     /// Attempt the lock on all nodes.
     Attempt,
     /// Ask only the queue node: join its queue, and learn whether the lock is free.
@@ -58,9 +58,9 @@ enum Prompt {
 /// The wait of one process for a lock. The contender belongs to the wait queue: when the head leaves, the
 /// next waiter becomes head and inherits its progress.
 #[derive(Clone, Debug)]
-pub(crate) struct Contender {
+pub(super) struct Contender {
     /// The action after the sleep: an attempt, or to register.
-    next: Step,
+    next: Plan,
     /// Until when the head sleeps; the beginning of time if it does not.
     sleeps_until: Moment,
     ticket: Option<Ticket>,
@@ -82,11 +82,11 @@ pub(crate) struct Contender {
 impl Contender {
     /// `is_wanted` says whether other clients are known to want the lock. An attempt outside the queue would
     /// then fail, or be unfair.
-    pub(crate) fn new(is_wanted: bool) -> Self {
+    pub(super) fn new(is_wanted: bool) -> Self {
         let next = if is_wanted {
-            Step::Register(Notifies::Next)
+            Plan::Register(Notifies::Next)
         } else {
-            Step::Attempt
+            Plan::Attempt
         };
         Self {
             next,
@@ -102,48 +102,48 @@ impl Contender {
     }
 
     /// Returns the next action. Without an input in between, calls at the same time return the same action.
-    pub(crate) fn step(&self, now: Moment) -> Step {
+    pub(super) fn plan(&self, now: Moment) -> Plan {
         if self.is_notified {
-            Step::Attempt
+            Plan::Attempt
         } else if now < self.sleeps_until {
-            Step::Sleep(self.sleeps_until)
+            Plan::Sleep(self.sleeps_until)
         } else {
             self.next
         }
     }
 
-    fn set_next(&mut self, next: Step, sleeps_until: Moment) {
+    fn set_next(&mut self, next: Plan, sleeps_until: Moment) {
         (self.next, self.sleeps_until) = (next, sleeps_until);
     }
 
-    pub(crate) fn ticket(&self) -> Option<&Ticket> {
+    pub(super) fn ticket(&self) -> Option<&Ticket> {
         self.ticket.as_ref()
     }
 
     /// Takes an earlier place in the queue, unless there is one already.
-    pub(crate) fn come_back(&mut self, ticket: Option<Ticket>) {
+    pub(super) fn come_back(&mut self, ticket: Option<Ticket>) {
         self.ticket = self.ticket.take().or(ticket);
     }
 
     /// Whether an attempt is under way, or is the next action.
     pub(super) fn is_attempting(&self) -> bool {
-        self.is_notified || (self.next == Step::Attempt && self.sleeps_until == Moment::default())
+        self.is_notified || (self.next == Plan::Attempt && self.sleeps_until == Moment::default())
     }
 
     /// Whether the queue node is being asked, or is about to be.
-    pub(crate) fn is_registering(&self) -> bool {
+    pub(super) fn is_registering(&self) -> bool {
         !self.is_notified
-            && matches!(self.next, Step::Register(_))
+            && matches!(self.next, Plan::Register(_))
             && self.sleeps_until == Moment::default()
     }
 
     /// Whether the lock was released for us, and the attempt has not begun.
-    pub(crate) fn is_notified(&self) -> bool {
+    pub(super) fn is_notified(&self) -> bool {
         self.is_notified
     }
 
     /// Whether somebody has said that it is our turn: the queue node, or a waiter of this process before us.
-    pub(crate) fn is_prompted(&self) -> bool {
+    pub(super) fn is_prompted(&self) -> bool {
         self.prompt != Prompt::Nobody
     }
 
@@ -154,17 +154,17 @@ impl Contender {
 
     /// The next attempt begins. Until its outcome is handled, the next action is an attempt: when the head is
     /// dropped midway, the next waiter repeats the attempt, so that the notification is not wasted.
-    pub(crate) fn handle_attempt(&mut self) {
+    pub(super) fn handle_attempt(&mut self) {
         if self.is_notified {
             self.prompt = Prompt::Release;
         }
         self.is_notified = false;
         self.ahead = None;
-        self.set_next(Step::Attempt, Moment::default());
+        self.set_next(Plan::Attempt, Moment::default());
     }
 
     /// The attempt failed because others hold the lock.
-    pub(crate) fn handle_lost(&mut self) {
+    pub(super) fn handle_lost(&mut self) {
         self.failures = self.failures.saturating_add(1);
         let notifies = if self.is_prompted() {
             Notifies::Nobody
@@ -172,19 +172,19 @@ impl Contender {
             Notifies::Next
         };
         self.prompt = Prompt::Nobody;
-        self.set_next(Step::Register(notifies), Moment::default());
+        self.set_next(Plan::Register(notifies), Moment::default());
     }
 
     /// The notification was for a slot that this client has no use for, and was passed on.
-    pub(crate) fn handle_passed_on(&mut self) {
+    pub(super) fn handle_passed_on(&mut self) {
         self.is_notified = false;
-        self.set_next(Step::Register(Notifies::Next), Moment::default());
+        self.set_next(Plan::Register(Notifies::Next), Moment::default());
     }
 
     /// The attempt failed for another reason, or there is no node to register on. `quarantined` is how long a
     /// quarantine will keep a quorum away: thousands may wait for its end, and wake up spread out. It may end
     /// earlier.
-    pub(crate) fn handle_outage(
+    pub(super) fn handle_outage(
         &mut self,
         retry: Retry,
         quarantined: Duration,
@@ -196,11 +196,11 @@ impl Contender {
         let quarantined = quarantined.min(QUARANTINED_MAX);
         let spread = quarantined + share(quarantined / 3, random);
         let pause = pause(retry, self.failures, random).max(spread);
-        self.set_next(Step::Attempt, now + pause);
+        self.set_next(Plan::Attempt, now + pause);
     }
 
     /// The queue node has said how many clients wait before us for a lock that others hold.
-    pub(crate) fn handle_place(&mut self, ahead: usize, now: Moment) {
+    pub(super) fn handle_place(&mut self, ahead: usize, now: Moment) {
         if self.ahead != Some(ahead) {
             self.ahead = Some(ahead);
             self.ahead_since = now;
@@ -208,18 +208,18 @@ impl Contender {
     }
 
     /// The queue node says that nobody waits before us any more. From now on it is us who look often.
-    pub(crate) fn handle_first(&mut self, now: Moment, random: u64) {
+    pub(super) fn handle_first(&mut self, now: Moment, random: u64) {
         // An answer that is under way may say otherwise.
         self.is_told_first = true;
         self.sleeps_until = self.sleeps_until.min(now + within(LOOK_AGAIN, random));
     }
 
-    pub(crate) fn is_behind_others(&self) -> bool {
+    pub(super) fn is_behind_others(&self) -> bool {
         self.ahead.is_some_and(|ahead| ahead > 0)
     }
 
     /// How soon we look again if no node can notify us.
-    pub(crate) fn look_alone(&self, now: Moment) -> Duration {
+    pub(super) fn look_alone(&self, now: Moment) -> Duration {
         let Some(ahead) = self.ahead else {
             return LOOK_ALONE;
         };
@@ -234,7 +234,7 @@ impl Contender {
     }
 
     /// The queue node has added us to the queue. `look_again` is how long we sleep at most.
-    pub(crate) fn handle_registered(
+    pub(super) fn handle_registered(
         &mut self,
         reply: QueueReply,
         ticket: Ticket,
@@ -251,13 +251,13 @@ impl Contender {
         let wait = match reply {
             QueueReply::Ours => {
                 self.prompt = Prompt::QueueNode;
-                return self.set_next(Step::Attempt, Moment::default());
+                return self.set_next(Plan::Attempt, Moment::default());
             }
             QueueReply::Free => {
                 // Another client was faster and will notify us. Or this node alone lacks the key of the lock,
                 // and would say so again at once.
                 let pause = pause(Retry::fifo(), self.failures, random);
-                return self.set_next(Step::Register(Notifies::Next), now + pause);
+                return self.set_next(Plan::Register(Notifies::Next), now + pause);
             }
             QueueReply::Expected(wait) | QueueReply::Others(wait) => just_after(wait, random),
             QueueReply::Endless => Duration::MAX,
@@ -274,36 +274,36 @@ impl Contender {
         // The first in line also attempts now and then, because the queue node alone may have a key of somebody who has
         // gone: a client that ended while that node hung could not release it there.
         let next = if is_next && self.ahead_since.until(now) >= LOOK_AGAIN {
-            Step::Attempt
+            Plan::Attempt
         } else {
-            Step::Register(Notifies::Next)
+            Plan::Register(Notifies::Next)
         };
         self.set_next(next, now + sleep);
     }
 
     /// The queue node could not be asked, the connection is gone on which it would have notified us, or another node
     /// keeps the queue now.
-    pub(crate) fn handle_queue_lost(&mut self, now: Moment, random: u64) {
+    pub(super) fn handle_queue_lost(&mut self, now: Moment, random: u64) {
         // After a while, the first in line attempts next, and waits there all the same.
-        if matches!(self.next, Step::Register(_)) || self.ahead.is_some() {
+        if matches!(self.next, Plan::Register(_)) || self.ahead.is_some() {
             let sleeps_until = if self.ahead.is_some_and(|ahead| ahead >= AHEAD_MAX) {
                 now + share(LOOK_AGAIN, random)
             } else {
                 Moment::default()
             };
-            self.set_next(Step::Register(Notifies::Next), sleeps_until);
+            self.set_next(Plan::Register(Notifies::Next), sleeps_until);
         }
     }
 
     /// The head has given up, and the next one looks for itself.
-    pub(crate) fn handle_new_head(&mut self) {
+    pub(super) fn handle_new_head(&mut self) {
         if self.sleeps_until != Moment::default() {
-            self.set_next(Step::Register(Notifies::Next), Moment::default());
+            self.set_next(Plan::Register(Notifies::Next), Moment::default());
         }
     }
 
     /// The lock was released, by this process or another, and it is our turn.
-    pub(crate) fn handle_notified(&mut self) {
+    pub(super) fn handle_notified(&mut self) {
         self.is_notified = true;
     }
 }

@@ -25,9 +25,9 @@ impl Contender {
 
     /// Until when it sleeps, in milliseconds.
     fn wakes_at(&self, now: u64) -> u64 {
-        match self.step(at(now)) {
-            Step::Sleep(until) => until.as_nanos() / 1_000_000,
-            step @ (Step::Attempt | Step::Register(_)) => panic!("{step:?}"),
+        match self.plan(at(now)) {
+            Plan::Sleep(until) => until.as_nanos() / 1_000_000,
+            step @ (Plan::Attempt | Plan::Register(_)) => panic!("{step:?}"),
         }
     }
 }
@@ -43,14 +43,14 @@ fn waiting(reply: QueueReply) -> Contender {
 #[test]
 fn after_a_denial_the_queue_node_alone_is_asked() {
     let mut contender = Contender::new(false);
-    assert_eq!(contender.step(at(0)), Step::Attempt);
+    assert_eq!(contender.plan(at(0)), Plan::Attempt);
     contender.lose();
-    let register = Step::Register(Notifies::Next);
-    assert_eq!(contender.step(at(0)), register);
+    let register = Plan::Register(Notifies::Next);
+    assert_eq!(contender.plan(at(0)), register);
     contender.register(QueueReply::Ours, 0, NONE);
-    assert_eq!(contender.step(at(0)), Step::Attempt, "when it says so");
+    assert_eq!(contender.plan(at(0)), Plan::Attempt, "when it says so");
     // Others are known to want the lock.
-    assert_eq!(Contender::new(true).step(at(0)), register);
+    assert_eq!(Contender::new(true).plan(at(0)), register);
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn the_first_in_line_sleeps_until_the_holders_ttl_is_over() {
     contender.handle_place(0, at(0));
     contender.register(others(500), 0, NONE);
     assert_eq!(contender.wakes_at(501), 502);
-    assert_eq!(contender.step(at(502)), Step::Register(Notifies::Next));
+    assert_eq!(contender.plan(at(502)), Plan::Register(Notifies::Next));
     // A client that was notified is waited for only as long as it is expected.
     let expected = QueueReply::Expected(Duration::from_millis(250));
     assert_eq!(waiting(expected).wakes_at(0), 252);
@@ -108,7 +108,7 @@ fn the_first_in_line_attempts_now_and_then_and_nobody_else() {
         for now in (1..=60).map(|second| second * 1000) {
             contender.handle_place(ahead, at(now));
             contender.register(others(60_000), now, ALL);
-            if contender.step(at(now + 1000)) == Step::Attempt {
+            if contender.plan(at(now + 1000)) == Plan::Attempt {
                 contender.lose();
                 attempts += 1;
             }
@@ -147,10 +147,10 @@ fn an_attempt_that_is_given_up_half_way_is_made_by_the_next() {
         let mut contender = waiting(reply);
         contender.handle_notified();
         contender.handle_attempt();
-        assert_eq!(contender.step(at(1)), Step::Attempt, "{reply:?}");
+        assert_eq!(contender.plan(at(1)), Plan::Attempt, "{reply:?}");
         contender.lose();
         // Somebody was faster, and the notification is answered.
-        assert_eq!(contender.step(at(1)), Step::Register(Notifies::Nobody));
+        assert_eq!(contender.plan(at(1)), Plan::Register(Notifies::Nobody));
         assert!(contender.ticket().is_some(), "the old ticket is kept");
     }
 }
@@ -161,9 +161,9 @@ fn a_call_that_comes_during_an_attempt_is_not_lost() {
     contender.handle_attempt();
     contender.handle_notified();
     contender.handle_lost();
-    assert_eq!(contender.step(at(0)), Step::Attempt);
+    assert_eq!(contender.plan(at(0)), Plan::Attempt);
     contender.lose();
-    assert_ne!(contender.step(at(0)), Step::Attempt, "it counts once");
+    assert_ne!(contender.plan(at(0)), Plan::Attempt, "it counts once");
 }
 
 /// A queue node that lacks the key of a lock that others hold says "your turn" each time it is asked.
@@ -172,14 +172,14 @@ fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
     let mut contender = waiting(QueueReply::Ours);
     let (mut now, mut attempts) = (0, 0);
     while now < 10_000 {
-        match contender.step(at(now)) {
-            Step::Attempt => {
+        match contender.plan(at(now)) {
+            Plan::Attempt => {
                 attempts += 1;
                 contender.lose();
             }
-            Step::Register(Notifies::Next) => contender.register(QueueReply::Ours, now, ALL),
-            Step::Register(Notifies::Nobody) => contender.register(QueueReply::Free, now, ALL),
-            Step::Sleep(until) => now = until.as_nanos() / 1_000_000 + 1,
+            Plan::Register(Notifies::Next) => contender.register(QueueReply::Ours, now, ALL),
+            Plan::Register(Notifies::Nobody) => contender.register(QueueReply::Free, now, ALL),
+            Plan::Sleep(until) => now = until.as_nanos() / 1_000_000 + 1,
         }
     }
     assert!((8..80).contains(&attempts), "{attempts} in ten seconds");
@@ -189,7 +189,7 @@ fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
 fn an_outage_is_waited_out_with_growing_pauses() {
     let mut contender = Contender::new(false);
     for pause in [5, 10, 20, 40, 80, 160, 200, 200] {
-        assert_eq!(contender.step(at(0)), Step::Attempt);
+        assert_eq!(contender.plan(at(0)), Plan::Attempt);
         contender.handle_attempt();
         contender.handle_outage(Retry::fifo(), Duration::ZERO, at(0), ALL);
         let until = contender.wakes_at(0);
@@ -201,12 +201,12 @@ fn an_outage_is_waited_out_with_growing_pauses() {
     }
     let mut contender = waiting(others(10_000));
     contender.handle_queue_lost(at(0), ALL);
-    assert_eq!(contender.step(at(0)), Step::Register(Notifies::Next));
+    assert_eq!(contender.plan(at(0)), Plan::Register(Notifies::Next));
     // The bug: the first in line slept on, and nobody notified it.
     contender.handle_place(0, at(0));
     contender.register(others(10_000), 2_000, ALL);
     contender.handle_queue_lost(at(2_000), ALL);
-    assert_eq!(contender.step(at(2_000)), Step::Register(Notifies::Next));
+    assert_eq!(contender.plan(at(2_000)), Plan::Register(Notifies::Next));
     // Thousands would be too many at once.
     contender.handle_place(AHEAD_MAX, at(2_000));
     contender.handle_queue_lost(at(2_000), ALL);
@@ -251,7 +251,7 @@ proptest! {
                 Event::Called => contender.handle_notified(),
                 Event::QueueLost => contender.handle_queue_lost(at(now), random),
             }
-            if let Step::Sleep(until) = contender.step(at(now)) {
+            if let Plan::Sleep(until) = contender.plan(at(now)) {
                 prop_assert!(until <= at(now) + LOOK_AGAIN, "{contender:?}");
             }
         }

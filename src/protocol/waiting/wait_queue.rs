@@ -10,24 +10,31 @@
 
 use std::collections::BTreeMap;
 
-use crate::protocol::Contender;
-use crate::types::Notifies;
+use super::contender::Contender;
+use crate::types::{Claim, Epoch, FoundValue, NodeId, Notifies};
 
 /// How many waiters follow one that has found a permit free: more may be, and are found within a few round
 /// trips.
 const FOLLOWERS: usize = 2;
 
-/// The waiters, first come, first served. `W` is the means to wake a waiter up.
+/// The waiters, first come, first served. `W` is the means to wake a waiter up, and `E` the error of an attempt.
 #[derive(Debug)]
-pub(crate) struct WaitQueue<W> {
+pub(super) struct WaitQueue<W, E> {
     /// The waiters by number; the number grows with each waiter that joins.
     waiters: BTreeMap<u64, Waiting<W>>,
     /// The contender of the head. The next head inherits it.
-    pub(crate) contender: Contender,
+    pub(super) contender: Contender,
+    /// The queue node, and the connection, where a head has registered. The client may stay registered there
+    /// until the wait queue is empty or a head registers elsewhere.
+    pub(super) queue_node: Option<(NodeId, Epoch)>,
+    /// How the last attempt of a head failed, and at what.
+    pub(super) last: Option<(Claim, E)>,
+    /// Who held the lock when a head last registered.
+    pub(super) holder: Option<FoundValue>,
     /// The slot of a semaphore that was last said to be free, for the next attempt of the head.
-    pub(crate) free_slot: Option<usize>,
+    pub(super) free_slot: Option<usize>,
     /// Whether readers had the lock when the head last looked.
-    pub(crate) is_read: bool,
+    pub(super) is_read: bool,
     /// The lock may be handed over to waiters with a lower number. A new queue has no turn, whoever was in it
     /// before.
     turn_until: u64,
@@ -46,7 +53,7 @@ struct Waiting<W> {
 
 /// Who else may have the lock at the same time as a waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Company {
+pub(super) enum Company {
     Nobody,
     Others,
 }
@@ -62,7 +69,7 @@ enum Beside {
 
 /// The effect of a waiter's leaving on the others.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum AfterLeaving<W> {
+pub(super) enum AfterLeaving<W> {
     /// The waiter was not the head, so nothing changes.
     SameHead,
     /// This waiter is the head now.
@@ -71,12 +78,15 @@ pub(crate) enum AfterLeaving<W> {
     Empty,
 }
 
-impl<W: Clone> WaitQueue<W> {
+impl<W: Clone, E> WaitQueue<W, E> {
     /// `is_wanted` as for [`Contender::new`].
-    pub(crate) fn new(is_wanted: bool) -> Self {
+    pub(super) fn new(is_wanted: bool) -> Self {
         Self {
             waiters: BTreeMap::new(),
             contender: Contender::new(is_wanted),
+            queue_node: None,
+            last: None,
+            holder: None,
             free_slot: None,
             is_read: false,
             turn_until: 0,
@@ -85,7 +95,7 @@ impl<W: Clone> WaitQueue<W> {
         }
     }
 
-    pub(crate) fn join(&mut self, number: u64, waker: W, company: Company) {
+    pub(super) fn join(&mut self, number: u64, waker: W, company: Company) {
         let waiting = Waiting {
             waker,
             company,
@@ -94,25 +104,21 @@ impl<W: Clone> WaitQueue<W> {
         self.waiters.insert(number, waiting);
     }
 
-    pub(crate) fn contains(&self, number: u64) -> bool {
-        self.waiters.contains_key(&number)
-    }
-
-    pub(crate) fn is_head(&self, number: u64) -> bool {
+    pub(super) fn is_head(&self, number: u64) -> bool {
         self.waiters.keys().next() == Some(&number)
     }
 
     /// The means to wake the head; `None` if nobody waits.
-    pub(crate) fn head(&self) -> Option<W> {
+    pub(super) fn head(&self) -> Option<W> {
         self.wakers().next().cloned()
     }
 
-    pub(crate) fn wakers(&self) -> impl Iterator<Item = &W> {
+    pub(super) fn wakers(&self) -> impl Iterator<Item = &W> {
         self.waiters.values().map(|waiting| &waiting.waker)
     }
 
     /// A waiter leaves. If it was the head, the next waiter becomes head and inherits its progress.
-    pub(crate) fn handle_left(&mut self, number: u64) -> AfterLeaving<W> {
+    pub(super) fn handle_left(&mut self, number: u64) -> AfterLeaving<W> {
         let was_head = self.is_head(number);
         self.waiters.remove(&number);
         let Some(head) = self.waiters.values().next() else {
@@ -130,7 +136,7 @@ impl<W: Clone> WaitQueue<W> {
 
     /// A waiter has acquired the lock. After the head, the next one begins anew, behind waiters of other
     /// processes that came in the meantime.
-    pub(crate) fn handle_acquired(&mut self, number: u64) -> AfterLeaving<W> {
+    pub(super) fn handle_acquired(&mut self, number: u64) -> AfterLeaving<W> {
         if number >= self.turn_until {
             let last = self.waiters.last_key_value();
             self.turn_until = last.map_or(0, |(last, _)| last + 1);
@@ -145,7 +151,7 @@ impl<W: Clone> WaitQueue<W> {
 
     /// How many may follow a waiter that has acquired a permit, and is about to leave. A permit that a release
     /// had left to it says nothing about others.
-    pub(crate) fn followers(&self, number: u64) -> usize {
+    pub(super) fn followers(&self, number: u64) -> usize {
         let waiting = self.waiters.get(&number);
         let was_released = match waiting.map(|waiting| waiting.beside) {
             Some(Beside::Attempts(slot)) => slot.is_some(),
@@ -156,7 +162,7 @@ impl<W: Clone> WaitQueue<W> {
 
     /// Others have the lock, and do not keep these waiters from it: at most so many whose turn it is, up to
     /// the first that wants the lock alone. Returns those who attempt now.
-    pub(crate) fn let_in(&mut self, most: usize) -> Vec<W> {
+    pub(super) fn let_in(&mut self, most: usize) -> Vec<W> {
         let head = self.waiters.values().next();
         if head.is_none_or(|head| head.company == Company::Nobody) {
             return Vec::new();
@@ -211,7 +217,7 @@ impl<W: Clone> WaitQueue<W> {
 
     /// Whether a waiter may attempt beside the head now. It does so once, at the slot that is returned, or at
     /// any.
-    pub(crate) fn take_attempt(&mut self, number: u64) -> Option<Option<usize>> {
+    pub(super) fn take_attempt(&mut self, number: u64) -> Option<Option<usize>> {
         let waiting = self.waiters.get_mut(&number)?;
         let Beside::MayAttempt(slot) = waiting.beside else {
             return None;
@@ -221,7 +227,7 @@ impl<W: Clone> WaitQueue<W> {
     }
 
     /// The attempt beside the head has failed.
-    pub(crate) fn handle_lost_beside(&mut self, number: u64) {
+    pub(super) fn handle_lost_beside(&mut self, number: u64) {
         if let Some(waiting) = self.waiters.get_mut(&number) {
             waiting.beside = Beside::Waits;
         }
@@ -236,7 +242,7 @@ impl<W: Clone> WaitQueue<W> {
     }
 
     /// No other client waits before this one.
-    pub(crate) fn handle_next(&mut self) {
+    pub(super) fn handle_next(&mut self) {
         self.is_next = true;
     }
 
@@ -245,7 +251,7 @@ impl<W: Clone> WaitQueue<W> {
     ///
     /// A waiter that attempts already gets nothing: a semaphore may have several releases at once, and whoever
     /// wins one slot would leave the other one free beside the waiters of other processes.
-    pub(crate) fn notifies(&mut self) -> Notifies {
+    pub(super) fn notifies(&mut self) -> Notifies {
         if self.ready().count() <= self.promised {
             return Notifies::Next;
         }
@@ -255,7 +261,7 @@ impl<W: Clone> WaitQueue<W> {
 
     /// The release was queued and notified nobody, so a waiter may queue its attempt behind it: the one that
     /// is returned. `None` if nobody waits.
-    pub(crate) fn handle_handed_over(&mut self, slot: Option<usize>) -> Option<W> {
+    pub(super) fn handle_handed_over(&mut self, slot: Option<usize>) -> Option<W> {
         self.promised = self.promised.saturating_sub(1);
         let next = self.ready().next();
         if let Some(waiter) = next.and_then(|number| self.let_in_one(number, slot)) {
@@ -270,7 +276,7 @@ impl<W: Clone> WaitQueue<W> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::Step;
+    use crate::protocol::waiting::contender::Plan;
     use crate::types::{Moment, QueueReply, Ticket};
     use std::time::Duration;
 
@@ -279,11 +285,11 @@ mod tests {
     }
 
     /// Waiters 1 to `n`, in the order of their numbers.
-    fn line(n: u64) -> WaitQueue<u64> {
+    fn line(n: u64) -> WaitQueue<u64, ()> {
         line_of(n, Company::Nobody)
     }
 
-    fn line_of(n: u64, company: Company) -> WaitQueue<u64> {
+    fn line_of(n: u64, company: Company) -> WaitQueue<u64, ()> {
         let mut line = WaitQueue::new(true);
         (1..=n).for_each(|number| line.join(number, number, company));
         line
@@ -314,8 +320,8 @@ mod tests {
         line.contender.handle_lost();
         assert_eq!(line.handle_left(1), AfterLeaving::NewHead(2));
         assert_eq!(
-            line.contender.step(at(0)),
-            Step::Register(Notifies::Next),
+            line.contender.plan(at(0)),
+            Plan::Register(Notifies::Next),
             "where the first has stopped"
         );
         assert_eq!(line.handle_left(2), AfterLeaving::NewHead(4));
@@ -339,8 +345,8 @@ mod tests {
             line.handle_handed_over(None);
             assert!(line.is_head(number));
             assert_eq!(
-                line.contender.step(at(1)),
-                Step::Attempt,
+                line.contender.plan(at(1)),
+                Plan::Attempt,
                 "without asking the queue node"
             );
             line.handle_acquired(number);
@@ -446,13 +452,13 @@ mod tests {
         let endless = QueueReply::Endless;
         line.contender
             .handle_registered(endless, ticket, Duration::from_secs(1), at(0), 0);
-        let sleeps = line.contender.step(at(0));
+        let sleeps = line.contender.plan(at(0));
         assert_eq!(line.handle_left(1), AfterLeaving::NewHead(2));
-        assert_eq!(line.contender.step(at(0)), sleeps, "a writer has the lock");
+        assert_eq!(line.contender.plan(at(0)), sleeps, "a writer has the lock");
         line.is_read = true;
         assert_eq!(line.handle_left(2), AfterLeaving::NewHead(3));
-        let look = Step::Register(Notifies::Next);
-        assert_eq!(line.contender.step(at(0)), look);
+        let look = Plan::Register(Notifies::Next);
+        assert_eq!(line.contender.plan(at(0)), look);
     }
 
     #[test]

@@ -1,0 +1,294 @@
+//! The table of `wait.rs`, row by row.
+
+use super::*;
+
+const NODE: NodeId = NodeId(0);
+const NODE_TIMEOUT: Duration = Duration::from_millis(250);
+const TAKEN: Failure = Failure::Contended {
+    taken: None,
+    is_split: false,
+};
+
+/// Waiters are woken by their names, and errors are texts.
+type Queues = WaitQueues<char, &'static str>;
+type Caller<'a> = Wait<'a, char, &'static str>;
+
+fn at(ms: u64) -> Moment {
+    Moment::from_nanos(ms * 1_000_000)
+}
+
+/// A wait of 30 s.
+fn caller(claim: &Claim, manner: Manner, name: char) -> Caller<'_> {
+    let retry = match manner {
+        Manner::InQueue | Manner::Once => Retry::fifo(),
+        Manner::Pauses => Retry::exponential(NODE_TIMEOUT, NODE_TIMEOUT),
+    };
+    let terms = WaitTerms {
+        manner,
+        retry,
+        give_up: at(30_000),
+        node_timeout: NODE_TIMEOUT,
+    };
+    Wait::new(claim, terms, name)
+}
+
+fn messages(queues: &mut Queues) -> Vec<Message> {
+    queues
+        .messages
+        .drain(..)
+        .map(|(_, message)| message)
+        .collect()
+}
+
+impl Caller<'_> {
+    fn attempts(&mut self, queues: &mut Queues, ms: u64) -> Attempt {
+        let step = self.next(queues, at(ms));
+        let Step::Attempt(attempt) = step else {
+            panic!("{step:?}")
+        };
+        attempt
+    }
+
+    fn fails(&mut self, queues: &mut Queues, failure: Failure, error: &'static str) {
+        let attempt = self.attempts(queues, 1);
+        self.handle_failed(queues, attempt, (failure, error), at(1), 0)
+            .unwrap();
+    }
+
+    /// Asks the queue node, which answers like this. Returns our ticket from before.
+    fn is_told(&mut self, queues: &mut Queues, registered: Registered) -> Option<Ticket> {
+        let step = self.next(queues, at(1));
+        let Step::Register(registration) = step else {
+            panic!("{step:?}")
+        };
+        self.handle_queue_node(queues, NODE, Epoch::FIRST);
+        self.handle_answer(
+            queues,
+            QueueAnswer::Registered(registered, Subscription::Active),
+            at(1),
+            0,
+        );
+        registration.ticket
+    }
+}
+
+fn ours() -> Registered {
+    Registered {
+        reply: QueueReply::Ours,
+        ticket: Ticket::new("7"),
+        slot: None,
+        ahead: None,
+        holder: None,
+        is_read: false,
+        waiting: 0,
+    }
+}
+
+fn behind(ahead: usize) -> Registered {
+    Registered {
+        reply: QueueReply::Endless,
+        ahead: Some(ahead),
+        ..ours()
+    }
+}
+
+#[test]
+fn a_free_lock_costs_one_attempt_and_no_message() {
+    let claim = Claim::mutex("job");
+    for manner in [Manner::InQueue, Manner::Pauses, Manner::Once] {
+        let mut queues = Queues::new();
+        let mut wait = caller(&claim, manner, 'a');
+        assert_eq!(wait.attempts(&mut queues, 0).limit, NODE_TIMEOUT);
+        wait.handle_acquired(&mut queues);
+        assert!(!wait.is_waiting() && !queues.is_waited_for(claim.first()));
+        assert_eq!(messages(&mut queues), []);
+    }
+}
+
+#[test]
+fn a_head_that_is_refused_asks_the_queue_node_and_sleeps_until_it_is_notified() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let mut head = caller(&claim, Manner::InQueue, 'a');
+    head.fails(&mut queues, TAKEN, "taken");
+    head.is_told(&mut queues, behind(2));
+    assert!(matches!(
+        head.next(&mut queues, at(2)),
+        Step::Sleep(_, Some((NODE, _)))
+    ));
+    let mut next = caller(&claim, Manner::InQueue, 'b');
+    assert_eq!(next.next(&mut queues, at(2)), Step::Sleep(at(30_000), None));
+    assert_eq!(
+        next.reason(&mut queues).0,
+        Some("taken"),
+        "it has made no attempt itself"
+    );
+    queues.handle_notified(claim.first(), NODE, None);
+    assert_eq!(head.attempts(&mut queues, 3).precedence, Precedence::Due);
+    head.leave(&mut queues);
+    assert_eq!(queues.woken, ['a', 'b']);
+    next.attempts(&mut queues, 4);
+    assert_eq!(next.next(&mut queues, at(30_000)), Step::GiveUp);
+    next.leave(&mut queues);
+    assert_eq!(messages(&mut queues), [Message::LeaveAll]);
+}
+
+#[test]
+fn a_single_attempt_gives_up_where_others_would_sleep() {
+    let claim = Claim::mutex("job");
+    let expected = Registered {
+        reply: QueueReply::Expected(NODE_TIMEOUT),
+        ..ours()
+    };
+    for (registered, gives_up) in [
+        (ours(), false),
+        (behind(0), false),
+        (behind(1), true),
+        (expected, true),
+    ] {
+        let mut queues = Queues::new();
+        queues.handle_wanted(claim.first());
+        let mut once = caller(&claim, Manner::Once, 'a');
+        once.is_told(&mut queues, registered);
+        assert_eq!(once.next(&mut queues, at(1)) == Step::GiveUp, gives_up);
+        let mut behind_it = caller(&claim, Manner::Once, 'b');
+        assert_eq!(behind_it.next(&mut queues, at(1)), Step::GiveUp);
+    }
+}
+
+#[test]
+fn a_queue_node_that_fails_is_left_and_costs_the_first_attempt_nothing() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    queues.handle_wanted(claim.first());
+    let mut head = caller(&claim, Manner::InQueue, 'a');
+    let step = head.next(&mut queues, at(0));
+    assert!(matches!(
+        step,
+        Step::Register(Registration { is_first: true, .. })
+    ));
+    head.handle_queue_node(&mut queues, NODE, Epoch::FIRST);
+    head.handle_answer(&mut queues, QueueAnswer::Lost, at(1), 0);
+    assert_eq!(
+        messages(&mut queues),
+        [Message::Leave(NODE, ForWhom::Owner)]
+    );
+    head.attempts(&mut queues, 1);
+}
+
+#[test]
+fn who_allows_the_nodes_too_little_time_goes_to_the_end() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let [mut hasty, mut patient] = ['a', 'b'].map(|name| caller(&claim, Manner::InQueue, name));
+    let attempt = hasty.attempts(&mut queues, 0);
+    patient.next(&mut queues, at(0));
+    hasty
+        .handle_failed(&mut queues, attempt, (Failure::CutShort, "late"), at(1), 0)
+        .unwrap();
+    patient.attempts(&mut queues, 1);
+    assert!(matches!(hasty.next(&mut queues, at(1)), Step::Pause(_)));
+    assert_eq!(
+        hasty.next(&mut queues, at(99)),
+        Step::Sleep(at(30_000), None)
+    );
+    assert_eq!(hasty.reason(&mut queues).0, Some("late"));
+}
+
+#[test]
+fn an_attempt_that_the_end_of_the_wait_cuts_short_is_not_the_reason() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let mut wait = caller(&claim, Manner::Pauses, 'a');
+    wait.fails(&mut queues, TAKEN, "taken");
+    assert!(matches!(wait.next(&mut queues, at(1)), Step::Pause(_)));
+    let last = wait.attempts(&mut queues, 29_999);
+    wait.handle_failed(
+        &mut queues,
+        last,
+        (Failure::CutShort, "late"),
+        at(30_000),
+        0,
+    )
+    .unwrap();
+    assert_eq!(wait.next(&mut queues, at(30_000)), Step::GiveUp);
+    assert_eq!(wait.reason(&mut queues).0, Some("taken"));
+}
+
+#[test]
+fn a_writer_keeps_new_readers_out_only_while_readers_have_the_lock() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let mut writer = caller(&claim, Manner::InQueue, 'a');
+    writer.fails(&mut queues, TAKEN, "taken");
+    writer.is_told(
+        &mut queues,
+        Registered {
+            is_read: true,
+            ..behind(0)
+        },
+    );
+    let [Message::Intend(number, Some(_))] = messages(&mut queues)[..] else {
+        panic!("no intent")
+    };
+    queues.handle_notified(claim.first(), NODE, None);
+    writer.fails(&mut queues, TAKEN, "taken");
+    writer.is_told(&mut queues, behind(0));
+    assert_eq!(messages(&mut queues), [Message::Intend(number, None)]);
+}
+
+#[test]
+fn a_reader_waits_only_behind_somebody_who_waits() {
+    let claim = Claim::reader("job");
+    let mut queues = Queues::new();
+    let [mut first, mut second, mut third] =
+        ['a', 'b', 'c'].map(|name| caller(&claim, Manner::InQueue, name));
+    first.attempts(&mut queues, 0);
+    second.fails(&mut queues, TAKEN, "a writer");
+    assert_eq!(
+        third.next(&mut queues, at(1)),
+        Step::Sleep(at(30_000), None)
+    );
+    second.is_told(&mut queues, ours());
+    second.attempts(&mut queues, 2);
+    second.handle_acquired(&mut queues);
+    assert_eq!(third.attempts(&mut queues, 3).precedence, Precedence::Due);
+}
+
+#[test]
+fn a_slot_beyond_our_permits_is_passed_on() {
+    let semaphore = Resource::named("job").semaphore(0..2);
+    let claim = Claim::slot(&semaphore, 0);
+    let mut queues = Queues::new();
+    let mut head = caller(&claim, Manner::InQueue, 'a');
+    head.fails(&mut queues, TAKEN, "taken");
+    head.is_told(&mut queues, behind(0));
+    queues.handle_notified(&semaphore, NODE, Some(2));
+    head.is_told(&mut queues, behind(0));
+    assert_eq!(
+        messages(&mut queues),
+        [Message::PassOn(2, Some(Ticket::new("7")))]
+    );
+    queues.handle_notified(&semaphore, NODE, Some(1));
+    assert_eq!(head.attempts(&mut queues, 2).slot, Some(1));
+}
+
+#[test]
+fn a_waiter_for_two_wanted_names_has_its_turn_at_each_and_comes_back() {
+    let [a, b] = ["a", "b"].map(Resource::named);
+    let claim = Claim::many(vec![a.clone(), b.clone()]).unwrap();
+    let mut queues = Queues::new();
+    queues.handle_wanted(&a);
+    queues.handle_wanted(&b);
+    let mut wait = caller(&claim, Manner::InQueue, 'a');
+    wait.is_told(&mut queues, ours());
+    wait.is_told(&mut queues, ours());
+    assert!(!queues.is_waited_for(&a), "others use it meanwhile");
+    assert_eq!(wait.is_told(&mut queues, behind(0)), Some(Ticket::new("7")));
+    assert!(queues.is_waited_for(&a) && queues.is_waited_for(&b));
+    wait.next(&mut queues, at(1) + NODE_TIMEOUT);
+    assert!(
+        !queues.is_waited_for(&b),
+        "it stays free for a node timeout"
+    );
+}
