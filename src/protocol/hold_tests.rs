@@ -1,7 +1,7 @@
 //! One lock from its question to its release, and the rule of its deadline.
 
 use super::*;
-use crate::protocol::{Decision, QuorumSize, spread};
+use crate::protocol::{ClockReading, Decision, QuorumSize, spread};
 use proptest::prelude::*;
 
 /// For models.
@@ -218,6 +218,23 @@ fn no_command_asks_for_more_than_is_left_of_max_hold() {
     assert_eq!(hold.allowed(TTL, at(900)), TTL);
     let rest = hold.allowed(TTL, at(1502));
     assert_eq!(rest, Drift::USUAL.ttl_for(Duration::from_millis(500)));
+}
+
+/// The last renewal asks for the rest of `max_hold`, and then the node's clock gains 100 ms. The bug: the renewal counted for
+/// a whole TTL, which hid the gain, so that the guard was valid after the key had expired.
+#[test]
+fn a_renewal_counts_for_no_longer_than_max_hold_lets_it_ask_for() {
+    let mut hold = of_exact_clocks(1, QuorumSize::Majority);
+    let gains = Arc::new(Gains::new(hold.quorum, Duration::ZERO, TTL.as_duration()));
+    hold.set_clocks(Drift::NONE, &gains);
+    hold.granted(0, Raise::Off);
+    assert_eq!(hold.next(at(2)), Next::Held);
+    hold.keep(None, Some(Duration::from_millis(1198)), at(2));
+    hold.handle_renewed(NodeId(0), at(700), Vote::Granted, at(701));
+    assert_eq!(hold.deadline(at(701)), Some(at(1200)));
+    let gain = Duration::from_millis(100);
+    gains.handle_reading(NodeId(0), ClockReading::at(at(800), 0), gain);
+    assert_eq!(hold.deadline(at(800)), Some(at(1100)));
 }
 
 /// After a standstill of the process. The bug: the holder was told to allow a longer `max_hold`.
