@@ -62,7 +62,7 @@ fn parts_name_only_what_they_may() {
 }
 
 /// The files of `src/lease/`, from top to bottom.
-const LEASE: [&str; 13] = [
+const LEASE: [&str; 14] = [
     "wait",
     "by_token",
     "attempt",
@@ -76,6 +76,7 @@ const LEASE: [&str; 13] = [
     "denials",
     "fencing",
     "schedule",
+    "warning",
 ];
 
 #[test]

@@ -12,7 +12,6 @@ use super::{Coordinator, keeper};
 use crate::error::{LockError, NodeFailure, NodeVote};
 use crate::protocol::{Failure, Manner, RoundFailure, Step, Strategy, WaitTerms};
 use crate::queues::Waiter;
-use crate::types::sync::Mutex;
 use crate::types::{Claim, Moment};
 
 /// Waits until the lock is acquired, for at most `max_wait`.
@@ -167,25 +166,6 @@ fn warn_of_quarantine(coordinator: &Coordinator, error: &LockError, rest: Durati
     }
 }
 
-/// When the client last logged that a waiter waits for a quarantine to end. Limits the log because a thousand
-/// waiters may wait for the same quarantine.
-#[derive(Default)]
-pub(super) struct QuarantineWarning(Mutex<Option<Moment>>);
-
-impl QuarantineWarning {
-    const EVERY: Duration = Duration::from_secs(60);
-
-    /// True for one caller in every [`EVERY`](Self::EVERY).
-    fn is_due(&self, now: Moment) -> bool {
-        let mut last = self.0.lock();
-        let is_due = last.is_none_or(|last| last.until(now) >= Self::EVERY);
-        if is_due {
-            *last = Some(now);
-        }
-        is_due
-    }
-}
-
 impl LockRequest<'_> {
     fn timeout(&self, last: LockError) -> LockError {
         LockError::Timeout {
@@ -201,18 +181,4 @@ fn is_final(error: &LockError) -> bool {
         error,
         LockError::Contended { .. } | LockError::NoQuorum { .. } | LockError::TooLate { .. }
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A thousand waits for one quarantine logged a thousand lines.
-    #[test]
-    fn a_quarantine_is_told_by_one_of_those_who_wait() {
-        let told = QuarantineWarning::default();
-        let at = |seconds: u64| Moment::from_nanos(seconds * 1_000_000_000);
-        let lines = |second| (0..1000).filter(|_| told.is_due(at(second))).count();
-        assert_eq!([0, 59, 60, 119, 120].map(lines), [1, 0, 1, 0, 1]);
-    }
 }

@@ -51,7 +51,10 @@ pub(super) fn watch(coordinator: Weak<Coordinator>) {
     let mut newcomers = NEWCOMERS.lock();
     let process = Some(std::process::id());
     if newcomers.process != process {
-        newcomers.clients.clear();
+        // Without a process, the clients wait for a thread that could not be started.
+        if newcomers.process.take().is_some() {
+            newcomers.clients.clear();
+        }
         match spawn_thread(run) {
             Ok(()) => newcomers.process = process,
             Err(error) => {

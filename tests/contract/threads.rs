@@ -6,7 +6,9 @@ use redlock_quorum::testing::Data;
 use redlock_quorum::{Guard, Loss, Released};
 
 use crate::holding::{KEY, TTL, hold, keeper};
-use crate::support::{SLACK, eventually, give_back, info, lost, no_keys, servers, value};
+use crate::support::{
+    SLACK, eventually, give_back, info, lost, no_keys, node_down, run, servers, value,
+};
 
 /// Longer than a lease that nobody renews.
 const WORK: Duration = TTL.saturating_mul(2);
@@ -38,6 +40,21 @@ async fn all_kinds_of_locks_outlast_synchronous_work_on_the_only_thread() {
         assert_eq!(guard.release().await, Ok(Released::InTime));
     }
     no_keys(&cluster).await;
+}
+
+/// The client notices that its node is down, the only thread begins to work, and the node comes back. The bug: the node was
+/// left out for as long as the work lasted.
+#[tokio::test]
+async fn a_node_that_comes_back_during_synchronous_work_renews_the_lock() {
+    let cluster = servers(1);
+    let redlock = keeper(&cluster).await;
+    let guard = hold(&redlock).await;
+    run(&cluster, 0, &["SAVE"]);
+    cluster.kill(0).unwrap();
+    node_down(&redlock, 0).await;
+    cluster.restart(0, Data::Kept).unwrap();
+    std::thread::sleep(WORK);
+    assert_eq!(guard.check(), Ok(()));
 }
 
 /// One of two threads works, and the other one is idle.

@@ -1,0 +1,38 @@
+//! Warnings that many locks may cause at once.
+
+use std::time::Duration;
+
+use crate::types::Moment;
+use crate::types::sync::Mutex;
+
+/// When the client last logged a warning.
+#[derive(Default)]
+pub(super) struct Warning(Mutex<Option<Moment>>);
+
+impl Warning {
+    const EVERY: Duration = Duration::from_secs(60);
+
+    /// True for one caller in every [`EVERY`](Self::EVERY).
+    pub(super) fn is_due(&self, now: Moment) -> bool {
+        let mut last = self.0.lock();
+        let is_due = last.is_none_or(|last| last.until(now) >= Self::EVERY);
+        if is_due {
+            *last = Some(now);
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A thousand waits for one quarantine logged a thousand lines.
+    #[test]
+    fn a_quarantine_is_told_by_one_of_those_who_wait() {
+        let told = Warning::default();
+        let at = |seconds: u64| Moment::from_nanos(seconds * 1_000_000_000);
+        let lines = |second| (0..1000).filter(|_| told.is_due(at(second))).count();
+        assert_eq!([0, 59, 60, 119, 120].map(lines), [1, 0, 1, 0, 1]);
+    }
+}
