@@ -106,7 +106,9 @@ fn decode<'a>(
         b':' => Some(Value::Int(number(text)?)),
         b'_' if text.is_empty() => Some(Value::Nil),
         b'$' | b'*' if text == b"-1" => Some(Value::Nil),
-        b'+' | b'-' | b'#' | b',' | b'(' => None,
+        // The floor of fencing tokens, with each write.
+        b',' => integer(text).map(|score| Value::Double(score as f64)),
+        b'+' | b'-' | b'#' | b'(' => None,
         b'$' | b'=' | b'!' => {
             let Some((blob, behind)) = rest.split_at_checked(length(text)? + 2) else {
                 return Ok(None);
