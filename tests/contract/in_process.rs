@@ -121,3 +121,34 @@ async fn a_reader_learns_of_an_outage_however_short_its_wait_is() {
     let error = lock.max_wait(Duration::from_millis(100)).await.unwrap_err();
     assert!(!error.is_contended(), "{error}");
 }
+
+/// Clients that all want one lock all the time. The release goes to the queue node, which notifies the next client, whose
+/// attempt goes to all nodes.
+#[tokio::test(start_paused = true)]
+async fn a_lock_takes_two_round_trips_from_one_process_to_the_next() {
+    const ROUND_TRIP: Duration = Duration::from_millis(10);
+    const WORK: Duration = Duration::from_millis(30);
+    const TURNS: usize = 4;
+    for clients in [4, 16] {
+        let cluster = InProcessCluster::new();
+        let clients = join_all((0..clients).map(|_| cluster.connect())).await;
+        cluster.delay(ROUND_TRIP);
+        let began = tokio::time::Instant::now();
+        let taken = clients.iter().map(async |redlock| {
+            let mut taken = Vec::new();
+            for _ in 0..TURNS {
+                let guard = redlock.lock(KEY).await.unwrap();
+                taken.push(began.elapsed());
+                tokio::time::sleep(WORK).await;
+                guard.finish().await.unwrap();
+            }
+            taken
+        });
+        let mut taken = join_all(taken).await.concat();
+        taken.sort_unstable();
+        // In the first turn the clients come all at once, and find their order.
+        for pair in taken[clients.len()..].windows(2) {
+            assert_eq!(pair[1] - pair[0] - WORK, ROUND_TRIP * 2, "{taken:?}");
+        }
+    }
+}
