@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -61,37 +62,118 @@ fn parts_name_only_what_they_may() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-/// The files of `src/lease/`, from top to bottom.
-const LEASE: [&str; 14] = [
-    "wait",
-    "by_token",
-    "attempt",
-    "keeper",
-    "watch",
-    "renewal",
-    "extension",
-    "held",
-    "release",
-    "loss",
-    "denials",
-    "fencing",
-    "schedule",
-    "warning",
+/// The files that name each other in a circle, by their directory. No file may join them.
+const CIRCLES: &[(&str, &[&str])] = &[
+    ("config", &["nodes", "settings", "sources", "table", "tls"]),
+    (
+        "node",
+        &[
+            "commands",
+            "connection",
+            "facts",
+            "fencing",
+            "handshake",
+            "notifications",
+            "observe",
+            "queue",
+            "record",
+            "releases",
+            "scripts",
+            "several",
+            "wire",
+        ],
+    ),
+    ("node::finding", &["tcp", "tls"]),
+    (
+        "protocol::memory",
+        &["clock_peers", "node_list", "quarantine", "record"],
+    ),
 ];
 
+/// Within a directory, that is. Its `mod.rs` has what the files share, and a directory within counts as one file.
 #[test]
-fn the_files_of_a_lease_name_only_those_below_them() {
-    for file in sources(&source_dir().join("lease")) {
-        let name = file.file_stem().unwrap().to_string_lossy();
-        if name.ends_with("_tests") || name == "mod" {
+fn no_further_files_name_each_other_in_a_circle() {
+    let mut rooms = BTreeMap::<String, Arrows>::new();
+    for file in sources(&source_dir()) {
+        let path = file.strip_prefix(source_dir()).unwrap().with_extension("");
+        let path: Vec<_> = path.iter().map(|name| name.to_str().unwrap()).collect();
+        if path[0] == "proof" || path[path.len() - 1].ends_with("_tests") {
             continue;
         }
-        let at = LEASE.iter().position(|known| *known == name);
         let text = fs::read_to_string(&file).unwrap();
         let code = text.split("#[cfg(test)]\nmod ").next().unwrap();
-        for above in &LEASE[..at.expect("the file has a place")] {
-            let is_named = code.contains(&format!("super::{above}::"));
-            assert!(!is_named, "{name} names {above}");
+        for depth in (1..path.len()).filter(|depth| path[*depth] != "mod") {
+            let room = path[..depth].join("::");
+            let mut named = named_after(code, &format!("crate::{room}::"));
+            if path[depth + 1..].iter().all(|name| *name == "mod") {
+                named.extend(named_after(code, "super::"));
+            }
+            let arrows = rooms.entry(room).or_default();
+            arrows
+                .entry(path[depth].to_owned())
+                .or_default()
+                .extend(named);
+        }
+    }
+    let circles = rooms
+        .iter()
+        .map(|(room, arrows)| (room.as_str(), in_circles(arrows)));
+    let circles: Vec<_> = circles.filter(|(_, files)| !files.is_empty()).collect();
+    let known: Vec<_> = CIRCLES
+        .iter()
+        .map(|(room, files)| (*room, files.to_vec()))
+        .collect();
+    assert_eq!(circles, known);
+}
+
+/// What each file names.
+type Arrows = BTreeMap<String, BTreeSet<String>>;
+
+/// The files from which arrows lead back to themselves.
+fn in_circles(arrows: &Arrows) -> Vec<&str> {
+    let leads_back = |file: &&String| {
+        let mut seen = BTreeSet::new();
+        let mut open: Vec<_> = arrows[*file].iter().filter(|named| named != file).collect();
+        while let Some(next) = open.pop() {
+            if seen.insert(next) {
+                open.extend(arrows.get(next).into_iter().flatten());
+            }
+        }
+        seen.contains(file)
+    };
+    arrows
+        .keys()
+        .filter(leads_back)
+        .map(String::as_str)
+        .collect()
+}
+
+/// The name after each such beginning of a path, or all names in the braces there.
+fn named_after(code: &str, path: &str) -> BTreeSet<String> {
+    let code = code_lines(code).collect::<Vec<_>>().join(" ");
+    let is_outside = |c: char| !c.is_alphanumeric() && c != '_';
+    let named = code
+        .split(path)
+        .skip(1)
+        .map(|rest| match rest.strip_prefix('{') {
+            Some(list) => list.split('}').next().unwrap(),
+            None => rest.split(is_outside).next().unwrap(),
+        });
+    named
+        .flat_map(|names| names.split(is_outside))
+        .map(str::to_owned)
+        .collect()
+}
+
+#[test]
+fn the_lower_rooms_of_a_node_know_nothing_of_locks() {
+    for room in ["bytes", "finding"] {
+        for file in sources(&source_dir().join("node").join(room)) {
+            let text = fs::read_to_string(&file).unwrap();
+            let mut named = named_after(&text, "crate::node::");
+            named.retain(|name| name != "bytes");
+            assert!(named.is_empty(), "{}: {named:?}", file.display());
+            assert!(!named_parts(&text).contains(&"protocol".to_owned()));
         }
     }
 }

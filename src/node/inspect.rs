@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use redis::{RedisError, Value};
 
+use super::bytes::{self, Info, Pipeline, Question, Shape, read_time, wall_micros};
 use super::connection::Command;
-use super::facts::Info;
+use super::failure;
 use super::fencing::{FENCES, read_score, score};
-use super::login::CLIENT;
+use super::finding::CLIENT;
 use super::notifications::Channel;
 use super::queue::queue_key;
-use super::wire::{Pipeline, Question, Replies, Shape, read_time, wall_micros};
-use super::{failure, wire};
+use super::wire::Replies;
 use crate::error::NodeFailure;
 use crate::types::{Claim, FoundValue, Resource, internal_key};
 
@@ -134,7 +134,7 @@ fn snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
         failure::of_reply(commands, &Value::Array(replies))
     })?;
     let mut key = plain_key(value)?;
-    let ttl_ms = u64::try_from(wire::parse::<i64>("PTTL", &ttl)?).ok();
+    let ttl_ms = u64::try_from(bytes::parse::<i64>("PTTL", &ttl)?).ok();
     let clock = wall_micros(&time)?;
     if key == FoundKey::Other && ttl_ms.is_some() {
         let readers = readers_of(readers.extract_error(), clock)?;
@@ -148,7 +148,7 @@ fn snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
         key,
         ttl_ms,
         score: score(&fence)?,
-        permits: wire::parse("GET", &permits).ok(),
+        permits: bytes::parse("GET", &permits).ok(),
         waiters: waiters.collect(),
         clock_ms: clock / 1000,
         is_forgetful: false,
@@ -188,7 +188,7 @@ fn readers_of(
 
 /// The clients of a reply to `ZRANGEBYSCORE`; none if the user may not read the queue.
 fn waiters_of(reply: &Value, now_micros: u64) -> Vec<Waiting> {
-    let waiters: Vec<(String, f64)> = wire::parse("ZRANGEBYSCORE", reply).unwrap_or_default();
+    let waiters: Vec<(String, f64)> = bytes::parse("ZRANGEBYSCORE", reply).unwrap_or_default();
     let waiters = waiters.into_iter().map(|(channel, ticket)| {
         let since = Duration::try_from_secs_f64(ticket / 1e6).unwrap_or_default();
         Waiting {

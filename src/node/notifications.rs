@@ -10,8 +10,10 @@ use futures::future::join;
 use redis::{PushInfo, PushKind, Value};
 use tracing::warn;
 
+use super::bytes::Traffic;
+use super::bytes::{Question, Shape};
 use super::connection::Link;
-use super::wire::{Question, Shape, Wire};
+use super::wire::Wire;
 use super::{NodeConfig, failure};
 use crate::error::NodeFailure;
 use crate::types::{Claim, KeySet, Subscription, internal_key};
@@ -25,7 +27,7 @@ const SUBSCRIBE_LAST: Duration = Duration::from_secs(60);
 const WAKE: &str = "wake:";
 
 /// The receiver of a node's notifications and connection events.
-pub(crate) trait Listener: Send + Sync + 'static {
+pub(crate) trait Listener: Traffic {
     /// The node notified this client: the lock of this key was free there.
     fn handle_notified(&self, key: &str);
     /// A release of ours notified a waiter, so the lock is contended.
@@ -36,10 +38,6 @@ pub(crate) trait Listener: Send + Sync + 'static {
     fn handle_down(&self, failure: &NodeFailure);
     /// The client is gone and closes its connection.
     fn handle_finished(&self);
-    /// Bytes were written. Called on the path of every command.
-    fn handle_written(&self);
-    /// Bytes were read. Called on the path of every command.
-    fn handle_read(&self);
     /// The number of unanswered releases is now `releases`.
     fn handle_pending(&self, releases: usize);
     /// Whether the client holds a lock, or waits for one.

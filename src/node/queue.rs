@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use redis::Value;
 
+use super::bytes::{Question, Shape};
 use super::connection::Command;
 use super::failure;
 use super::notifications::Channel;
 use super::scripts::{INTEND, LEAVE, Lua, REGISTER, millis};
-use super::wire::{Part, Question, Replies, Shape};
+use super::wire::{Part, Replies};
 use crate::error::NodeFailure;
 use crate::protocol::{CROWDS, kept_for};
 use crate::types::{

@@ -6,10 +6,11 @@ use std::str::FromStr;
 
 use redis::Value;
 
+use super::bytes::{self, Question, Shape};
 use super::connection::{Command, Pending};
+use super::failure;
 use super::scripts::{DECLARE, WRITE_RECORD};
-use super::wire::{Part, Question, Replies, Shape, Wire};
-use super::{failure, wire};
+use super::wire::{Part, Replies, Wire};
 use crate::error::NodeFailure;
 use crate::protocol::{
     ChangeProgress, ListUse, MemoryBreak, MetNode, NamedNodes, PeerClock, Record, RecordChange,
@@ -51,7 +52,7 @@ pub(super) fn read() -> Question {
 
 impl Stored {
     pub(super) fn parse(reply: &Value) -> Result<Self, NodeFailure> {
-        let fields: Vec<(String, String)> = wire::parse("HGETALL", reply)?;
+        let fields: Vec<(String, String)> = bytes::parse("HGETALL", reply)?;
         let version =
             ["id", "sequence"].map(|name| get(&fields, name).unwrap_or_default().to_owned());
         let record = record(&fields);

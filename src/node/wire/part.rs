@@ -1,7 +1,7 @@
 //! One caller's part in the call of a script: a server takes longer to call a script than to run it for one
 //! more caller.
 
-use super::encode::{Argument, start};
+use crate::node::bytes::{Argument, start};
 use crate::node::scripts::Lua;
 use crate::types::Resource;
 

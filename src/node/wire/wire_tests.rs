@@ -7,6 +7,7 @@ use redis::PushKind;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
 use super::*;
+use crate::node::bytes::{Shape, Traffic};
 use crate::node::{Listener, acquire, delete_key};
 use crate::types::{Claim, KeySet, Precedence, Token, Ttl};
 
@@ -14,6 +15,11 @@ use crate::types::{Claim, KeySet, Precedence, Token, Ttl};
 const PIPE: usize = 64 * 1024;
 
 struct Deaf;
+
+impl Traffic for Deaf {
+    fn handle_written(&self) {}
+    fn handle_read(&self) {}
+}
 
 impl Listener for Deaf {
     fn is_busy(&self) -> bool {
@@ -24,8 +30,6 @@ impl Listener for Deaf {
     fn handle_up(&self) {}
     fn handle_down(&self, _: &NodeFailure) {}
     fn handle_finished(&self) {}
-    fn handle_written(&self) {}
-    fn handle_read(&self) {}
     fn handle_pending(&self, _: usize) {}
 }
 

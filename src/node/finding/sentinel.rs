@@ -7,9 +7,8 @@ use redis::{RedisError, Value};
 
 use super::login::ask;
 use super::majority::{Counts, Report, Server, Voters};
-use super::stream::Stream;
-use super::{failure, wire};
 use crate::error::NodeFailure;
+use crate::node::bytes::{self, Stream, failure};
 
 /// The values of `failover-state` before a replica is promoted. Until then, the sentinel that leads the
 /// failover has the old master under its own epoch. In the states that follow, `SENTINEL MASTER` shows the
@@ -120,7 +119,7 @@ fn field<T: FromStr>(fields: &HashMap<String, String>, name: &str) -> Option<T> 
 
 /// Parses the reply to `SENTINEL GET-MASTER-ADDR-BY-NAME`.
 fn parse_address(reply: &Value) -> Result<Server, NodeFailure> {
-    let (host, port) = wire::parse("SENTINEL GET-MASTER-ADDR-BY-NAME", reply)?;
+    let (host, port) = bytes::parse("SENTINEL GET-MASTER-ADDR-BY-NAME", reply)?;
     resolved(host, port)
 }
 

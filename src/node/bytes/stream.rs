@@ -1,21 +1,16 @@
 //! The byte stream under a connection, and what it tells of the server: silence, a fault, or the reason for
-//! which it closes. A simulation provides its own network here.
+//! which it closes.
 
 use std::io;
-use std::net::IpAddr;
-use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt as _};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::failure;
-use super::notifications::Listener;
-use super::wire::TaggedStream;
 use crate::error::NodeFailure;
 use crate::types::sync::{AtomicBool, AtomicU64, Notify, OnceLock};
 
@@ -30,86 +25,15 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
     fn abandon(&mut self);
 }
 
-/// A stream that was opened.
-pub(crate) struct Opened {
-    pub(crate) stream: Box<dyn Stream>,
-    /// The certificates on which the transport relies.
-    pub(crate) certificates: Vec<Certificate>,
-}
-
-impl<S: Stream + 'static> From<S> for Opened {
-    fn from(stream: S) -> Self {
-        Self {
-            stream: Box::new(stream),
-            certificates: Vec::new(),
-        }
-    }
-}
-
-/// A TLS certificate on which the connection to a node relies.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Certificate {
-    /// Whether it is that of this client (`tls_cert_file`), and not one of the server's.
-    pub is_ours: bool,
-    /// From when to when it is valid.
-    pub valid: Range<SystemTime>,
-}
-
 /// Stands in for a stream that is about to be wrapped.
 impl Stream for tokio::io::Empty {
     fn abandon(&mut self) {}
 }
 
-/// Opens byte streams to one node.
-pub(crate) trait Connector: Send + Sync + 'static {
-    fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>>;
-
-    /// Returns the reason once the server that was connected to last is not the node any more. Never returns
-    /// for a node that is defined by its address.
-    fn superseded(&self) -> BoxFuture<'_, NodeFailure> {
-        std::future::pending().boxed()
-    }
-
-    /// Host and port of the server that was connected to last, where somebody else has chosen it.
-    fn chosen(&self) -> Option<String> {
-        None
-    }
-
-    /// The addresses to which the node's host name leads now; none for a node that no single name leads to.
-    fn addresses(&self) -> BoxFuture<'_, Vec<IpAddr>> {
-        std::future::ready(Vec::new()).boxed()
-    }
-
-    /// Whether another connection may lead to another server, as through a load balancer.
-    fn may_vary(&self) -> bool {
-        false
-    }
-
-    /// The server that was connected to last is a member of a cluster.
-    fn handle_member(&self) -> MemberOfCluster {
-        MemberOfCluster::Refused
-    }
-}
-
-/// How it is decided which server a node is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Management {
-    /// The node is the server at its address.
-    Direct,
-    /// A majority names the server, which may have been a replica even if it does not say so.
-    ByVote,
-}
-
-/// What a member of a cluster is to a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MemberOfCluster {
-    /// The member serves our keys, as a majority says.
-    IsNode,
-    /// The next connection leads to the member that does.
-    LeadsToNode,
-    /// The node cannot be a cluster.
-    Refused,
+/// Who learns that bytes were written or read. Called on the path of every command.
+pub(crate) trait Traffic: Send + Sync + 'static {
+    fn handle_written(&self);
+    fn handle_read(&self);
 }
 
 /// The activity of a connection: bytes written and bytes read, counted for the supervisor, which is not on
@@ -219,13 +143,13 @@ impl Activity {
 pub(crate) struct WatchedStream {
     stream: Box<dyn Stream>,
     activity: Arc<Activity>,
-    listener: Arc<dyn Listener>,
+    listener: Arc<dyn Traffic>,
 }
 
 impl WatchedStream {
-    pub(super) fn new(
+    pub(in crate::node) fn new(
         stream: Box<dyn Stream>,
-        listener: Arc<dyn Listener>,
+        listener: Arc<dyn Traffic>,
     ) -> (Self, Arc<Activity>) {
         let activity = Arc::new(Activity::default());
         (
@@ -238,23 +162,23 @@ impl WatchedStream {
         )
     }
 
-    /// Puts the tag of clusters in front of all names from now on.
-    pub(super) fn tag_names(&mut self) {
+    /// Goes on over a stream that is made of the present one.
+    pub(in crate::node) fn wrap<S: Stream + 'static>(&mut self, wrap: fn(Box<dyn Stream>) -> S) {
         let stream = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
-        self.stream = Box::new(TaggedStream::new(stream));
+        self.stream = Box::new(wrap(stream));
     }
 
-    pub(super) fn activity(&self) -> &Arc<Activity> {
+    pub(in crate::node) fn activity(&self) -> &Arc<Activity> {
         &self.activity
     }
 
     /// Whether the connection was given up.
-    pub(super) fn is_abandoned(&self) -> bool {
+    pub(in crate::node) fn is_abandoned(&self) -> bool {
         self.activity.abandoned.load(Ordering::Relaxed)
     }
 
     /// The peer has sent what no server sends to us.
-    pub(super) fn handle_nonsense(&self, failure: NodeFailure) {
+    pub(in crate::node) fn handle_nonsense(&self, failure: NodeFailure) {
         let _ = self.activity.fault.set(failure);
     }
 }
@@ -313,6 +237,8 @@ mod schedules;
 
 #[cfg(test)]
 mod tests {
+    use futures::future::FutureExt as _;
+
     use super::*;
 
     const LIMIT: Duration = Duration::from_secs(1);

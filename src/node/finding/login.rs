@@ -12,10 +12,8 @@ use futures::future::BoxFuture;
 use redis::{Cmd, ProtocolVersion, RedisError, RedisResult, Value};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
-use super::facts::{CLUSTER, Info};
-use super::wire::Inbound;
-use super::{failure, wire};
 use crate::error::NodeFailure;
+use crate::node::bytes::{self, CLUSTER, Inbound, Info, failure};
 use crate::types::Login;
 
 /// A function that is asked each time for a value that may change.
@@ -32,7 +30,7 @@ const KNOWN_WORDS: [&str; 6] = [
 ];
 
 /// Sends a command on a stream that nobody else uses, and awaits its reply.
-pub(super) async fn ask(
+pub(in crate::node) async fn ask(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     command: &Cmd,
 ) -> RedisResult<Value> {
@@ -51,7 +49,7 @@ pub(super) async fn ask(
 
 /// Logs in, with `HELLO` for RESP3, and chooses a database. Returns whether the server is a member of a
 /// cluster.
-pub(super) async fn log_in(
+pub(in crate::node) async fn log_in(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     protocol: ProtocolVersion,
     login: &Login,
@@ -71,7 +69,7 @@ pub(super) async fn log_in(
         return Ok(mode == CLUSTER);
     }
     let info = ask(stream, redis::cmd("INFO").arg("server")).await;
-    let info: String = wire::parse("INFO", &info.map_err(failure::of_connect)?)?;
+    let info: String = bytes::parse("INFO", &info.map_err(failure::of_connect)?)?;
     Ok(Info::new(&info).mode() == Some(CLUSTER))
 }
 
@@ -99,7 +97,7 @@ async fn greet(
 }
 
 /// How the names of our connections begin.
-pub(super) const CLIENT: &str = "redlock-quorum:";
+pub(in crate::node) const CLIENT: &str = "redlock-quorum:";
 
 /// `redlock-quorum:PROGRAM:PID`, without what servers refuse in a name.
 fn client_name() -> String {
@@ -110,7 +108,7 @@ fn client_name() -> String {
 }
 
 /// Logs in with `AUTH`, if there is a password.
-pub(super) async fn authenticate(
+pub(in crate::node) async fn authenticate(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     login: &Login,
 ) -> Result<(), NodeFailure> {

@@ -28,9 +28,9 @@ impl Question {
 /// Commands that go out together.
 #[derive(Default)]
 pub(crate) struct Pipeline {
-    pub(super) bytes: Vec<u8>,
+    pub(in crate::node) bytes: Vec<u8>,
     /// What the servers may answer to each command.
-    pub(super) answers: Vec<Shape>,
+    pub(in crate::node) answers: Vec<Shape>,
 }
 
 impl Pipeline {
@@ -76,7 +76,7 @@ pub(in crate::node) enum Shape {
 
 impl Shape {
     /// Whether a server may answer this.
-    pub(super) fn fits(self, reply: &Value) -> bool {
+    pub(in crate::node) fn fits(self, reply: &Value) -> bool {
         if let Value::ServerError(_) = reply {
             return true;
         }

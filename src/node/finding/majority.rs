@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use futures::future::{self, BoxFuture};
 
-use super::failure;
+use super::connector::{Connector, Opened};
 use super::login::{Ask, authenticate};
-use super::stream::{Connector, Opened, Stream};
 use super::tcp::{Tcp, Transport};
 use crate::error::NodeFailure;
+use crate::node::bytes::{Stream, failure};
 use crate::types::Login;
 use crate::types::sync::Mutex;
 

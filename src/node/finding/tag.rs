@@ -11,9 +11,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::decode::REPLY_MAX;
-use super::encode::{Argument as _, push_line, start};
-use crate::node::stream::Stream;
+use crate::node::bytes::{Argument as _, REPLY_MAX, Stream, push_line, start};
 use crate::types::INTERNAL_PREFIX;
 
 /// The tag, a part of the format of keys.

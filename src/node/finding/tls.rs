@@ -1,6 +1,5 @@
-//! TLS over TCP: the handshake, and the meaning of its failures.
+//! TLS over TCP: the handshake, and the certificates on which it relies.
 
-use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -12,16 +11,13 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{
-    AlertDescription, CertificateError, ClientConfig, Error as TlsError, InvalidMessage,
-    RootCertStore,
-};
+use tokio_rustls::rustls::{CertificateError, ClientConfig, Error as TlsError, RootCertStore};
 
-use super::failure;
+use super::connector::{Certificate, Opened};
 use super::login::Ask;
-use super::stream::{Certificate, Opened, Stream};
 use super::tcp::Tcp;
 use crate::error::{NodeFailure, TlsCause};
+use crate::node::bytes::{Stream, failure};
 
 /// How to make TLS out of TCP.
 #[derive(Clone)]
@@ -70,79 +66,6 @@ impl TlsClient {
             certificates: certificates.collect(),
             stream: Box::new(stream),
         })
-    }
-}
-
-/// Translates a TLS error; `None` for any other error.
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "rustls's enums grow; all others are told by their text"
-)]
-pub(super) fn of_error(error: &io::Error) -> Option<NodeFailure> {
-    let tls = error.get_ref()?.downcast_ref::<TlsError>()?;
-    let detail = match tls {
-        TlsError::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
-            format!(
-                "{} ago",
-                rounded(time.as_secs().saturating_sub(not_after.as_secs()))
-            )
-        }
-        TlsError::InvalidCertificate(CertificateError::NotValidYetContext { time, not_before }) => {
-            format!(
-                "for another {}",
-                rounded(not_before.as_secs().saturating_sub(time.as_secs()))
-            )
-        }
-        _ => failure::detail(tls),
-    };
-    Some(NodeFailure::Tls {
-        cause: cause(tls),
-        detail,
-    })
-}
-
-/// Seconds as people say them.
-fn rounded(seconds: u64) -> String {
-    match seconds / 3600 {
-        0 => "less than an hour".to_owned(),
-        hours @ 1..48 => format!("{hours} h"),
-        hours => format!("{} days", hours / 24),
-    }
-}
-
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "rustls's enums grow; all others are told by their text"
-)]
-fn cause(error: &TlsError) -> TlsCause {
-    match error {
-        TlsError::InvalidCertificate(certificate) => match certificate {
-            CertificateError::UnknownIssuer | CertificateError::BadSignature => TlsCause::UnknownIssuer,
-            CertificateError::Expired | CertificateError::ExpiredContext { .. } => TlsCause::Expired,
-            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                TlsCause::NotYetValid
-            }
-            CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
-                TlsCause::NoName
-            }
-            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-                TlsCause::WrongName
-            }
-            _ => TlsCause::ServerCertificate,
-        },
-        TlsError::AlertReceived(
-            AlertDescription::CertificateRequired
-            | AlertDescription::BadCertificate
-            | AlertDescription::UnsupportedCertificate
-            | AlertDescription::CertificateRevoked
-            | AlertDescription::CertificateExpired
-            | AlertDescription::CertificateUnknown
-            | AlertDescription::UnknownCA
-            // The certificate's signature is not that of the CA that it names.
-            | AlertDescription::DecryptError,
-        ) => TlsCause::ClientCertificate,
-        TlsError::InvalidMessage(InvalidMessage::InvalidContentType) => TlsCause::NotTls,
-        _ => TlsCause::Other,
     }
 }
 

@@ -9,13 +9,13 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt as _};
 use redis::Value;
 
+use super::connector::{Connector, MemberOfCluster, Opened};
 use super::login::{Ask, ask};
 use super::majority::{Counts, Majority, Report, Server, Voters};
-use super::stream::{Connector, MemberOfCluster, Opened, Stream};
+use super::tag::SLOT;
 use super::tcp::{Tcp, Transport};
-use super::wire::SLOT;
-use super::{failure, wire};
 use crate::error::NodeFailure;
+use crate::node::bytes::{self, Stream, failure};
 use crate::types::Login;
 
 /// What a server says that is no member.
@@ -137,7 +137,7 @@ impl Voters for Members {
     ) -> Result<Report, NodeFailure> {
         let reply = ask(stream, redis::cmd("CLUSTER").arg("NODES")).await;
         let reply = reply.map_err(failure::of_first_command)?;
-        let mut report = self.parse(&wire::parse::<String>("CLUSTER NODES", &reply)?, voter)?;
+        let mut report = self.parse(&bytes::parse::<String>("CLUSTER NODES", &reply)?, voter)?;
         if self.may_ask_where.load(Ordering::Relaxed) {
             match ask(stream, redis::cmd("CLUSTER").arg("SLOTS")).await {
                 Ok(slots) => {

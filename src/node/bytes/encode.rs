@@ -1,7 +1,7 @@
 //! Commands as bytes.
 
 /// Begins a command with this number of arguments, its name included.
-pub(super) fn start(out: &mut Vec<u8>, args: usize) {
+pub(in crate::node) fn start(out: &mut Vec<u8>, args: usize) {
     push_line(out, b'*', args as u64);
 }
 
@@ -28,7 +28,7 @@ impl Argument for u64 {
     }
 }
 
-pub(super) fn push_line(out: &mut Vec<u8>, kind: u8, number: u64) {
+pub(in crate::node) fn push_line(out: &mut Vec<u8>, kind: u8, number: u64) {
     // Nearly all lengths have two digits at most.
     match number {
         0..10 => return out.extend_from_slice(&[kind, digit(number), b'\r', b'\n']),

@@ -7,9 +7,10 @@ use futures::future::BoxFuture;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 
-use super::stream::{Connector, Opened, Stream};
-use super::{address, failure};
+use super::address;
+use super::connector::{Connector, Opened};
 use crate::error::NodeFailure;
+use crate::node::bytes::{Stream, failure};
 
 /// The interval of keepalive probes, which detect a vanished peer on an idle connection.
 const KEEPALIVE: Duration = Duration::from_secs(15);

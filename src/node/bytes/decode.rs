@@ -1,15 +1,15 @@
 //! Cuts the bytes of a connection into replies, and decodes them.
 
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use redis::{ErrorKind, FromRedisValue, RedisError, Value};
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::closed;
+use super::failure;
 use super::question::{Question, Shape};
 use crate::error::NodeFailure;
-use crate::node::failure;
 
 /// The room for one read. Almost all replies are short.
 const CHUNK: usize = 8 * 1024;
@@ -17,7 +17,7 @@ const CHUNK: usize = 8 * 1024;
 const LINE_MAX: usize = 64 * 1024;
 /// A longer reply is none to our commands. The longest, that of `CLIENT LIST`, has some four megabytes for ten
 /// thousand clients.
-pub(super) const REPLY_MAX: usize = 16 * 1024 * 1024;
+pub(in crate::node) const REPLY_MAX: usize = 16 * 1024 * 1024;
 /// A reply of more values is none to our commands. The longest, that of `SCAN`, has some thousand. Each value takes
 /// more memory than its bytes, and all of them are decoded again when more of the reply has come.
 const VALUES_MAX: usize = 64 * 1024;
@@ -210,7 +210,7 @@ fn integer(line: &[u8]) -> Option<i64> {
 }
 
 /// Returns the reply, unless that is the error of a server.
-pub(super) fn answer(reply: &Value) -> Result<&Value, NodeFailure> {
+pub(in crate::node) fn answer(reply: &Value) -> Result<&Value, NodeFailure> {
     if let Value::ServerError(error) = reply {
         return Err(failure::of_command(RedisError::from(error.clone())));
     }
@@ -242,13 +242,18 @@ pub(in crate::node) fn wall_micros(time: &Value) -> Result<u64, NodeFailure> {
     Err(failure::of_reply("TIME", time))
 }
 
-pub(super) fn malformed(what: &'static str) -> RedisError {
+/// The error of a call on a connection that has ended, as redis-rs words it.
+pub(in crate::node) fn closed() -> RedisError {
+    RedisError::from(io::Error::from(io::ErrorKind::BrokenPipe))
+}
+
+pub(in crate::node) fn malformed(what: &'static str) -> RedisError {
     RedisError::from((ErrorKind::Parse, what))
 }
 
 /// The error of a reply that its command never gives.
 #[cold]
-pub(super) fn misplaced(reply: &Value) -> RedisError {
+pub(in crate::node) fn misplaced(reply: &Value) -> RedisError {
     RedisError::from((
         ErrorKind::Parse,
         "a reply that belongs to another command",

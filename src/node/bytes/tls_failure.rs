@@ -1,0 +1,77 @@
+//! What the errors of TLS mean. They may come with any read or write.
+
+use std::io;
+
+use tokio_rustls::rustls::{AlertDescription, CertificateError, Error as TlsError, InvalidMessage};
+
+use crate::error::TlsCause;
+
+/// The cause of a TLS error, and what else to say of it; `None` for any other error.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "rustls's enums grow; all others are told by their text"
+)]
+pub(super) fn of_error(error: &io::Error) -> Option<(TlsCause, String)> {
+    let tls = error.get_ref()?.downcast_ref::<TlsError>()?;
+    let detail = match tls {
+        TlsError::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
+            format!(
+                "{} ago",
+                rounded(time.as_secs().saturating_sub(not_after.as_secs()))
+            )
+        }
+        TlsError::InvalidCertificate(CertificateError::NotValidYetContext { time, not_before }) => {
+            format!(
+                "for another {}",
+                rounded(not_before.as_secs().saturating_sub(time.as_secs()))
+            )
+        }
+        _ => tls.to_string(),
+    };
+    Some((cause(tls), detail))
+}
+
+/// Seconds as people say them.
+fn rounded(seconds: u64) -> String {
+    match seconds / 3600 {
+        0 => "less than an hour".to_owned(),
+        hours @ 1..48 => format!("{hours} h"),
+        hours => format!("{} days", hours / 24),
+    }
+}
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "rustls's enums grow; all others are told by their text"
+)]
+fn cause(error: &TlsError) -> TlsCause {
+    match error {
+        TlsError::InvalidCertificate(certificate) => match certificate {
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => TlsCause::UnknownIssuer,
+            CertificateError::Expired | CertificateError::ExpiredContext { .. } => TlsCause::Expired,
+            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+                TlsCause::NotYetValid
+            }
+            CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+                TlsCause::NoName
+            }
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+                TlsCause::WrongName
+            }
+            _ => TlsCause::ServerCertificate,
+        },
+        TlsError::AlertReceived(
+            AlertDescription::CertificateRequired
+            | AlertDescription::BadCertificate
+            | AlertDescription::UnsupportedCertificate
+            | AlertDescription::CertificateRevoked
+            | AlertDescription::CertificateExpired
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::UnknownCA
+            // The certificate's signature is not that of the CA that it names.
+            | AlertDescription::DecryptError,
+        ) => TlsCause::ClientCertificate,
+        TlsError::InvalidMessage(InvalidMessage::InvalidContentType) => TlsCause::NotTls,
+        _ => TlsCause::Other,
+    }
+}
