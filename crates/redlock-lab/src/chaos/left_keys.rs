@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::Run;
 use super::client_processes::life_of;
+use super::judge::leftovers::was_hit;
 use super::log::Log;
 use super::targets::{self, ObservedKey};
 
@@ -27,8 +28,12 @@ pub(crate) async fn find(
 ) -> Result<Vec<LeftKey>, String> {
     let began_at = clock::now();
     let limit = KEYS_LIMIT.min(run.promise.ttl / 3);
+    // After an interrupt, the clients may have ended before they were connected again to a node that was down.
+    let ended = began_at..began_at;
+    let reached =
+        (0..run.targets.count()).filter(|node| !was_hit(log, &run.promise, *node, &ended));
     loop {
-        let nodes = (0..run.targets.count()).collect();
+        let nodes = reached.clone().collect();
         let found = targets::values(&run.targets, nodes, keys.to_vec()).await?;
         let left: Vec<LeftKey> = found
             .into_iter()

@@ -46,19 +46,23 @@ fn is_excused(log: &Log, promise: &Promise, node: usize, value: &str, unheld: &R
     let Some((client, _)) = client_processes::life_of(value) else {
         return true;
     };
-    // Clients need a while to reconnect to a node.
-    let aftermath = nanos(Promise::RECONNECT);
-    let meets = |hit: &Hit| {
-        let over = hit.healed_at.unwrap_or(u64::MAX / 2) + aftermath;
-        hit.at <= unheld.end && unheld.start <= over
-    };
-    let node_was_hit = log.hits.iter().any(|hit| match &hit.act {
+    let stood_still = client_hits(log).any(|(paused, hit)| paused == client && meets(hit, unheld));
+    was_hit(log, promise, node, unheld) || stood_still || log.is_of_killed(value)
+}
+
+/// Whether clients may not have reached a node in this time.
+pub(crate) fn was_hit(log: &Log, promise: &Promise, node: usize, time: &Range<u64>) -> bool {
+    log.hits.iter().any(|hit| match &hit.act {
         Act::Node {
             node: hit_node,
             nemesis,
-        } => *hit_node == node && meets(hit) && promise.aftermath(nemesis).is_some(),
+        } => *hit_node == node && meets(hit, time) && promise.aftermath(nemesis).is_some(),
         Act::Client { .. } => false,
-    });
-    let stood_still = client_hits(log).any(|(paused, hit)| paused == client && meets(hit));
-    node_was_hit || stood_still || log.is_of_killed(value)
+    })
+}
+
+fn meets(hit: &Hit, time: &Range<u64>) -> bool {
+    // Clients need a while to reconnect to a node.
+    let over = hit.healed_at.unwrap_or(u64::MAX / 2) + nanos(Promise::RECONNECT);
+    hit.at <= time.end && time.start <= over
 }

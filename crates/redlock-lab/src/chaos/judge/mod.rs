@@ -3,7 +3,7 @@
 mod availability;
 mod denied;
 mod latency;
-mod leftovers;
+pub(super) mod leftovers;
 mod promise;
 mod tested;
 #[cfg(test)]
