@@ -66,13 +66,14 @@ pub(super) async fn attempt(
         attempt = attempt.number
     );
     let started = nodes.now();
-    let won = try_slots(coordinator, request, attempt, started)
+    let won = pin!(try_slots(coordinator, request, attempt, started))
         .instrument(span.clone())
         .await;
+    let _entered = span.enter();
     match &won {
-        Ok(_) => debug!(parent: &span, elapsed = ?started.until(nodes.now()), "acquired"),
+        Ok(_) => debug!(elapsed = ?started.until(nodes.now()), "acquired"),
         Err(error) => {
-            debug!(parent: &span, elapsed = ?started.until(nodes.now()), %error, "attempt failed");
+            debug!(elapsed = ?started.until(nodes.now()), %error, "attempt failed");
         }
     }
     won

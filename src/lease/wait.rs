@@ -1,5 +1,6 @@
 //! Waits for a lock: does the steps that `protocol/waiting/wait.rs` asks for.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +35,8 @@ pub(crate) async fn lock(
         Manner::Pauses
     };
     let mut waited = coordinator.counts.start_wait();
-    let mut held = wait(coordinator, request, manner, started)
+    // Pinned first, because it is too large to be moved.
+    let mut held = pin!(wait(coordinator, request, manner, started))
         .instrument(span.clone())
         .await;
     if manner == Manner::Once {
@@ -47,7 +49,8 @@ pub(crate) async fn lock(
         });
     }
     waited.handle_ended(&held);
-    tracing::debug!(parent: &span, elapsed = ?started.until(coordinator.nodes.now()), locked = held.is_ok(), "waited");
+    let _entered = span.enter();
+    tracing::debug!(elapsed = ?started.until(coordinator.nodes.now()), locked = held.is_ok(), "waited");
     held
 }
 
