@@ -8,7 +8,7 @@ use redis::{ErrorKind, FromRedisValue, RedisError, Value};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::failure;
-use super::question::{Question, Shape};
+use super::question::{Question, Shape, TIME_MIN};
 use crate::error::NodeFailure;
 
 /// The room for one read. Almost all replies are short.
@@ -77,6 +77,20 @@ impl Inbound {
         };
         self.from = self.until - rest.len();
         Ok(Some(reply))
+    }
+
+    /// Takes the reply to `TIME` as a number of microseconds, if it comes next in its usual form. As a list it costs three
+    /// allocations, for each lock and node.
+    pub(in crate::node) fn next_time(&mut self) -> Option<Value> {
+        let rest = self.bytes[self.from..self.until].strip_prefix(b"*2\r\n$10\r\n")?;
+        let (seconds, rest) = rest.split_at_checked(10)?;
+        let [digits @ b'1'..=b'6', b'\r', b'\n', rest @ ..] = rest.strip_prefix(b"\r\n$")? else {
+            return None;
+        };
+        let (micros, rest) = rest.split_at_checked(usize::from(digits - b'0'))?;
+        let time = integer(seconds)? * 1_000_000 + integer(micros)?;
+        self.from = self.until - rest.strip_prefix(b"\r\n")?.len();
+        Some(Value::Int(time))
     }
 }
 
@@ -232,6 +246,9 @@ pub(in crate::node) fn read_time() -> Question {
 
 /// Parses the reply to [`read_time`] into microseconds since 1970.
 pub(in crate::node) fn wall_micros(time: &Value) -> Result<u64, NodeFailure> {
+    if let Value::Int(micros @ TIME_MIN..) = time {
+        return Ok(micros.unsigned_abs());
+    }
     if let Value::Array(parts) = answer(time)?
         && let [Value::BulkString(seconds), Value::BulkString(micros)] = parts.as_slice()
         && let (Some(seconds), Some(micros)) = (integer(seconds), integer(micros))
@@ -264,6 +281,35 @@ pub(in crate::node) fn misplaced(reply: &Value) -> RedisError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_is_the_same_number_in_both_ways_and_only_when_it_is_complete() {
+        let inbound = |bytes: &[u8]| Inbound {
+            bytes: bytes.to_vec(),
+            from: 0,
+            until: bytes.len(),
+        };
+        for micros in ["0", "42", "999999"] {
+            let reply = format!(
+                "*2\r\n$10\r\n1800000000\r\n${}\r\n{micros}\r\n",
+                micros.len()
+            );
+            let list = inbound(reply.as_bytes()).next().unwrap().unwrap();
+            let mut two = inbound(reply.repeat(2).as_bytes());
+            for _ in 0..2 {
+                let number = two.next_time().unwrap();
+                assert!(Shape::Time.fits(&number));
+                assert_eq!(wall_micros(&number), wall_micros(&list));
+            }
+            for part in 0..reply.len() {
+                assert_eq!(inbound(&reply.as_bytes()[..part]).next_time(), None);
+            }
+        }
+        assert!(
+            !Shape::Time.fits(&Value::Int(1)),
+            "the reply to another command"
+        );
+    }
 
     #[test]
     fn a_reply_is_what_redis_rs_would_make_of_it() {

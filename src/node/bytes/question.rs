@@ -2,6 +2,9 @@
 
 use redis::{Cmd, PushKind, ToRedisArgs, Value};
 
+/// The first time whose seconds have ten digits, in microseconds since 1970. No other reply is so high a number.
+pub(super) const TIME_MIN: i64 = 1_000_000_000_000_000;
+
 /// A command, and what a server may answer to it.
 #[derive(Clone)]
 pub(in crate::node) struct Question {
@@ -57,7 +60,7 @@ pub(in crate::node) enum Shape {
     TextOrNil,
     /// The score of a member, if there is one.
     Score,
-    /// Seconds and microseconds.
+    /// Seconds and microseconds, or the two as one number.
     Time,
     /// A list of any length.
     List,
@@ -93,7 +96,8 @@ impl Shape {
             Self::TextOrNil => matches!(reply, Value::BulkString(_) | Value::Nil),
             Self::Score => matches!(reply, Value::Double(_) | Value::BulkString(_) | Value::Nil),
             Self::Time => {
-                matches!(reply, Value::Array(parts) if matches!(parts[..], [Value::BulkString(_), Value::BulkString(_)]))
+                matches!(reply, Value::Int(TIME_MIN..))
+                    || matches!(reply, Value::Array(parts) if matches!(parts[..], [Value::BulkString(_), Value::BulkString(_)]))
             }
             Self::List => matches!(reply, Value::Array(_)),
             Self::ListOf(length) => is_list_of(length, reply),
