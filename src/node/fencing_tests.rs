@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
-use super::{STEP, TRIM};
+use std::time::Duration;
+
+use super::{STEP, TRIM, next_pause};
 use crate::clock::Machine;
 use crate::proof::servers::Server;
 use crate::types::Ambient as _;
@@ -58,6 +60,20 @@ fn old_names_go_in_steps_and_leave_the_highest_token() {
     assert_eq!(names(&server), STEP + 1);
 }
 
+#[test]
+fn clients_share_the_steps_and_rest_by_degrees() {
+    for (last_ms, connections, pause_ms) in [
+        (10_000, 1, 0),
+        (10_000, 1001, 1000),
+        (0, 0, 1),
+        (1000, 0, 2000),
+        (8000, 0, 10_000),
+    ] {
+        let pause = next_pause(Duration::from_millis(last_ms), connections);
+        assert_eq!(pause.as_millis(), pause_ms, "{last_ms} {connections}");
+    }
+}
+
 /// A client whose clock lags has written a token below the floor.
 #[test]
 fn the_floor_never_falls() {
@@ -100,7 +116,7 @@ fn nothing_is_removed_where_the_clocks_disagree() {
     assert_eq!(trim(&server, now), STEP, "and it is, where they agree");
 }
 
-/// As clients of 0.1.2 and 0.1.3 want, for 7 days.
+/// As clients of 0.1.1 to 0.1.3 want, for 7 days.
 #[test]
 fn tokens_are_kept_for_as_long_as_any_client_wants() {
     let server = Server::start();
