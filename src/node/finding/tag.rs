@@ -15,7 +15,7 @@ use crate::node::bytes::{Argument as _, REPLY_MAX, Stream, push_line, start};
 use crate::types::INTERNAL_PREFIX;
 
 /// The tag, a part of the format of keys.
-const TAG: &str = "{redlock-quorum}";
+pub(in crate::node) const TAG: &str = "{redlock-quorum}";
 /// The slot of all keys with the tag.
 pub(in crate::node) const SLOT: u16 = 2643;
 
