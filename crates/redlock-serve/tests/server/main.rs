@@ -149,6 +149,9 @@ fn shown(reply: &Reply) -> String {
     }
 }
 
+/// How often a command is repeated before the test fails.
+const REPEATS_MAX: usize = 6000;
+
 /// Plays a conversation, in which client `a` is the first. `…` stands for any text in an answer, and `~>` is behind a
 /// command that is repeated until it is answered so, as one that asks a server for what another one has just changed.
 #[track_caller]
@@ -157,9 +160,11 @@ fn play(clients: &mut [Client], conversation: &str) {
         let (who, talk) = line.trim().split_once(": ").unwrap();
         let client = &mut clients[usize::from(who.as_bytes()[0] - b'a')];
         if let Some((command, expected)) = talk.split_once(" ~> ") {
-            while client.ask(command) != expected {
+            let is_met = (0..REPEATS_MAX).any(|_| {
                 thread::sleep(PAUSE);
-            }
+                is_about(&client.ask(command), expected)
+            });
+            assert!(is_met, "{line}");
             continue;
         }
         let (command, expected) = talk.split_once(" => ").unwrap();
@@ -170,6 +175,16 @@ fn play(clients: &mut [Client], conversation: &str) {
         };
         assert!(is_expected, "{line}: {answer}");
     }
+}
+
+/// Whether this is the answer, or a number that is a little lower: seconds of a TTL pass while the machine stalls.
+fn is_about(answer: &str, expected: &str) -> bool {
+    let [found, wanted] =
+        [answer, expected].map(|text| text.strip_prefix(':')?.parse::<u64>().ok());
+    let passed = wanted
+        .zip(found)
+        .and_then(|(wanted, found)| wanted.checked_sub(found));
+    answer == expected || passed.is_some_and(|seconds| seconds < 5)
 }
 
 /// Nodes, and the runtime of the servers for them.
