@@ -118,7 +118,9 @@ impl<'a> Waiter<'a> {
         let Some((node, link)) = queues.queue_node(resource) else {
             return QueueAnswer::NoNode;
         };
-        queues.change(|local| self.wait.handle_queue_node(local, node, link.epoch()));
+        if !queues.change(|local| self.wait.handle_queue_node(local, node, link.epoch())) {
+            return QueueAnswer::Missing;
+        }
         if is_first {
             limit = limit.min(queues.late_after());
         }

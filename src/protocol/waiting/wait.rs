@@ -366,19 +366,23 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
 
     // The queue node
 
-    /// This node is about to be asked, over the connection of this epoch.
+    /// This node is about to be asked, over the connection of this epoch. Returns whether it may be: not after the shutdown,
+    /// which has left all queues.
     pub(crate) fn handle_queue_node(
         &self,
         queues: &mut WaitQueues<W, E>,
         node: NodeId,
         epoch: Epoch,
-    ) {
-        if let Some(queue) = queues.of(self.resource())
-            && let Some((before, _)) = queue.queue_node.replace((node, epoch))
+    ) -> bool {
+        let Some(queue) = queues.of(self.resource()) else {
+            return false;
+        };
+        if let Some((before, _)) = queue.queue_node.replace((node, epoch))
             && before != node
         {
             queues.tell(self.resource(), Message::Leave(before, ForWhom::Owner));
         }
+        true
     }
 
     /// Whether the lock was released for us meanwhile, so that the answer is not awaited.
@@ -513,8 +517,9 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             Failure::Contended { taken, .. } => Some(taken.unwrap_or(self.at)),
             Failure::Outage(_) | Failure::CutShort => None,
         };
-        // An attempt that the end of the wait cut short says nothing about the nodes.
-        if attempt.limit < self.terms.node_timeout && taken.is_none_or(|taken| taken == self.at) {
+        // That nodes did not answer says nothing about them if the end of the wait cut the attempt short.
+        let is_last = attempt.limit < self.terms.node_timeout && self.terms.manner != Manner::Once;
+        if is_last && taken.is_none() {
             error = self.reason(queues).0.unwrap_or(error);
         }
         match (self.terms.manner, self.number) {

@@ -215,6 +215,43 @@ fn an_attempt_that_the_end_of_the_wait_cuts_short_is_not_the_reason() {
     assert_eq!(wait.reason(&mut queues).0, Some("taken"));
 }
 
+/// A reader has left its error in the wait queue, while the single attempt asked the queue node. The bug: an outage was told
+/// as "taken".
+#[test]
+fn a_single_attempt_fails_with_its_own_error() {
+    let claim = Claim::mutex("job");
+    let reader = Claim::reader("job");
+    let mut queues = Queues::new();
+    queues.handle_wanted(claim.first());
+    let mut reader = caller(&reader, Manner::InQueue, 'a');
+    let reading = reader.attempts(&mut queues, 0);
+    let mut once = caller(&claim, Manner::Once, 'b');
+    once.is_told(&mut queues, ours());
+    reader
+        .handle_failed(&mut queues, reading, (TAKEN, "taken"), at(1), 0)
+        .unwrap();
+    let last = once.attempts(&mut queues, 29_999);
+    let failed = once.handle_failed(
+        &mut queues,
+        last,
+        (Failure::CutShort, "late"),
+        at(30_000),
+        0,
+    );
+    assert_eq!(failed, Err("late"));
+}
+
+#[test]
+fn nobody_registers_after_the_shutdown() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let mut head = caller(&claim, Manner::InQueue, 'a');
+    head.fails(&mut queues, TAKEN, "taken");
+    queues.close();
+    assert!(!head.handle_queue_node(&mut queues, NODE, Epoch::FIRST));
+    assert_eq!(head.next(&mut queues, at(2)), Step::Closed);
+}
+
 #[test]
 fn a_writer_keeps_new_readers_out_only_while_readers_have_the_lock() {
     let claim = Claim::mutex("job");
