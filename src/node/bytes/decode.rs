@@ -210,12 +210,14 @@ fn length(text: &[u8]) -> Result<usize, RedisError> {
 /// As `str::parse`, which takes several times as long, for numbers that cannot overflow.
 fn integer(line: &[u8]) -> Option<i64> {
     let digits = line.strip_prefix(b"-").unwrap_or(line);
-    if !(1..=18).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
+    if !(1..=18).contains(&digits.len()) {
         return None;
     }
-    let number = digits
-        .iter()
-        .fold(0, |number, digit| number * 10 + i64::from(digit - b'0'));
+    let number = digits.iter().try_fold(0, |number, digit| {
+        digit
+            .is_ascii_digit()
+            .then(|| number * 10 + i64::from(digit - b'0'))
+    })?;
     Some(if digits.len() < line.len() {
         -number
     } else {
