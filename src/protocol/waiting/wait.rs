@@ -412,7 +412,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             QueueAnswer::Missing => {}
             QueueAnswer::Lost => contender.handle_queue_lost(now, random),
             QueueAnswer::NoNode => {
-                contender.handle_outage(self.terms.retry, Duration::ZERO, now, random)
+                contender.handle_outage(self.terms.retry, Duration::ZERO, now, random);
             }
         }
         if self.terms.manner == Manner::Once || is_first && contender.is_registering() {
