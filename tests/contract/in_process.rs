@@ -125,6 +125,7 @@ async fn a_reader_learns_of_an_outage_however_short_its_wait_is() {
 /// Clients that all want one lock all the time. The release goes to the queue node, which notifies the next client, whose
 /// attempt goes to all nodes.
 #[tokio::test(start_paused = true)]
+#[expect(clippy::disallowed_methods, reason = "the time of the simulated nodes")]
 async fn a_lock_takes_two_round_trips_from_one_process_to_the_next() {
     const ROUND_TRIP: Duration = Duration::from_millis(10);
     const WORK: Duration = Duration::from_millis(30);
