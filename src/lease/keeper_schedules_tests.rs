@@ -3,6 +3,7 @@
 use shuttle::{future, thread};
 
 use super::*;
+use crate::lease::Coordinator;
 use crate::lease::held::schedules::hold;
 use crate::lease::schedule::IDLE;
 use crate::proof::schedules::{explore, finds, with_client};
