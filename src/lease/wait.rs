@@ -123,7 +123,7 @@ async fn wait(
 fn reason(coordinator: &Coordinator, claim: &Claim, waiter: &Waiter<'_>) -> LockError {
     let nodes = &coordinator.nodes;
     let (error, holder) = waiter.reason();
-    // A waiter of this process has acquired the lock since the last attempt, or the queue node alone said that it was held.
+    // There is no error if another waiter of this process holds the lock, or if only the queue node says that it is held.
     let error = error.unwrap_or_else(|| {
         let nobody_asked = vec![NodeVote::NotAwaited; nodes.settings.quorum.nodes()];
         nodes.failed(claim, RoundFailure::Contended, nobody_asked, Vec::new())

@@ -79,7 +79,7 @@ impl Roster {
         takes_turn
     }
 
-    /// Whether the client has left out an observation of `node` since the last one.
+    /// Whether the client's view of `node` may be old, because it leaves the observations to another client.
     pub(crate) fn has_left_out(&self, node: NodeId) -> bool {
         self.members.with(|members| {
             let member = &members[node.0];
