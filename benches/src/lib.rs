@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 
 pub mod sides;
+pub mod verdicts;
 
 use std::fmt::{self, Display};
 use std::time::Duration;
@@ -50,6 +51,27 @@ pub fn calls(nodes: &dyn Nodes, commands: &[&str]) -> Result<Vec<u64>, Error> {
         of_nodes.push(commands.iter().filter_map(calls).sum());
     }
     Ok(of_nodes)
+}
+
+/// How long each node has used the processor.
+///
+/// # Errors
+///
+/// Why a node does not answer.
+pub fn busy_micros(nodes: &dyn Nodes) -> Result<Vec<f64>, Error> {
+    let mut busy = Vec::new();
+    for node in 0..nodes.count() {
+        let reply = nodes.ask(node, &["INFO", "cpu"])?;
+        let info = reply.text().unwrap_or_default();
+        let seconds = |field: &str| {
+            let value = info.lines().find_map(|line| line.strip_prefix(field))?;
+            value.parse::<f64>().ok()
+        };
+        let user = seconds("used_cpu_user:").unwrap_or(0.0);
+        let system = seconds("used_cpu_sys:").unwrap_or(0.0);
+        busy.push((user + system) * 1e6);
+    }
+    Ok(busy)
 }
 
 /// What a measured figure has to meet.

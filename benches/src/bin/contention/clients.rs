@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use redlock_bench::verdicts::Report;
 use redlock_bench::{Bound, Error, calls};
 use redlock_quorum::Redlock;
 use redlock_quorum::testing::LocalCluster;
 use tokio::task::JoinSet;
 
-use crate::report::Report;
 use crate::section::{RESOURCE, clock};
 
 const CLIENTS: usize = 1000;

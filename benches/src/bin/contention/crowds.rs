@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redlock_bench::{Bound, Error, memory};
+use redlock_bench::verdicts::Report;
+use redlock_bench::{Bound, Error, busy_micros, memory};
 use redlock_quorum::Redlock;
 use redlock_quorum::testing::LocalCluster;
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
-use crate::report::Report;
 use crate::section::{RESOURCE, clock};
 
 const NODES: usize = 3;
@@ -104,21 +104,4 @@ async fn crowd(size: usize, are_readers: bool) -> Result<Cost, Error> {
         &format!("{time:.1} us"),
     );
     Ok(Cost { node, time })
-}
-
-/// How long each node has used the processor.
-fn busy_micros(cluster: &LocalCluster) -> Result<Vec<f64>, Error> {
-    let mut busy = Vec::new();
-    for node in 0..NODES {
-        let reply = cluster.command(node, &["INFO", "cpu"])?;
-        let info = reply.text().unwrap_or_default();
-        let seconds = |field: &str| {
-            let value = info.lines().find_map(|line| line.strip_prefix(field))?;
-            value.parse::<f64>().ok()
-        };
-        let user = seconds("used_cpu_user:").unwrap_or(0.0);
-        let system = seconds("used_cpu_sys:").unwrap_or(0.0);
-        busy.push((user + system) * 1e6);
-    }
-    Ok(busy)
 }

@@ -9,7 +9,6 @@
 mod clients;
 mod crew;
 mod crowds;
-mod report;
 mod scene;
 mod section;
 

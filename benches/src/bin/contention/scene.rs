@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use redlock_bench::verdicts::Report;
 use redlock_bench::{Bound, Error, calls, memory};
 use redlock_quorum::Redlock;
 use redlock_quorum::testing::history::{Section, check};
@@ -11,7 +12,6 @@ use redlock_quorum::testing::{LocalCluster, Reply};
 use tokio::task::JoinSet;
 
 use crate::crew::{Crew, HOLDER, Member};
-use crate::report::Report;
 use crate::section::{self, RESOURCE, clock};
 
 const NODES: usize = 5;
