@@ -169,7 +169,7 @@ fn which_servers_tear_messages() {
     }
 }
 
-/// All clients connect at once to a server that has restarted. Only another one makes them look for several.
+/// All clients connect at once to a server that has restarted. Only another one makes each look for several.
 #[test]
 fn a_server_that_has_restarted_is_no_other_one() {
     let lost = Moment::from_nanos(1);
@@ -177,6 +177,8 @@ fn a_server_that_has_restarted_is_no_other_one() {
     for (run, uptime, after, expected) in [
         ("ab", 100, 1, true),
         ("cd", 0, 0, true),
+        // It has started just before its clock reached the next second.
+        ("cd", 1, 0, true),
         ("cd", 9, 10, true),
         ("cd", 100, 10, false),
     ] {

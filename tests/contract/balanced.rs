@@ -5,7 +5,7 @@ use redlock_quorum::{NodeFailure, Redlock};
 
 use crate::support::{
     SLACK, builder_of, calls, client_of, eventually, give_back, no_quorum, node_up, run, servers,
-    try_lock, uptime,
+    try_lock,
 };
 use crate::votes::Address;
 
@@ -58,9 +58,7 @@ async fn a_second_master_is_noticed_with_the_next_connection() {
     let balancer = Address::of(&[nodes.port(0)]).await;
     let redlock = client_of([&balancer.url]).await;
     assert!(redlock.nodes()[0].failure().is_none(), "{redlock:?}");
-    // A second master that may have started since the connection was lost passes for the first one,
-    // restarted.
-    eventually(SLACK, "the second one is older", || uptime(&nodes, 1) >= 2).await;
+    // The second master is so young that it may be the first one, restarted.
     balancer.lead_to(&[nodes.port(0), nodes.port(1)]);
     let noticed = || {
         // Ends the client's connection, until it leads to the second master.
