@@ -1,6 +1,7 @@
-//! Whether the client dozes; the rule is in `protocol/memory/idle.rs`.
+//! What the client leaves to others; the rules are in `protocol/memory/idle.rs`.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::{Member, Roster};
 use crate::protocol::{Announced, Purpose, Record};
@@ -84,6 +85,14 @@ impl Roster {
         self.members.with(|members| {
             let member = &members[node.0];
             member.up().is_some() && member.kept_by == KeptBy::Another
+        })
+    }
+
+    /// See [`Announced::may_share_facts`].
+    pub(crate) fn may_share_facts(&self, node: NodeId, age: Duration) -> bool {
+        self.members.with(|members| {
+            let known = members[node.0].up();
+            known.is_some_and(|known| self.announced().may_share_facts(known, age))
         })
     }
 

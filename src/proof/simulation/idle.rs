@@ -1,4 +1,4 @@
-//! Clients that doze, and what happens meanwhile.
+//! Clients that doze or leave the facts to others, and what happens meanwhile.
 
 use std::time::Duration;
 
@@ -12,6 +12,10 @@ const CLIENTS: usize = 8;
 /// The quarantine of the new nodes is over by then, and the last observation of a client that dozes is a minute old.
 const LONG: Duration = Duration::from_secs(90);
 const TTL: Duration = Duration::from_secs(10);
+/// Between two observations.
+const INTERVAL: Duration = Duration::from_millis(2500);
+/// Enough for an observation.
+const WAY: Duration = Duration::from_millis(100);
 
 /// Clients that have done nothing for long.
 struct Idle {
@@ -178,4 +182,52 @@ async fn a_list_keeps_its_age_while_one_client_after_the_other_dies() {
     let nodes = idle.clients[last].nodes();
     let begun = nodes[0].lists()[0].begun;
     assert!(begun + TTL > idle.crowd.time.now(), "{begun:?}");
+}
+
+/// Clients that hold a lock each, and mostly leave it to one of them to ask a node for its facts.
+async fn holders() -> (Idle, Vec<Guard>) {
+    let idle = Idle::new().await;
+    let mut guards = Vec::new();
+    for (number, redlock) in idle.clients.iter().enumerate() {
+        guards.push(redlock.lock(number.to_string()).await.unwrap());
+        sleep(INTERVAL / 7).await;
+    }
+    sleep(TTL).await;
+    (idle, guards)
+}
+
+/// The bug: clients that refused the node kept its record fresh with each attempt to connect, so that the others did not ask.
+#[tokio::test(start_paused = true)]
+async fn all_holders_refuse_a_node_that_begins_to_evict() {
+    let (idle, _guards) = holders().await;
+    idle.crowd.internet.servers()[0].with(|server| {
+        server.settings_mut().max_memory = 1 << 30;
+        server.settings_mut().max_memory_policy = "allkeys-lru".into();
+    });
+    sleep(INTERVAL * 3 / 2 + WAY).await;
+    for redlock in &idle.clients {
+        let failure = redlock.nodes()[0].failure().cloned();
+        assert!(
+            matches!(failure, Some(NodeFailure::MayEvict { .. })),
+            "{failure:?}"
+        );
+    }
+}
+
+/// All other clients go, and the one that asked last among them.
+#[tokio::test(start_paused = true)]
+async fn a_holder_that_is_left_alone_asks_for_the_facts_itself() {
+    for client in 0..CLIENTS {
+        let (idle, _guards) = holders().await;
+        idle.leave_alone(client);
+        let server = &idle.crowd.internet.servers()[0];
+        let now = server.wall();
+        server.with(|server| server.evict(0, b"0", now));
+        sleep(INTERVAL * 3 / 2 + WAY).await;
+        let failure = idle.clients[client].nodes()[0].failure().cloned();
+        let Some(NodeFailure::Quarantined { cause, .. }) = failure else {
+            panic!("client {client}: {failure:?}");
+        };
+        assert_eq!(cause, QuarantineCause::Evicted);
+    }
 }

@@ -1,11 +1,15 @@
-//! When a client that uses no lock may doze: it leaves the observations to another client.
+//! What a client leaves to other clients of a node: to ask for the node's facts, and while it uses no lock, to observe it.
 //!
-//! An observation costs a node ten times as much as a reading of its record. Of many idle clients that announce the same,
+//! `INFO` is most of what an observation costs. Whoever announces itself writes the facts that it has just read, and an
+//! announcement is due after half an interval. So a record in which a client has nothing to change shows facts that are no
+//! older than that, and the client need not ask for them.
+//!
+//! A client that uses no lock may doze. Of many idle clients that announce the same,
 //! one is enough to keep the record: it notes evictions, lost durability and the distances of the clocks, and keeps the
 //! list in use. The client that wrote last finds nobody else who did, so one client always stays awake. The others only
 //! read a record now and then, and wake up when that client has gone.
 //!
-//! No lock rests on this. The observations of a client that dozes get too old, so it has no votes until it has looked again.
+//! No lock rests on that. The observations of a client that dozes get too old, so it has no votes until it has looked again.
 
 use std::time::Duration;
 
@@ -21,8 +25,8 @@ const FRESH_FOR: u32 = 2;
 /// interval late. With [`FRESH_FOR`] that is less than the eight intervals after which a list is out of use, so a list keeps
 /// its age when the awake client dies.
 const READS_AFTER: u32 = 4;
-/// After how many intervals a client that dozes observes the nodes all the same: two minutes by default. A record does
-/// not tell every reason for which a node has no vote.
+/// After how many intervals a client asks for the facts all the same, also one that dozes: two minutes by default. A record
+/// does not tell every reason for which a node has no vote.
 const OBSERVES_AFTER: u32 = 48;
 
 /// What a client announces beside its list.
@@ -34,6 +38,14 @@ pub(crate) struct Announced {
 }
 
 impl Announced {
+    /// Whether a client whose own facts have this age reads the record first, because it may have nothing to write. That is
+    /// likely if it had not to renew its announcement in the observation `known`.
+    pub(crate) fn may_share_facts(self, known: &NodeView, age: Duration) -> bool {
+        let length = known.record.announced.get(&self.max_ttl.as_millis());
+        length.is_some_and(|length| length.last < known.reading.clock)
+            && age < observe_every(self.max_ttl) * OBSERVES_AFTER
+    }
+
     /// Whether another client keeps the record for us: it has lately announced all that we do, and the record tells no
     /// news. `known` is our last observation, and `now` the node's clock when the record was read or written.
     pub(crate) fn is_kept_by_another(self, known: &NodeView, record: &Record, now: u64) -> bool {

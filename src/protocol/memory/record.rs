@@ -176,6 +176,14 @@ pub(crate) struct Durability {
     pub(crate) was_rewritten: bool,
 }
 
+impl Observation<'_> {
+    /// Whether the client tells the node of itself. One that only looks holds no lease, and may name any nodes, so it writes
+    /// only what it sees of this node.
+    pub(crate) fn announces(&self) -> bool {
+        !self.only_looks && !self.is_kept_out
+    }
+}
+
 impl Record {
     /// Returns the record after an observation; equal to `old` where there is nothing to write.
     pub(crate) fn after(old: Option<&Self>, look: &Observation<'_>) -> Self {
@@ -358,15 +366,13 @@ impl Record {
     }
 
     fn handle_client(&mut self, look: &Observation<'_>, old: Option<&Self>) {
-        // A client that only looks holds no lease, and may name any nodes. So it writes only what it sees of
-        // this node.
-        if look.only_looks || look.is_kept_out {
-            self.forget_announced(look.now);
-        } else {
+        if look.announces() {
             self.handle_announcement(look);
             self.handle_retention(look);
             self.handle_list(look);
             self.handle_others(look, old);
+        } else {
+            self.forget_announced(look.now);
         }
     }
 
