@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::config::Settings;
 use crate::error::{NodeFailure, SettingOrigin, SettingsError, Votes};
-use crate::nodes::{KeyContent, NodeInspection, NodeResult, NodeStatus, Removal};
+use crate::monitoring::{KeyContent, NodeInspection, NodeResult, NodeStatus, Removal};
 use crate::protocol::Retry;
 use crate::roster::OtherClients;
 

@@ -22,6 +22,12 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["config", "error", "node", "protocol", "roster", "types"],
     ),
     (
+        "monitoring",
+        &[
+            "config", "error", "node", "nodes", "protocol", "roster", "types",
+        ],
+    ),
+    (
         "queues",
         &["counts", "error", "node", "nodes", "protocol", "types"],
     ),

@@ -17,10 +17,10 @@ use crate::error::SettingOrigin;
 use crate::error::{LockError, ReadyError, SettingsError};
 use crate::lease::Coordinator;
 use crate::lock::{Election, Guard, Lock, Multi, Mutex, RwLock, Semaphore};
-use crate::node::Declared;
-use crate::nodes::{
-    Holder, Inspection, Internet, LockState, Network, NodeResult, NodeStatus, NodeSurvey, Removal,
+use crate::monitoring::{
+    Declared, Holder, Inspection, LockState, NodeResult, NodeStatus, NodeSurvey, Removal,
 };
+use crate::nodes::{Internet, Network};
 use crate::types::{Ambient, Claim, FoundValue};
 
 pub use token_lock::{Taking, TokenLock};
@@ -385,7 +385,13 @@ impl Redlock {
     /// Counters of this client since it was connected. Sends nothing and acquires no lock.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        self.coordinator.stats()
+        let Coordinator { nodes, counts, .. } = &*self.coordinator;
+        let failures = nodes.known().into_iter();
+        let mut stats = counts.stats(failures.map(|known| known.failure().cloned()));
+        for (node, stats) in nodes.ids().zip(&mut stats.nodes) {
+            stats.releases_pending = nodes.node(node).pending_releases() as u64;
+        }
+        stats
     }
 
     /// Measures every node, for people and monitoring: asks each node 50 times for its time, then for the

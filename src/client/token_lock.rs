@@ -8,8 +8,8 @@ use super::Redlock;
 use crate::config::{Keep, LeaseTerms, check};
 use crate::error::{ExtendError, LockError, ReleaseError, Released, SettingsError};
 use crate::lease::{Coordinator, LockRequest, TokenKeys, TokenLabel, take};
+use crate::monitoring::{Holder, LockState};
 use crate::node::{Command, KeyReply, extend, extend_exactly, extend_of_value};
-use crate::nodes::{Holder, LockState};
 use crate::types::{Claim, FencingToken, Token, Ttl};
 
 /// Longest value in bytes: it is part of every command.

@@ -1,0 +1,206 @@
+//! Asks the nodes who holds a lock, and breaks one.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::{join_all, try_join_all};
+use futures::stream::FuturesUnordered;
+
+use super::{Inspection, LockState, NodeInspection, NodeResult, vote};
+use crate::error::{NodeFailure, Votes};
+use crate::node::{
+    FoundKey, KeyReply, KeySnapshot, Link, delete_key, inspect_holder, inspect_key, scan_keys,
+};
+use crate::nodes::Nodes;
+use crate::types::{Claim, FoundValue, NodeId, name_of};
+
+/// The number of names after which a search ends, because people read the result.
+const NAMES_MAX: usize = 10_000;
+
+/// What [`Redlock::dangerous_break`](crate::Redlock::dangerous_break) and its like did with a lock's key on
+/// one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Removal {
+    /// The key was removed.
+    Removed,
+    /// There was no key.
+    Absent,
+    /// Nothing was removed: between reading and removing the key, it expired, was released, or got another
+    /// owner.
+    TooLate,
+    /// Nothing was removed: readers hold the lock.
+    Readers,
+    /// Nothing was removed: the key is of another type, and so no lock.
+    NoLock,
+}
+
+impl Nodes {
+    /// Asks each node what it holds under the key of a claim.
+    pub(crate) async fn inspect(&self, claim: Claim) -> Inspection {
+        self.wake().await;
+        let seen = self
+            .of_each(|link| self.ask_one(link, inspect_key(&claim)))
+            .await;
+        let seen = self
+            .ids()
+            .zip(seen)
+            .map(|(node, seen)| self.seen(node, seen.result))
+            .collect();
+        Inspection::new(claim, self.settings.quorum, self.roster.holders(), seen)
+    }
+
+    fn seen(&self, node: NodeId, mut seen: Result<KeySnapshot, NodeFailure>) -> NodeInspection {
+        if let Ok(seen) = &mut seen
+            && seen.key == FoundKey::Absent
+        {
+            seen.is_forgetful = self.filter.usual_refusal(node, self.now()).is_some();
+        }
+        NodeInspection {
+            name: Arc::clone(self.node(node).name()),
+            seen,
+        }
+    }
+
+    /// Asks the connected nodes who has the lock of a claim, for programs: until the answers are enough, for at
+    /// most `limit`.
+    pub(crate) async fn holder(&self, claim: Claim, limit: Duration) -> LockState {
+        let mut answers = FuturesUnordered::new();
+        for (node, link) in self.ids().zip(self.links()) {
+            if let Ok(link) = link {
+                let answer = link.send(inspect_holder(&claim.keys()[0]));
+                answers.push(async move { (node, answer.await) });
+            }
+        }
+        let silent = self
+            .ids()
+            .map(|node| self.seen(node, Err(NodeFailure::NoAnswer { after: limit })));
+        let holders = self.roster.holders();
+        let mut inspection =
+            Inspection::new(claim, self.settings.quorum, holders, silent.collect());
+        let reading = async {
+            while let Some((node, answer)) = answers.next().await {
+                inspection.nodes[node.0] = self.seen(node, answer);
+                let state = inspection.state();
+                if state != LockState::Unknown {
+                    return state;
+                }
+            }
+            LockState::Unknown
+        };
+        tokio::time::timeout(limit, reading)
+            .await
+            .unwrap_or(LockState::Unknown)
+    }
+
+    /// Whether somebody has a part of a claim; of a semaphore, all its permits.
+    pub(crate) async fn is_taken(&self, claim: &Claim) -> bool {
+        let parts: Vec<Claim> = match claim.as_slot() {
+            Some(slot) => (0..slot.of.slots().len())
+                .map(|number| Claim::slot(&slot.of, number))
+                .collect(),
+            None => claim
+                .keys()
+                .iter()
+                .map(|key| Claim::Exclusive { key: key.clone() })
+                .collect(),
+        };
+        let limit = self.settings.node_timeout();
+        let states = join_all(parts.into_iter().map(|part| self.holder(part, limit))).await;
+        let mut held = states
+            .iter()
+            .map(|state| matches!(state, LockState::Held(_) | LockState::HeldByReaders(_)));
+        if claim.as_slot().is_some() {
+            held.all(|is_held| is_held)
+        } else {
+            held.any(|is_held| is_held)
+        }
+    }
+
+    /// Why each node does not say who holds a lock, if it does not.
+    pub(crate) fn votes_of(&self, seen: &Inspection) -> Votes {
+        let known = self.known().into_iter().zip(seen.nodes());
+        let votes = known.map(|(known, seen)| vote(seen.failure().cloned().or(known.failure)));
+        self.votes(votes.collect())
+    }
+
+    /// The names that begin with `beginning` of the locks and semaphores of which each node has keys.
+    pub(crate) async fn names(&self, beginning: &str) -> Vec<NodeResult<BTreeSet<String>>> {
+        let prefix = &self.settings.key_prefix;
+        let part = format!("{}{beginning}", prefix.as_str());
+        self.of_each(|link| {
+            let part = &part;
+            async move {
+                let mut names = BTreeSet::new();
+                let mut cursor = 0;
+                loop {
+                    let (next, keys) = self.ask_one(link.clone(), scan_keys(part, cursor)).await?;
+                    let keys = keys.iter().filter_map(|key| std::str::from_utf8(key).ok());
+                    let found = keys.filter_map(|key| name_of(key, prefix));
+                    names.extend(
+                        found
+                            .filter(|name| name.starts_with(beginning))
+                            .map(str::to_owned),
+                    );
+                    cursor = next;
+                    if cursor == 0 || names.len() >= NAMES_MAX {
+                        return Ok(names);
+                    }
+                }
+            }
+        })
+        .await
+    }
+
+    /// Removes the key of a claim from every node if its owner is meant; for a reader's claim, the readers
+    /// that are. A key that gets another owner between reading and removing stays.
+    pub(crate) async fn break_lock(
+        &self,
+        claim: &Claim,
+        is_meant: impl Fn(&FoundValue) -> bool,
+    ) -> Vec<NodeResult<Removal>> {
+        let is_meant = &is_meant;
+        self.of_each(|link| async {
+            let seen = self.ask_one(link.clone(), inspect_key(claim)).await?;
+            match seen.key {
+                FoundKey::Absent => Ok(Removal::Absent),
+                FoundKey::Other => Ok(Removal::NoLock),
+                FoundKey::Plain(_) if claim.is_shared() => Ok(Removal::Absent),
+                FoundKey::Plain(value) if is_meant(&value) => {
+                    self.remove(link, claim, &value).await
+                }
+                FoundKey::Plain(_) => Ok(Removal::TooLate),
+                FoundKey::Readers(_) if !claim.is_shared() => Ok(Removal::Readers),
+                FoundKey::Readers(readers) => {
+                    let readers = readers.iter().map(|(reader, _)| reader);
+                    let removed = readers
+                        .filter(|reader| is_meant(reader))
+                        .map(|reader| self.remove(link.clone(), claim, reader));
+                    let removed = try_join_all(removed).await?;
+                    if removed.contains(&Removal::Removed) {
+                        Ok(Removal::Removed)
+                    } else {
+                        Ok(Removal::TooLate)
+                    }
+                }
+            }
+        })
+        .await
+    }
+
+    async fn remove(
+        &self,
+        link: Link,
+        claim: &Claim,
+        owner: &FoundValue,
+    ) -> Result<Removal, NodeFailure> {
+        let grace = self.settings.node_timeout();
+        let remove = delete_key(claim, owner.as_bytes(), claim.all(), grace);
+        Ok(match self.ask_one(link, remove).await?.key {
+            KeyReply::Yes => Removal::Removed,
+            KeyReply::No => Removal::TooLate,
+        })
+    }
+}

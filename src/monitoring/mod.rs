@@ -1,0 +1,67 @@
+//! The state of the nodes, and who holds a lock, for monitoring and operators.
+
+// Nothing here runs on the way of a lock that is won.
+
+mod inspection;
+mod locks;
+mod status;
+mod survey;
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+
+use crate::error::{NodeFailure, NodeVote};
+use crate::node::{Command, Link};
+use crate::nodes::Nodes;
+
+pub use crate::node::{Certificate, Declared, NodeFacts};
+pub use crate::protocol::ChangeProgress;
+pub use crate::roster::{ListInUse, OtherClients};
+pub use crate::types::{Persistence, QuarantineCause};
+pub use inspection::{Holder, Inspection, KeyContent, LockState, NodeInspection, Waiter, WorkEnd};
+pub use locks::Removal;
+pub use status::{ClockRate, NodeResult, NodeStatus, NodeSurvey};
+
+fn vote(failure: Option<NodeFailure>) -> NodeVote {
+    failure.map_or(NodeVote::Granted, NodeVote::Unknown)
+}
+
+impl Nodes {
+    /// Sends one command, and waits `connect_timeout` instead of the shorter `node_timeout`, because people
+    /// want to know how slow a node is.
+    async fn ask_one<R>(&self, link: Link, command: Command<R>) -> Result<R, NodeFailure> {
+        self.in_time(link.send(command)).await
+    }
+
+    async fn in_time<T>(
+        &self,
+        answer: impl Future<Output = Result<T, NodeFailure>>,
+    ) -> Result<T, NodeFailure> {
+        let after = self.settings.values.connect_timeout;
+        tokio::time::timeout(after, answer)
+            .await
+            .unwrap_or(Err(NodeFailure::NoAnswer { after }))
+    }
+
+    /// Asks all nodes concurrently, each when the first attempt to connect to it has ended. A node without a
+    /// connection is not asked.
+    async fn of_each<T, F: Future<Output = Result<T, NodeFailure>>>(
+        &self,
+        ask: impl Fn(Link) -> F,
+    ) -> Vec<NodeResult<T>> {
+        let ask = &ask;
+        join_all(self.ids().map(|node| async move {
+            let node = self.node(node);
+            node.tried().await;
+            NodeResult {
+                name: Arc::clone(node.name()),
+                result: match node.link() {
+                    Ok(link) => ask(link).await,
+                    Err(failure) => Err(failure),
+                },
+            }
+        }))
+        .await
+    }
+}
