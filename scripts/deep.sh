@@ -21,7 +21,7 @@ features     3  src|Cargo                                make features
 examples     4  examples                                 cargo test --locked -p redlock-examples
 platforms    4  Cargo                                    sh scripts/platforms.sh
 schedules    5  src                                      make schedules
-differential 5  crates/redlock-sim|src/node/scripts      cargo test --locked -p redlock-sim
+differential 5  crates/redlock-sim|src/node/commands     cargo test --locked -p redlock-sim
 fuzz         5  src/config|src/node|src/protocol|fuzz    make fuzz
 foreign      5  tests/foreign|docs/key-formats           make foreign
 docker       5  docker|crates/redlock-testing            make docker-test

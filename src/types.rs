@@ -31,7 +31,7 @@ pub(crate) use published::Published;
 pub(crate) use resource::{Resource, name_of, slot_of};
 pub(crate) use set::{NodeSet, Set};
 pub(crate) use waiting::{
-    ForWhom, Notifies, Precedence, QueueReply, Registered, Subscription, Ticket,
+    Channel, ForWhom, Notifies, Precedence, QueueReply, Registered, Subscription, Ticket,
 };
 
 /// Longest prefix of keys in bytes: it is part of every command.
@@ -156,7 +156,7 @@ impl Ttl {
 
     /// Rounds down to whole milliseconds, because a shorter lease is the safe side.
     pub(crate) fn from_duration(ttl: Duration) -> Self {
-        Self(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
+        Self(millis(ttl))
     }
 
     pub(crate) const fn from_millis(ms: u64) -> Self {
@@ -222,16 +222,13 @@ impl Moment {
 
     /// The last multiple of `grid` that is not after `self`; `self` when `grid` is zero.
     pub(crate) fn align_down(self, grid: Duration) -> Self {
-        let grid = u64::try_from(grid.as_nanos()).unwrap_or(u64::MAX).max(1);
+        let grid = nanos(grid).max(1);
         Self(self.0 - self.0 % grid)
     }
 
     /// The moment `duration` before `self`, but not before the clock's origin.
     pub(crate) fn ago(self, duration: Duration) -> Self {
-        Self(
-            self.0
-                .saturating_sub(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)),
-        )
+        Self(self.0.saturating_sub(nanos(duration)))
     }
 
     /// Time from `self` until `later`; zero when `later` has passed.
@@ -244,9 +241,21 @@ impl Add<Duration> for Moment {
     type Output = Self;
 
     fn add(self, duration: Duration) -> Self {
-        let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-        Self(self.0.saturating_add(nanos))
+        Self(self.0.saturating_add(nanos(duration)))
     }
+}
+
+/// As many as there are, or the largest number: 584 years.
+pub(crate) fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+pub(crate) fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The source of time and randomness. One implementation reads the machine; a simulation passes its own.

@@ -15,11 +15,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("error", &["protocol", "types"]),
     ("config", &["error", "protocol", "types"]),
     ("roster", &["error", "protocol", "types"]),
-    ("node", &["error", "protocol", "roster", "types"]),
-    ("counts", &["error", "node", "protocol", "types"]),
+    ("node", &["counts", "error", "protocol", "roster", "types"]),
+    ("counts", &["error", "protocol", "types"]),
     (
         "nodes",
-        &["config", "error", "node", "protocol", "roster", "types"],
+        &[
+            "config", "counts", "error", "node", "protocol", "roster", "types",
+        ],
     ),
     (
         "monitoring",
@@ -27,14 +29,11 @@ const ARROWS: &[(&str, &[&str])] = &[
             "config", "error", "node", "nodes", "protocol", "roster", "types",
         ],
     ),
-    (
-        "queues",
-        &["counts", "error", "node", "nodes", "protocol", "types"],
-    ),
+    ("queues", &["error", "node", "nodes", "protocol", "types"]),
     (
         "lease",
         &[
-            "clock", "config", "counts", "error", "node", "nodes", "protocol", "queues", "types",
+            "clock", "config", "error", "node", "nodes", "protocol", "queues", "types",
         ],
     ),
     ("lock", &["config", "error", "lease", "protocol", "types"]),
@@ -71,24 +70,6 @@ fn parts_name_only_what_they_may() {
 /// The files that name each other in a circle, by their directory. No file may join them.
 const CIRCLES: &[(&str, &[&str])] = &[
     ("config", &["nodes", "settings", "sources", "table", "tls"]),
-    (
-        "node",
-        &[
-            "commands",
-            "connection",
-            "facts",
-            "fencing",
-            "handshake",
-            "notifications",
-            "observe",
-            "queue",
-            "record",
-            "releases",
-            "scripts",
-            "several",
-            "wire",
-        ],
-    ),
     ("node::finding", &["tcp", "tls"]),
     (
         "protocol::memory",
@@ -181,6 +162,15 @@ fn the_lower_rooms_of_a_node_know_nothing_of_locks() {
             assert!(named.is_empty(), "{}: {named:?}", file.display());
             assert!(!named_parts(&text).contains(&"protocol".to_owned()));
         }
+    }
+}
+
+#[test]
+fn the_commands_of_a_node_neither_send_nor_wait() {
+    for file in sources(&source_dir().join("node/commands")) {
+        let text = fs::read_to_string(&file).unwrap();
+        let waits = code_lines(&text).any(|line| line.contains("async ") || line.contains("Poll"));
+        assert!(!waits, "{}", file.display());
     }
 }
 

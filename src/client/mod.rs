@@ -385,9 +385,11 @@ impl Redlock {
     /// Counters of this client since it was connected. Sends nothing and acquires no lock.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        let Coordinator { nodes, counts, .. } = &*self.coordinator;
+        let nodes = &self.coordinator.nodes;
         let failures = nodes.known().into_iter();
-        let mut stats = counts.stats(failures.map(|known| known.failure().cloned()));
+        let mut stats = nodes
+            .counts
+            .stats(failures.map(|known| known.failure().cloned()));
         for (node, stats) in nodes.ids().zip(&mut stats.nodes) {
             stats.releases_pending = nodes.node(node).pending_releases() as u64;
         }

@@ -14,7 +14,7 @@ use crate::error::{LockError, Loss, NodeFailure, NodeVote};
 use crate::types::{Ambient, Moment, NodeId};
 
 use meters::{Update, change};
-use node::NodeCounts;
+pub(crate) use node::NodeCounts;
 pub use stats::{Attempts, Losses, NodeStats, Renewals, Stats, VoteCounts};
 
 /// How an attempt or a wait ended, in the order of the fields of [`Attempts`].

@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::meters::{self, Labels, Update};
 use super::{NodeStats, Renewals, VoteCounts, add, get};
 use crate::error::{NodeFailure, NodeVote};
-use crate::node::KeyReply;
 use crate::protocol::Vote;
 use crate::types::Moment;
 
@@ -17,7 +16,7 @@ const ROUND_TRIPS: u64 = 8;
 /// that stood still is not late.
 const SLOW_LASTS: Duration = Duration::from_millis(250);
 
-/// The labels of votes.
+/// The labels of votes, in the order of [`Vote`].
 const VOTES: [&str; 3] = ["granted", "denied", "unknown"];
 
 #[derive(Default)]
@@ -67,22 +66,10 @@ impl NodeCounts {
         );
     }
 
-    /// Counts the answer to one command that was to renew `leases` leases, or its failure.
-    pub(crate) fn observe_renewals(
-        &self,
-        leases: usize,
-        reply: &Result<Vec<KeyReply>, NodeFailure>,
-    ) {
-        let renewals = match reply {
-            Ok(answers) => {
-                let granted = answers
-                    .iter()
-                    .filter(|answer| **answer == KeyReply::Yes)
-                    .count();
-                [granted, answers.len() - granted, 0]
-            }
-            Err(_) => [0, 0, leases],
-        };
+    /// Counts the answers to one command that was to renew leases.
+    pub(crate) fn observe_renewals(&self, votes: &[Vote]) {
+        let mut renewals = [0; VOTES.len()];
+        votes.iter().for_each(|vote| renewals[*vote as usize] += 1);
         for ((count, vote), leases) in self.renewals.iter().zip(VOTES).zip(renewals) {
             if leases > 0 {
                 add(count, leases);
@@ -139,24 +126,24 @@ impl NodeCounts {
         }
     }
 
-    /// Bytes were written to the node. Like [`observe_read`](Self::observe_read), only called by the
+    /// Bytes are about to be written to the node. Like [`observe_read`](Self::observe_read), only called by the
     /// connection's one task.
-    pub(crate) fn observe_written(&self, now: impl FnOnce() -> Moment) {
+    pub(crate) fn observe_written(&self, now: Moment) {
         if get(&self.asked_at) == 0 {
-            self.asked_at.store(now().as_nanos(), Ordering::Relaxed);
+            self.asked_at.store(now.as_nanos(), Ordering::Relaxed);
         }
     }
 
     /// Bytes were read from the node. The time since the first unanswered bytes counts as one round trip,
     /// even if nobody awaits the answer. Measuring only the answers that decide attempts would leave out the
     /// slowest node.
-    pub(crate) fn observe_read(&self, now: impl FnOnce() -> Moment) {
+    pub(crate) fn observe_read(&self, now: Moment) {
         let asked_at = get(&self.asked_at);
         if asked_at == 0 {
             return;
         }
         self.asked_at.store(0, Ordering::Relaxed);
-        let nanos = now().as_nanos().saturating_sub(asked_at);
+        let nanos = now.as_nanos().saturating_sub(asked_at);
         let asked_before = self.asked_before.swap(asked_at, Ordering::Relaxed);
         let mean = match get(&self.round_trip) {
             0 => nanos,
@@ -217,8 +204,8 @@ mod tests {
         let counts = NodeCounts::new(&"n".into());
         let ask = |at: u64, took: u64| {
             let at = Moment::from_nanos(at * 1_000_000);
-            counts.observe_written(|| at);
-            counts.observe_read(|| at + Duration::from_millis(took));
+            counts.observe_written(at);
+            counts.observe_read(at + Duration::from_millis(took));
             counts.round_trip().as_millis()
         };
         assert_eq!(ask(1, 8), 8);

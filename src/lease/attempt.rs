@@ -87,7 +87,7 @@ async fn try_slots(
     mut attempt: Attempt,
     started: Moment,
 ) -> Result<Arc<HeldLease>, LockError> {
-    let Coordinator { nodes, counts, .. } = &**coordinator;
+    let nodes = &coordinator.nodes;
     let give_up = started + attempt.limit;
     let mut slot = request.claim.as_slot().map(|slot| {
         let slots = slot.of.slots().len();
@@ -99,7 +99,7 @@ async fn try_slots(
     loop {
         let claim = slot.as_ref().unwrap_or(request.claim);
         let acquired = acquire(coordinator, request, claim, attempt);
-        let AttemptFailure { error, again } = match counts.attempt(acquired).await {
+        let AttemptFailure { error, again } = match nodes.counts.attempt(acquired).await {
             Ok(lease) => return Ok(lease),
             Err(failure) => failure,
         };
@@ -218,7 +218,7 @@ async fn ask_nodes(
     if !answers.is_empty() {
         lease.lock().late_answers = answers;
     }
-    coordinator.counts.observe_votes(&votes);
+    coordinator.nodes.counts.observe_votes(&votes);
     match round.outcome() {
         Ok(()) => Ok(votes),
         Err(why) => Err(failure(coordinator, lease.claim(), &denials, why, votes)),
@@ -303,9 +303,9 @@ fn send(lease: &HeldLease, terms: LeaseTerms, attempt: Attempt) -> Fanout<Acquir
     );
     for (node, link) in nodes.ids().zip(links) {
         let Ok(link) = link else { continue };
-        state.hold.handle_queued(node, link.epoch());
+        state.hold.handle_queued(node, link.epoch);
         let acquiring = Acquiring {
-            answer: link.send(command.clone()),
+            answer: link.wire.send(command.clone()),
             filter: Arc::clone(&nodes.filter),
             node,
             latest_start,

@@ -107,7 +107,7 @@ impl HeldLease {
         let leave = leave_taken(claim, &self.token, &stays, rest);
         let mut fanout = nodes.fan_out(nodes.settings.quorum.all(), |node, link| {
             // Also if this future is dropped: otherwise the lock would stay taken for its whole TTL.
-            let answer = link.send(leave.clone()).shared();
+            let answer = link.wire.send(leave.clone()).shared();
             nodes.node(node).see_through(answer.clone());
             answer
         });

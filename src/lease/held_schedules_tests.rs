@@ -49,7 +49,7 @@ fn a_lease_ends_once_and_all_who_watch_learn_of_it() {
             }
             future::block_on(token.cancelled());
             assert_eq!(lease.deadline(), None);
-            let stats = coordinator.counts.stats(std::iter::empty());
+            let stats = coordinator.nodes.counts.stats(std::iter::empty());
             assert_eq!(stats.leases_held, 0);
             assert_eq!(stats.released + stats.lost.expired, 1, "{stats:?}");
         });

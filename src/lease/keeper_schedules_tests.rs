@@ -21,7 +21,15 @@ fn a_lease_that_is_taken_as_the_task_ends_is_kept_all_the_same() {
             let token = lease.cancellation_token();
             clock.advance(coordinator.nodes.settings.ttl.as_duration());
             future::block_on(token.cancelled());
-            assert_eq!(coordinator.counts.stats(std::iter::empty()).lost.expired, 1);
+            assert_eq!(
+                coordinator
+                    .nodes
+                    .counts
+                    .stats(std::iter::empty())
+                    .lost
+                    .expired,
+                1
+            );
         });
     });
 }

@@ -16,5 +16,12 @@ fn a_lease_that_is_won_as_the_runtime_ends_is_refused() {
         );
         assert_eq!(held, Err(LockError::RuntimeEnded));
     }
-    assert_eq!(coordinator.counts.stats(std::iter::empty()).leases_held, 0);
+    assert_eq!(
+        coordinator
+            .nodes
+            .counts
+            .stats(std::iter::empty())
+            .leases_held,
+        0
+    );
 }

@@ -81,7 +81,7 @@ fn renew_beside<const N: usize>(others: [fn(&Arc<HeldLease>); N]) {
             other.join().unwrap();
         }
         lease.end(End::Released);
-        let stats = coordinator.counts.stats(std::iter::empty());
+        let stats = coordinator.nodes.counts.stats(std::iter::empty());
         assert_eq!((stats.released, stats.lost.expired), (1, 0));
     });
 }

@@ -34,7 +34,7 @@ pub(crate) async fn lock(
     } else {
         Manner::Pauses
     };
-    let mut waited = coordinator.counts.start_wait();
+    let mut waited = coordinator.nodes.counts.start_wait();
     // Pinned first, because it is too large to be moved.
     let mut held = pin!(wait(coordinator, request, manner, started))
         .instrument(span.clone())

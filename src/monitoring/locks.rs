@@ -70,7 +70,7 @@ impl Nodes {
         let mut answers = FuturesUnordered::new();
         for (node, link) in self.ids().zip(self.links()) {
             if let Ok(link) = link {
-                let answer = link.send(inspect_holder(&claim.keys()[0]));
+                let answer = link.wire.send(inspect_holder(&claim.keys()[0]));
                 answers.push(async move { (node, answer.await) });
             }
         }
@@ -192,7 +192,7 @@ impl Nodes {
 
     async fn remove(
         &self,
-        link: Link,
+        link: Arc<Link>,
         claim: &Claim,
         owner: &FoundValue,
     ) -> Result<Removal, NodeFailure> {

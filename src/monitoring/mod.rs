@@ -30,8 +30,8 @@ fn vote(failure: Option<NodeFailure>) -> NodeVote {
 impl Nodes {
     /// Sends one command, and waits `connect_timeout` instead of the shorter `node_timeout`, because people
     /// want to know how slow a node is.
-    async fn ask_one<R>(&self, link: Link, command: Command<R>) -> Result<R, NodeFailure> {
-        self.in_time(link.send(command)).await
+    async fn ask_one<R>(&self, link: Arc<Link>, command: Command<R>) -> Result<R, NodeFailure> {
+        self.in_time(link.wire.send(command)).await
     }
 
     async fn in_time<T>(
@@ -48,7 +48,7 @@ impl Nodes {
     /// connection is not asked.
     async fn of_each<T, F: Future<Output = Result<T, NodeFailure>>>(
         &self,
-        ask: impl Fn(Link) -> F,
+        ask: impl Fn(Arc<Link>) -> F,
     ) -> Vec<NodeResult<T>> {
         let ask = &ask;
         join_all(self.ids().map(|node| async move {

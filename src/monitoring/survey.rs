@@ -15,6 +15,7 @@ use crate::error::{NodeFailure, NodeVote, Votes};
 use crate::node::{Declared, Link, count_clients, declare, list_clients, read_clock, try_write};
 use crate::nodes::Nodes;
 use crate::protocol::{ClockReading, ORDINARY_TTL};
+use crate::types::micros;
 
 /// How often a survey asks a node for its time: enough for a median and a rough maximum of the round trips.
 pub(crate) const PROBES: usize = 50;
@@ -48,8 +49,8 @@ impl Nodes {
                 id: self.roster.id(node),
                 others: self.roster.others(node),
                 lists: self.roster.lists(node),
-                master: link.ok().and_then(Link::chosen).map(str::to_owned),
-                certificates: link.map_or_else(|_| Vec::new(), |link| link.certificates().to_vec()),
+                master: link.ok().and_then(|link| link.chosen.clone()),
+                certificates: link.map_or_else(|_| Vec::new(), |link| link.certificates.clone()),
             }
         });
         nodes.collect()
@@ -109,11 +110,11 @@ impl Nodes {
         }
     }
 
-    async fn measure(&self, link: Link) -> Result<Measured, NodeFailure> {
+    async fn measure(&self, link: Arc<Link>) -> Result<Measured, NodeFailure> {
         let answers = self.probe_clock(&link).await?;
         let (reading, wall) = answers[0];
         // Assumes that the node read its clock in the middle of the round trip; wrong by at most half of it.
-        let half = u64::try_from(reading.round_trip().as_micros() / 2).unwrap_or(0);
+        let half = micros(reading.round_trip()) / 2;
         let clock_offset_micros = reading
             .clock
             .cast_signed()
@@ -135,7 +136,7 @@ impl Nodes {
 
     /// Readings of the node's clock, each with our wall clock before it. The fastest is the first; there is
     /// one at least.
-    async fn probe_clock(&self, link: &Link) -> Result<Vec<(ClockReading, u64)>, NodeFailure> {
+    async fn probe_clock(&self, link: &Arc<Link>) -> Result<Vec<(ClockReading, u64)>, NodeFailure> {
         let mut asked = FuturesUnordered::new();
         let mut answers = Vec::with_capacity(PROBES);
         for _ in 0..PROBES {
@@ -152,7 +153,7 @@ impl Nodes {
         Ok(answers)
     }
 
-    async fn probe_writes(&self, link: &Link) -> Result<Vec<Duration>, NodeFailure> {
+    async fn probe_writes(&self, link: &Arc<Link>) -> Result<Vec<Duration>, NodeFailure> {
         let mut writes = Vec::with_capacity(WRITES);
         let write = try_write(self.settings.values.fencing == Fencing::On);
         for _ in 0..WRITES {
@@ -174,7 +175,7 @@ impl Nodes {
     }
 
     /// Reads a node's clock, and our wall clock before that.
-    async fn read_clock(&self, link: &Link) -> Result<(ClockReading, u64), NodeFailure> {
+    async fn read_clock(&self, link: &Arc<Link>) -> Result<(ClockReading, u64), NodeFailure> {
         let sent = self.now();
         let wall = self.ambient.wall_micros();
         let clock = self.ask_one(link.clone(), read_clock()).await?;

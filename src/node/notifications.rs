@@ -1,87 +1,43 @@
 //! Notifications from a node: a lock that this client waits for is free.
 
-use std::convert::Infallible;
-use std::future::pending;
-use std::sync::Arc;
+use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use futures::future::join;
 use redis::{PushInfo, PushKind, Value};
 use tracing::warn;
 
-use super::bytes::Traffic;
-use super::bytes::{Question, Shape};
-use super::connection::Link;
+use super::bytes::{Question, Shape, failure};
 use super::wire::Wire;
-use super::{NodeConfig, failure};
-use crate::error::NodeFailure;
-use crate::types::{Claim, KeySet, Subscription, internal_key};
+use crate::types::{Channel, Claim, KeySet, NodeId, Subscription};
 
-/// The first pause before a client tries again to subscribe.
-const SUBSCRIBE_FIRST: Duration = Duration::from_secs(2);
-/// The longest one. A server counts each refusal, and operators may forbid notifications for good.
-const SUBSCRIBE_LAST: Duration = Duration::from_secs(60);
-
-/// What the names of channels begin with.
-const WAKE: &str = "wake:";
-
-/// The receiver of a node's notifications and connection events.
-pub(crate) trait Listener: Traffic {
-    /// The node notified this client: the lock of this key was free there.
-    fn handle_notified(&self, key: &str);
+/// Who is told what nodes say about those who wait.
+pub(crate) trait Listener: Send + Sync {
+    /// The node has sent this client a message.
+    fn handle_notified(&self, node: NodeId, message: &str);
     /// A release of ours notified a waiter, so the lock is contended.
     fn handle_wanted(&self, claim: &Claim, keys: KeySet);
-    /// A usable connection has been made.
-    fn handle_up(&self);
-    /// The connection is gone.
-    fn handle_down(&self, failure: &NodeFailure);
-    /// The client is gone and closes its connection.
-    fn handle_finished(&self);
-    /// The number of unanswered releases is now `releases`.
-    fn handle_pending(&self, releases: usize);
-    /// Whether the client holds a lock, or waits for one.
-    fn is_busy(&self) -> bool;
 }
 
-/// The channel on which a client is notified, the same on all nodes. Its name ends with the owner label, for
-/// people who look at a queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Channel(Arc<str>);
-
-impl Channel {
-    pub(crate) fn new(random: u128, owner: &str) -> Self {
-        Self(internal_key(&format!("{WAKE}{random:032x}:{owner}")).into())
-    }
-
-    /// The owner label in a channel's name; `None` if the name has none.
-    pub(super) fn owner_of(name: &str) -> Option<&str> {
-        let (_, owner) = name.strip_prefix(&internal_key(WAKE))?.split_once(':')?;
-        // What another client wrote must not control a terminal.
-        Some(owner).filter(|owner| !owner.chars().any(char::is_control))
-    }
-
-    pub(crate) fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-/// How one node notifies this client.
-#[derive(Clone)]
+/// How the nodes notify this client.
 pub(crate) struct Notifications {
     pub(crate) channel: Channel,
-    pub(crate) listener: Arc<dyn Listener>,
-    pub(crate) notify_warning: NotifyWarning,
+    pub(super) listener: Weak<dyn Listener>,
+    has_warned: AtomicBool,
 }
 
-/// The warning that notifications do not work. A client logs it once, because the cause is the same on all
-/// nodes.
-#[derive(Clone, Default)]
-pub(crate) struct NotifyWarning(Arc<AtomicBool>);
+impl Notifications {
+    pub(crate) fn new(channel: Channel, listener: Weak<dyn Listener>) -> Self {
+        Self {
+            channel,
+            listener,
+            has_warned: AtomicBool::new(false),
+        }
+    }
 
-impl NotifyWarning {
+    /// Warns that notifications do not work. A client does so once, because the cause is the same on all nodes.
     pub(crate) fn warn_once(&self, node: &str, reason: &str) {
-        if !self.0.swap(true, Ordering::Relaxed) {
+        if !self.has_warned.swap(true, Ordering::Relaxed) {
             warn!(
                 node,
                 reason,
@@ -89,9 +45,7 @@ impl NotifyWarning {
             );
         }
     }
-}
 
-impl Notifications {
     /// Subscribes to our channel and publishes on it, as a test. Logs a warning once per client if that
     /// fails.
     pub(super) async fn listen(&self, connection: &Wire, node: &str) -> Subscription {
@@ -106,36 +60,22 @@ impl Notifications {
             Ok(_) => Subscription::Active,
             Err(error) => {
                 let reason = failure::of_command(error).to_string();
-                self.notify_warning.warn_once(node, &reason);
+                self.warn_once(node, &reason);
                 Subscription::Absent
             }
         }
     }
 
-    /// Hands the messages on our channel to the listener.
-    pub(super) fn subscriber(&self) -> impl Fn(PushInfo) + Send + 'static {
-        let listener = Arc::clone(&self.listener);
-        move |push| {
-            if push.kind == PushKind::Message
-                && let [_, Value::BulkString(key)] = push.data.as_slice()
-                && let Ok(key) = std::str::from_utf8(key)
-                // The empty message is our own test from the handshake.
-                && !key.is_empty()
-            {
-                listener.handle_notified(key);
-            }
+    /// Hands a message on our channel to the listener.
+    pub(super) fn handle_push(&self, node: NodeId, push: &PushInfo) {
+        if push.kind == PushKind::Message
+            && let [_, Value::BulkString(message)] = push.data.as_slice()
+            && let Ok(message) = std::str::from_utf8(message)
+            // The empty message is our own test from the handshake.
+            && !message.is_empty()
+            && let Some(listener) = self.listener.upgrade()
+        {
+            listener.handle_notified(node, message);
         }
     }
-}
-
-/// Subscribes again and again where that failed: a permission may be given, and memory that was full may have
-/// room again. Never returns.
-pub(super) async fn keep_subscribing(link: Link, config: &NodeConfig) -> Infallible {
-    let mut pause = SUBSCRIBE_FIRST;
-    while link.can_subscribe() && link.subscription() == Subscription::Absent {
-        tokio::time::sleep(pause).await;
-        link.subscribe(&config.notifications, &config.name).await;
-        pause = SUBSCRIBE_LAST.min(pause * 2);
-    }
-    pending().await
 }

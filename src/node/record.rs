@@ -7,19 +7,18 @@ use std::str::FromStr;
 use redis::Value;
 
 use super::bytes::{self, Question, Shape};
-use super::connection::{Command, Pending};
+use super::commands::RECORD;
+use super::commands::command::{Command, Replies};
+use super::commands::part::Part;
+use super::commands::scripts::{DECLARE, WRITE_RECORD};
 use super::failure;
-use super::scripts::{DECLARE, WRITE_RECORD};
-use super::wire::{Part, Replies, Wire};
+use super::wire::Wire;
 use crate::error::NodeFailure;
 use crate::protocol::{
     ChangeProgress, ListUse, MemoryBreak, MetNode, NamedNodes, PeerClock, Record, RecordChange,
     Span,
 };
 use crate::types::internal_key;
-
-/// The record's internal key.
-pub(super) const RECORD: &str = "node";
 
 /// How often a change is tried again because another client was faster. Each failed try means that some other
 /// client has written, so of many clients that connect at once all but a few soon find nothing left to write.
@@ -358,7 +357,7 @@ impl Stored {
             .iter()
             .fold(part, |part, (name, text)| part.arg(name).arg(text));
         let write = Command::new(part, |replies| replies.parse("EVALSHA"));
-        Ok(if Pending::new(write, connection).await? {
+        Ok(if connection.send(write).await? {
             RecordWrite::Written
         } else {
             RecordWrite::Outdated

@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::counts::Counts;
 use crate::error::LockError;
-use crate::node::{Channel, Link, NotifyWarning, intend, leave, notify_next, pass_on};
+use crate::node::{Link, Listener, intend, leave, notify_next, pass_on};
 use crate::nodes::{HUNG_AFTER_NODE_TIMEOUTS, Nodes};
 use crate::protocol::{
     Health, Message, NODES_MAX, NodeSet, WaitQueues, nodes_to_notify, queue_rank,
@@ -27,10 +26,7 @@ const LATE_BY: Duration = Duration::from_millis(30);
 
 /// All wait queues of a client.
 pub(crate) struct Queues {
-    nodes: Arc<Nodes>,
-    counts: Arc<Counts>,
-    channel: Channel,
-    notify_warning: NotifyWarning,
+    pub(crate) nodes: Arc<Nodes>,
     local: Mutex<Local>,
     /// With its number, makes the token of a wait that keeps readers out.
     random: u128,
@@ -42,20 +38,11 @@ pub(crate) struct Queues {
 type Local = WaitQueues<Arc<Notify>, LockError>;
 
 impl Queues {
-    /// `channel` and `notify_warning` as the nodes know them.
-    pub(crate) fn new(
-        nodes: Arc<Nodes>,
-        counts: Arc<Counts>,
-        channel: Channel,
-        notify_warning: NotifyWarning,
-    ) -> Self {
+    pub(crate) fn new(nodes: Arc<Nodes>) -> Self {
         let avoided = nodes.ids().map(|_| AtomicU64::new(0)).collect();
         Self {
             random: nodes.ambient.random(),
             nodes,
-            counts,
-            channel,
-            notify_warning,
             local: Mutex::new(Local::new()),
             avoided,
         }
@@ -77,14 +64,15 @@ impl Queues {
 
     fn send(&self, resource: &Resource, message: Message) {
         let settings = &self.nodes.settings;
+        let channel = &self.nodes.notifications.channel;
         let all = settings.quorum.all();
         let grace = settings.node_timeout();
         let (nodes, command) = match message {
             Message::Leave(node, for_whom) => (
                 [node].into_iter().collect(),
-                leave(resource, for_whom, &self.channel, grace),
+                leave(resource, for_whom, channel, grace),
             ),
-            Message::LeaveAll => (all, leave(resource, ForWhom::Reader, &self.channel, grace)),
+            Message::LeaveAll => (all, leave(resource, ForWhom::Reader, channel, grace)),
             Message::NotifyNext(for_whom) => (
                 self.nodes_to_notify(resource),
                 notify_next(resource, for_whom, grace),
@@ -96,7 +84,7 @@ impl Queues {
                 let slot = plain.semaphore(slot..slot + 1);
                 (
                     self.nodes_to_notify(resource),
-                    pass_on(&slot, &self.channel, ticket.as_ref(), grace),
+                    pass_on(&slot, channel, ticket.as_ref(), grace),
                 )
             }
             Message::Intend(wait, lasts) => {
@@ -125,7 +113,7 @@ impl Queues {
         let are_near = self
             .nodes
             .ids()
-            .all(|node| self.counts.node(node).round_trip() <= LATE_BY / 2);
+            .all(|node| self.nodes.counts.node(node).round_trip() <= LATE_BY / 2);
         let health = if are_near && self.is_notified_by_all() {
             Health::All
         } else {
@@ -167,36 +155,14 @@ impl Queues {
         }
     }
 
-    /// A node has notified us: one of its waiters may have the lock now. Or it says, with a newline before the
-    /// key, that we are the first in line.
-    pub(crate) fn handle_notified(&self, node: NodeId, message: &str) {
-        let Nodes { settings, .. } = &*self.nodes;
-        let told = message.strip_prefix('\n');
-        let key = told.unwrap_or(message);
-        let (slot, key) = slot_of(key).map_or((None, key), |(slot, key)| (Some(slot), key));
-        let name = key
-            .strip_prefix(settings.key_prefix.as_str())
-            .unwrap_or(key);
-        let Ok(resource) = settings.resource(name) else {
-            return;
-        };
-        let resource = slot.map_or(resource.clone(), |slot| resource.semaphore(slot..slot + 1));
-        let name = self.nodes.node(node).name();
-        tracing::debug!(resource = resource.name(), node = %name, is_free = told.is_none(), "notified");
-        self.change(|local| match told {
-            None => local.handle_notified(&resource, node, slot),
-            Some(_) => local.handle_first(&resource, node, self.nodes.now(), self.nodes.random()),
-        });
-    }
-
     /// The node that keeps the queue of a lock now: one that can notify us, if there is one. `None` if none can
     /// be used.
-    fn queue_node(&self, resource: &Resource) -> Option<(NodeId, Link)> {
+    fn queue_node(&self, resource: &Resource) -> Option<(NodeId, Arc<Link>)> {
         let nodes = self.nodes.roster.waiting_nodes();
         let prompt = nodes.iter().filter(|id| self.is_prompt(*id));
         let links = prompt.filter_map(|id| Some((id, self.nodes.node(id).link().ok()?)));
         // Elsewhere a release would find nobody listening, and take us out of the queue.
-        let links = links.filter(|(_, link)| link.can_subscribe());
+        let links = links.filter(|(_, link)| link.can_subscribe);
         links.max_by_key(|(node, link)| {
             let can_notify = link.subscription() == Subscription::Active;
             (can_notify, self.rank(resource, *node))
@@ -219,7 +185,7 @@ impl Queues {
         if avoided_until != 0 && self.nodes.now() < Moment::from_nanos(avoided_until) {
             return false;
         }
-        let round_trip = self.counts.node(node).round_trip();
+        let round_trip = self.nodes.counts.node(node).round_trip();
         // Mostly no node is late, and the quorum need not be computed.
         round_trip <= LATE_BY || round_trip <= self.late_after()
     }
@@ -227,8 +193,8 @@ impl Queues {
     /// An answer that takes longer than this is late.
     pub(crate) fn late_after(&self) -> Duration {
         let nodes = self.nodes.settings.quorum;
-        let of_quorum =
-            nodes.highest_of_enough(|node| Some(Reverse(self.counts.node(node).round_trip())));
+        let of_quorum = nodes
+            .highest_of_enough(|node| Some(Reverse(self.nodes.counts.node(node).round_trip())));
         of_quorum.unwrap_or_default().0 + LATE_BY
     }
 
@@ -238,6 +204,34 @@ impl Queues {
         let until =
             self.nodes.now() + self.nodes.settings.node_timeout() * HUNG_AFTER_NODE_TIMEOUTS * 2;
         self.avoided[node.0].store(until.as_nanos(), Ordering::Relaxed);
+    }
+}
+
+impl Listener for Queues {
+    /// A node has notified us: one of its waiters may have the lock now. Or it says, with a newline before the
+    /// key, that we are the first in line.
+    fn handle_notified(&self, node: NodeId, message: &str) {
+        let Nodes { settings, .. } = &*self.nodes;
+        let told = message.strip_prefix('\n');
+        let key = told.unwrap_or(message);
+        let (slot, key) = slot_of(key).map_or((None, key), |(slot, key)| (Some(slot), key));
+        let name = key
+            .strip_prefix(settings.key_prefix.as_str())
+            .unwrap_or(key);
+        let Ok(resource) = settings.resource(name) else {
+            return;
+        };
+        let resource = slot.map_or(resource.clone(), |slot| resource.semaphore(slot..slot + 1));
+        let name = self.nodes.node(node).name();
+        tracing::debug!(resource = resource.name(), node = %name, is_free = told.is_none(), "notified");
+        self.change(|local| match told {
+            None => local.handle_notified(&resource, node, slot),
+            Some(_) => local.handle_first(&resource, node, self.nodes.now(), self.nodes.random()),
+        });
+    }
+
+    fn handle_wanted(&self, claim: &Claim, keys: KeySet) {
+        self.change(|local| claim.of(keys).for_each(|key| local.handle_wanted(key)));
     }
 }
 

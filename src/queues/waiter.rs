@@ -118,7 +118,7 @@ impl<'a> Waiter<'a> {
         let Some((node, link)) = queues.queue_node(resource) else {
             return QueueAnswer::NoNode;
         };
-        if !queues.change(|local| self.wait.handle_queue_node(local, node, link.epoch())) {
+        if !queues.change(|local| self.wait.handle_queue_node(local, node, link.epoch)) {
             return QueueAnswer::Missing;
         }
         if is_first {
@@ -129,14 +129,14 @@ impl<'a> Waiter<'a> {
         let command = register(
             resource,
             for_whom,
-            &queues.channel,
+            &queues.nodes.notifications.channel,
             ticket.as_ref(),
             notifies,
             node_timeout,
         );
         let answer = tokio::select! {
             biased;
-            answer = tokio::time::timeout(limit, link.send(command)) => answer,
+            answer = tokio::time::timeout(limit, link.wire.send(command)) => answer,
             // A lock that was released for us must not wait for the answer.
             () = self.notified() => return QueueAnswer::Missing,
         };
@@ -151,7 +151,7 @@ impl<'a> Waiter<'a> {
             Ok(Err(failure)) => failure,
         };
         if let NodeFailure::Permission { detail } = &failure {
-            queues.notify_warning.warn_once(name, detail);
+            queues.nodes.notifications.warn_once(name, detail);
         }
         tracing::debug!(resource = resource.name(), node = %name, turn = %failure, "registered");
         queues.avoid(node);

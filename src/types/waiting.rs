@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Claim, FoundValue};
+use super::{Claim, FoundValue, internal_key};
 
 /// Position of a client in the wait queue of a lock: the time at which the client registered, given by the
 /// node.
@@ -99,4 +99,29 @@ pub(crate) enum Subscription {
     /// The node speaks only RESP2, our user may not subscribe or publish, or the node's memory was full.
     /// Waiters then go by timers.
     Absent,
+}
+
+/// What the names of channels begin with.
+const WAKE: &str = "wake:";
+
+/// The channel on which a client is notified, the same on all nodes. Its name ends with the owner label, for
+/// people who look at a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Channel(Arc<str>);
+
+impl Channel {
+    pub(crate) fn new(random: u128, owner: &str) -> Self {
+        Self(internal_key(&format!("{WAKE}{random:032x}:{owner}")).into())
+    }
+
+    /// The owner label in a channel's name; `None` if the name has none.
+    pub(crate) fn owner_of(name: &str) -> Option<&str> {
+        let (_, owner) = name.strip_prefix(&internal_key(WAKE))?.split_once(':')?;
+        // What another client wrote must not control a terminal.
+        Some(owner).filter(|owner| !owner.chars().any(char::is_control))
+    }
+
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
 }

@@ -32,7 +32,7 @@ const INTERNAL_PREFIX: &str = "redlock-quorum:";
 /// Beginning of the keys of a semaphore's slots, which are locks.
 const SLOT_PREFIX: &str = "redlock-quorum:slot:";
 
-/// Key of the node's record; see `src/node/scripts/write_record.lua`.
+/// Key of the node's record; see `src/node/commands/scripts/write_record.lua`.
 const RECORD: &str = "redlock-quorum:node";
 
 /// What all names on a Redis Cluster begin with.

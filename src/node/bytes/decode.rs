@@ -17,7 +17,7 @@ const CHUNK: usize = 8 * 1024;
 const LINE_MAX: usize = 64 * 1024;
 /// A longer reply is none to our commands. The longest, that of `CLIENT LIST`, has some four megabytes for ten
 /// thousand clients.
-pub(in crate::node) const REPLY_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const REPLY_MAX: usize = 16 * 1024 * 1024;
 /// A reply of more values is none to our commands. The longest, that of `SCAN`, has some thousand. Each value takes
 /// more memory than its bytes, and all of them are decoded again when more of the reply has come.
 const VALUES_MAX: usize = 64 * 1024;
@@ -27,7 +27,7 @@ const DEPTH_MAX: u8 = 16;
 
 /// The bytes that were read and not yet taken as replies.
 #[derive(Default)]
-pub(in crate::node) struct Inbound {
+pub(crate) struct Inbound {
     bytes: Vec<u8>,
     /// Where the next reply begins, and where the bytes end that were read.
     from: usize,
@@ -36,7 +36,7 @@ pub(in crate::node) struct Inbound {
 
 impl Inbound {
     /// Reads once. An end of the stream is an error.
-    pub(in crate::node) fn poll_fill(
+    pub(crate) fn poll_fill(
         &mut self,
         cx: &mut Context<'_>,
         stream: &mut (impl AsyncRead + Unpin),
@@ -69,7 +69,7 @@ impl Inbound {
     }
 
     /// Takes the next reply if all of it was read.
-    pub(in crate::node) fn next(&mut self) -> Result<Option<Value>, RedisError> {
+    pub(crate) fn next(&mut self) -> Result<Option<Value>, RedisError> {
         let bytes = &self.bytes[self.from..self.until];
         let mut values_left = VALUES_MAX;
         let Some((reply, rest)) = decode(bytes, DEPTH_MAX, &mut values_left)? else {
@@ -81,7 +81,7 @@ impl Inbound {
 
     /// Takes the reply to `TIME` as a number of microseconds, if it comes next in its usual form. As a list it costs three
     /// allocations, for each lock and node.
-    pub(in crate::node) fn next_time(&mut self) -> Option<Value> {
+    pub(crate) fn next_time(&mut self) -> Option<Value> {
         let rest = self.bytes[self.from..self.until].strip_prefix(b"*2\r\n$10\r\n")?;
         let (seconds, rest) = rest.split_at_checked(10)?;
         let [digits @ b'1'..=b'6', b'\r', b'\n', rest @ ..] = rest.strip_prefix(b"\r\n$")? else {
@@ -226,7 +226,7 @@ fn integer(line: &[u8]) -> Option<i64> {
 }
 
 /// Returns the reply, unless that is the error of a server.
-pub(in crate::node) fn answer(reply: &Value) -> Result<&Value, NodeFailure> {
+pub(crate) fn answer(reply: &Value) -> Result<&Value, NodeFailure> {
     if let Value::ServerError(error) = reply {
         return Err(failure::of_command(RedisError::from(error.clone())));
     }
@@ -234,20 +234,17 @@ pub(in crate::node) fn answer(reply: &Value) -> Result<&Value, NodeFailure> {
 }
 
 /// The reply to `command`, in another type.
-pub(in crate::node) fn parse<T: FromRedisValue>(
-    command: &str,
-    reply: &Value,
-) -> Result<T, NodeFailure> {
+pub(crate) fn parse<T: FromRedisValue>(command: &str, reply: &Value) -> Result<T, NodeFailure> {
     redis::from_redis_value_ref(answer(reply)?).map_err(|_| failure::of_reply(command, reply))
 }
 
 /// Asks for the server's wall clock.
-pub(in crate::node) fn read_time() -> Question {
+pub(crate) fn read_time() -> Question {
     Question::new("TIME", Shape::Time)
 }
 
 /// Parses the reply to [`read_time`] into microseconds since 1970.
-pub(in crate::node) fn wall_micros(time: &Value) -> Result<u64, NodeFailure> {
+pub(crate) fn wall_micros(time: &Value) -> Result<u64, NodeFailure> {
     if let Value::Int(micros @ TIME_MIN..) = time {
         return Ok(micros.unsigned_abs());
     }
@@ -262,17 +259,17 @@ pub(in crate::node) fn wall_micros(time: &Value) -> Result<u64, NodeFailure> {
 }
 
 /// The error of a call on a connection that has ended, as redis-rs words it.
-pub(in crate::node) fn closed() -> RedisError {
+pub(crate) fn closed() -> RedisError {
     RedisError::from(io::Error::from(io::ErrorKind::BrokenPipe))
 }
 
-pub(in crate::node) fn malformed(what: &'static str) -> RedisError {
+pub(crate) fn malformed(what: &'static str) -> RedisError {
     RedisError::from((ErrorKind::Parse, what))
 }
 
 /// The error of a reply that its command never gives.
 #[cold]
-pub(in crate::node) fn misplaced(reply: &Value) -> RedisError {
+pub(crate) fn misplaced(reply: &Value) -> RedisError {
     RedisError::from((
         ErrorKind::Parse,
         "a reply that belongs to another command",

@@ -1,12 +1,12 @@
 //! Commands as bytes.
 
 /// Begins a command with this number of arguments, its name included.
-pub(in crate::node) fn start(out: &mut Vec<u8>, args: usize) {
+pub(crate) fn start(out: &mut Vec<u8>, args: usize) {
     push_line(out, b'*', args as u64);
 }
 
 /// An argument of a command.
-pub(in crate::node) trait Argument {
+pub(crate) trait Argument {
     /// Appends the argument, encoded.
     fn encode(self, out: &mut Vec<u8>);
 }
@@ -28,7 +28,7 @@ impl Argument for u64 {
     }
 }
 
-pub(in crate::node) fn push_line(out: &mut Vec<u8>, kind: u8, number: u64) {
+pub(crate) fn push_line(out: &mut Vec<u8>, kind: u8, number: u64) {
     // Nearly all lengths have two digits at most.
     match number {
         0..10 => return out.extend_from_slice(&[kind, digit(number), b'\r', b'\n']),

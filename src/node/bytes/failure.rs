@@ -23,19 +23,19 @@ const ONE_DATABASE: &str =
 /// The first bytes of a TLS record from a server: an alert, or its greeting.
 const TLS_ANSWERS: [[u8; 2]; 2] = [[0x15, 3], [0x16, 3]];
 
-pub(in crate::node) fn refused(detail: impl Display) -> NodeFailure {
+pub(crate) fn refused(detail: impl Display) -> NodeFailure {
     NodeFailure::Refused {
         detail: detail.to_string(),
     }
 }
 
-pub(in crate::node) fn unexpected(detail: impl Display) -> NodeFailure {
+pub(crate) fn unexpected(detail: impl Display) -> NodeFailure {
     NodeFailure::Unexpected {
         detail: detail.to_string(),
     }
 }
 
-pub(in crate::node) fn unreachable(detail: impl Display) -> NodeFailure {
+pub(crate) fn unreachable(detail: impl Display) -> NodeFailure {
     NodeFailure::Unreachable {
         detail: detail.to_string(),
     }
@@ -57,7 +57,7 @@ pub(crate) fn of_connect(error: impl Borrow<RedisError>) -> NodeFailure {
 
 /// As [`of_connect`], for the first command. The error of the system, such as "broken pipe", would send people
 /// to their firewall.
-pub(in crate::node) fn of_first_command(error: impl Borrow<RedisError>) -> NodeFailure {
+pub(crate) fn of_first_command(error: impl Borrow<RedisError>) -> NodeFailure {
     if error.borrow().is_connection_dropped() {
         return unreachable(FailureCause::ClosedAtOnce);
     }
@@ -65,7 +65,7 @@ pub(in crate::node) fn of_first_command(error: impl Borrow<RedisError>) -> NodeF
 }
 
 /// Translates the error of opening the socket.
-pub(in crate::node) fn of_open(error: &io::Error) -> NodeFailure {
+pub(crate) fn of_open(error: &io::Error) -> NodeFailure {
     if let Some(failure) = of_tls(error) {
         return failure;
     }
@@ -80,19 +80,19 @@ pub(in crate::node) fn of_open(error: &io::Error) -> NodeFailure {
 
 /// Translates a TLS error; `None` for any other error.
 #[cfg(feature = "tls")]
-pub(in crate::node) fn of_tls(error: &io::Error) -> Option<NodeFailure> {
+pub(crate) fn of_tls(error: &io::Error) -> Option<NodeFailure> {
     let (cause, text) = super::tls_failure::of_error(error)?;
     let detail = detail(text);
     Some(NodeFailure::Tls { cause, detail })
 }
 
 #[cfg(not(feature = "tls"))]
-pub(in crate::node) fn of_tls(_: &io::Error) -> Option<NodeFailure> {
+pub(crate) fn of_tls(_: &io::Error) -> Option<NodeFailure> {
     None
 }
 
 /// The failure that a server's very first bytes announce, if the server sends them unasked and then closes.
-pub(in crate::node) fn of_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
+pub(crate) fn of_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
     if TLS_ANSWERS.iter().any(|answer| bytes.starts_with(answer)) {
         return Some(NodeFailure::Tls {
             cause: TlsCause::TlsOnly,
@@ -117,7 +117,7 @@ pub(crate) fn of_hung_connection(after: Duration) -> NodeFailure {
     }
 }
 
-pub(in crate::node) fn of_reply(command: &str, reply: &Value) -> NodeFailure {
+pub(crate) fn of_reply(command: &str, reply: &Value) -> NodeFailure {
     unexpected(detail(format_args!("{command} answered {reply:?}")))
 }
 
@@ -131,7 +131,7 @@ fn of_server(error: &RedisError) -> Option<NodeFailure> {
 }
 
 /// Translates a server's error, of which messages repeat the text.
-pub(in crate::node) fn of_answer(code: &str, said: &str) -> NodeFailure {
+pub(crate) fn of_answer(code: &str, said: &str) -> NodeFailure {
     if code == "ERR" {
         of_plain_error(said)
     } else {
@@ -201,7 +201,7 @@ fn code_within(said: &str) -> Option<&str> {
 }
 
 /// Returns the text of a server as messages repeat it: short, and on one line.
-pub(in crate::node) fn detail(text: impl Display) -> String {
+pub(crate) fn detail(text: impl Display) -> String {
     text.to_string()
         .chars()
         .filter(|c| !c.is_control())

@@ -2,36 +2,36 @@
 
 /// The names of the field with the server's mode (`standalone`, `cluster`, `sentinel`). Valkey 8 and later
 /// use the second name, unless configured to be more compatible with Redis.
-pub(in crate::node) const MODES: [&str; 2] = ["redis_mode", "server_mode"];
+pub(crate) const MODES: [&str; 2] = ["redis_mode", "server_mode"];
 /// The mode of a member of a cluster.
-pub(in crate::node) const CLUSTER: &str = "cluster";
+pub(crate) const CLUSTER: &str = "cluster";
 
 /// The answer to `INFO`. Some of two hundred fields are read, so that searching for them costs less than a map.
-pub(in crate::node) struct Info<'a>(Vec<(&'a str, &'a str)>);
+pub(crate) struct Info<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> Info<'a> {
-    pub(in crate::node) fn new(text: &'a str) -> Self {
+    pub(crate) fn new(text: &'a str) -> Self {
         let fields = text.lines().filter_map(|line| line.split_once(':'));
         Self(fields.collect())
     }
 
-    pub(in crate::node) fn get(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&'a str> {
         let (_, value) = self.0.iter().find(|(field, _)| *field == name)?;
         Some(value.trim_ascii_end())
     }
 
     /// Empty where the server does not report the field.
-    pub(in crate::node) fn text(&self, name: &str) -> &'a str {
+    pub(crate) fn text(&self, name: &str) -> &'a str {
         self.get(name).unwrap_or_default()
     }
 
     /// 0 where the server does not report the field.
-    pub(in crate::node) fn number(&self, name: &str) -> u64 {
+    pub(crate) fn number(&self, name: &str) -> u64 {
         self.text(name).parse().unwrap_or(0)
     }
 
     /// The server's mode, by either of its names.
-    pub(in crate::node) fn mode(&self) -> Option<&'a str> {
+    pub(crate) fn mode(&self) -> Option<&'a str> {
         MODES.into_iter().find_map(|name| self.get(name))
     }
 }

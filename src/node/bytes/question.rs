@@ -7,14 +7,14 @@ pub(super) const TIME_MIN: i64 = 1_000_000_000_000_000;
 
 /// A command, and what a server may answer to it.
 #[derive(Clone)]
-pub(in crate::node) struct Question {
+pub(crate) struct Question {
     cmd: Cmd,
     answer: Shape,
 }
 
 impl Question {
     /// `answer` is what servers may answer besides errors.
-    pub(in crate::node) fn new(name: &str, answer: Shape) -> Self {
+    pub(crate) fn new(name: &str, answer: Shape) -> Self {
         // Room for the usual arguments. A buffer that grows step by step is copied five times before it holds
         // a release.
         let mut cmd = Cmd::with_capacity(8, 256);
@@ -22,7 +22,7 @@ impl Question {
         Self { cmd, answer }
     }
 
-    pub(in crate::node) fn arg(mut self, arg: impl ToRedisArgs) -> Self {
+    pub(crate) fn arg(mut self, arg: impl ToRedisArgs) -> Self {
         self.cmd.arg(arg);
         self
     }
@@ -31,13 +31,13 @@ impl Question {
 /// Commands that go out together.
 #[derive(Default)]
 pub(crate) struct Pipeline {
-    pub(in crate::node) bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
     /// What the servers may answer to each command.
-    pub(in crate::node) answers: Vec<Shape>,
+    pub(crate) answers: Vec<Shape>,
 }
 
 impl Pipeline {
-    pub(in crate::node) fn ask(&mut self, question: &Question) -> &mut Self {
+    pub(crate) fn ask(&mut self, question: &Question) -> &mut Self {
         question.cmd.write_packed_command(&mut self.bytes);
         self.answers.push(question.answer);
         self
@@ -48,7 +48,7 @@ impl Pipeline {
 /// reply belongs to another command: the server is out of step, as Valkey 9.0 is once it has torn a message,
 /// and what follows would pass for locks that nobody has granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::node) enum Shape {
+pub(crate) enum Shape {
     #[cfg(test)]
     Any,
     Okay,
@@ -79,7 +79,7 @@ pub(in crate::node) enum Shape {
 
 impl Shape {
     /// Whether a server may answer this.
-    pub(in crate::node) fn fits(self, reply: &Value) -> bool {
+    pub(crate) fn fits(self, reply: &Value) -> bool {
         if let Value::ServerError(_) = reply {
             return true;
         }

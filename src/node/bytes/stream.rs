@@ -30,12 +30,6 @@ impl Stream for tokio::io::Empty {
     fn abandon(&mut self) {}
 }
 
-/// Who learns that bytes were written or read. Called on the path of every command.
-pub(crate) trait Traffic: Send + Sync + 'static {
-    fn handle_written(&self);
-    fn handle_read(&self);
-}
-
 /// The activity of a connection: bytes written and bytes read, counted for the supervisor, which is not on
 /// the data path.
 #[derive(Debug, Default)]
@@ -143,42 +137,33 @@ impl Activity {
 pub(crate) struct WatchedStream {
     stream: Box<dyn Stream>,
     activity: Arc<Activity>,
-    listener: Arc<dyn Traffic>,
 }
 
 impl WatchedStream {
-    pub(in crate::node) fn new(
-        stream: Box<dyn Stream>,
-        listener: Arc<dyn Traffic>,
-    ) -> (Self, Arc<Activity>) {
-        let activity = Arc::new(Activity::default());
-        (
-            Self {
-                stream,
-                activity: Arc::clone(&activity),
-                listener,
-            },
-            activity,
-        )
+    pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
+        Self {
+            stream,
+            activity: Arc::default(),
+        }
     }
 
     /// Goes on over a stream that is made of the present one.
-    pub(in crate::node) fn wrap<S: Stream + 'static>(&mut self, wrap: fn(Box<dyn Stream>) -> S) {
+    pub(crate) fn wrap<S: Stream + 'static>(&mut self, wrap: fn(Box<dyn Stream>) -> S) {
         let stream = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
         self.stream = Box::new(wrap(stream));
     }
 
-    pub(in crate::node) fn activity(&self) -> &Arc<Activity> {
+    pub(crate) fn activity(&self) -> &Arc<Activity> {
         &self.activity
     }
 
     /// Whether the connection was given up.
-    pub(in crate::node) fn is_abandoned(&self) -> bool {
+    pub(crate) fn is_abandoned(&self) -> bool {
         self.activity.abandoned.load(Ordering::Relaxed)
     }
 
     /// The peer has sent what no server sends to us.
-    pub(in crate::node) fn handle_nonsense(&self, failure: NodeFailure) {
+    pub(crate) fn handle_nonsense(&self, failure: NodeFailure) {
         let _ = self.activity.fault.set(failure);
     }
 }
@@ -202,7 +187,6 @@ impl AsyncRead for WatchedStream {
         read.map_err(|error| self.activity.handle_error(error))?;
         if buf.filled().len() > before {
             self.activity.handle_read(&buf.filled()[before..]);
-            self.listener.handle_read();
         }
         Poll::Ready(Ok(()))
     }
@@ -217,7 +201,6 @@ impl AsyncWrite for WatchedStream {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, buf));
         let written = written.map_err(|error| self.activity.handle_error(error))?;
         self.activity.handle_written(written);
-        self.listener.handle_written();
         Poll::Ready(Ok(written))
     }
 

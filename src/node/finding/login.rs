@@ -30,7 +30,7 @@ const KNOWN_WORDS: [&str; 6] = [
 ];
 
 /// Sends a command on a stream that nobody else uses, and awaits its reply.
-pub(in crate::node) async fn ask(
+pub(crate) async fn ask(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     command: &Cmd,
 ) -> RedisResult<Value> {
@@ -49,7 +49,7 @@ pub(in crate::node) async fn ask(
 
 /// Logs in, with `HELLO` for RESP3, and chooses a database. Returns whether the server is a member of a
 /// cluster.
-pub(in crate::node) async fn log_in(
+pub(crate) async fn log_in(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     protocol: ProtocolVersion,
     login: &Login,
@@ -97,7 +97,7 @@ async fn greet(
 }
 
 /// How the names of our connections begin.
-pub(in crate::node) const CLIENT: &str = "redlock-quorum:";
+pub(crate) const CLIENT: &str = "redlock-quorum:";
 
 /// `redlock-quorum:PROGRAM:PID`, without what servers refuse in a name.
 fn client_name() -> String {
@@ -108,7 +108,7 @@ fn client_name() -> String {
 }
 
 /// Logs in with `AUTH`, if there is a password.
-pub(in crate::node) async fn authenticate(
+pub(crate) async fn authenticate(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     login: &Login,
 ) -> Result<(), NodeFailure> {

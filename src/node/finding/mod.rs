@@ -19,7 +19,7 @@ pub(crate) use login::Ask;
 pub(super) use login::{CLIENT, log_in};
 pub(crate) use majority::{Majority, Server};
 pub(crate) use sentinel::Sentinels;
-pub(super) use tag::{TAG, TaggedStream};
+pub(crate) use tag::{TAG, TaggedStream};
 pub(crate) use tcp::{Tcp, Transport};
 #[cfg(feature = "tls")]
 pub(crate) use tls::TlsClient;

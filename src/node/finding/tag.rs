@@ -15,15 +15,15 @@ use crate::node::bytes::{Argument as _, REPLY_MAX, Stream, push_line, start};
 use crate::types::INTERNAL_PREFIX;
 
 /// The tag, a part of the format of keys.
-pub(in crate::node) const TAG: &str = "{redlock-quorum}";
+pub(crate) const TAG: &str = "{redlock-quorum}";
 /// The slot of all keys with the tag.
-pub(in crate::node) const SLOT: u16 = 2643;
+pub(crate) const SLOT: u16 = 2643;
 
 /// How many bytes are read at once.
 const READ: usize = 4096;
 
 /// The stream to a server that is a member of a cluster.
-pub(in crate::node) struct TaggedStream {
+pub(crate) struct TaggedStream {
     stream: Box<dyn Stream>,
     /// Commands with tags, and how much of them is written.
     commands: Vec<u8>,
@@ -38,7 +38,7 @@ pub(in crate::node) struct TaggedStream {
 }
 
 impl TaggedStream {
-    pub(in crate::node) fn new(stream: Box<dyn Stream>) -> Self {
+    pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
         Self {
             stream,
             commands: Vec::new(),

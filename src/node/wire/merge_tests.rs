@@ -1,22 +1,19 @@
 //! What goes out with one write, against a peer that the tests play.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{FutureExt, JoinAll, join, join_all};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
-use super::super::tests::{Still, connected, connected_by};
-use super::super::{Clock, CompareAndDelete, Part, Wire};
+use super::tests::{Still, connected, connected_by};
+use super::{Client as _, Command, CompareAndDelete, Pending, Wire};
 use crate::error::NodeFailure;
-use crate::node::commands::{
-    self, AcquireReply, Acquired, DeleteReply, Denial, KeyReply, TakenKey, delete_key,
+use crate::node::commands::lock::{
+    self as commands, AcquireReply, Acquired, DeleteReply, Denial, KeyReply, TakenKey, delete_key,
 };
-use crate::node::connection::{Command, Pending};
-use crate::node::scripts::TRIM;
 use crate::protocol::{ClockReading, Raise};
-use crate::types::{
-    Claim, FencingToken, FoundValue, KeySet, Moment, Precedence, Resource, Token, Ttl,
-};
+use crate::types::{Claim, FencingToken, FoundValue, KeySet, Precedence, Resource, Token, Ttl};
 
 /// A node that the tests play, and the connection to it.
 struct Node {
@@ -32,7 +29,7 @@ impl Node {
 
     /// Asks for these locks, now.
     fn take(&self, claims: Vec<Claim>) -> JoinAll<Pending<AcquireReply>> {
-        let take = |claim: Claim| Pending::new(acquire(&claim, Precedence::New), &self.wire);
+        let take = |claim: Claim| self.wire.send(acquire(&claim, Precedence::New));
         join_all(claims.into_iter().map(take))
     }
 
@@ -40,7 +37,7 @@ impl Node {
     fn remove(&self, claims: Vec<Claim>) -> JoinAll<Pending<DeleteReply>> {
         let remove = |claim: Claim| {
             let command = delete_key(&claim, b"me", KeySet::EMPTY, Duration::from_secs(1));
-            Pending::new(command, &self.wire)
+            self.wire.send(command)
         };
         join_all(claims.into_iter().map(remove))
     }
@@ -102,7 +99,7 @@ fn acquire(claim: &Claim, precedence: Precedence) -> Command<AcquireReply> {
 }
 
 fn answered(fence: Raise) -> Result<AcquireReply, NodeFailure> {
-    let now = Still.now();
+    let now = Still::default().now();
     let reading = ClockReading {
         sent: now,
         received: now,
@@ -176,7 +173,7 @@ async fn an_attempt_is_made_again_where_the_node_has_forgotten_its_script() {
 async fn a_key_that_is_set_again_is_not_asked_for_twice() {
     let mut node = Node::new();
     let again = acquire(&Claim::reader("a"), Precedence::Back);
-    let call = Pending::new(again, &node.wire);
+    let call = node.wire.send(again);
     let (lost, _) = node.play(call, &["-NOSCRIPT :1 _ TIME"]).await;
     let is_lost = matches!(lost, Err(NodeFailure::Unexpected { .. }));
     assert!(is_lost, "{lost:?}");
@@ -208,7 +205,10 @@ async fn a_lock_that_is_refused_keeps_nobody_else_from_theirs() {
 #[tokio::test]
 async fn a_command_that_was_sent_before_is_not_withdrawn() {
     let mut node = Node::new();
-    let take = |name| Pending::new(acquire(&Claim::reader(name), Precedence::New), &node.wire);
+    let take = |name| {
+        node.wire
+            .send(acquire(&Claim::reader(name), Precedence::New))
+    };
     let [mut again, _other] = ["a", "b"].map(take);
     let unsent = take("c");
     assert!(unsent.withdraw());
@@ -246,30 +246,18 @@ async fn a_fencing_token_counts_only_above_the_floor() {
 /// A step removes 100.
 #[tokio::test]
 async fn a_step_that_removes_old_tokens_goes_out_with_every_fiftieth_token() {
-    let (wire, peer) = connected_by(OldTokens);
+    let (wire, peer) = connected_by(Arc::new(Still {
+        has_old_tokens: true,
+        ..Still::default()
+    }));
     let mut node = Node { wire, peer };
     for write in 1..=100 {
         let calls = node.take(mutexes("a"));
         let is_due = write % 50 == 0;
-        let rest = if is_due { ":7 TIME" } else { "TIME" };
+        let rest = if is_due { "TIME :7" } else { "TIME" };
         let (taken, sent) = node.play(calls, &[&*format!("+OK :1 _ {rest}")]).await;
         assert_eq!(taken, [answered(Raise::Raised)]);
         assert_eq!(sent.contains("EVALSHA"), is_due, "{write}: {sent}");
-    }
-}
-
-/// The clock of a client whose node has old fencing tokens.
-struct OldTokens;
-
-impl Clock for OldTokens {
-    fn now(&self) -> Moment {
-        Still.now()
-    }
-
-    fn handle_reading(&self, _: ClockReading) {}
-
-    fn step_along(&self) -> Option<Part> {
-        Some(Part::new(&TRIM, 0))
     }
 }
 

@@ -9,7 +9,7 @@ use crate::proof::schedules::{ALL_WAIT, explore, finds};
 
 /// A wire, and its peer.
 fn connected() -> (Wire, DuplexStream) {
-    let (wire, driver, peer) = wired(|_| {});
+    let (wire, driver, peer) = wired(Arc::default());
     drop(future::spawn(driver));
     (wire, peer)
 }
@@ -51,7 +51,7 @@ fn each_caller_gets_its_own_reply() {
         let last = future::block_on(call(wire.clone(), 3));
         assert_eq!(last.unwrap(), Value::Int(3));
         let state = wire.0.state.lock();
-        assert_eq!(state.slots.len(), state.free.len(), "no slot is lost");
+        assert!(state.calls.slots().is_empty(), "a slot is lost");
     });
 }
 
@@ -67,19 +67,15 @@ fn the_end_of_the_connection_ends_all_calls() {
     });
 }
 
-/// The search can fail: it finds a caller that looks first and says afterwards that it waits.
+/// The search can fail: it finds a caller that gives its waker to nobody.
 #[test]
-fn a_caller_that_waits_too_late_is_found() {
+fn a_caller_that_is_not_woken_is_found() {
     finds(ALL_WAIT, || {
         let wire = answered();
-        let call = wire.call(&Packed::from(&echo("1")));
-        let at = call.slot.unwrap();
-        future::block_on(poll_fn(|cx| {
-            if wire.0.state.lock().slots[at].missing == 0 {
-                return Poll::Ready(());
-            }
-            wire.0.state.lock().slots[at].caller = Caller::Waits(cx.waker().clone());
-            Poll::Pending
+        let mut call = wire.call(Packed::from(&echo("1")), None);
+        let nobody = Waker::noop();
+        let _ = future::block_on(std::future::poll_fn(|_| {
+            call.poll_unpin(&mut Context::from_waker(nobody))
         }));
     });
 }

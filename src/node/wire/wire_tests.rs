@@ -1,77 +1,63 @@
 //! A connection against a peer that the tests play.
 
+use std::future::poll_fn;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt, join};
+use futures::future::{FutureExt, join};
 use redis::PushKind;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
 use super::*;
-use crate::node::bytes::{Shape, Traffic};
-use crate::node::{Listener, acquire, delete_key};
+use crate::node::bytes::Shape;
+use crate::node::commands::scripts::TRIM;
+use crate::node::{acquire, delete_key};
 use crate::types::{Claim, KeySet, Precedence, Token, Ttl};
 
 /// The bytes that fit between us and the peer.
 const PIPE: usize = 64 * 1024;
 
-struct Deaf;
-
-impl Traffic for Deaf {
-    fn handle_written(&self) {}
-    fn handle_read(&self) {}
-}
-
-impl Listener for Deaf {
-    fn is_busy(&self) -> bool {
-        false
-    }
-    fn handle_notified(&self, _: &str) {}
-    fn handle_wanted(&self, _: &Claim, _: KeySet) {}
-    fn handle_up(&self) {}
-    fn handle_down(&self, _: &NodeFailure) {}
-    fn handle_finished(&self) {}
-    fn handle_pending(&self, _: usize) {}
-}
-
 /// A wire, its driver, which does not run yet, and its peer.
-pub(super) fn wired(
-    handle_push: impl Fn(PushInfo) + Send + 'static,
-) -> (Wire, BoxFuture<'static, ()>, DuplexStream) {
-    wired_by(Still, handle_push)
-}
-
-fn wired_by(
-    clock: impl Clock,
-    handle_push: impl Fn(PushInfo) + Send + 'static,
-) -> (Wire, BoxFuture<'static, ()>, DuplexStream) {
+pub(super) fn wired(client: Arc<Still>) -> (Wire, Driver, DuplexStream) {
     let (ours, peer) = duplex(PIPE);
-    let (stream, _) = WatchedStream::new(Box::new(ours), Arc::new(Deaf));
-    let (wire, driver) = Wire::new(stream, clock, handle_push);
-    (wire, driver.boxed(), peer)
+    let (wire, driver) = Wire::new(WatchedStream::new(Box::new(ours)), client);
+    (wire, driver, peer)
 }
 
 pub(super) fn connected() -> (Wire, DuplexStream) {
-    connected_by(Still)
+    connected_by(Arc::default())
 }
 
-pub(super) fn connected_by(clock: impl Clock) -> (Wire, DuplexStream) {
-    let (wire, driver, peer) = wired_by(clock, |_| {});
+pub(super) fn connected_by(client: Arc<Still>) -> (Wire, DuplexStream) {
+    let (wire, driver, peer) = wired(client);
     tokio::spawn(driver);
     (wire, peer)
 }
 
-/// A clock that stands still.
-pub(super) struct Still;
+/// A client whose clock stands still.
+#[derive(Default)]
+pub(super) struct Still {
+    pub(super) has_old_tokens: bool,
+    pub(super) counts: NodeCounts,
+    pub(super) pushes: std::sync::Mutex<Vec<PushKind>>,
+}
 
-impl Clock for Still {
+impl Client for Still {
     fn now(&self) -> Moment {
         Moment::from_nanos(1)
     }
 
+    fn counts(&self) -> &NodeCounts {
+        &self.counts
+    }
+
     fn handle_reading(&self, _: ClockReading) {}
 
+    fn handle_push(&self, push: PushInfo) {
+        self.pushes.lock().unwrap().push(push.kind);
+    }
+
     fn step_along(&self) -> Option<Part> {
-        None
+        self.has_old_tokens.then(|| Part::new(&TRIM, 0))
     }
 }
 
@@ -127,13 +113,13 @@ async fn commands_go_out_in_order_and_replies_come_back_in_order() {
 #[tokio::test]
 async fn the_reply_to_a_call_that_was_dropped_goes_to_nobody_else() {
     let (wire, mut peer) = connected();
-    let call = wire.call(&packed("a"));
+    let call = wire.call(packed("a"), None);
     answer(&mut peer, length("a"), "").await;
     drop(call);
     let reply = ask(&wire, &mut peer, ":1\r\n:2\r\n").await;
     assert_eq!(reply.unwrap(), Value::Int(2));
     let state = wire.0.state.lock();
-    assert_eq!(state.slots.len(), state.free.len(), "no slot is lost");
+    assert!(state.calls.slots().is_empty(), "a slot is lost");
 }
 
 #[tokio::test]
@@ -142,8 +128,8 @@ async fn a_write_waits_for_the_command_that_is_expected() {
     let first_read = tokio::spawn(async move { peer.read(&mut [0; 100]).await.unwrap() });
     tokio::task::yield_now().await;
     wire.expect_more();
-    let _first = wire.call(&packed("a"));
-    let _second = tokio::spawn(async move { wire.call(&packed("b")) });
+    let _first = wire.call(packed("a"), None);
+    let _second = tokio::spawn(async move { wire.call(packed("b"), None).await });
     assert_eq!(first_read.await.unwrap(), 2 * length("a"));
 }
 
@@ -151,7 +137,7 @@ async fn a_write_waits_for_the_command_that_is_expected() {
 async fn a_write_waits_once_however_often_more_is_expected() {
     let (wire, mut peer) = connected();
     wire.expect_more();
-    let call = wire.call(&packed("a"));
+    let call = wire.call(packed("a"), None);
     let mut turns = 0;
     let restless = poll_fn(move |cx| {
         wire.expect_more();
@@ -172,11 +158,11 @@ async fn a_write_waits_once_however_often_more_is_expected() {
 async fn commands_that_have_not_left_are_withdrawn() {
     let (wire, mut peer) = connected();
     let long = "x".repeat(2 * PIPE);
-    let mut under_way = wire.call(&packed(&long));
+    let under_way = wire.call(packed(&long), None);
     // The driver is stuck with the first command from here on.
     tokio::task::yield_now().await;
     for _ in 0..100 {
-        drop(wire.call(&packed("withdrawn")));
+        drop(wire.call(packed("withdrawn"), None));
     }
     let kept = echo("kept");
     let bytes = length(&long) + length("kept");
@@ -184,7 +170,7 @@ async fn commands_that_have_not_left_are_withdrawn() {
     let (reply, sent) = join(wire.ask(&kept), answer).await;
     assert!(sent.ends_with("kept\r\n") && !sent.contains("withdrawn"));
     assert_eq!(reply.unwrap(), Value::Int(2));
-    let first = poll_fn(|cx| under_way.poll(cx)).await;
+    let first = under_way.await;
     assert_eq!(first.unwrap().one().unwrap(), Value::Int(1));
 }
 
@@ -199,7 +185,7 @@ async fn the_end_of_the_stream_ends_all_calls() {
 
 #[tokio::test]
 async fn a_driver_that_is_dropped_with_its_runtime_ends_all_calls() {
-    let (wire, driver, _peer) = wired(|_| {});
+    let (wire, driver, _peer) = wired(Arc::default());
     let question = echo("a");
     let (reply, ()) = join(wire.ask(&question), async { drop(driver) }).await;
     assert!(reply.is_err());
@@ -221,14 +207,14 @@ fn release(name: &str) -> Packed {
 /// out either.
 #[tokio::test]
 async fn a_driver_that_is_dropped_lets_releases_out_and_nothing_else() {
-    let (wire, driver, mut peer) = wired(|_| {});
-    let awaited = [set("awaited"), release("kept")].map(|packed| wire.call(&packed));
+    let (wire, driver, mut peer) = wired(Arc::default());
+    let awaited = [set("awaited"), release("kept")].map(|packed| wire.call(packed, None));
     for packed in [set("gone"), release("gone")] {
-        drop(wire.call(&packed));
+        drop(wire.call(packed, None));
     }
     drop(driver);
     for packed in [set("late"), release("late")] {
-        drop(wire.call(&packed));
+        drop(wire.call(packed, None));
     }
     // The stream is closed with the last handle.
     drop((awaited, wire));
@@ -242,11 +228,11 @@ async fn a_driver_that_is_dropped_lets_releases_out_and_nothing_else() {
 /// What follows half of a command would be taken for its other half.
 #[tokio::test]
 async fn nothing_goes_out_behind_half_of_a_command() {
-    let (wire, mut driver, mut peer) = wired(|_| {});
-    let under_way = wire.call(&packed(&"x".repeat(2 * PIPE)));
+    let (wire, mut driver, mut peer) = wired(Arc::default());
+    let under_way = wire.call(packed(&"x".repeat(2 * PIPE)), None);
     assert!((&mut driver).now_or_never().is_none());
     answer(&mut peer, PIPE / 2, "").await;
-    drop(wire.call(&release("behind")));
+    drop(wire.call(release("behind"), None));
     drop((driver, under_way, wire));
     let mut sent = String::new();
     peer.read_to_string(&mut sent).await.unwrap();
@@ -255,10 +241,8 @@ async fn nothing_goes_out_behind_half_of_a_command() {
 
 #[tokio::test]
 async fn pushes_are_no_replies_but_those_of_subscriptions() {
-    let pushes = Arc::new(Mutex::new(Vec::new()));
-    let told = Arc::clone(&pushes);
-    let (wire, driver, mut peer) = wired(move |push| told.lock().push(push.kind));
-    tokio::spawn(driver);
+    let client = Arc::<Still>::default();
+    let (wire, mut peer) = connected_by(Arc::clone(&client));
     let message = ">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nx\r\n";
     let subscribed = ">3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n";
     let said = format!("{message}{subscribed}{message}");
@@ -268,7 +252,10 @@ async fn pushes_are_no_replies_but_those_of_subscriptions() {
     };
     assert_eq!(kind, PushKind::Subscribe);
     tokio::task::yield_now().await;
-    assert_eq!(*pushes.lock(), [PushKind::Message, PushKind::Message]);
+    assert_eq!(
+        *client.pushes.lock().unwrap(),
+        [PushKind::Message, PushKind::Message]
+    );
 }
 
 /// What redis-rs makes of a reply, however its bytes arrive.
@@ -339,8 +326,12 @@ async fn nonsense_ends_the_connection() {
         let calls = join(wire.ask(&question), wire.ask(&question));
         let answer = answer(&mut peer, 2 * length("a"), nonsense);
         let ((one, other), _) = join(calls, answer).await;
-        let cause = one.unwrap_err().kind();
-        assert_eq!(cause, redis::ErrorKind::Parse, "{nonsense:?}");
-        assert!(other.unwrap_err().is_io_error(), "{nonsense:?}");
+        for reply in [one, other] {
+            assert_eq!(
+                reply.unwrap_err().kind(),
+                redis::ErrorKind::Parse,
+                "{nonsense:?}"
+            );
+        }
     }
 }

@@ -491,7 +491,7 @@ impl Drop for Counted<'_> {
     fn drop(&mut self) {
         let nodes = self.redlock.stats().nodes;
         let renewals: u64 = nodes.iter().map(|node| node.renewals.granted).sum();
-        let attempts = self.redlock.coordinator.counts.ended_attempts();
+        let attempts = self.redlock.coordinator.nodes.counts.ended_attempts();
         self.oracle.with_outcome(|outcome| {
             outcome.count("renewals by a node", renewals);
             outcome.count("attempts", attempts);

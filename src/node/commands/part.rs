@@ -1,8 +1,8 @@
 //! One caller's part in the call of a script: a server takes longer to call a script than to run it for one
 //! more caller.
 
+use super::scripts::Lua;
 use crate::node::bytes::{Argument, start};
-use crate::node::scripts::Lua;
 use crate::types::Resource;
 
 /// What one caller adds to the call of a script. Some scripts serve all callers whose parts go out with one
@@ -36,7 +36,7 @@ struct Alone {
 
 impl Part {
     /// `bytes` is about how long the arguments are.
-    pub(in crate::node) fn new(script: &'static Lua, bytes: usize) -> Self {
+    pub(crate) fn new(script: &'static Lua, bytes: usize) -> Self {
         Self {
             script,
             encoded: Vec::with_capacity(bytes),
@@ -45,21 +45,21 @@ impl Part {
         }
     }
 
-    pub(in crate::node) fn key(self, key: impl Argument) -> Self {
+    pub(crate) fn key(self, key: impl Argument) -> Self {
         self.push(Section::Keys, key)
     }
 
-    pub(in crate::node) fn keys_of<'a>(self, keys: impl IntoIterator<Item = &'a Resource>) -> Self {
+    pub(crate) fn keys_of<'a>(self, keys: impl IntoIterator<Item = &'a Resource>) -> Self {
         keys.into_iter().fold(self, |part, key| part.key(key.key()))
     }
 
     /// Adds an argument that is the same for all callers who share a call. These come after the keys.
-    pub(in crate::node) fn common(self, arg: impl Argument) -> Self {
+    pub(crate) fn common(self, arg: impl Argument) -> Self {
         self.push(Section::Common, arg)
     }
 
     /// Adds an argument of this caller. These come last.
-    pub(in crate::node) fn arg(self, arg: impl Argument) -> Self {
+    pub(crate) fn arg(self, arg: impl Argument) -> Self {
         self.push(Section::Own, arg)
     }
 
@@ -74,7 +74,7 @@ impl Part {
 
     /// Calls another script, which is faster, where this caller is the only one. Has one key, and one
     /// argument of its own by now.
-    pub(in crate::node) fn alone_by(mut self, script: &'static Lua, takes_rest: bool) -> Self {
+    pub(crate) fn alone_by(mut self, script: &'static Lua, takes_rest: bool) -> Self {
         self.alone = Some(Alone {
             script,
             first_end: self.encoded(Section::Own).len(),
@@ -84,20 +84,20 @@ impl Part {
     }
 
     /// The script that serves this number of callers.
-    pub(super) fn script(&self, callers: usize) -> &'static Lua {
+    pub(crate) fn script(&self, callers: usize) -> &'static Lua {
         match &self.alone {
             Some(alone) if callers == 1 => alone.script,
             Some(_) | None => self.script,
         }
     }
 
-    pub(super) fn keys(&self) -> usize {
+    pub(crate) fn keys(&self) -> usize {
         self.args(Section::Keys)
     }
 
     /// The key and its owner, encoded, if a server may compare them by a command of its own. Only a script
     /// can do the rest.
-    pub(super) fn key_and_owner(&self) -> Option<[&[u8]; 2]> {
+    pub(crate) fn key_and_owner(&self) -> Option<[&[u8]; 2]> {
         let alone = self.alone.as_ref().filter(|alone| !alone.takes_rest)?;
         Some([
             self.encoded(Section::Keys),
@@ -120,18 +120,18 @@ impl Part {
     }
 
     /// The parts of which this is equal may share a call.
-    pub(super) fn group(&self) -> (&str, &[u8]) {
+    pub(crate) fn group(&self) -> (&str, &[u8]) {
         (self.script.hash(), self.encoded(Section::Common))
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.encoded.len()
     }
 }
 
 /// Appends one call for all parts, which are of one group. `by` is the command, with the hash or the text of
 /// the script.
-pub(super) fn push_call<'a>(
+pub(crate) fn push_call<'a>(
     out: &mut Vec<u8>,
     parts: impl Iterator<Item = &'a Part> + Clone,
     by: [&str; 2],

@@ -5,16 +5,13 @@ use std::time::Duration;
 
 use redis::{RedisError, Value};
 
-use super::bytes::{self, Info, Pipeline, Question, Shape, read_time, wall_micros};
-use super::connection::Command;
-use super::failure;
+use super::command::{Command, Replies};
 use super::fencing::{FENCES, read_score, score};
-use super::finding::CLIENT;
-use super::notifications::Channel;
 use super::queue::queue_key;
-use super::wire::Replies;
 use crate::error::NodeFailure;
-use crate::types::{Claim, FoundValue, Resource, internal_key};
+use crate::node::bytes::{self, Info, Pipeline, Question, Shape, failure, read_time, wall_micros};
+use crate::node::finding::CLIENT;
+use crate::types::{Channel, Claim, FoundValue, Resource, internal_key};
 
 /// How many readers are read at most, those that stay longest.
 const READERS_MAX: usize = 64;

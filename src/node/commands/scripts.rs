@@ -2,18 +2,13 @@
 //! its answer.
 
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use redis::Script;
 
-use super::bytes::{Pipeline, Question, Shape};
-use super::facts::NodeFacts;
-use super::failure;
-use super::wire::Wire;
-use crate::error::NodeFailure;
+use crate::node::bytes::{Pipeline, Question, Shape};
 
 /// One script.
-pub(super) struct Lua {
+pub(crate) struct Lua {
     text: String,
     hash: String,
     /// What the script answers to this number of callers about this number of keys.
@@ -34,53 +29,45 @@ impl Lua {
         }
     }
 
-    pub(super) fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
-    pub(super) fn hash(&self) -> &str {
+    pub(crate) fn hash(&self) -> &str {
         &self.hash
     }
 
     /// The command that calls the script, and its first argument.
-    pub(super) fn by_hash(&self) -> [&str; 2] {
+    pub(crate) fn by_hash(&self) -> [&str; 2] {
         ["EVALSHA", self.hash()]
     }
 
     /// The same for a node that has forgotten the script, after SCRIPT FLUSH or after a restart behind a
     /// proxy. EVAL loads the script again as well.
-    pub(super) fn by_text(&self) -> [&str; 2] {
+    pub(crate) fn by_text(&self) -> [&str; 2] {
         ["EVAL", self.text()]
     }
 
     /// What the script answers to this number of callers about this number of keys.
-    pub(super) fn answer(&self, callers: usize, keys: usize) -> Shape {
+    pub(crate) fn answer(&self, callers: usize, keys: usize) -> Shape {
         (self.answer)(callers, keys)
     }
 }
 
 /// Loads every script that is called by its hash, so that no later command meets an unknown script. Where a server
-/// has as many already, they are ours: other clients have loaded them since it started. If they are somebody else's,
-/// each of ours goes out as a text once.
+/// has `cached` as many already, they are ours: other clients have loaded them since it started. If they are somebody
+/// else's, each of ours goes out as a text once.
 ///
 /// One is loaded in any case: a user who may not do that is to learn it now, and not when the server has restarted and
 /// lacks all of them.
-pub(super) async fn load_missing(connection: &Wire, facts: &NodeFacts) -> Result<(), NodeFailure> {
-    let missing = if facts.may_have_fewer_scripts(ALL.len()) {
-        ALL
-    } else {
-        &ALL[..1]
-    };
+pub(crate) fn load_missing(cached: Option<u64>) -> Pipeline {
+    let has_all = cached.is_some_and(|cached| cached >= ALL.len() as u64);
     let mut pipeline = Pipeline::default();
-    for (_, lua) in missing {
+    for (_, lua) in if has_all { &ALL[..1] } else { ALL } {
         let load = Question::new("SCRIPT", Shape::Text).arg("LOAD");
         pipeline.ask(&load.arg(&lua.text));
     }
-    let replies = connection.ask_all(pipeline).await;
-    for reply in replies.map_err(failure::of_connect)? {
-        reply.extract_error().map_err(failure::of_connect)?;
-    }
-    Ok(())
+    pipeline
 }
 
 /// Lets a simulated server run all scripts, without Lua.
@@ -95,7 +82,7 @@ pub(crate) fn stand_in(settings: &mut redlock_sim::Settings) {
 /// number of keys.
 macro_rules! scripts {
     ($($script:ident = $($file:literal)+ => $answer:expr;)+) => {
-        $(pub(super) static $script: LazyLock<Lua> = LazyLock::new(|| {
+        $(pub(crate) static $script: LazyLock<Lua> = LazyLock::new(|| {
             Lua::new(concat!($(include_str!(concat!("scripts/", $file, ".lua"))),+), $answer)
         });)+
 
@@ -126,7 +113,7 @@ scripts! {
 }
 
 /// Only sent as text, for the reason in its head comment.
-pub(super) static PERMISSIONS: LazyLock<Lua> =
+pub(crate) static PERMISSIONS: LazyLock<Lua> =
     LazyLock::new(|| Lua::new(include_str!("scripts/permissions.lua"), |_, _| Shape::Text));
 
 /// Whether this is the hash of a script that acquires locks.
@@ -135,10 +122,6 @@ pub(crate) fn is_acquire(hash: &str) -> bool {
     [&ACQUIRE_MANY, &ACQUIRE_SHARED, &ACQUIRE_SLOT]
         .iter()
         .any(|lua| lua.hash() == hash)
-}
-
-pub(super) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(all(test, unix))]

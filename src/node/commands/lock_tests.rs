@@ -1,9 +1,10 @@
-//! How a reply is told apart by lock, and the script that releases many locks on a real server.
+//! The script that releases many locks on a real server.
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
-use super::{BATCH_MAX, DeleteReply, KeyReply, of_each, removed};
-use crate::node::scripts::{RELEASE, RELEASE_MANY};
+use super::{DeleteReply, KeyReply, removed};
+use crate::node::commands::merge::BATCH_MAX;
+use crate::node::commands::scripts::{RELEASE, RELEASE_MANY};
 use crate::proof::servers::{Server, calls};
 use crate::types::KeySet;
 
@@ -128,13 +129,4 @@ fn a_batch_takes_few_commands() {
     }
     // A waiter that has gone is to be removed for each.
     assert_eq!(release_all(), ("1".repeat(BATCH_MAX), 3 + 7 * BATCH_MAX));
-}
-
-#[test]
-fn one_key_that_is_not_ours_is_a_no_for_its_lock_alone() {
-    let answers = of_each(b"111011".into(), vec![1, 2, 2, 1]);
-    assert_eq!(
-        answers,
-        [KeyReply::Yes, KeyReply::Yes, KeyReply::No, KeyReply::Yes]
-    );
 }

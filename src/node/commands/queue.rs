@@ -5,17 +5,15 @@ use std::time::Duration;
 
 use redis::Value;
 
-use super::bytes::{Question, Shape};
-use super::connection::Command;
-use super::failure;
-use super::notifications::Channel;
-use super::scripts::{INTEND, LEAVE, Lua, REGISTER, millis};
-use super::wire::{Part, Replies};
+use super::command::{Command, Replies};
+use super::part::Part;
+use super::scripts::{INTEND, LEAVE, Lua, REGISTER};
 use crate::error::NodeFailure;
+use crate::node::bytes::{Question, Shape, failure};
 use crate::protocol::{CROWDS, kept_for};
 use crate::types::{
-    ForWhom, FoundValue, Notifies, QueueReply, Registered, Resource, Ticket, Token, internal_key,
-    slot_of,
+    Channel, ForWhom, FoundValue, Notifies, QueueReply, Registered, Resource, Ticket, Token,
+    internal_key, millis, slot_of,
 };
 
 /// A call of a script with the keys of a lock.
@@ -169,12 +167,12 @@ pub(crate) fn intend(key: &Resource, wait: &Token, lasts: Option<Duration>) -> C
 }
 
 /// The key of a lock's queue.
-pub(super) fn queue_key(resource: &Resource) -> String {
+pub(crate) fn queue_key(resource: &Resource) -> String {
     internal_key(&["queue:", resource.key()].concat())
 }
 
 /// The key that exists while a writer waits for a lock.
-pub(super) fn intent_key(key: &Resource) -> String {
+pub(crate) fn intent_key(key: &Resource) -> String {
     internal_key(&format!("intent:{}", key.key()))
 }
 

@@ -1,12 +1,45 @@
-//! The commands of callers, encoded once for all nodes. The two of each lock are in parts that can be merged with
+//! Commands, encoded once for all nodes, and their replies. The two of each lock are in parts that can be merged with
 //! those of other locks. redis-rs encodes the rare ones; these two would take seven more allocations.
 
 use std::sync::Arc;
 
+use redis::{FromRedisValue, RedisResult, Value};
+
+use super::ABSENT_KEY;
 use super::part::{Part, push_call};
-use crate::node::bytes::{Argument as _, Pipeline, Question, Shape};
-use crate::node::observe::ABSENT_KEY;
+use crate::error::NodeFailure;
+use crate::node::bytes::{
+    Argument as _, Pipeline, Question, Shape, answer, closed, failure, parse,
+};
+use crate::protocol::{ClockReading, Raise};
 use crate::types::{Claim, FencingToken, internal_key};
+
+/// A command, built once and sent to every node, and how its replies are read.
+pub(crate) struct Command<R> {
+    pub(crate) packed: Packed,
+    pub(crate) read: fn(Replies) -> Result<R, NodeFailure>,
+}
+
+impl<R> Command<R> {
+    pub(crate) fn new(
+        packed: impl Into<Packed>,
+        read: fn(Replies) -> Result<R, NodeFailure>,
+    ) -> Self {
+        Self {
+            packed: packed.into(),
+            read,
+        }
+    }
+}
+
+impl<R> Clone for Command<R> {
+    fn clone(&self) -> Self {
+        Self {
+            packed: self.packed.clone(),
+            read: self.read,
+        }
+    }
+}
 
 /// The commands of one call, encoded once for all nodes.
 #[derive(Clone)]
@@ -45,12 +78,12 @@ impl From<Part> for Packed {
 
 impl Packed {
     /// Whether this releases locks. It then goes out even if nobody awaits the answer.
-    pub(super) fn is_release(&self) -> bool {
+    pub(crate) fn is_release(&self) -> bool {
         matches!(self, Self::Delete { .. })
     }
 
     /// Whether this may go out again if the node has not run the script.
-    pub(in crate::node) fn may_go_again(&self) -> bool {
+    pub(crate) fn may_go_again(&self) -> bool {
         match self {
             Self::Plain(_) | Self::Script(_) | Self::Delete { .. } => true,
             Self::Set(one) => one.may_go_again,
@@ -58,14 +91,14 @@ impl Packed {
     }
 
     /// Appends a release as it goes out by itself.
-    pub(super) fn write_alone(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write_alone(&self, out: &mut Vec<u8>) {
         if let Self::Delete { part, .. } = self {
             push_call(out, [&**part].into_iter(), part.script(1).by_hash());
         }
     }
 
     /// The number of replies.
-    pub(super) fn replies(&self) -> usize {
+    pub(crate) fn replies(&self) -> usize {
         match self {
             Self::Plain(plain) => plain.answers.len(),
             Self::Script(_) | Self::Delete { .. } => 1,
@@ -84,7 +117,7 @@ impl Packed {
     }
 
     /// About how many bytes go out.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Self::Plain(plain) => plain.bytes.len(),
             Self::Script(part) | Self::Delete { part, .. } => part.len(),
@@ -93,29 +126,82 @@ impl Packed {
     }
 }
 
+/// The replies to the commands of one call.
+#[derive(Default)]
+pub(crate) struct Replies {
+    first: Option<Value>,
+    /// The replies to the other commands of a pipeline.
+    others: Vec<Value>,
+    /// Whether all fencing tokens were raised; stale also where that is not known.
+    pub(crate) raised: Option<Result<Raise, NodeFailure>>,
+    pub(crate) clock: Option<Result<ClockReading, NodeFailure>>,
+    /// Whether the call has to go out again: the node has forgotten its script, or has refused it because of
+    /// another caller.
+    pub(crate) is_unanswered: bool,
+}
+
+impl Replies {
+    pub(super) fn push(&mut self, reply: Value) {
+        match self.first {
+            None => self.first = Some(reply),
+            Some(_) => self.others.push(reply),
+        }
+    }
+
+    /// The reply to the only command, or the failure that a server or the end of the connection is.
+    pub(crate) fn look(&self) -> Result<&Value, NodeFailure> {
+        match &self.first {
+            Some(reply) => answer(reply),
+            None if self.is_unanswered => Err(failure::unexpected("it does not run a script")),
+            None => Err(failure::of_command(closed())),
+        }
+    }
+
+    /// Takes the reply to the only command, or to the first.
+    pub(crate) fn one(&mut self) -> RedisResult<Value> {
+        self.first.take().ok_or_else(closed)
+    }
+
+    /// As [`look`](Self::look), and takes the reply.
+    pub(crate) fn answer(&mut self) -> Result<Value, NodeFailure> {
+        self.look()?;
+        self.one().map_err(failure::of_command)
+    }
+
+    /// As [`answer`](Self::answer), in another type. `command` is for the failure.
+    pub(crate) fn parse<R: FromRedisValue>(mut self, command: &str) -> Result<R, NodeFailure> {
+        parse(command, &self.answer()?)
+    }
+
+    /// The replies to all commands of a pipeline.
+    pub(crate) fn all(self) -> Vec<Value> {
+        self.first.into_iter().chain(self.others).collect()
+    }
+}
+
 /// Sets the keys of a claim, raises its fencing tokens, and reads the node's clock. Each of these may be
 /// absent.
 #[derive(Default)]
 pub(crate) struct SetKeys {
-    pub(in crate::node) hash: u64,
+    pub(crate) hash: u64,
     /// `SET`, and behind it the arguments of `ZADD`: a score and a member for each resource.
-    pub(in crate::node) encoded: Vec<u8>,
+    pub(crate) encoded: Vec<u8>,
     /// Where `SET` ends.
-    pub(in crate::node) set_end: usize,
+    pub(crate) set_end: usize,
     /// What sets the keys where `SET` cannot.
-    pub(in crate::node) script: Option<Part>,
+    pub(crate) script: Option<Part>,
     /// The number of resources that get a score.
-    pub(in crate::node) fenced: usize,
+    pub(crate) fenced: usize,
     /// Their fencing token.
-    pub(in crate::node) fence: u64,
-    pub(in crate::node) reads_clock: bool,
+    pub(crate) fence: u64,
+    pub(crate) reads_clock: bool,
     /// Whether the command goes out again if the node has not run the script.
-    pub(in crate::node) may_go_again: bool,
+    pub(crate) may_go_again: bool,
 }
 
 impl SetKeys {
     /// Raises the node's score of each resource to a fencing token as well.
-    pub(in crate::node) fn raise(&mut self, claim: &Claim, fence: FencingToken) {
+    pub(crate) fn raise(&mut self, claim: &Claim, fence: FencingToken) {
         let resources = claim.resources();
         self.encoded.reserve(
             resources
@@ -132,17 +218,17 @@ impl SetKeys {
     }
 
     /// `SET`; empty if a script sets the keys.
-    pub(super) fn command(&self) -> &[u8] {
+    pub(crate) fn command(&self) -> &[u8] {
         &self.encoded[..self.set_end]
     }
 
-    pub(super) fn scores(&self) -> &[u8] {
+    pub(crate) fn scores(&self) -> &[u8] {
         &self.encoded[self.set_end..]
     }
 }
 
 /// Tells claims apart, mostly: the last bytes of the first key, where most keys differ, and its length.
-pub(in crate::node) fn hash(claim: &Claim) -> u64 {
+pub(crate) fn hash(claim: &Claim) -> u64 {
     let key = claim.keys()[0].key().as_bytes();
     key.iter()
         .rev()
@@ -154,7 +240,7 @@ pub(in crate::node) fn hash(claim: &Claim) -> u64 {
 
 /// The command by which a server removes a key that has a certain value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::node) enum CompareAndDelete {
+pub(crate) enum CompareAndDelete {
     /// None of its own, but scripts can do it.
     #[default]
     Script,
@@ -167,7 +253,7 @@ pub(in crate::node) enum CompareAndDelete {
 impl CompareAndDelete {
     /// Asks whether our user may run the command, and gets 1 if so; `None` for a script. Trying the command
     /// would add an entry to `ACL LOG` where it is refused, which operators watch.
-    pub(in crate::node) fn is_permitted(self) -> Option<Question> {
+    pub(crate) fn is_permitted(self) -> Option<Question> {
         let question = match self {
             Self::Script => return None,
             Self::Delex => "return redis.acl_check_cmd('DELEX', KEYS[1], 'IFEQ', '') and 1 or 0",
@@ -178,7 +264,7 @@ impl CompareAndDelete {
     }
 
     /// What goes out before the key, and between the key and its value; `None` for a script.
-    pub(super) fn words(self) -> Option<(&'static [u8], &'static [u8])> {
+    pub(crate) fn words(self) -> Option<(&'static [u8], &'static [u8])> {
         match self {
             Self::Script => None,
             Self::Delex => Some((b"*4\r\n$5\r\nDELEX\r\n", b"$4\r\nIFEQ\r\n")),

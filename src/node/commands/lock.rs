@@ -3,21 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::FutureExt;
 use redis::Value;
 
-use super::bytes::Argument;
-use super::connection::{Command, Link};
-use super::failure;
+use super::command::{Command, Packed, Replies, SetKeys, hash};
+use super::part::Part;
 use super::queue::{intent_key, queue_key};
 use super::scripts::{
     ACQUIRE_MANY, ACQUIRE_SHARED, ACQUIRE_SLOT, EXTEND, EXTEND_SHARED, LEAVE_TAKEN, OF_VALUE,
-    RELEASE, RELEASE_MANY, RELEASE_SHARED, millis,
+    RELEASE, RELEASE_MANY, RELEASE_SHARED,
 };
-use super::wire::{Packed, Part, Replies, SetKeys, hash};
 use crate::error::NodeFailure;
+use crate::node::bytes::{Argument, failure};
 use crate::protocol::{ClockReading, Raise};
-use crate::types::{Claim, FencingToken, FoundValue, KEYS_MAX, KeySet, Precedence, Token, Ttl};
+use crate::types::{
+    Claim, FencingToken, FoundValue, KEYS_MAX, KeySet, Precedence, Token, Ttl, millis,
+};
 
 /// `SET key token NX PX ttl`, and behind it, with a fencing token,
 /// `ZADD redlock-quorum:fences GT CH fence key`. For several resources, a script in the place of `SET`, and
@@ -112,7 +112,9 @@ pub(crate) fn raise_fence(claim: &Claim, fence: FencingToken) -> Command<KeyRepl
     };
     set.raise(claim, fence);
     Command::new(Packed::Set(Arc::new(set)), |replies| {
-        replies.raised.unwrap_or(Ok(KeyReply::No))
+        Ok(KeyReply::of(
+            replies.raised.transpose()? == Some(Raise::Raised),
+        ))
     })
 }
 
@@ -148,6 +150,17 @@ pub(crate) enum KeyReply {
     No,
 }
 
+impl KeyReply {
+    fn of(is_yes: bool) -> Self {
+        if is_yes { Self::Yes } else { Self::No }
+    }
+
+    /// The answer about a lock, from those about its keys.
+    pub(crate) fn all(keys: &[Self]) -> Self {
+        Self::of(!keys.is_empty() && !keys.contains(&Self::No))
+    }
+}
+
 /// A key of a claim that belongs to another owner, as a node says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TakenKey {
@@ -174,11 +187,7 @@ fn answered(mut replies: Replies) -> Result<AcquireReply, NodeFailure> {
         }
         other => return Err(failure::of_reply("EVAL", &other)),
     };
-    let fence = match replies.raised.transpose()? {
-        Some(KeyReply::Yes) => Raise::Raised,
-        Some(KeyReply::No) => Raise::Stale,
-        None => Raise::Off,
-    };
+    let fence = replies.raised.unwrap_or(Ok(Raise::Off))?;
     let acquired = denial.map_or(Acquired::Granted(fence), Acquired::Denied);
     Ok(AcquireReply {
         acquired,
@@ -239,7 +248,7 @@ pub(crate) fn leave_taken(
 
 /// `locks` are those of readers, or none is.
 fn extension(locks: &[(&Claim, &Token, Ttl)]) -> Part {
-    let script = if are_shared(locks) {
+    let script = if locks.iter().any(|(claim, ..)| claim.is_shared()) {
         &EXTEND_SHARED
     } else {
         &EXTEND
@@ -265,68 +274,20 @@ fn extension(locks: &[(&Claim, &Token, Ttl)]) -> Part {
     part
 }
 
-fn are_shared(locks: &[(&Claim, &Token, Ttl)]) -> bool {
-    locks.iter().any(|(claim, ..)| claim.is_shared())
-}
-
 fn is_extended(replies: Replies) -> Result<KeyReply, NodeFailure> {
-    digits(replies).map(|digits| are_ours(digits.into_iter()))
+    let answers = are_extended(replies)?;
+    Ok(KeyReply::all(&answers))
 }
 
-/// A digit for each key, which is 1 for ours.
-fn digits(replies: Replies) -> Result<Vec<u8>, NodeFailure> {
-    replies.parse("EVALSHA")
+/// [`extend`] for several locks, all of them shared or none. The answer is one for each key, in their order.
+pub(crate) fn extend_many(locks: &[(&Claim, &Token, Ttl)]) -> Command<Vec<KeyReply>> {
+    Command::new(extension(locks), are_extended)
 }
 
-fn are_ours(digits: impl Iterator<Item = u8>) -> KeyReply {
-    if digits.min() == Some(b'1') {
-        KeyReply::Yes
-    } else {
-        KeyReply::No
-    }
-}
-
-/// [`extend`] for several locks, all of them shared or none, with one answer for each.
-pub(crate) struct ExtendMany {
-    command: Command<Vec<u8>>,
-    /// How many keys each lock has.
-    keys: Vec<usize>,
-    is_shared: bool,
-}
-
-impl ExtendMany {
-    pub(crate) fn new<'a>(locks: impl Iterator<Item = (&'a Claim, &'a Token, Ttl)>) -> Self {
-        let locks: Vec<_> = locks.collect();
-        let keys = locks.iter().map(|(claim, ..)| claim.keys().len());
-        Self {
-            keys: keys.collect(),
-            is_shared: are_shared(&locks),
-            command: Command::new(extension(&locks), digits),
-        }
-    }
-
-    /// Whether the locks are readers'.
-    pub(crate) fn is_shared(&self) -> bool {
-        self.is_shared
-    }
-
-    /// Queues the command, as [`Link::send`].
-    pub(crate) fn send(
-        self,
-        link: &Link,
-    ) -> impl Future<Output = Result<Vec<KeyReply>, NodeFailure>> + use<> {
-        let keys = self.keys;
-        link.send(self.command)
-            .map(|digits| digits.map(|digits| of_each(digits, keys)))
-    }
-}
-
-/// The answers for locks with these numbers of keys.
-fn of_each(digits: Vec<u8>, keys: Vec<usize>) -> Vec<KeyReply> {
-    let mut digits = digits.into_iter();
-    keys.into_iter()
-        .map(|keys| are_ours(digits.by_ref().take(keys)))
-        .collect()
+fn are_extended(replies: Replies) -> Result<Vec<KeyReply>, NodeFailure> {
+    let digits: Vec<u8> = replies.parse("EVALSHA")?;
+    let answers = digits.iter().map(|digit| KeyReply::of(*digit == b'1'));
+    Ok(answers.collect())
 }
 
 /// Removes the keys of a claim that are the owner's, and notifies waiters: `owner` is the value that a key
@@ -372,7 +333,7 @@ pub(crate) struct DeleteReply {
     pub(crate) notified: KeySet,
 }
 
-pub(super) fn deleted(replies: &Replies) -> Result<DeleteReply, NodeFailure> {
+pub(crate) fn deleted(replies: &Replies) -> Result<DeleteReply, NodeFailure> {
     let reply = replies.look()?;
     if let Value::Int(bits) = reply {
         return Ok(removed([*bits].into_iter()));
@@ -401,11 +362,6 @@ fn removed(keys: impl Iterator<Item = i64>) -> DeleteReply {
     removed
 }
 
-/// The number of keys that one command sets or releases at most. The command blocks the server: for 0.1 ms
-/// when the keys are gone, as they are for nearly all repeated releases, and for 1 ms when it has to remove
-/// each key and notify a waiter for each.
-pub(super) const BATCH_MAX: usize = 128;
-
 /// Removes the key of a lock that was taken with the value of `token`, whose random part is unknown. The
 /// answer is the token that the key had; `None` if it was no such lock.
 pub(crate) fn delete_of_value(claim: &Claim, token: &Token) -> Command<Option<Token>> {
@@ -420,11 +376,7 @@ pub(crate) fn delete_of_value(claim: &Claim, token: &Token) -> Command<Option<To
 pub(crate) fn extend_of_value(claim: &Claim, token: &Token, ttl: Ttl) -> Command<KeyReply> {
     Command::new(of_value(claim, token, ttl.as_millis()), |replies| {
         let token: String = replies.parse("EVALSHA")?;
-        Ok(if token.is_empty() {
-            KeyReply::No
-        } else {
-            KeyReply::Yes
-        })
+        Ok(KeyReply::of(!token.is_empty()))
     })
 }
 
@@ -437,5 +389,5 @@ fn of_value(claim: &Claim, token: &Token, ttl_ms: u64) -> Part {
 }
 
 #[cfg(all(test, unix))]
-#[path = "commands_tests.rs"]
+#[path = "lock_tests.rs"]
 mod tests;

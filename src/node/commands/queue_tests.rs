@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::node::scripts::{LEAVE, REGISTER, RELEASE};
+use crate::node::commands::scripts::{LEAVE, REGISTER, RELEASE};
 use crate::proof::servers::{Server, Subscriber};
 use crate::testing::{ClockStep, LocalCluster, Reply};
 
