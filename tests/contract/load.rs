@@ -2,7 +2,7 @@
 
 use futures::future::try_join_all;
 
-use crate::support::{give_back, try_lock};
+use crate::support::{client, give_back, servers, try_lock};
 use crate::topology::Topology;
 
 /// A guard keeps the late answers of its attempt. The bug: an answer whose command still waited for room in
@@ -26,4 +26,21 @@ async fn a_burst_of_locks_that_are_kept_is_in_nobodys_way() {
         }
     }
     world.ends_without_keys().await;
+}
+
+/// Few names are in a plain list, in which each fencing token costs the server more than in a skip list.
+#[tokio::test]
+async fn the_fencing_tokens_of_a_busy_client_are_in_a_skip_list() {
+    const FENCES: &str = "redlock-quorum:fences";
+    let cluster = servers(1);
+    let redlock = client(&cluster).await;
+    for _ in 0..50 {
+        give_back(try_lock(&redlock, "job").await.unwrap()).await;
+    }
+    let encoding = cluster.command(0, &["OBJECT", "ENCODING", FENCES]).unwrap();
+    assert_eq!(encoding.text(), Some("skiplist"));
+    assert_eq!(
+        cluster.command(0, &["ZCARD", FENCES]).unwrap().int(),
+        Some(1)
+    );
 }

@@ -68,6 +68,20 @@ pub(crate) fn read_floor() -> Question {
         .arg(internal_key(FLOOR))
 }
 
+/// Makes the server keep the tokens in a skip list, and leaves no trace. Up to 128 members of up to 64 bytes are in a plain
+/// list, which each `ZADD` searches twice: with 64 names that is a fifth of what a lock and its release cost Redis 7.0.
+pub(super) fn make_skip_list() -> Pipeline {
+    let fences = internal_key(FENCES);
+    let long = internal_key(&"-".repeat(64));
+    let add = Question::new("ZADD", Shape::Number(0, 1))
+        .arg(&fences)
+        .arg(0);
+    let remove = Question::new("ZREM", Shape::Number(0, 1)).arg(&fences);
+    let mut pipeline = Pipeline::default();
+    pipeline.ask(&add.arg(&long)).ask(&remove.arg(&long));
+    pipeline
+}
+
 /// Parses the reply of `ZSCORE`; 0 where there is no score.
 pub(crate) fn score(reply: &Value) -> Result<f64, NodeFailure> {
     let score: Option<f64> = bytes::parse("ZSCORE", reply)?;

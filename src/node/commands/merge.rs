@@ -14,7 +14,7 @@ use std::vec;
 use redis::{RedisError, ServerErrorKind, Value};
 
 use super::command::{CompareAndDelete, Packed, Replies, SetKeys};
-use super::fencing::{FENCES, STEP, read_floor, score};
+use super::fencing::{FENCES, STEP, make_skip_list, read_floor, score};
 use super::part::{Part, push_call};
 use super::scripts::Lua;
 use crate::error::NodeFailure;
@@ -59,6 +59,8 @@ pub(crate) struct Merger {
     keys: usize,
     /// How many fencing tokens have gone out since the last step that removes old ones.
     fenced: u64,
+    /// Whether so many have gone out that a skip list was asked for.
+    has_skip_list: bool,
     /// How many fencing tokens still go out one by one.
     fences_unmerged: usize,
     /// The same for calls of scripts.
@@ -122,6 +124,9 @@ impl Merger {
         self.flush();
         while self.fenced >= STEP / 2 {
             self.fenced -= STEP / 2;
+            if !std::mem::replace(&mut self.has_skip_list, true) {
+                self.add_plain(&make_skip_list(), None);
+            }
             if let Some(step) = step() {
                 push_call(
                     &mut self.bytes,
@@ -138,10 +143,7 @@ impl Merger {
         match packed {
             Packed::Plain(plain) => {
                 self.flush();
-                self.bytes.extend_from_slice(&plain.bytes);
-                for answer in &plain.answers {
-                    self.expect(Kind::Plain, *answer, [(slot, 0)]);
-                }
+                self.add_plain(&plain, Some((slot, 0)));
             }
             Packed::Script(part) => {
                 self.flush();
@@ -168,6 +170,13 @@ impl Merger {
                 self.make_room(set.script.as_ref().map_or(1, Part::keys));
                 self.sets.push((slot, set));
             }
+        }
+    }
+
+    fn add_plain(&mut self, plain: &Pipeline, call: Option<(usize, usize)>) {
+        self.bytes.extend_from_slice(&plain.bytes);
+        for answer in &plain.answers {
+            self.expect(Kind::Plain, *answer, call);
         }
     }
 

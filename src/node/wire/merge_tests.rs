@@ -254,7 +254,12 @@ async fn a_step_that_removes_old_tokens_goes_out_with_every_fiftieth_token() {
     for write in 1..=100 {
         let calls = node.take(mutexes("a"));
         let is_due = write % 50 == 0;
-        let rest = if is_due { "TIME :7" } else { "TIME" };
+        let rest = match write {
+            // The first time, the server is asked for a skip list as well.
+            50 => "TIME :1 :1 :7",
+            100 => "TIME :7",
+            _ => "TIME",
+        };
         let (taken, sent) = node.play(calls, &[&*format!("+OK :1 _ {rest}")]).await;
         assert_eq!(taken, [answered(Raise::Raised)]);
         assert_eq!(sent.contains("EVALSHA"), is_due, "{write}: {sent}");
