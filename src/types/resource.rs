@@ -1,9 +1,10 @@
 //! The name of a lock, and the key that it makes.
 
+use std::fmt::Write as _;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use super::{INTERNAL_PREFIX, KeyPrefix, internal_key};
+use super::{INTERNAL_PREFIX, KeyPrefix};
 
 /// Longest resource name in bytes. Each name becomes a Redis key on every node and takes memory there.
 const RESOURCE_BYTES_MAX: usize = 512;
@@ -45,7 +46,7 @@ impl Resource {
             );
         }
         let prefix = prefix.as_str();
-        let key = format!("{prefix}{name}");
+        let key = [prefix, name].concat();
         if key.starts_with(INTERNAL_PREFIX) {
             return Err(
                 "must not make, behind the `key_prefix`, a key that begins with `redlock-quorum:`, which is \
@@ -71,9 +72,14 @@ impl Resource {
 
     /// The semaphore of this name, with these slots.
     pub(crate) fn semaphore(&self, slots: impl Iterator<Item = usize>) -> Self {
-        let slots =
-            slots.map(|number| internal_key(&format!("{SLOT}{number}:{}", self.key)).into());
-        let key = internal_key(&format!("{SEMAPHORE}{}", self.key)).into();
+        // Each key is written into one buffer, because a permit makes them all anew.
+        let mut slot = String::with_capacity(self.key.len() + 32);
+        let slots = slots.map(|number| {
+            slot.clear();
+            let _ = write!(slot, "{INTERNAL_PREFIX}{SLOT}{number}:{}", self.key);
+            Arc::from(slot.as_str())
+        });
+        let key = [INTERNAL_PREFIX, SEMAPHORE, &self.key].concat().into();
         let prefix_bytes = INTERNAL_PREFIX.len() + SEMAPHORE.len() + self.prefix_bytes;
         Self {
             key,

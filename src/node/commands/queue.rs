@@ -12,8 +12,8 @@ use crate::error::NodeFailure;
 use crate::node::bytes::{Question, Shape, failure};
 use crate::protocol::{CROWDS, kept_for};
 use crate::types::{
-    Channel, ForWhom, FoundValue, Notifies, QueueReply, Registered, Resource, Ticket, Token,
-    internal_key, millis, slot_of,
+    Channel, ForWhom, FoundValue, INTERNAL_PREFIX, Notifies, QueueReply, Registered, Resource,
+    Ticket, Token, millis, slot_of,
 };
 
 /// A call of a script with the keys of a lock.
@@ -168,12 +168,12 @@ pub(crate) fn intend(key: &Resource, wait: &Token, lasts: Option<Duration>) -> C
 
 /// The key of a lock's queue.
 pub(crate) fn queue_key(resource: &Resource) -> String {
-    internal_key(&["queue:", resource.key()].concat())
+    [INTERNAL_PREFIX, "queue:", resource.key()].concat()
 }
 
 /// The key that exists while a writer waits for a lock.
 pub(crate) fn intent_key(key: &Resource) -> String {
-    internal_key(&format!("intent:{}", key.key()))
+    [INTERNAL_PREFIX, "intent:", key.key()].concat()
 }
 
 #[cfg(all(test, unix))]

@@ -109,8 +109,8 @@ fn acquire_slot(redis: &mut Redis<'_>) -> Reply {
         let largest = text(redis, semaphore).as_deref().map_or(0, number);
         if largest < count {
             redis.call(&[b"SET", semaphore, slots, b"PX", ttl]);
-        } else if largest == count {
-            prolong(redis, semaphore, number(ttl));
+        } else if largest == count && pttl(redis, semaphore) < number(ttl) {
+            pexpire(redis, semaphore, number(ttl) + number(ttl) / 8);
         }
         answers.push(Reply::Int(1));
     }

@@ -21,6 +21,8 @@ local function free_slots(slot)
   return table.concat(free)
 end
 
+-- In one call. What an earlier caller writes meanwhile is the same number, for the same time.
+local before = redis.call('MGET', unpack(KEYS))
 for i = 1, #KEYS / 2 do
   local semaphore, slot, token = KEYS[2 * i - 1], KEYS[2 * i], ARGV[2 + i]
   if redis.call('SET', slot, token, 'NX', 'PX', ttl) then
@@ -33,12 +35,12 @@ for i = 1, #KEYS / 2 do
     answers[i], are_all_set = free_slots(slot), false
   end
   if answers[i] == 1 then
-    local known = redis.call('GET', semaphore)
-    local largest = known and tonumber(known) or 0
+    local largest = tonumber(before[2 * i - 1]) or 0
     if largest < slots then
       redis.call('SET', semaphore, ARGV[2], 'PX', ttl)
     elseif largest == slots and redis.call('PTTL', semaphore) < tonumber(ttl) then
-      redis.call('PEXPIRE', semaphore, ttl)
+      -- An eighth longer, so that those who come soon after write nothing.
+      redis.call('PEXPIRE', semaphore, ttl + math.floor(ttl / 8))
     end
   end
 end
