@@ -9,7 +9,7 @@ use rand::rngs::SysRng;
 use tokio::runtime::{self, Handle};
 use tokio::time::Sleep;
 
-use crate::types::{Ambient, Moment, Timer};
+use crate::types::{Ambient, Moment, Timer, micros};
 
 /// The moment at which the machine's clock starts, in nanoseconds: a hundred years. What nodes remember began long before a
 /// machine that has just booted, and has to be a moment as well.
@@ -48,9 +48,7 @@ impl Ambient for Machine {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         // A time before 1970 means that the clock was never set. The check against the nodes' clocks refuses
         // it.
-        since.map_or(0, |since| {
-            u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
-        })
+        since.map_or(0, micros)
     }
 
     /// # Panics
@@ -76,75 +74,44 @@ impl Ambient for Machine {
     }
 }
 
-/// Tokio's timer. The timer stands still while the machine is suspended, and rounds up to whole milliseconds.
+/// Tokio's timer, which stands still while the machine is suspended, and rounds up to whole milliseconds.
+///
+/// Each task that watches a lease has one, because there may be more of them than file descriptors. It runs in the runtime in
+/// which it is polled, because the client's may be blocked or have ended; outside of a runtime it never fires. After a resume,
+/// the keeper ends an expired lease and so wakes the watchers.
 pub(crate) struct Sleeper {
     ambient: Arc<dyn Ambient>,
-    sleep: Option<(Moment, Pin<Box<Sleep>>)>,
+    /// For which moment and in which runtime it is set. To poll that of a runtime that has ended would panic.
+    armed: Option<(Moment, runtime::Id, Pin<Box<Sleep>>)>,
 }
 
 impl Sleeper {
     pub(crate) fn new(ambient: Arc<dyn Ambient>) -> Self {
         Self {
             ambient,
-            sleep: None,
+            armed: None,
         }
     }
 }
 
 impl Timer for Sleeper {
     fn poll_reached(&mut self, at: Moment, cx: &mut Context<'_>) -> Poll<()> {
-        loop {
-            let now = self.ambient.now();
-            if now >= at {
-                return Poll::Ready(());
-            }
-            let sleep = match &mut self.sleep {
-                Some((armed, sleep)) if *armed == at => sleep,
-                stale => {
-                    &mut stale
-                        .insert((at, Box::pin(tokio::time::sleep(now.until(at)))))
-                        .1
-                }
-            };
-            ready!(sleep.as_mut().poll(cx));
-            self.sleep = None;
-        }
-    }
-}
-
-/// The timer of one task that watches a lease. Many tasks may watch the same lease, each with a timer of its
-/// own.
-///
-/// The timer runs in the runtime in which it is polled, because the client's runtime may be blocked or have
-/// ended. It is tokio's timer, because there may be more watchers than file descriptors. Tokio's timer does
-/// not count suspend: after a resume, the keeper ends an expired lease and so wakes the watchers.
-pub(crate) struct Alarm {
-    ambient: Arc<dyn Ambient>,
-    sleeper: Option<(runtime::Id, Sleeper)>,
-}
-
-impl Alarm {
-    pub(crate) fn new(ambient: Arc<dyn Ambient>) -> Self {
-        Self {
-            ambient,
-            sleeper: None,
-        }
-    }
-
-    /// As [`Timer::poll_reached`]. Outside of a tokio runtime the timer never fires.
-    pub(crate) fn poll_reached(&mut self, at: Moment, cx: &mut Context<'_>) -> Poll<()> {
         let Ok(runtime) = Handle::try_current() else {
             return Poll::Pending;
         };
-        let armed = match self.sleeper.take() {
-            Some((armed_in, sleeper)) if armed_in == runtime.id() => sleeper,
-            // A timer of another runtime is replaced, because polling it panics once that runtime has ended.
-            Some(_) | None => Sleeper::new(Arc::clone(&self.ambient)),
-        };
-        self.sleeper
-            .insert((runtime.id(), armed))
-            .1
-            .poll_reached(at, cx)
+        self.armed
+            .take_if(|(armed, id, _)| *armed != at || *id != runtime.id());
+        loop {
+            let left = self.ambient.now().until(at);
+            if left.is_zero() {
+                return Poll::Ready(());
+            }
+            let (.., sleep) = self
+                .armed
+                .get_or_insert_with(|| (at, runtime.id(), Box::pin(tokio::time::sleep(left))));
+            ready!(sleep.as_mut().poll(cx));
+            self.armed = None;
+        }
     }
 }
 

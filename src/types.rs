@@ -91,17 +91,12 @@ impl Token {
 
     /// A token with the time of the attempt. Of the random number 74 bits remain.
     pub(crate) fn dated(owner: &str, wall_micros: u64, random: u128) -> Self {
-        let [_, _, _, _, _, _, random @ ..] = random.to_be_bytes();
-        Self::of(
-            owner,
-            uuid::Builder::from_unix_timestamp_millis(wall_micros / 1000, &random).into_uuid(),
-        )
+        Self::of(owner, dated_id(wall_micros, random).into_uuid())
     }
 
     /// A token with a value of the caller's in the place of the owner label. The version of its UUID says so.
     pub(crate) fn valued(value: &str, wall_micros: u64, random: u128) -> Self {
-        let [_, _, _, _, _, _, random @ ..] = random.to_be_bytes();
-        let id = uuid::Builder::from_unix_timestamp_millis(wall_micros / 1000, &random);
+        let id = dated_id(wall_micros, random);
         Self::of(value, id.with_version(uuid::Version::Custom).into_uuid())
     }
 
@@ -138,6 +133,11 @@ impl Token {
     pub(crate) fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
+}
+
+fn dated_id(wall_micros: u64, random: u128) -> uuid::Builder {
+    let [_, _, _, _, _, _, random @ ..] = random.to_be_bytes();
+    uuid::Builder::from_unix_timestamp_millis(wall_micros / 1000, &random)
 }
 
 impl fmt::Debug for Token {

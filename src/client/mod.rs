@@ -379,7 +379,7 @@ impl Redlock {
                 tokio::time::sleep(READY_LOOK).await;
             }
         };
-        self.coordinator.with_timers(ready).await
+        nodes.with_timers(ready).await
     }
 
     /// Counters of this client since it was connected. Sends nothing and acquires no lock.
@@ -408,8 +408,8 @@ impl Redlock {
     ///
     /// Cancel safe; the key that is written is no lock, and expires within a second.
     pub async fn survey(&self) -> Vec<NodeSurvey> {
-        let coordinator = &self.coordinator;
-        coordinator.with_timers(coordinator.nodes.survey()).await
+        let nodes = &self.coordinator.nodes;
+        nodes.with_timers(nodes.survey()).await
     }
 
     /// Whether this machine's clock is near enough to those of the nodes for a lock with a fencing token.
@@ -423,11 +423,9 @@ impl Redlock {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn check_clock(&self) -> Result<(), LockError> {
-        self.coordinator.observed().await;
-        let coordinator = &self.coordinator;
-        coordinator
-            .with_timers(coordinator.tokens.check_clock())
-            .await
+        let Coordinator { nodes, tokens, .. } = &*self.coordinator;
+        nodes.observed().await;
+        nodes.with_timers(tokens.check_clock()).await
     }
 
     /// The longest `max_ttl` of all clients, as far as this client knows, and 20 s at most. Only clients of an
@@ -451,12 +449,8 @@ impl Redlock {
     /// Cancel safe; nothing is changed.
     pub async fn inspect(&self, name: impl AsRef<str>) -> Result<Inspection, SettingsError> {
         self.coordinator.settings().check_runtime()?;
-        let key = self.coordinator.settings().resource(name.as_ref())?;
-        Ok(self
-            .coordinator
-            .nodes
-            .inspect(Claim::Exclusive { key })
-            .await)
+        let claim = self.coordinator.settings().exclusive(name.as_ref())?;
+        Ok(self.coordinator.nodes.inspect(claim).await)
     }
 
     /// Says who holds a lock, and `None` if nobody does. If several readers hold it, the answer is the one
@@ -472,7 +466,7 @@ impl Redlock {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn holder(&self, name: impl AsRef<str>) -> Result<Option<Holder>, LockError> {
-        self.coordinator.observed().await;
+        self.coordinator.nodes.observed().await;
         let seen = self.inspect(name).await?;
         match seen.state() {
             LockState::Held(holder) => Ok(Some(holder)),
@@ -497,10 +491,7 @@ impl Redlock {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn search(&self, beginning: impl AsRef<str>) -> Vec<NodeResult<BTreeSet<String>>> {
-        let coordinator = &self.coordinator;
-        coordinator
-            .with_timers(coordinator.nodes.names(beginning.as_ref()))
-            .await
+        self.coordinator.nodes.names(beginning.as_ref()).await
     }
 
     /// Asks every node which clients of this library are connected to it: program, process and host of each,
@@ -511,8 +502,7 @@ impl Redlock {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn clients(&self) -> Vec<NodeResult<BTreeSet<String>>> {
-        let coordinator = &self.coordinator;
-        coordinator.with_timers(coordinator.nodes.clients()).await
+        self.coordinator.nodes.clients().await
     }
 
     /// Asks every node who holds the permits of a semaphore. Returns one [`Inspection`] for each slot, in the
@@ -557,8 +547,8 @@ impl Redlock {
         &self,
         name: impl AsRef<str>,
     ) -> Result<Vec<NodeResult<Removal>>, SettingsError> {
-        let key = self.coordinator.settings().resource(name.as_ref())?;
-        self.remove(&Claim::Exclusive { key }, |_| true).await
+        let claim = self.coordinator.settings().exclusive(name.as_ref())?;
+        self.remove(&claim, |_| true).await
     }
 
     /// As [`dangerous_break`](Redlock::dangerous_break), for the readers of a lock: on each node the 64 that
@@ -663,10 +653,7 @@ impl Redlock {
     ///
     /// When the future is dropped, only some nodes may have been declared new.
     pub async fn dangerous_declare_new(&self) -> Vec<NodeResult<Declared>> {
-        let coordinator = &self.coordinator;
-        coordinator
-            .with_timers(coordinator.nodes.declare_new())
-            .await
+        self.coordinator.nodes.declare_new().await
     }
 
     /// Deletes what clients have announced to the nodes: which nodes and quorum each client uses, and its
@@ -683,10 +670,7 @@ impl Redlock {
     ///
     /// When the future is dropped, only some nodes may have forgotten their clients.
     pub async fn dangerous_forget_clients(&self) -> Vec<NodeResult<()>> {
-        let coordinator = &self.coordinator;
-        coordinator
-            .with_timers(coordinator.nodes.forget_clients())
-            .await
+        self.coordinator.nodes.forget_clients().await
     }
 
     /// Refuses further locks, ends all waits, releases all held locks, and waits until the nodes have
@@ -806,7 +790,7 @@ impl Settings {
         network: &(dyn Network + Sync),
     ) -> Redlock {
         let redlock = self.start(ambient, network);
-        redlock.coordinator.observed().await;
+        redlock.coordinator.nodes.observed().await;
         redlock
     }
 

@@ -74,9 +74,7 @@ impl Redlock {
     ///
     /// [`SettingsError::Resource`] when the name breaks these rules.
     pub fn token_lock(&self, name: impl AsRef<str>) -> Result<TokenLock, SettingsError> {
-        let claim = Claim::Exclusive {
-            key: self.coordinator.settings().resource(name.as_ref())?,
-        };
+        let claim = self.coordinator.settings().exclusive(name.as_ref())?;
         Ok(TokenLock {
             coordinator: Arc::clone(&self.coordinator),
             claim,
@@ -113,7 +111,7 @@ impl TokenLock {
             format_args!("at most {VALUE_BYTES_MAX} bytes"),
         )?;
         let request = self.request(value, ttl)?;
-        self.coordinator.observed().await;
+        self.coordinator.nodes.observed().await;
         let nodes = &self.coordinator.nodes;
         let began = nodes.now();
         let mut give_up = began + settings.node_timeout() * PATIENCE;
@@ -220,7 +218,7 @@ impl TokenLock {
     ) -> Result<(), ExtendError> {
         self.coordinator.settings().check_runtime()?;
         let terms = self.terms(ttl)?;
-        self.coordinator.observed().await;
+        self.coordinator.nodes.observed().await;
         self.keys(token).extend(terms, how).await
     }
 
@@ -234,9 +232,9 @@ impl TokenLock {
     ///
     /// When the future is dropped, the release continues in the background.
     pub async fn release(&self, token: &str) -> Result<Released, ReleaseError> {
-        self.coordinator.connected().await;
+        self.coordinator.nodes.connected().await;
         let keys = self.keys(Token::stored(token));
-        self.coordinator.with_timers(keys.release()).await
+        self.coordinator.nodes.with_timers(keys.release()).await
     }
 
     /// As [`release`](Self::release), for whoever knows the value with which the lock was
@@ -251,10 +249,10 @@ impl TokenLock {
     ///
     /// When the future is dropped, some nodes may have released the lock.
     pub async fn release_of_value(&self, value: &str) -> Result<Released, ReleaseError> {
-        self.coordinator.connected().await;
+        self.coordinator.nodes.connected().await;
         let keys = self.keys(Token::any_of(value));
         let released = keys.release_of_value();
-        self.coordinator.with_timers(released).await
+        self.coordinator.nodes.with_timers(released).await
     }
 
     fn keys(&self, token: Token) -> TokenKeys<'_> {
@@ -272,10 +270,10 @@ impl TokenLock {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn holder(&self) -> LockState {
-        self.coordinator.observed().await;
+        self.coordinator.nodes.observed().await;
         let limit = self.coordinator.settings().node_timeout() * PATIENCE;
         let holder = self.coordinator.nodes.holder(self.claim.clone(), limit);
-        self.coordinator.with_timers(holder).await
+        self.coordinator.nodes.with_timers(holder).await
     }
 
     /// For how long a holder may count on the lock: what is left on the nodes, less what [`take`](Self::take)

@@ -11,13 +11,13 @@ use tracing::{Instrument as _, debug};
 use super::Coordinator;
 use super::denials::{Again, AttemptFailure, any_slot, failure, owners_disagree, to_notify};
 use super::held::{HeldLease, handle_acquired};
-use crate::clock::Alarm;
+use crate::clock::Sleeper;
 use crate::config::{Keep, LeaseTerms};
 use crate::error::{LockError, NodeVote};
 use crate::node::{Acquired, Denial, acquire as acquire_keys, raise_fence};
 use crate::nodes::{Acquiring, Fanout, Nodes, vote_of};
 use crate::protocol::{Attempt, Decision, Fence, Next, NodeSet, Retry, Round, RoundFailure};
-use crate::types::{Claim, FencingToken, Moment, Notifies, Token, leader_label};
+use crate::types::{Claim, FencingToken, Moment, Notifies, Timer as _, Token, leader_label};
 
 /// How many slots of a semaphore one attempt tries in a row. A second try at a slot that was said to be free
 /// fails only if another client is faster.
@@ -180,7 +180,7 @@ async fn win(
         match next {
             Next::Held => return Ok(()),
             Next::Wait(until) => {
-                let mut alarm = Alarm::new(Arc::clone(&nodes.ambient));
+                let mut alarm = Sleeper::new(Arc::clone(&nodes.ambient));
                 poll_fn(|cx| alarm.poll_reached(until, cx)).await;
             }
             Next::Raise(holders) => raise_tokens(lease, holders).await?,
@@ -256,7 +256,7 @@ async fn await_votes(
             if let Ok(Acquired::Denied(denial)) = reply {
                 denials.push(denial);
             }
-        } else if round.decision() != Decision::Pending {
+        } else if !round.is_pending() {
             return round;
         } else if limit == attempt.limit || round.is_answered() {
             fanout.handle_timeout(limit);

@@ -22,7 +22,7 @@ impl HeldLease {
     /// When the future is dropped, the old deadline stands. Nodes may have extended the key, which does no
     /// harm.
     pub(crate) async fn extend(self: &Arc<Self>, ttl: Ttl) -> Result<(), ExtendError> {
-        self.coordinator.observed().await;
+        self.coordinator.nodes.observed().await;
         let nodes = &self.coordinator.nodes;
         let claim = self.claim();
         let ttl = self.lock().hold.allowed(ttl, nodes.now());
@@ -67,7 +67,7 @@ impl HeldLease {
         // For the rest of the lease: the deadline stays, and a node whose grant came too late to be counted
         // counts from now on.
         let extended = self.extend(Ttl::from_duration(self.remaining().max(Ttl::MIN)));
-        let _ = self.coordinator.with_timers(extended).await;
+        let _ = self.coordinator.nodes.with_timers(extended).await;
         self.coordinator
             .queues
             .change(|local| local.handle_readable(&key));

@@ -164,7 +164,7 @@ impl Client {
         }
         self.roused.store(now.as_nanos(), Ordering::Relaxed);
         let roused = Arc::clone(&self.roused);
-        spawn_on(&coordinator.runtime, async move {
+        spawn_on(&coordinator.nodes.runtime, async move {
             roused.store(0, Ordering::Relaxed);
         });
         Duration::ZERO

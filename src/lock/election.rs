@@ -11,7 +11,7 @@ use super::run::until_lost;
 use crate::config::{Fencing, check};
 use crate::error::{LockError, SettingsError};
 use crate::lease::Coordinator;
-use crate::types::{Claim, FencingToken};
+use crate::types::FencingToken;
 
 /// Longest value of a leader in bytes: it is part of the leader's token, and so of each of its commands.
 const VALUE_BYTES_MAX: usize = 256;
@@ -42,9 +42,7 @@ impl Election {
         let has_terms = settings.values.fencing == Fencing::On;
         let bound = "true for an election, whose terms are tokens";
         check("fencing", has_terms, has_terms, bound)?;
-        let claim = Claim::Exclusive {
-            key: settings.resource(name)?,
-        };
+        let claim = settings.exclusive(name)?;
         let owner = Arc::clone(&settings.owner);
         let mut locking = Locking::new(coordinator, claim);
         locking.leads_as = Some(owner);
@@ -188,9 +186,8 @@ impl Election {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn leader(&self) -> LeaderState {
-        let coordinator = &self.locking.coordinator;
-        let seen = coordinator.nodes.inspect(self.locking.claim.clone());
-        let seen = coordinator.with_timers(seen).await;
+        let nodes = &self.locking.coordinator.nodes;
+        let seen = nodes.inspect(self.locking.claim.clone()).await;
         LeaderState::of(seen.holders(), seen.silent(), seen.values())
     }
 

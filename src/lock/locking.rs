@@ -110,7 +110,7 @@ impl Locking {
     /// Returns when the nodes can be asked. Fails without a runtime, and after a fork.
     async fn connected(&self) -> Result<(), LockError> {
         self.coordinator.settings().check_runtime()?;
-        self.coordinator.observed().await;
+        self.coordinator.nodes.observed().await;
         Ok(())
     }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::locking::{Locking, lock_methods};
 use crate::error::SettingsError;
 use crate::lease::Coordinator;
-use crate::types::Claim;
 
 /// A named lock that one owner at a time can hold. [`Redlock::mutex`](crate::Redlock::mutex) makes one; cheap
 /// to make and to clone.
@@ -19,9 +18,7 @@ pub struct Mutex {
 
 impl Mutex {
     pub(crate) fn new(coordinator: Arc<Coordinator>, name: &str) -> Result<Self, SettingsError> {
-        let claim = Claim::Exclusive {
-            key: coordinator.settings().resource(name)?,
-        };
+        let claim = coordinator.settings().exclusive(name)?;
         Ok(Self {
             locking: Locking::new(coordinator, claim),
         })

@@ -7,7 +7,6 @@ use super::guard::is_a_guard;
 use super::locking::{Locking, lock_settings};
 use crate::error::{LockError, SettingsError};
 use crate::lease::Coordinator;
-use crate::types::Claim;
 
 /// A named lock that any number of readers, or one writer, can hold.
 /// [`Redlock::rwlock`](crate::Redlock::rwlock) makes one; cheap to make and to clone.
@@ -39,9 +38,7 @@ lock_settings!(RwLock);
 
 impl RwLock {
     pub(crate) fn new(coordinator: Arc<Coordinator>, name: &str) -> Result<Self, SettingsError> {
-        let claim = Claim::Exclusive {
-            key: coordinator.settings().resource(name)?,
-        };
+        let claim = coordinator.settings().exclusive(name)?;
         Ok(Self {
             locking: Locking::new(coordinator, claim),
         })

@@ -51,7 +51,7 @@ impl Nodes {
         ask: impl Fn(Arc<Link>) -> F,
     ) -> Vec<NodeResult<T>> {
         let ask = &ask;
-        join_all(self.ids().map(|node| async move {
+        let all = join_all(self.ids().map(|node| async move {
             let node = self.node(node);
             node.tried().await;
             NodeResult {
@@ -61,7 +61,7 @@ impl Nodes {
                     Err(failure) => Err(failure),
                 },
             }
-        }))
-        .await
+        }));
+        self.with_timers(all).await
     }
 }

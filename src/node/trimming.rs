@@ -1,6 +1,7 @@
 //! Removes the fencing tokens of resources that have not been locked for long, in steps so small that they delay nobody.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -35,12 +36,12 @@ pub(crate) struct Trimming {
 }
 
 impl Trimming {
-    pub(crate) fn new(retention: Duration, max_clock_skew: Duration) -> Self {
-        Self {
+    pub(crate) fn new(retention: Duration, max_clock_skew: Duration) -> Arc<Self> {
+        Arc::new(Self {
             retention,
             max_clock_skew,
             is_behind: AtomicBool::new(false),
-        }
+        })
     }
 
     /// One step, by a wall clock that a quorum of nodes has confirmed.

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Member, Roster};
-use crate::protocol::{Announced, Purpose, Record};
+use crate::protocol::{Announced, Record};
 use crate::types::{Guarding, Moment, NodeId};
 
 /// In the place of the time of the last use, while the client dozes.
@@ -49,35 +49,31 @@ impl Roster {
 
     /// An observation of `node` is due, while the client holds no lock and waits for none. Returns whether it is left out.
     pub(crate) fn leaves_out(&self, node: NodeId, now: Moment) -> bool {
-        let mut leaves_out = false;
-        self.members.change_if(|members| {
+        self.members.note(|members| {
             let known = members[node.0].up();
             let may = known.is_some_and(|known| now < self.announced().dozes_until(known));
-            leaves_out = may && self.doze(members, now);
+            let leaves_out = may && self.doze(members, now);
             if leaves_out {
                 members[node.0].kept_by = KeptBy::Another;
             }
-            false
-        });
-        leaves_out
+            leaves_out
+        })
     }
 
     /// Whether a client that dozes reads the record of `node` now. The connected nodes take turns, because a client that has
     /// gone is missed on each of them.
     pub(crate) fn takes_turn(&self, node: NodeId, now: Moment) -> bool {
-        let mut takes_turn = false;
-        self.members.change_if(|members| {
+        self.members.note(|members| {
             let connected = members.iter().filter(|member| member.up().is_some());
             let reads: Vec<_> = connected.map(Member::last_read).collect();
             let is_next = reads.iter().min() == Some(&members[node.0].last_read());
             let pause = self.announced().pause();
-            takes_turn = is_next && reads.iter().all(|read| *read + pause <= now);
+            let takes_turn = is_next && reads.iter().all(|read| *read + pause <= now);
             if takes_turn {
                 members[node.0].read = now;
             }
-            false
-        });
-        takes_turn
+            takes_turn
+        })
     }
 
     /// Whether the client's view of `node` may be old, because it leaves the observations to another client.
@@ -114,10 +110,8 @@ impl Roster {
         let may_doze = self.guard.guarding == Guarding::On && !self.terms.only_looks;
         let is_idle = Moment::from_nanos(used) + self.guard.max_ttl.as_duration() < now;
         let mut connected = members.iter().filter(|member| member.up().is_some());
-        let is_all_well = connected.all(|member| {
-            let standing = &member.standings[Purpose::Grant as usize];
-            member.kept_by == KeptBy::Both && standing.counts.contains(&now)
-        });
+        let is_all_well =
+            connected.all(|member| member.kept_by == KeptBy::Both && member.votes(now));
         if !may_doze || !is_idle || !is_all_well || self.clocks.gains.are_any(now) {
             return false;
         }

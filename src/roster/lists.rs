@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use super::{Member, Roster};
+use super::{Member, Roster, those};
 use crate::protocol::{
     ChangeProgress, Holders, ListQuorum, ListUse, NamedNodes, NodeList, NodeSet, NodeView, Record,
     span, taken_over, whole_of,
@@ -151,11 +151,12 @@ impl Roster {
 
     /// Whether a quorum of the present list, by their records, excludes clients that use it alone.
     pub(super) fn is_present_closed(&self, members: &[Member], list: &NamedNodes) -> bool {
-        let closed = members.iter().enumerate().filter(|(_, member)| {
-            let known = member.known.as_ref();
-            known.is_some_and(|known| known.has_closed(list))
+        let closed = those(members, |member| {
+            member
+                .known
+                .as_ref()
+                .is_some_and(|known| known.has_closed(list))
         });
-        let closed = closed.map(|(i, _)| NodeId(i)).collect();
         self.quorum.present().is_met_by(closed)
     }
 
@@ -277,80 +278,5 @@ fn time_since(at: u64, now: u64) -> Duration {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::protocol::{ClockReading, Drift, Observation, Quorum, QuorumSize, RestartGuard};
-    use crate::roster::{Clocks, Terms};
-    use crate::types::{Eviction, NewNodes, Ttl};
-
-    fn client_of_three() -> Roster {
-        let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
-        let terms = Terms {
-            retention: 0,
-            only_looks: false,
-            new_nodes: NewNodes::Free,
-        };
-        let guard = RestartGuard {
-            guarding: Guarding::On,
-            clock_drift_factor: Drift::USUAL.factor,
-            eviction: Eviction::Refused,
-            max_ttl: Ttl::default(),
-            are_here: true,
-        };
-        let clocks = Clocks::new(Guarding::On, Drift::USUAL, guard.max_ttl, quorum, || ());
-        let names = ["a", "b", "c"].map(Into::into).to_vec();
-        Roster::new(names, quorum, terms, guard, Moment::default(), clocks)
-    }
-
-    /// Observes the node, which has lost its record unless that has this id.
-    fn observe(roster: &Roster, node: usize, id: &str) {
-        let reading = ClockReading::at(Moment::default(), 0);
-        let known = roster.known().swap_remove(node);
-        let old = known.as_ref().map(|known| &*known.record);
-        let old = old.filter(|record| record.id == id);
-        let look = Observation {
-            new_id: id.to_owned(),
-            ..roster.announcement(NodeId(node), old, reading)
-        };
-        let seen = NodeView::new(Record::after(old, &look), reading, look.list.clone());
-        roster.handle_observed(NodeId(node), seen, &look);
-    }
-
-    /// All nodes are flushed. The client announces `2 of b c x` to the first, and then meets `y` and `z`. The bug: it told
-    /// the first node that it had left `2 of c x y`, and `2 of b c x` looked like the list of another client.
-    #[test]
-    fn a_node_learns_that_the_list_is_left_which_it_was_told() {
-        let roster = client_of_three();
-        let before = [(0, "a"), (1, "b"), (2, "c")];
-        let after = [(0, "x"), (0, "x"), (1, "y"), (2, "z"), (0, "x")];
-        for (node, id) in before.into_iter().chain(after) {
-            observe(&roster, node, id);
-        }
-        let lists = roster.lists(NodeId(0));
-        assert!(lists.iter().any(|list| list.list == "2 of b c x"));
-        assert!(lists.iter().all(|list| !list.misses_ours), "{lists:#?}");
-    }
-
-    /// The bug: after a `FLUSHALL` on all nodes, "another client uses other nodes" until the list that a client had
-    /// announced before it knew their new ids was over.
-    #[test]
-    fn a_list_without_the_node_is_that_of_its_former_id() {
-        let misses = |list: &str| {
-            let record = Record {
-                id: "a".to_owned(),
-                ..Record::default()
-            };
-            let reading = ClockReading::at(Moment::default(), 0);
-            let known = NodeView::new(record, reading, "2 of a b c");
-            let used = ListUse {
-                first: 0,
-                last: 0,
-                is_left: false,
-                progress: ChangeProgress::Begun,
-            };
-            list_in_use(&list.into(), used, &"2 of a b c".into(), &known).misses_ours
-        };
-        assert!(misses("2 of a x y"), "a client with other nodes");
-        assert!(!misses("2 of x y z"));
-    }
-}
+#[path = "lists_tests.rs"]
+pub(super) mod tests;

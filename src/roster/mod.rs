@@ -67,6 +67,11 @@ struct Member {
     was_down: bool,
 }
 
+fn those(members: &[Member], is_one: impl Fn(&Member) -> bool) -> NodeSet {
+    let nodes = (0..members.len()).map(NodeId);
+    nodes.filter(|node| is_one(&members[node.0])).collect()
+}
+
 fn wall_clocks(members: &[Member], now: Moment) -> impl Iterator<Item = (NodeId, u64)> {
     let members = members.iter().enumerate();
     members.filter_map(move |(i, member)| Some((NodeId(i), member.up()?.wall_micros(now))))
@@ -136,16 +141,14 @@ impl Roster {
     /// The nodes that have loaded older data since `at`, in microseconds since 1970. A key from before may have been
     /// released since, and be back.
     pub(crate) fn rolled_back_since(&self, at: u64) -> NodeSet {
-        let mut rolled_back = NodeSet::EMPTY;
-        for (i, known) in self.known().into_iter().enumerate() {
-            if let Some(NodeView { record, .. }) = known
-                && record.broken_by == MemoryBreak::RolledBack
-                && at <= record.memory_since
-            {
-                rolled_back.insert(NodeId(i));
-            }
-        }
-        rolled_back
+        self.members.with(|members| {
+            those(members, |member| {
+                let record = member.known.as_ref().map(|known| &known.record);
+                record.is_some_and(|record| {
+                    record.broken_by == MemoryBreak::RolledBack && at <= record.memory_since
+                })
+            })
+        })
     }
 
     /// The random id that `node` gave itself; empty until the node has been met.
@@ -180,17 +183,10 @@ impl Roster {
             return false;
         }
         self.members.with(|members| {
-            let are_enough = |is_one: &dyn Fn(&Member) -> bool| {
-                let all = self.quorum.all().iter();
-                let nodes = all.filter(|node| is_one(&members[node.0]));
-                self.quorum.is_met_by(nodes.collect())
-            };
-            let votes = |member: &Member| {
-                let standing = &member.standings[Purpose::Grant as usize];
-                standing.counts.contains(&now)
-            };
-            !are_enough(&votes)
-                && are_enough(&|member| member.up().is_some())
+            let connected = those(members, |member| member.up().is_some());
+            let voting = those(members, |member| member.votes(now));
+            !self.quorum.is_met_by(voting)
+                && self.quorum.is_met_by(connected)
                 && self.outdated_at(members) < now
         })
     }
@@ -457,6 +453,13 @@ impl Member {
 
     fn id(&self) -> &str {
         self.known.as_ref().map_or("", |known| &known.record.id)
+    }
+
+    /// Whether the node's grants count.
+    fn votes(&self, now: Moment) -> bool {
+        self.standings[Purpose::Grant as usize]
+            .counts
+            .contains(&now)
     }
 
     /// The last observation of a connected node.

@@ -2,10 +2,10 @@
 
 use shuttle::thread;
 
+use super::lists::tests::client_of_three;
 use super::*;
 use crate::proof::schedules::explore;
-use crate::protocol::{Drift, PeerClock, QuorumSize};
-use crate::types::{Eviction, Guarding};
+use crate::protocol::PeerClock;
 
 const TTL: Ttl = Ttl::from_millis(20_000);
 const NOW: Moment = Moment::from_nanos(1_000_000_000_000);
@@ -13,26 +13,6 @@ const NOW: Moment = Moment::from_nanos(1_000_000_000_000);
 const CLOCK: u64 = 5_000_000_000;
 /// In microseconds.
 const STEP: u64 = 50_000_000;
-
-/// A client that has not met its three nodes.
-fn newcomer() -> Roster {
-    let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
-    let terms = Terms {
-        retention: 0,
-        only_looks: false,
-        new_nodes: NewNodes::Free,
-    };
-    let guard = RestartGuard {
-        guarding: Guarding::On,
-        clock_drift_factor: Drift::USUAL.factor,
-        eviction: Eviction::Refused,
-        max_ttl: TTL,
-        are_here: true,
-    };
-    let clocks = Clocks::new(Guarding::On, Drift::USUAL, TTL, quorum, || ());
-    let names = ["a", "b", "c"].map(Arc::from).to_vec();
-    Roster::new(names, quorum, terms, guard, NOW, clocks)
-}
 
 /// Other clients have written that all clocks are alike.
 fn look(roster: &Roster, node: usize) {
@@ -58,7 +38,7 @@ fn look(roster: &Roster, node: usize) {
 #[test]
 fn what_all_nodes_tell_is_seen_when_they_are_met_at_once() {
     explore(|| {
-        let roster = Arc::new(newcomer());
+        let roster = Arc::new(client_of_three(TTL, NOW));
         let looks = [0, 1, 2].map(|node| {
             let roster = Arc::clone(&roster);
             thread::spawn(move || look(&roster, node))
@@ -76,7 +56,7 @@ fn what_all_nodes_tell_is_seen_when_they_are_met_at_once() {
 #[test]
 fn a_grant_heeds_a_gain_that_another_reading_has_shown() {
     explore(|| {
-        let roster = Arc::new(newcomer());
+        let roster = Arc::new(client_of_three(TTL, NOW));
         roster.handle_reading(NodeId(0), ClockReading::at(NOW, CLOCK));
         let readings = [1, 2].map(|millis| {
             let roster = Arc::clone(&roster);

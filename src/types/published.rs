@@ -1,6 +1,7 @@
 //! A value that tasks read, and whose changes they wait for.
 
 use std::fmt;
+use std::ops::DerefMut;
 use std::pin::pin;
 use std::sync::PoisonError;
 
@@ -47,7 +48,7 @@ impl<T> Published<T> {
     /// Changes the value, and wakes whoever waits if `change` returns true. Returns what `change` returns.
     pub(crate) fn change_if(&self, change: impl FnOnce(&mut T) -> bool) -> bool {
         let is_changed = {
-            let mut locked = self.value.write().unwrap_or_else(PoisonError::into_inner);
+            let mut locked = self.write();
             let is_changed = change(&mut locked.value);
             locked.version += u64::from(is_changed);
             is_changed
@@ -56,6 +57,11 @@ impl<T> Published<T> {
             self.changed.notify_waiters();
         }
         is_changed
+    }
+
+    /// Changes the value in a way that nobody waits for.
+    pub(crate) fn note<R>(&self, note: impl FnOnce(&mut T) -> R) -> R {
+        note(&mut self.write().value)
     }
 
     /// Returns when `condition` holds; at once if it does already. Cancel safe.
@@ -84,6 +90,10 @@ impl<T> Published<T> {
             changed.as_mut().await;
             changed.set(self.changed.notified());
         }
+    }
+
+    fn write(&self) -> impl DerefMut<Target = Versioned<T>> {
+        self.value.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> RwLockReadGuard<'_, Versioned<T>> {

@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use super::clock_history::{ClockReading, ClockRule};
 use super::quarantine::NodeView;
-use super::record::micros;
 use crate::protocol::{NodeSet, Quorum};
-use crate::types::NodeId;
+use crate::types::{NodeId, micros};
 
 /// How far a node's clock was ahead of another node's, in microseconds: at least `least` and at most `most`.
 /// Measured at `at` of the node's clock.

@@ -16,8 +16,8 @@ use std::time::Duration;
 use super::intervals::observe_every;
 use super::node_list::ChangeProgress;
 use super::quarantine::NodeView;
-use super::record::{Record, micros};
-use crate::types::{Moment, Ttl};
+use super::record::Record;
+use crate::types::{Moment, Ttl, micros};
 
 /// For how many observation intervals the announcement of another client shows that this client is still there.
 const FRESH_FOR: u32 = 2;

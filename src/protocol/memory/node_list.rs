@@ -16,7 +16,8 @@ use std::fmt;
 use std::iter;
 use std::time::Duration;
 
-use super::record::{Observation, Record, is_due, limit, micros};
+use super::record::{Observation, Record, is_due, limit};
+use crate::types::micros;
 
 /// The number of node lists that a record remembers. More than a few lists in use are a mistake of the
 /// operators.

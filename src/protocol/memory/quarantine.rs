@@ -16,8 +16,8 @@ use std::time::Duration;
 use super::clock_history::ClockReading;
 use super::intervals::{MARGIN, announced_late, observation_lasts, observe_every, span, used_for};
 use super::node_list::{ChangeProgress, ListRefusal, ListUse, NamedNodes, bar};
-use super::record::{MemoryBreak, Record, RecordChange, micros};
-use crate::types::{Eviction, Guarding, Moment, Persistence, QuarantineCause, Ttl};
+use super::record::{MemoryBreak, Record, RecordChange};
+use crate::types::{Eviction, Guarding, Moment, Persistence, QuarantineCause, Ttl, micros};
 
 /// Whether nodes that may have forgotten locks are quarantined, and by which settings.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -25,7 +25,7 @@ use std::time::Duration;
 use super::clock_peers::PeerClock;
 use super::intervals::{ANNOUNCED_LATE_MAX, observe_every, span, used_for};
 use super::node_list::{ListUse, NamedNodes};
-use crate::types::Ttl;
+use crate::types::{Ttl, micros};
 
 /// The number of earlier processes that a record remembers. A node that has been observed in more processes
 /// since another node's record met it looks rolled back, and is quarantined without need.
@@ -464,10 +464,6 @@ pub(super) fn limit<K: Clone + Ord, V, R: Ord>(
 /// node with `appendfsync always` one sync.
 pub(super) fn is_due(last: u64, look: &Observation<'_>) -> bool {
     look.now - last >= micros(observe_every(look.max_ttl) / 2)
-}
-
-pub(super) fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -78,6 +78,15 @@ impl Round {
         }
     }
 
+    pub(crate) fn is_pending(&self) -> bool {
+        self.decision() == Decision::Pending
+    }
+
+    /// Whether neither a quorum has our keys, nor the lock is [denied](Self::is_denied).
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.decision() != Decision::Won && !self.is_denied()
+    }
+
     /// Whether enough nodes for a quorum have answered, whatever they say.
     pub(crate) fn is_answered(&self) -> bool {
         self.quorum.is_met_by(self.granted.union(self.denied))

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::types::nanos;
+
 /// The first in line [looks](super::looks) again after this time at the latest.
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -135,8 +137,7 @@ impl Default for Retry {
 /// A duration uniform between zero and `limit`. A limit of zero is valid; rslock panics on an empty range. A
 /// limit beyond 584 years counts as 584 years.
 fn scale(limit: Duration, random: u64) -> Duration {
-    let nanos = u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX);
-    let share = (u128::from(nanos) * u128::from(random)) >> 64;
+    let share = (u128::from(nanos(limit)) * u128::from(random)) >> 64;
     Duration::from_nanos(u64::try_from(share).unwrap_or(u64::MAX))
 }
 
