@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU32;
 use redis::ProtocolVersion;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::bytes::{Activity, CLUSTER, WatchedStream};
+use super::bytes::{CLUSTER, WatchedStream};
 use super::facts::not_standalone;
 use super::finding::{Certificate, MemberOfCluster, Opened, TaggedStream, log_in};
 use super::reconnect::Peer;
@@ -43,7 +43,6 @@ pub(super) enum Step {
 pub(super) struct Dialed {
     pub(super) connection: Wire,
     pub(super) driver: AbortOnDropHandle<()>,
-    pub(super) activity: Arc<Activity>,
     pub(super) certificates: Vec<Certificate>,
     pub(super) protocol: ProtocolVersion,
     is_member: bool,
@@ -144,11 +143,11 @@ impl Dialer {
             certificates,
         } = opened?;
         let mut stream = WatchedStream::new(stream);
-        let activity = Arc::clone(stream.activity());
         let greeting = log_in(&mut stream, protocol, login, self.config.db);
         let is_member = self.unless_superseded(greeting).await;
         // The stream's own fault is more precise.
-        let is_member = is_member.map_err(|failure| activity.fault().unwrap_or(failure))?;
+        let is_member =
+            is_member.map_err(|failure| stream.activity().fault().unwrap_or(failure))?;
         // Before the first name of ours goes out: a script that meets keys of two slots may spoil all scripts
         // of the server.
         if is_member {
@@ -159,7 +158,6 @@ impl Dialer {
         Ok(Dialed {
             connection,
             driver,
-            activity,
             certificates,
             protocol,
             is_member,
