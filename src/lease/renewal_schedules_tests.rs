@@ -6,7 +6,7 @@ use super::*;
 use crate::lease::held::schedules::{NODE, hold, watch};
 use crate::proof::planted::Fault;
 use crate::proof::schedules::{explore, finds_planted, with_client};
-use crate::protocol::{End, NodeSet, Raise};
+use crate::protocol::{End, Raise};
 
 /// The answer to a command that was sent at this time comes as the lease expires, while the holder looks.
 fn expire_beside(answer: fn(Arc<HeldLease>, Moment)) {
@@ -28,24 +28,15 @@ fn expire_beside(answer: fn(Arc<HeldLease>, Moment)) {
 
 fn renewed(lease: Arc<HeldLease>, sent_at: Moment) {
     let batch = Batch {
-        node: NODE,
-        sent_at,
         leases: vec![lease],
         is_shared: false,
-        reply: Ok(vec![KeyReply::Yes]),
     };
-    Work::default().handle_batch(batch);
+    batch.handle_reply(NODE, sent_at, Ok(vec![KeyReply::Yes]));
 }
 
 /// The node has said that it lacks the key, and sets it again.
 fn restored(lease: Arc<HeldLease>, sent_at: Moment) {
-    let restore = Restore {
-        node: NODE,
-        sent_at,
-        lease,
-        reply: Ok(Acquired::Granted(Raise::Off)),
-    };
-    restore.handle();
+    handle_restored(&lease, NODE, sent_at, Ok(Acquired::Granted(Raise::Off)));
 }
 
 /// The bug: an answer that waited for the lock of the lease was handled with the time from before. A lease
