@@ -1,6 +1,7 @@
 //! One address that leads to several masters, as that of a load balancer or of a Kubernetes Service over
 //! several pods.
 
+use futures::future::join_all;
 use redlock_quorum::{NodeFailure, Redlock};
 
 use crate::support::{
@@ -66,4 +67,23 @@ async fn a_second_master_is_noticed_with_the_next_connection() {
         leads_to_several(&redlock)
     };
     eventually(SLACK, "it is noticed", noticed).await;
+}
+
+/// The bug: the client whose turn it was could not look, and the next one had its turn two seconds later.
+#[tokio::test]
+async fn clients_come_at_once_to_a_server_that_refuses_further_connections() {
+    const CLIENTS: usize = 20;
+    let nodes = servers(1);
+    run(
+        &nodes,
+        0,
+        &["CONFIG", "SET", "maxclients", &CLIENTS.to_string()],
+    );
+    let clients = join_all((0..CLIENTS).map(|_| client_of([nodes.url(0)]))).await;
+    let are_up = || {
+        clients
+            .iter()
+            .all(|redlock| redlock.nodes()[0].is_connected())
+    };
+    eventually(SLACK, "all are connected", are_up).await;
 }
