@@ -40,10 +40,9 @@ pub(crate) fn acquire(
         hash: hash(claim),
         reads_clock,
         may_go_again: match precedence {
-            // Its answer is looked at only before its releases are queued, so that these come after a repetition.
+            // Its answer is dropped before its releases are queued, and nothing is repeated after that.
             Precedence::New | Precedence::Due => true,
-            // A lease may have ended when its keeper looks at an answer, and the keys would then be set
-            // behind their release.
+            // The keeper awaits the answer beyond the end of the lease, and the keys would be set behind their release.
             Precedence::Back => false,
         },
         ..SetKeys::default()
