@@ -196,10 +196,16 @@ async fn holders() -> (Idle, Vec<Guard>) {
     (idle, guards)
 }
 
-/// The bug: clients that refused the node kept its record fresh with each attempt to connect, so that the others did not ask.
+/// The bug: clients that allow evictions kept the record fresh, so that the others did not ask for two minutes.
 #[tokio::test(start_paused = true)]
 async fn all_holders_refuse_a_node_that_begins_to_evict() {
     let (idle, _guards) = holders().await;
+    let mut lenient = Vec::new();
+    for client in CLIENTS..4 * CLIENTS {
+        let builder = Crowd::builder().dangerous_allow_eviction();
+        lenient.push(idle.crowd.connect_with(client, builder).await);
+        sleep(WAY).await;
+    }
     idle.crowd.internet.servers()[0].with(|server| {
         server.settings_mut().max_memory = 1 << 30;
         server.settings_mut().max_memory_policy = "allkeys-lru".into();

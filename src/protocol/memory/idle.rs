@@ -25,8 +25,8 @@ const FRESH_FOR: u32 = 2;
 /// interval late. With [`FRESH_FOR`] that is less than the eight intervals after which a list is out of use, so a list keeps
 /// its age when the awake client dies.
 const READS_AFTER: u32 = 4;
-/// After how many intervals a client asks for the facts all the same, also one that dozes: two minutes by default. A record
-/// does not tell every reason for which a node has no vote.
+/// After how many intervals a client that dozes observes the node all the same, and facts are too old for an observation:
+/// two minutes by default. A record does not tell every reason for which a node has no vote.
 const OBSERVES_AFTER: u32 = 48;
 
 /// What a client announces beside its list.

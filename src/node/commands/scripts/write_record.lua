@@ -15,6 +15,7 @@
 --                   that belongs
 --   evicted_keys    how many keys the present process has evicted
 --   evicted         when `evicted_keys` was last observed to have grown
+--   keeps           when the server was last seen to have settings by which it evicts nothing
 --   ttl:MS          how long leases of clients may last: time of the first and of the last announcement. Some clients announce more
 --                   than 20 s, with a mark of their own in the last three digits
 --   list:Q of IDS   a quorum and the nodes that clients use: first and last use, and "left" if a client has stopped
