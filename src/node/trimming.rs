@@ -19,8 +19,6 @@ use crate::types::{internal_key, micros};
 
 /// The longest pause between two steps.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The same for a client that dozes. Another client is awake.
-const PAUSE_WHEN_DOZING: Duration = Duration::from_secs(5 * 60);
 /// The pause after a step that has removed tokens, for each other connection of the server. Many clients together then
 /// remove some 100,000 tokens a second, however many they are.
 const PAUSE_UNIT: Duration = Duration::from_millis(1);
@@ -33,6 +31,8 @@ pub(crate) struct Trimming {
     max_clock_skew: Duration,
     /// Whether the last step has found enough old tokens.
     is_behind: AtomicBool,
+    /// Whether this client has sent new tokens since it last looked.
+    has_added: AtomicBool,
 }
 
 impl Trimming {
@@ -41,6 +41,7 @@ impl Trimming {
             retention,
             max_clock_skew,
             is_behind: AtomicBool::new(false),
+            has_added: AtomicBool::new(false),
         })
     }
 
@@ -58,6 +59,7 @@ impl Trimming {
 
     /// A step that goes out along with new tokens, if the node has old ones.
     pub(super) fn step_along(&self, config: &NodeConfig) -> Option<Part> {
+        self.has_added.store(true, Ordering::Relaxed);
         if !self.is_behind.load(Ordering::Relaxed) {
             return None;
         }
@@ -70,7 +72,8 @@ impl Trimming {
 }
 
 /// Runs one step when the client connects, so that short-lived clients do their share, and then one every ten
-/// seconds, or more often while tokens become old.
+/// seconds, or more often while tokens become old. A client that adds none leaves that to those that do, and to the one
+/// that writes the node's record.
 pub(super) async fn keep_trimming(wire: &Wire, config: &NodeConfig) -> Infallible {
     let Some(trimming) = &config.trimming else {
         return std::future::pending().await;
@@ -94,9 +97,13 @@ pub(super) async fn keep_trimming(wire: &Wire, config: &NodeConfig) -> Infallibl
             let _ = wire.send(shrink_table()).await;
         }
         pause = next_pause(pause, connections);
-        if pause == PAUSE_MAX && connections == 0 && config.roster.dozes() {
-            tokio::time::sleep(PAUSE_WHEN_DOZING).await;
-        } else if !pause.is_zero() {
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+        while pause == PAUSE_MAX
+            && !trimming.has_added.swap(false, Ordering::Relaxed)
+            && config.roster.is_written_by_another(config.node)
+        {
             tokio::time::sleep(pause).await;
         }
     }

@@ -84,6 +84,11 @@ impl Roster {
         })
     }
 
+    /// Whether another client writes the record of `node`, as far as we know.
+    pub(crate) fn is_written_by_another(&self, node: NodeId) -> bool {
+        self.dozes() || self.may_share_facts(node, Duration::ZERO)
+    }
+
     /// See [`Announced::may_share_facts`].
     pub(crate) fn may_share_facts(&self, node: NodeId, age: Duration) -> bool {
         self.members.with(|members| {
