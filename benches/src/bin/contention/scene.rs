@@ -30,6 +30,8 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(2);
 /// The same for queues on nodes that were paused until clients closed their connections: these queues have to
 /// expire.
 const QUEUES_EXPIRE_WITHIN: Duration = Duration::from_secs(11);
+/// Time within which clients reach a node again that was paused.
+const RECONNECTED_WITHIN: Duration = Duration::from_secs(3);
 
 /// Plays all runs, or only the named ones.
 pub(crate) async fn play(only: &[String]) -> Result<ExitCode, Error> {
@@ -124,7 +126,8 @@ impl Stage {
         round_trips.extend(self::round_trips(&redlock).await?);
         self.rate(&sections[..measured], median(round_trips), 0.5);
         self.shares(&sections[..measured]);
-        let bar = 3.0 * NODES as f64 + 5.0;
+        // To each node `SET`, `ZADD`, `ZSCORE` and the release; the rest is the queue's.
+        let bar = 4.0 * NODES as f64 + 5.0;
         self.report
             .figure("commands a section", commands, "", Bound::AtMost(bar));
         self.judge(&sections, SETTLED_WITHIN).await
@@ -167,6 +170,11 @@ impl Stage {
             &format!("{:.0} ms", longest * 1000.0),
         );
         sections.extend(later);
+        // A process that ends before it reaches the nodes again leaves what they carried out late to the TTL.
+        let resumed_at = clock();
+        while seconds(resumed_at, clock()) < RECONNECTED_WITHIN.as_secs_f64() {
+            sections.extend(crew.sections(SECTIONS / 10).await?);
+        }
         sections.extend(crew.stop().await?);
         self.judge(&sections, QUEUES_EXPIRE_WITHIN).await
     }
