@@ -31,7 +31,7 @@ pub(crate) struct Trimming {
     max_clock_skew: Duration,
     /// Whether the last step has found enough old tokens.
     is_behind: AtomicBool,
-    /// Whether this client has sent new tokens since it last looked.
+    /// Whether this client has sent enough new tokens for a step since it last looked.
     has_added: AtomicBool,
 }
 
@@ -72,7 +72,7 @@ impl Trimming {
 }
 
 /// Runs one step when the client connects, so that short-lived clients do their share, and then one every ten
-/// seconds, or more often while tokens become old. A client that adds none leaves that to those that do, and to the one
+/// seconds, or more often while tokens become old. A client that adds few leaves that to those that add many, and to the one
 /// that writes the node's record.
 pub(super) async fn keep_trimming(wire: &Wire, config: &NodeConfig) -> Infallible {
     let Some(trimming) = &config.trimming else {

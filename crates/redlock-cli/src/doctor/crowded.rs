@@ -5,7 +5,7 @@ use redlock_quorum::NodeFacts;
 use super::findings::{Finding, note, problem};
 use crate::surveyed::SurveyedNode;
 
-/// How many clients a node serves: they take a third of its core when all use locks. docs/nodes.md has the costs.
+/// How many clients a node serves: they take its core for a second when all connect at once. docs/nodes.md has the costs.
 const SERVED: u64 = 3000;
 
 pub(super) fn findings(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
