@@ -197,6 +197,8 @@ impl Merger {
             self.expect(Kind::Plain, Shape::OkayOrNil, [(*slot, 1)]);
         }
         self.call_all(&mut sets, |set| set.script.as_ref());
+        // Threads overtake each other, and a reader's token would be refused behind the higher one of another reader.
+        sets.sort_unstable_by_key(|(_, set)| set.fence);
         self.raise(&sets);
         if sets.iter().any(|(_, set)| set.reads_clock) {
             self.bytes.extend_from_slice(b"*1\r\n$4\r\nTIME\r\n");

@@ -279,6 +279,22 @@ async fn a_fencing_token_that_was_not_raised_makes_those_beside_it_stale_once() 
     assert_eq!(taken, [answered(Raise::Stale), answered(Raise::Raised)]);
 }
 
+/// A server would refuse the lower one behind the higher.
+#[tokio::test]
+async fn tokens_of_readers_that_overtook_each_other_go_out_in_order() {
+    let mut node = Node::new();
+    let (claim, token) = (Claim::reader("a"), Token::new("me", 7));
+    let _calls = [6666, 5555].map(|fence| {
+        let (ttl, fence) = (Ttl::from_millis(1000), Some(FencingToken::new(fence)));
+        let command = commands::acquire(&claim, Precedence::New, &token, ttl, fence, true);
+        node.wire.send(command)
+    });
+    let mut received = vec![0; 1 << 16];
+    let length = node.peer.read(&mut received).await.unwrap();
+    let sent = String::from_utf8_lossy(&received[..length]);
+    assert!(sent.find("5555").unwrap() < sent.find("6666").unwrap());
+}
+
 #[tokio::test]
 async fn releases_go_out_again_where_the_node_has_forgotten_their_script() {
     let mut node = Node::new();
