@@ -299,9 +299,11 @@ impl SimServer {
         self.outputs.lock().unwrap().clear();
     }
 
+    /// Where crashes overlap, a process may still run. Its connections end with it.
     pub(super) fn restart(&self, data: Data) {
         let now = self.wall();
         self.with(|server| server.restart(now, data));
+        self.outputs.lock().unwrap().clear();
     }
 
     pub(super) fn is_replica(&self) -> bool {
