@@ -73,11 +73,14 @@ fn planted_bugs_are_found() {
         let wrong = run_all(0..limit, Some(*bug)).wrong;
         let name = format!("{bug:?}");
         match &wrong {
-            Some((seed, outcome)) => println!(
-                "{name:<22} {:>6} seeds: {}",
-                seed + 1,
-                outcome.violations[0]
-            ),
+            Some((seed, outcome)) => {
+                let seeds = seed + 1;
+                println!("{name:<22} {seeds:>6} seeds: {}", outcome.violations[0]);
+                assert!(
+                    run_all(*seed..seeds, None).wrong.is_none(),
+                    "seed {seed} goes wrong without {name} as well"
+                );
+            }
             None => {
                 println!("{name:<22} not found in {limit} seeds");
                 missed.push(*bug);
