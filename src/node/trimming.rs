@@ -72,8 +72,8 @@ impl Trimming {
 }
 
 /// Runs one step when the client connects, so that short-lived clients do their share, and then one every ten
-/// seconds, or more often while tokens become old. A client that adds few leaves that to those that add many, and to the one
-/// that writes the node's record.
+/// seconds, or more often while tokens become old. While none is old, only two kinds of clients go on: those that add
+/// tokens, and the one that writes the node's record.
 pub(super) async fn keep_trimming(wire: &Wire, config: &NodeConfig) -> Infallible {
     let Some(trimming) = &config.trimming else {
         return std::future::pending().await;

@@ -1,6 +1,5 @@
 //! Bytes to and from a server: the stream, Redis' protocol, what its errors mean, and who waits for which reply.
-//! Nothing here knows of locks, fencing
-//! tokens or scripts, nor how the server was found.
+//! Nothing here knows of locks, fencing tokens or scripts, nor how the server was found.
 
 mod calls;
 mod decode;
