@@ -107,6 +107,14 @@ impl Clocks {
             .handle_written(span(longest, self.clock_drift_factor), ahead.collect(), now);
     }
 
+    /// Of the last readings of all nodes.
+    #[cfg(test)]
+    pub(crate) fn longest_round_trip(&self) -> Duration {
+        let readings = self.nodes.iter().filter_map(|node| node.lock().last());
+        let round_trips = readings.map(ClockReading::round_trip);
+        round_trips.max().unwrap_or_default()
+    }
+
     /// Whether as many nodes were asked for their time since then as no quorum can do without.
     #[cfg(test)]
     pub(crate) fn are_read_since(&self, at: Moment) -> bool {

@@ -80,8 +80,15 @@ struct Stands {
     since: Option<Duration>,
     /// How much time the clock has lost, because the whole machine stood still.
     lost: Duration,
-    /// When the machine went on, by its own clock.
-    went_on: Option<Moment>,
+    last: Option<Standstill>,
+}
+
+/// A time in which a machine stood still with its clock.
+#[derive(Clone, Copy)]
+pub(super) struct Standstill {
+    /// By the machine's own clock.
+    pub(super) at: Moment,
+    pub(super) lasted: Duration,
 }
 
 impl ClientAmbient {
@@ -117,13 +124,14 @@ impl ClientAmbient {
         let Some(since) = stands.since.take() else {
             return;
         };
-        stands.went_on = Some(self.0.moment(since - stands.lost));
-        stands.lost += self.0.time.now() - since;
+        let at = self.0.moment(since - stands.lost);
+        let lasted = self.0.time.now() - since;
+        stands.last = Some(Standstill { at, lasted });
+        stands.lost += lasted;
     }
 
-    /// When the machine last stood still, by its own clock.
-    pub(super) fn stood_still(&self) -> Option<Moment> {
-        self.0.stands.lock().unwrap().went_on
+    pub(super) fn last_standstill(&self) -> Option<Standstill> {
+        self.0.stands.lock().unwrap().last
     }
 
     /// Works, except while the process stands still.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use super::clock::{ClientAmbient, TrueTime};
+use super::clock::{ClientAmbient, Standstill, TrueTime};
 use super::locks::{KEYS, Kind, Locked};
 use super::network::{Internet, SimServer};
 use super::outcome::Outcome;
@@ -226,7 +226,9 @@ impl Oracle {
             wrong.extend(held.look(now));
         }
         if self.exclusion == Exclusion::Promised {
-            let knows = |held: &&Held| held.is_valid() && !held.knows_too_little();
+            let knows = |held: &&Held| {
+                held.is_valid() && !held.knows_too_little() && !held.is_in_hidden_time()
+            };
             let valid: Vec<_> = seen.held.values().filter(knows).collect();
             let resources: BTreeSet<_> = valid.iter().flat_map(|held| &held.resources).collect();
             for resource in resources {
@@ -439,7 +441,7 @@ impl Held {
     /// Whether the machine of the holder has stood still, and the holder has not read so many clocks since
     /// that no quorum can do without one of their nodes. docs/safety.md names this limit.
     fn knows_too_little(&self) -> bool {
-        let Some(at) = self.process.ambient.stood_still() else {
+        let Some(Standstill { at, .. }) = self.process.ambient.last_standstill() else {
             return false;
         };
         let lease = self.lease.upgrade();
@@ -447,6 +449,19 @@ impl Held {
             let clocks = &lease.coordinator.nodes.roster.clocks;
             !clocks.are_read_since(at)
         })
+    }
+
+    /// Whether the lease would be over but for a standstill that is shorter than the round trips of two readings. No client
+    /// can tell that from a slow way. docs/safety.md names this limit.
+    fn is_in_hidden_time(&self) -> bool {
+        let ambient = &self.process.ambient;
+        let (Some(Standstill { lasted, .. }), Some(lease)) =
+            (ambient.last_standstill(), self.lease.upgrade())
+        else {
+            return false;
+        };
+        let round_trip = lease.coordinator.nodes.roster.clocks.longest_round_trip();
+        lasted < round_trip * 2 && self.deadline <= ambient.truly_now() + lasted
     }
 
     fn is_valid(&self) -> bool {
