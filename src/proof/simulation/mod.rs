@@ -17,6 +17,7 @@ mod idle;
 mod left;
 mod locks;
 mod members;
+mod names;
 mod network;
 mod oracle;
 mod outcome;
