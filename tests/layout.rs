@@ -70,7 +70,6 @@ fn parts_name_only_what_they_may() {
 /// The files that name each other in a circle, by their directory. No file may join them.
 const CIRCLES: &[(&str, &[&str])] = &[
     ("config", &["nodes", "settings", "sources", "table", "tls"]),
-    ("node::finding", &["tcp", "tls"]),
     (
         "protocol::memory",
         &["clock_peers", "node_list", "quarantine", "record"],

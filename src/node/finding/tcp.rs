@@ -61,7 +61,7 @@ impl Connector for Tcp {
                 #[cfg(feature = "tls")]
                 Transport::Tls(tls) => {
                     let config = (tls.config)().await?;
-                    tls.encrypt(config, self, self.open().await?).await
+                    tls.encrypt(config, &self.host, self.open().await?).await
                 }
             }
         })

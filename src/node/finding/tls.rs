@@ -15,7 +15,6 @@ use tokio_rustls::rustls::{CertificateError, ClientConfig, Error as TlsError, Ro
 
 use super::connector::{Certificate, Opened};
 use super::login::Ask;
-use super::tcp::Tcp;
 use crate::error::{NodeFailure, TlsCause};
 use crate::node::bytes::{Stream, failure};
 
@@ -34,13 +33,12 @@ impl TlsClient {
     pub(super) async fn encrypt(
         &self,
         config: Arc<ClientConfig>,
-        tcp: &Tcp,
+        host: &str,
         stream: TcpStream,
     ) -> Result<Opened, NodeFailure> {
-        let host = &tcp.host;
         let server_name = match &self.server_name {
             Some(name) => name.clone(),
-            None => ServerName::try_from(host.clone()).map_err(|_| NodeFailure::Tls {
+            None => ServerName::try_from(host.to_owned()).map_err(|_| NodeFailure::Tls {
                 cause: TlsCause::WrongName,
                 detail: format!("no certificate can be for {host:?}"),
             })?,
