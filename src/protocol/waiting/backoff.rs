@@ -44,7 +44,7 @@ pub(crate) enum Pause {
 impl Retry {
     /// First come, first served, as far as possible. The waiters of a process form a wait queue. The head of
     /// each wait queue registers in a queue that one of the nodes keeps for the lock. A release notifies the
-    /// first client in that queue. Nobody polls: a lock changes hands in about two round trips between
+    /// first client in that queue, so that a lock changes hands in about two round trips between
     /// processes, and in one within a process.
     ///
     /// The order is not guaranteed: a client that tries for the first time may be faster than the waiters,
