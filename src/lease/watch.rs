@@ -24,6 +24,10 @@ use crate::types::sync::{AtomicU64, Mutex, spawn_on, spawn_thread};
 /// How often the thread looks at the clients.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
+/// For how many clients a renewal begins at each look. A process that is overloaded by thousands of clients is late for all of
+/// them, and a new connection for each would keep it so.
+const CLIENTS_MAX: usize = 8;
+
 /// The thread ends after this time without locks. To start it costs as much as a short lock.
 const IDLE: Duration = Duration::from_secs(60);
 
@@ -81,7 +85,7 @@ async fn look_after_all() {
     let mut all = Vec::new();
     loop {
         all.append(&mut NEWCOMERS.lock().clients);
-        all.retain_mut(Client::look_after);
+        look(&mut all);
         if !all.is_empty() {
             sleep(LOOK_EVERY).await;
         } else if timeout(IDLE, WAKE.notified()).await.is_err() {
@@ -92,6 +96,21 @@ async fn look_after_all() {
             }
         }
     }
+}
+
+/// Looks after each client, and forgets those that need the watch no more.
+fn look(clients: &mut Vec<Client>) {
+    let mut begun = 0;
+    clients.retain_mut(|client| {
+        let Some(late) = client.late() else {
+            return false;
+        };
+        if !late.is_empty() && !client.is_renewing() && begun < CLIENTS_MAX {
+            client.renewing = Some(tokio::spawn(renew_elsewhere(late)));
+            begun += 1;
+        }
+        true
+    });
 }
 
 /// A client that keeps locks.
@@ -112,19 +131,9 @@ impl Client {
         }
     }
 
-    /// Returns whether to look again.
-    fn look_after(&mut self) -> bool {
-        let Some(late) = self.late() else {
-            return false;
-        };
-        let is_renewing = self
-            .renewing
-            .as_ref()
-            .is_some_and(|task| !task.is_finished());
-        if !late.is_empty() && !is_renewing {
-            self.renewing = Some(tokio::spawn(renew_elsewhere(late)));
-        }
-        true
+    fn is_renewing(&self) -> bool {
+        let task = self.renewing.as_ref();
+        task.is_some_and(|task| !task.is_finished())
     }
 
     /// Sees to it that the client's runtime runs. Returns the locks that have to be renewed for it; `None` when the client
