@@ -7,6 +7,7 @@ mod encode;
 pub(super) mod failure;
 mod info;
 mod question;
+mod silence;
 mod stream;
 #[cfg(feature = "tls")]
 mod tls_failure;
@@ -18,5 +19,6 @@ pub(super) use decode::{
 pub(super) use encode::{Argument, push_line, start};
 pub(super) use info::{CLUSTER, Info, MODES};
 pub(super) use question::{Pipeline, Question, Shape};
+pub(super) use silence::Silence;
 pub(crate) use stream::Stream;
 pub(super) use stream::{Activity, WatchedStream};

@@ -1,11 +1,11 @@
 //! A connection against a peer that the tests play.
 
 use std::future::poll_fn;
-use std::time::Duration;
 
 use futures::future::{FutureExt, join};
 use redis::PushKind;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+use tokio::time::sleep;
 
 use super::*;
 use crate::node::bytes::Shape;
@@ -334,4 +334,56 @@ async fn nonsense_ends_the_connection() {
             );
         }
     }
+}
+
+const LIMIT: Duration = Duration::from_secs(1);
+
+#[tokio::test(start_paused = true)]
+async fn a_single_unanswered_write_ends_the_connection_and_silence_after_an_answer_does_not() {
+    let (wire, mut peer) = connected();
+    wire.give_up_after(LIMIT);
+    ask(&wire, &mut peer, "+OK\r\n").await.unwrap();
+    sleep(LIMIT * 100).await;
+    assert!(!is_closed(&wire));
+    let mut call = wire.call(packed("a"), None);
+    sleep(LIMIT * 9 / 10).await;
+    assert!((&mut call).now_or_never().is_none());
+    sleep(LIMIT / 5).await;
+    assert!(call.now_or_never().unwrap().is_err());
+    let fault = wire.activity().fault();
+    assert_eq!(fault, Some(failure::of_hung_connection(LIMIT)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_answers_keep_the_connection_and_their_end_is_noticed_soon() {
+    let (wire, mut peer) = connected();
+    wire.give_up_after(LIMIT);
+    let _calls: Vec<_> = (0..50).map(|_| wire.call(packed("a"), None)).collect();
+    let mut more = Vec::new();
+    for _ in 0..50 {
+        sleep(LIMIT * 9 / 10).await;
+        answer(&mut peer, length("a"), "+OK\r\n").await;
+        more.push(wire.call(packed("a"), None));
+    }
+    assert!(!is_closed(&wire));
+    sleep(LIMIT * 3 / 2).await;
+    assert!(is_closed(&wire));
+}
+
+/// The bug: the driver waited behind thousands of tasks with the answer unread, while another task found the server silent.
+/// After a pause of the whole process, the timer may go off before the answer is seen.
+#[tokio::test(start_paused = true)]
+async fn a_driver_that_does_not_run_takes_no_server_for_hung() {
+    let (wire, mut driver, mut peer) = wired(Arc::default());
+    wire.give_up_after(LIMIT);
+    let call = wire.call(packed("a"), None);
+    for _ in 0..2 {
+        assert!((&mut driver).now_or_never().is_none());
+        sleep(LIMIT * 10).await;
+    }
+    answer(&mut peer, length("a"), "+OK\r\n").await;
+    tokio::spawn(driver);
+    assert!(call.await.is_ok());
+    sleep(LIMIT * 10).await;
+    assert!(!is_closed(&wire));
 }
