@@ -271,7 +271,8 @@ async fn waiters(clients: usize, report: &mut Report) -> Result<(), Error> {
     let queue_node = (0..NODES).max_by_key(|node| registrations[*node]);
     cluster.kill(queue_node.unwrap_or_default())?;
     let began = Instant::now();
-    guard.release().await?;
+    // All clients are busy with the dead node, so the answers to a release may take longer than it waits for them.
+    drop(guard);
     let were_alone: Result<Vec<_>, _> = turns.join_all().await.into_iter().collect();
     Report::note("until all have had it", &format!("{:.1?}", began.elapsed()));
     report.holds(
