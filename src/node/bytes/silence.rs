@@ -1,5 +1,5 @@
-//! Whether a server has stopped answering. The task that reads the stream decides that, right after it has read: another task
-//! of a process that is overloaded would take the unread answers for silence, and a new connection would add to the load.
+//! Whether a server has stopped answering. The task that reads the stream decides that, right after it has read. In an
+//! overloaded process, another task would take unread answers for silence, and a new connection would add to the load.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -21,7 +21,7 @@ pub(crate) struct Silence {
     is_unanswered: bool,
     /// How many parts have begun since bytes were read.
     parts: u32,
-    /// For the end of the last of them. It goes on after an answer, because a timer for each write would cost too much.
+    /// Goes off when the present part ends. An answer does not stop it, because a timer for each write would cost too much.
     timer: Option<Pin<Box<Sleep>>>,
 }
 

@@ -23,7 +23,7 @@ impl Stream for tokio::io::Empty {
     fn abandon(&mut self) {}
 }
 
-/// What the supervisor of a connection, which is not on the data path, shares with those who are.
+/// What the supervisor, the driver and the callers of one connection tell each other.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
     abandoned: AtomicBool,
