@@ -57,11 +57,18 @@ impl Crowd {
     }
 
     pub(super) async fn connect_with(&self, client: usize, builder: RedlockBuilder) -> Redlock {
-        let sendings = Arc::new(Published::new(0));
-        let sockets = Sockets::new(&self.internet, &self.storms, client, sendings);
-        let ambient = ClientAmbient::new(self.time, exact(), client as u64);
         let settings = builder.validate().unwrap();
-        settings.connect_by(ambient, &sockets).await
+        let sockets = self.sockets(client);
+        settings.connect_by(self.ambient(client), &sockets).await
+    }
+
+    pub(super) fn sockets(&self, client: usize) -> Sockets {
+        let sendings = Arc::new(Published::new(0));
+        Sockets::new(&self.internet, &self.storms, client, sendings)
+    }
+
+    pub(super) fn ambient(&self, client: usize) -> Arc<ClientAmbient> {
+        ClientAmbient::new(self.time, exact(), client as u64)
     }
 
     fn restart(&self, node: usize) {

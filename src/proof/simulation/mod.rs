@@ -9,6 +9,7 @@
 //! lock must be taken at once. Times are true times; the clocks of clients and servers run at rates of their
 //! own, within the drift that the library allows.
 
+mod balancer;
 mod clients;
 mod clock;
 mod crowd;
