@@ -713,8 +713,8 @@ impl fmt::Debug for Redlock {
 
 impl RedlockBuilder {
     /// Checks the settings and connects; see [`Redlock::connect`]. Returns when the client has tried to
-    /// connect to every node, or `node_timeout` after a quorum is connected. Then waits at most
-    /// `node_timeout` longer until the client has announced its nodes to all connected nodes.
+    /// connect to every node, or `node_timeout` after a quorum is connected. Then waits until the client has
+    /// announced its nodes: at most `node_timeout` for all connected nodes, and `connect_timeout` more for a quorum.
     ///
     /// # Errors
     ///

@@ -106,6 +106,11 @@ impl Roster {
         roster
     }
 
+    /// How long ago the client was made.
+    pub(crate) fn age(&self, now: Moment) -> Duration {
+        self.since.until(now)
+    }
+
     /// Announces nothing any more.
     pub(crate) fn leave(&self) {
         self.has_left.store(true, Ordering::SeqCst);
@@ -323,7 +328,7 @@ impl Roster {
                 lacks,
                 only_looks: self.terms.only_looks || self.has_left(),
                 max_ttl: self.guard.max_ttl,
-                age: self.since.until(reading.sent),
+                age: self.age(reading.sent),
                 retention: self.terms.retention,
                 left: own.left_for(&list),
                 is_present_closed: self.is_present_closed(members, &list),

@@ -159,3 +159,18 @@ async fn a_client_that_joins_others_has_votes_after_one_observation() {
     let nodes = fourth.nodes();
     assert!(nodes.iter().all(|node| node.lists().len() == 2));
 }
+
+/// All nodes are slow, and one is slower. The bug: after a node timeout the client announced a list without that node. The
+/// next client removed it, and each of these writes made thousands of others ask for `INFO` again.
+#[tokio::test(start_paused = true)]
+async fn a_client_that_connects_slowly_waits_as_long_again_for_its_last_node() {
+    let crowd = Crowd::new();
+    for (node, way) in [60, 60, 160].map(Duration::from_millis).iter().enumerate() {
+        let wire = crowd.internet.wire((0, node));
+        wire.change(|wire| (wire.shortest, wire.longest) = (*way, *way));
+    }
+    let redlock = crowd.connect(0).await;
+    let known = redlock.coordinator.nodes.roster.known().swap_remove(0);
+    let told = known.unwrap().told;
+    assert!(!told.is_empty() && told.is_complete(), "{told}");
+}
