@@ -57,8 +57,7 @@ pub(crate) struct ListUse {
     /// Since when clients have announced the list without a pause that ends its use.
     pub(crate) first: u64,
     pub(crate) last: u64,
-    /// Whether a client that used the list has changed to another one, and no client has announced this one
-    /// since.
+    /// Whether a client that used the list has changed to another one, and `last` was not written since.
     pub(crate) is_left: bool,
     /// How far the change has got on this node; always `Begun` for a list that is no change.
     pub(crate) progress: ChangeProgress,
@@ -184,13 +183,15 @@ impl Record {
             progress,
         };
         let list = self.lists.entry(look.list.clone()).or_insert(fresh);
-        list.is_left = false;
         // A change goes on where it was, because the node has noted all the time who would miss its next
         // list.
         if !list.is_in_use(now, gap) && look.list.next.is_none() {
             *list = fresh;
         } else if is_due(list.last, look) {
             list.last = now;
+            // Not at once. Thousands of clients leave a list one after the other when a node gets another id, and each of
+            // them would undo the write of one that has yet to leave.
+            list.is_left = false;
         }
         self.handle_change(look);
         // What excludes clients of a list that was given up is kept the longest.

@@ -324,6 +324,20 @@ fn a_longer_list_stands_for_the_shorter_ones_that_it_covers() {
     assert_eq!(told.list("2 of n b c").first, 20 * S);
 }
 
+/// A node has restarted, and clients meet its new id one after the other. The bug: each client that had not met it yet took the
+/// mark back. Every write made the others ask for `INFO` again, and 3,000 clients lost locks in that load.
+#[test]
+fn clients_that_leave_a_list_one_after_the_other_write_once() {
+    let stay = tell(20, "2 of n b c");
+    let leave = Observation {
+        left: stay.list.clone(),
+        ..tell(20, "2 of n b d")
+    };
+    let left = durable().then(&stay).then(&leave);
+    assert_eq!(left.then(&stay), left);
+    assert_eq!(left.then(&leave), left);
+}
+
 #[test]
 fn a_list_is_left_until_somebody_uses_it_again() {
     let old = durable().then(&tell(20, "2 of n b c"));
