@@ -58,7 +58,8 @@ pub(super) fn read() -> Question {
 
 impl Stored {
     pub(super) fn parse(reply: &Value) -> Result<Self, NodeFailure> {
-        let fields: Vec<(String, String)> = bytes::parse("HGETALL", reply)?;
+        let fields = fields(bytes::answer(reply)?);
+        let fields = fields.ok_or_else(|| failure::of_reply("HGETALL", reply))?;
         let version =
             ["id", "sequence"].map(|name| get(&fields, name).unwrap_or_default().to_owned());
         let record = record(&fields);
@@ -68,6 +69,7 @@ impl Stored {
             None => fields
                 .into_iter()
                 .filter(|(name, _)| is_ours(name))
+                .map(|(name, text)| (name.to_owned(), text.to_owned()))
                 .collect(),
         };
         Ok(Self {
@@ -81,20 +83,33 @@ impl Stored {
 
 /// The fields of the hash, in any order. Nearly all records are so small that searching costs less than a
 /// map.
-type Fields = [(String, String)];
+type Fields<'a> = [(&'a str, &'a str)];
 
-/// Returns `None` for an empty field as well.
-fn get<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
-    let (_, text) = fields.iter().find(|(field, _)| field == name)?;
-    Some(text.as_str()).filter(|text| !text.is_empty())
+/// The fields in a reply. They are borrowed, because each client reads each record every few seconds.
+fn fields(reply: &Value) -> Option<Vec<(&str, &str)>> {
+    fn text(value: &Value) -> Option<&str> {
+        match value {
+            Value::BulkString(bytes) => str::from_utf8(bytes).ok(),
+            _ => None,
+        }
+    }
+    let pairs = reply.as_map_iter()?;
+    let fields = pairs.map(|(name, value)| Some((text(name)?, text(value)?)));
+    fields.collect()
 }
 
-fn one<T: Text>(fields: &Fields, name: &str) -> Option<T> {
+/// Returns `None` for an empty field as well.
+fn get<'a>(fields: &Fields<'a>, name: &str) -> Option<&'a str> {
+    let (_, text) = fields.iter().find(|(field, _)| *field == name)?;
+    Some(*text).filter(|text| !text.is_empty())
+}
+
+fn one<T: Text>(fields: &Fields<'_>, name: &str) -> Option<T> {
     T::from_text(get(fields, name)?)
 }
 
 /// The fields whose names begin with `kind`, by the rest of their names.
-fn all<N: Text + Ord, T: Text>(fields: &Fields, kind: &str) -> BTreeMap<N, T> {
+fn all<N: Text + Ord, T: Text>(fields: &Fields<'_>, kind: &str) -> BTreeMap<N, T> {
     let all = fields.iter().filter_map(|(name, text)| {
         let name = name.strip_prefix(kind)?;
         Some((N::from_text(name)?, T::from_text(text)?))
@@ -102,7 +117,7 @@ fn all<N: Text + Ord, T: Text>(fields: &Fields, kind: &str) -> BTreeMap<N, T> {
     all.collect()
 }
 
-fn record(fields: &Fields) -> Option<Record> {
+fn record(fields: &Fields<'_>) -> Option<Record> {
     let past = get(fields, "past").unwrap_or_default().split(' ');
     Some(Record {
         id: one(fields, "id")?,
@@ -517,8 +532,9 @@ mod tests {
         }
     }
 
-    fn fields(record: &Record) -> Vec<(String, String)> {
-        texts(record).into_iter().collect()
+    fn record(fields: &Texts) -> Option<Record> {
+        let fields = fields.iter().map(|(name, text)| (&**name, &**text));
+        super::record(&fields.collect::<Vec<_>>())
     }
 
     #[test]
@@ -530,7 +546,7 @@ mod tests {
             ..full()
         };
         for written in [full(), plain] {
-            assert_eq!(record(&fields(&written)), Some(written));
+            assert_eq!(record(&texts(&written)), Some(written));
         }
     }
 
@@ -571,11 +587,11 @@ mod tests {
             "broken_by",
             "evicted_keys",
         ] {
-            let mut fields = fields(&full());
-            fields.retain(|(field, _)| field != name);
+            let mut fields = texts(&full());
+            fields.remove(name);
             assert_eq!(record(&fields), None, "{name}");
         }
-        assert_eq!(record(&[("declared".to_owned(), "1".to_owned())]), None);
+        assert_eq!(super::record(&[("declared", "1")]), None);
     }
 
     #[test]

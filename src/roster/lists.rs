@@ -1,7 +1,6 @@
 //! The node lists of a client and of others: what we announce, and what the records of nodes say that others
 //! use.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use super::{Member, Roster, those};
@@ -165,7 +164,8 @@ impl Roster {
     pub(super) fn handle_members(&self, now: Moment) {
         // The nodes are read in the same step, because another one may be observed at the same time.
         self.list.change_if(|list| {
-            let met = self.met(now).filter(|met| list != met);
+            let met = self.members.with(|members| self.met(members, now));
+            let met = met.filter(|met| list != met);
             let is_news = met.is_some();
             if let Some(met) = met {
                 *list = met;
@@ -175,44 +175,35 @@ impl Roster {
     }
 
     /// The list by the nodes that we have met; `None` while these are too few, or two of them have the same id.
-    fn met(&self, now: Moment) -> Option<NamedNodes> {
+    fn met(&self, members: &[Member], now: Moment) -> Option<NamedNodes> {
         // No lease of ours is left that counts on a node that has been out of reach for as long.
         let lost_before = now.ago(span(self.guard.max_ttl, 0.1));
-        let mut ids = Vec::new();
-        let mut near = NodeSet::EMPTY;
-        self.members.with(|members| {
-            for (i, member) in members.iter().enumerate() {
-                ids.push(member.id().to_owned());
-                let known = member.known.as_ref();
-                let last = known.map_or(self.since, |known| known.reading.received);
-                if lost_before < last || member.up().is_some() {
-                    near.insert(NodeId(i));
-                }
-            }
-        });
-        let met: NodeSet = (0..ids.len())
-            .map(NodeId)
-            .filter(|node| !ids[node.0].is_empty())
-            .collect();
-        let unique: HashSet<_> = met.iter().map(|node| &ids[node.0]).collect();
-        if unique.len() < met.len() || !self.quorum.is_met_by(met) {
+        let ids: Vec<_> = members.iter().map(Member::id).collect();
+        let met = those(members, |member| !member.id().is_empty());
+        let is_repeated = |node: NodeId| ids[..node.0].contains(&ids[node.0]);
+        if met.iter().any(is_repeated) || !self.quorum.is_met_by(met) {
             return None;
         }
-        let reachable = self.named(&ids, met.intersection(near));
-        let met = self.named(&ids, met);
-        let taken = self.members.with(|members| {
-            let remembered = members.iter().filter_map(Member::up).flat_map(|known| {
-                let gap = known.record.gap();
-                let lists = known.record.lists.iter();
-                lists.map(move |(list, used)| (list, used.is_in_use(known.reading.clock, gap)))
-            });
-            taken_over(&met, &reachable, remembered)
+        let near = those(members, |member| {
+            let known = member.known.as_ref();
+            let last = known.map_or(self.since, |known| known.reading.received);
+            lost_before < last || member.up().is_some()
         });
-        Some(taken.filter(|_| near.len() < ids.len()).unwrap_or(met))
+        let ours = self.named(&ids, met);
+        if near.len() == ids.len() {
+            return Some(ours);
+        }
+        let remembered = members.iter().filter_map(Member::up).flat_map(|known| {
+            let gap = known.record.gap();
+            let lists = known.record.lists.iter();
+            lists.map(move |(list, used)| (list, used.is_in_use(known.reading.clock, gap)))
+        });
+        let reachable = self.named(&ids, met.intersection(near));
+        Some(taken_over(&ours, &reachable, remembered).unwrap_or(ours))
     }
 
     /// Our lists, if these are the nodes that we have met.
-    fn named(&self, ids: &[String], met: NodeSet) -> NamedNodes {
+    fn named(&self, ids: &[&str], met: NodeSet) -> NamedNodes {
         NamedNodes {
             present: named_list(self.quorum.present(), ids, met),
             next: self.quorum.next().map(|next| named_list(next, ids, met)),
@@ -242,14 +233,14 @@ impl Roster {
     }
 }
 
-fn named_list(list: ListQuorum, ids: &[String], met: NodeSet) -> NodeList {
+fn named_list(list: ListQuorum, ids: &[&str], met: NodeSet) -> NodeList {
     let met = list.nodes().intersection(met);
-    let mut members: Vec<_> = met.iter().map(|node| ids[node.0].clone()).collect();
+    let mut members: Vec<_> = met.iter().map(|node| ids[node.0].to_owned()).collect();
     members.sort_unstable();
     NodeList {
         needed: list.needed(),
         unmet: list.nodes().len() - members.len(),
-        members,
+        members: members.into(),
     }
 }
 

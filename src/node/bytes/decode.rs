@@ -4,7 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use redis::{ErrorKind, FromRedisValue, RedisError, Value};
+use redis::{ErrorKind, FromRedisValue, RedisError, Value, VerbatimFormat};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::failure;
@@ -130,7 +130,11 @@ fn decode<'a>(
             rest = behind;
             let blob = blob.strip_suffix(b"\r\n");
             let blob = blob.ok_or_else(|| malformed("a blob of another length"))?;
-            (*kind == b'$').then(|| Value::BulkString(blob.to_vec()))
+            match kind {
+                b'$' => Some(Value::BulkString(blob.to_vec())),
+                b'=' => plain_text(blob),
+                _ => None,
+            }
         }
         b'*' | b'%' | b'~' | b'>' | b'|' => {
             let count = count(*kind, length(text)?);
@@ -151,6 +155,13 @@ fn decode<'a>(
         None => redis::parse_redis_value(&bytes[..bytes.len() - rest.len()])?,
     };
     Ok(Some((value, rest)))
+}
+
+/// The reply to `INFO`, with each connection.
+fn plain_text(blob: &[u8]) -> Option<Value> {
+    let text = str::from_utf8(blob.strip_prefix(b"txt:")?).ok()?.to_owned();
+    let format = VerbatimFormat::Text;
+    Some(Value::VerbatimString { format, text })
 }
 
 /// How many values are in one of this kind and length.

@@ -6,18 +6,20 @@ pub(crate) const MODES: [&str; 2] = ["redis_mode", "server_mode"];
 /// The mode of a member of a cluster.
 pub(crate) const CLUSTER: &str = "cluster";
 
-/// The answer to `INFO`. Some of two hundred fields are read, so that searching for them costs less than a map.
-pub(crate) struct Info<'a>(Vec<(&'a str, &'a str)>);
+/// The lines of the answer to `INFO`. Some of two hundred fields are read, so that searching for them costs less than a map.
+pub(crate) struct Info<'a>(Vec<&'a str>);
 
 impl<'a> Info<'a> {
     pub(crate) fn new(text: &'a str) -> Self {
-        let fields = text.lines().filter_map(|line| line.split_once(':'));
-        Self(fields.collect())
+        Self(text.lines().collect())
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&'a str> {
-        let (_, value) = self.0.iter().find(|(field, _)| *field == name)?;
-        Some(value.trim_ascii_end())
+        let line = self.0.iter().find(|line| {
+            // The colon first, because that rules out nearly all lines.
+            line.as_bytes().get(name.len()) == Some(&b':') && line.starts_with(name)
+        })?;
+        Some(line[name.len() + 1..].trim_ascii_end())
     }
 
     /// Empty where the server does not report the field.

@@ -6,7 +6,7 @@
 use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::future::poll_fn;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use futures::future::BoxFuture;
 use redis::{Cmd, ProtocolVersion, RedisError, RedisResult, Value};
@@ -101,10 +101,12 @@ pub(crate) const CLIENT: &str = "redlock-quorum:";
 
 /// `redlock-quorum:PROGRAM:PID`, without what servers refuse in a name.
 fn client_name() -> String {
-    let program = std::env::current_exe().unwrap_or_default();
-    let program = program.file_stem().unwrap_or_default().to_string_lossy();
-    let program = program.replace(|c: char| !c.is_ascii_graphic(), "_");
-    format!("{CLIENT}{program}:{}", std::process::id())
+    static PROGRAM: LazyLock<String> = LazyLock::new(|| {
+        let program = std::env::current_exe().unwrap_or_default();
+        let program = program.file_stem().unwrap_or_default().to_string_lossy();
+        program.replace(|c: char| !c.is_ascii_graphic(), "_")
+    });
+    format!("{CLIENT}{}:{}", *PROGRAM, std::process::id())
 }
 
 /// Logs in with `AUTH`, if there is a password.

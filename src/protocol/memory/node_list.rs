@@ -14,6 +14,7 @@
 
 use std::fmt;
 use std::iter;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::record::{Observation, Record, is_due, limit};
@@ -37,8 +38,8 @@ const CHANGE: &str = " > ";
 pub(crate) struct NodeList {
     /// The number of nodes that have to agree.
     pub(crate) needed: usize,
-    /// The ids of the nodes that the clients have met, in order.
-    pub(crate) members: Vec<String>,
+    /// The ids of the nodes that the clients have met, in order. Shared, because each observation copies many lists.
+    pub(crate) members: Arc<[String]>,
     /// The number of the other nodes.
     pub(crate) unmet: usize,
 }

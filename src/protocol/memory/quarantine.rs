@@ -384,7 +384,7 @@ impl Judge<'_> {
     /// be `d`, so the list says nothing; on `2 of b x ~` the node `x` is none of ours.
     fn is_strange(&self, named: &NamedNodes) -> bool {
         let known: Vec<_> = self.known.iter().flatten().collect();
-        let members = named.lists().flat_map(|list| &list.members);
+        let members = named.lists().flat_map(|list| list.members.iter());
         let strange = members.filter(|id| known.iter().all(|known| known.record.id != **id));
         strange.count() > self.known.len() - known.len()
     }
