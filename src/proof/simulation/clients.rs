@@ -408,7 +408,7 @@ fn weakened(builder: RedlockBuilder) -> RedlockBuilder {
 }
 
 /// Waits until nothing is in the way: each node answers and votes, none is avoided for being slow, and its
-/// grants count at once. That takes hardly longer than the longest lease.
+/// grants count at once. But for clocks, that takes hardly longer than the longest lease.
 async fn until_all_vote(world: &World, redlock: &Redlock) {
     let time = world.internet.time();
     let limit = world.undisturbed() + world.scale.longest() + SETTLE;
@@ -422,9 +422,13 @@ async fn until_all_vote(world: &World, redlock: &Redlock) {
         !nodes.roster.known().iter().all(has_answered)
             || redlock.nodes().iter().any(|node| node.failure().is_some())
             || !queues.is_notified_by_all()
-            || nodes.roster.clocks.gains.are_any(nodes.now())
     };
-    while time.now() < limit && is_hindered() {
+    // A distance of clocks that was written down is heeded for longer than a lease, and its age is told by a node's clock,
+    // which a failover may have set back by seconds (seed 25352).
+    let may_heed_clocks = || {
+        time.now() < limit + world.scale.longest() && nodes.roster.clocks.gains.are_any(nodes.now())
+    };
+    while time.now() < limit && is_hindered() || may_heed_clocks() {
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
 }
