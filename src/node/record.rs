@@ -88,10 +88,10 @@ type Fields<'a> = [(&'a str, &'a str)];
 /// The fields in a reply. They are borrowed, because each client reads each record every few seconds.
 fn fields(reply: &Value) -> Option<Vec<(&str, &str)>> {
     fn text(value: &Value) -> Option<&str> {
-        match value {
-            Value::BulkString(bytes) => str::from_utf8(bytes).ok(),
-            _ => None,
-        }
+        let Value::BulkString(bytes) = value else {
+            return None;
+        };
+        str::from_utf8(bytes).ok()
     }
     let pairs = reply.as_map_iter()?;
     let fields = pairs.map(|(name, value)| Some((text(name)?, text(value)?)));
