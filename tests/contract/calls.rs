@@ -9,8 +9,8 @@ use redlock_quorum::{Fencing, RedlockBuilder, Retry};
 
 use crate::storms::Lines;
 use crate::support::{
-    LONG, NODE_TIMEOUT, SLACK, as_user, builder, client, eventually, give_back, node_down, node_up,
-    now, servers, set_user,
+    LONG, NODE_TIMEOUT, SLACK, as_user, builder, client, eventually, give_back, key_set, no_keys,
+    node_down, node_up, now, servers, set_user,
 };
 use crate::waiting::{
     KEY, LOOK_AGAIN, contend, ends_empty, is_called, queue_nodes, queued, waits, waits_for_call,
@@ -23,7 +23,12 @@ async fn the_queues_node_may_die_hang_and_come_back() {
     let redlock = client(&cluster).await;
     let both = [&holder, &redlock, &holder, &redlock];
     for fault in ["killed", "paused"] {
+        no_keys(&cluster).await;
         let guard = holder.lock(KEY).await.unwrap();
+        // The waiter could overtake the last keys. The release needs them when a node is gone.
+        for node in 0..5 {
+            key_set(&cluster, node, KEY).await;
+        }
         let waiting = waits(redlock.lock(KEY));
         let node = queued(&cluster, KEY, 1).await;
         match fault {
