@@ -180,8 +180,8 @@ impl Roster {
         let lost_before = now.ago(span(self.guard.max_ttl, 0.1));
         let ids: Vec<_> = members.iter().map(Member::id).collect();
         let met = those(members, |member| !member.id().is_empty());
-        let is_repeated = |node: NodeId| ids[..node.0].contains(&ids[node.0]);
-        if met.iter().any(is_repeated) || !self.quorum.is_met_by(met) {
+        let is_any_twice = met.iter().any(|node| ids[..node.0].contains(&ids[node.0]));
+        if is_any_twice || !self.quorum.is_met_by(met) {
             return None;
         }
         let near = those(members, |member| {

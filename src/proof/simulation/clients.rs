@@ -408,7 +408,7 @@ fn weakened(builder: RedlockBuilder) -> RedlockBuilder {
 }
 
 /// Waits until nothing is in the way: each node answers and votes, none is avoided for being slow, and its
-/// grants count at once. But for clocks, that takes hardly longer than the longest lease.
+/// grants count at once. That takes hardly longer than the longest lease; the clock guard may take two.
 async fn until_all_vote(world: &World, redlock: &Redlock) {
     let time = world.internet.time();
     let limit = world.undisturbed() + world.scale.longest() + SETTLE;
