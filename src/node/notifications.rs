@@ -46,7 +46,7 @@ impl Notifications {
         }
     }
 
-    /// Subscribes to our channel and publishes on it, as a test. Logs a warning once per client if that
+    /// Publishes on our channel, as a test, and subscribes to it. Logs a warning once per client if that
     /// fails.
     pub(super) async fn listen(&self, connection: &Wire, node: &str) -> Subscription {
         let channel = self.channel.as_str();
@@ -54,9 +54,10 @@ impl Notifications {
         let publish = Question::new("PUBLISH", Shape::Number(0, i64::MAX))
             .arg(channel)
             .arg("");
-        // The server receives the two commands in this order.
-        let (subscribed, heard) = join(connection.ask(&subscribe), connection.ask(&publish)).await;
-        match subscribed.and(heard) {
+        // The server receives the two commands in this order, and so sends us no message.
+        let (published, subscribed) =
+            join(connection.ask(&publish), connection.ask(&subscribe)).await;
+        match subscribed.and(published) {
             Ok(_) => Subscription::Active,
             Err(error) => {
                 let reason = failure::of_command(error).to_string();
@@ -71,8 +72,6 @@ impl Notifications {
         if push.kind == PushKind::Message
             && let [_, Value::BulkString(message)] = push.data.as_slice()
             && let Ok(message) = std::str::from_utf8(message)
-            // The empty message is our own test from the handshake.
-            && !message.is_empty()
             && let Some(listener) = self.listener.upgrade()
         {
             listener.handle_notified(node, message);

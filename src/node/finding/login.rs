@@ -4,7 +4,6 @@
 //! The error of a login therefore repeats only those words of a server that are known from here.
 
 use std::borrow::Borrow;
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::sync::{Arc, LazyLock};
 
@@ -90,10 +89,9 @@ async fn greet(
     // `CLIENT SETNAME` would need a permission.
     let reply = ask(stream, hello.arg("SETNAME").arg(client_name())).await;
     let reply = reply.map_err(of_login)?;
-    let mut fields: HashMap<String, Value> = redis::from_redis_value(reply).unwrap_or_default();
-    Ok(fields
-        .remove("mode")
-        .and_then(|mode| redis::from_redis_value(mode).ok()))
+    let mut fields = reply.as_map_iter().into_iter().flatten();
+    let mode = fields.find(|(name, _)| matches!(name, Value::BulkString(name) if name == b"mode"));
+    Ok(mode.and_then(|(_, mode)| redis::from_redis_value_ref(mode).ok()))
 }
 
 /// How the names of our connections begin.
