@@ -3,6 +3,9 @@
 use std::future::pending;
 use std::sync::Arc;
 
+use futures::future::join;
+use tokio::time::{sleep, timeout};
+
 use super::Queues;
 use crate::error::{LockError, NodeFailure};
 use crate::node::register;
@@ -17,6 +20,7 @@ pub(crate) struct Waiter<'a> {
     claim: &'a Claim,
     wait: Wait<'a, Arc<Notify>, LockError>,
     woken: Arc<Notify>,
+    give_up: Moment,
 }
 
 impl<'a> Waiter<'a> {
@@ -25,6 +29,7 @@ impl<'a> Waiter<'a> {
         Self {
             queues,
             claim,
+            give_up: terms.give_up,
             wait: Wait::new(claim, terms, Arc::clone(&woken)),
             woken,
         }
@@ -81,11 +86,19 @@ impl<'a> Waiter<'a> {
                 None => pending().await,
             }
         };
+        // A pause after an outage. Thousands of attempts that ask no node delay the connections that they wait for.
+        let is_paused = queue_node.is_none() && until < self.give_up;
+        let worth_trying = async {
+            if is_paused {
+                let limit = began.until(self.give_up);
+                let _ = Box::pin(timeout(limit, nodes.worth_trying())).await;
+            }
+        };
         let is_lost = tokio::select! {
             biased;
             () = self.woken.notified() => false,
             // Releases notify on the node that is the best by now.
-            () = tokio::time::sleep(began.until(until)) => queue_node.is_some_and(|(node, _)| {
+            _ = join(sleep(began.until(until)), worth_trying) => queue_node.is_some_and(|(node, _)| {
                 self.queues.queue_node(self.resource()).is_some_and(|(best, _)| best != node)
             }),
             () = gone => true,
@@ -136,7 +149,7 @@ impl<'a> Waiter<'a> {
         );
         let answer = tokio::select! {
             biased;
-            answer = tokio::time::timeout(limit, link.wire.send(command)) => answer,
+            answer = timeout(limit, link.wire.send(command)) => answer,
             // A lock that was released for us must not wait for the answer.
             () = self.notified() => return QueueAnswer::Missing,
         };

@@ -220,21 +220,28 @@ async fn of_many_clients_few_do_what_one_can_do_for_all() {
 }
 
 /// A server that is busy with others, or hangs for a while. The bug: each client connected anew every second, and the server
-/// had to answer all of these connections.
+/// had to answer all of these connections. Who waited for a lock meanwhile made five attempts a second.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_answers_late_is_connected_to_once() {
     let cluster = servers(1);
     let before = calls(&cluster, 0, "hello");
     cluster.pause(0).unwrap();
-    let redlock = client(&cluster).await;
+    let redlock = builder_of(cluster.urls()).max_wait(NODE_TIMEOUT * 5 + SLACK);
+    let redlock = redlock.connect().await.unwrap();
     let failure = redlock.nodes()[0].failure().cloned();
     assert_eq!(
         failure.and_then(|failure| failure.cause()),
         Some(FailureCause::NoGreeting)
     );
-    tokio::time::sleep(NODE_TIMEOUT * 5).await;
-    cluster.resume(0).unwrap();
-    node_up(&redlock, 0).await;
+    let resumed = async {
+        tokio::time::sleep(NODE_TIMEOUT * 5).await;
+        let attempts = redlock.stats().attempts.no_quorum;
+        cluster.resume(0).unwrap();
+        attempts
+    };
+    let (guard, attempts) = tokio::join!(redlock.lock("job"), resumed);
+    drop(guard.unwrap());
+    assert_eq!(attempts, 1);
     // One more client looks where the address leads, over eight connections.
     assert_eq!(calls(&cluster, 0, "hello") - before, 1 + 8);
 }

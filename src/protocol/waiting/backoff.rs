@@ -54,7 +54,7 @@ impl Retry {
     /// others check as well, more rarely where more than 50 clients wait. Where no node permits the client to subscribe and publish on channels that begin with
     /// `redlock-quorum:wake:`, the first in the queue checks every few milliseconds, and the others in turn.
     /// While there is no quorum, a waiter retries as with [`Retry::exponential`], with pauses from 5 ms to
-    /// 200 ms.
+    /// 200 ms; while too few nodes are connected, only when a connection was made or has failed.
     #[must_use]
     pub const fn fifo() -> Self {
         Self {
