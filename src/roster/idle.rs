@@ -89,10 +89,10 @@ impl Roster {
         self.dozes() || self.may_share_facts(node, Duration::ZERO)
     }
 
-    /// See [`Announced::may_share_facts`].
+    /// See [`Announced::may_share_facts`]. Also for a node that has counted as down while its connection was made usable.
     pub(crate) fn may_share_facts(&self, node: NodeId, age: Duration) -> bool {
         self.members.with(|members| {
-            let known = members[node.0].up();
+            let known = members[node.0].known.as_ref();
             known.is_some_and(|known| self.announced().may_share_facts(known, age))
         })
     }

@@ -87,3 +87,19 @@ async fn clients_come_at_once_to_a_server_that_refuses_further_connections() {
     };
     eventually(SLACK, "all are connected", are_up).await;
 }
+
+/// The bug: the other nodes had no vote until this one knew of them, or the attempt to connect was given up.
+#[tokio::test]
+async fn a_node_that_was_observed_and_is_not_usable_yet_holds_up_no_lock() {
+    let nodes = servers(3);
+    // A look that does not end. It is the same with a node that hangs after its first answers.
+    run(&nodes, 0, &["SET", "redlock-quorum:looked", ""]);
+    let redlock = builder_of(nodes.urls()).max_wait(SLACK);
+    let redlock = redlock.connect().await.unwrap();
+    give_back(redlock.lock("job").await.unwrap()).await;
+    assert!(!redlock.nodes()[0].is_connected());
+    run(&nodes, 0, &["SET", "redlock-quorum:looked", "1"]);
+    node_up(&redlock, 0).await;
+    nodes.kill(1).unwrap();
+    give_back(redlock.lock("job").await.unwrap()).await;
+}
