@@ -151,11 +151,6 @@ impl Counts {
         );
     }
 
-    /// Whether a lock is held, or waited for.
-    pub(crate) fn is_busy(&self) -> bool {
-        above_zero(&self.totals.held) > 0 || above_zero(&self.totals.waiting) > 0
-    }
-
     /// Counts the votes of a decided attempt.
     pub(crate) fn observe_votes(&self, votes: &[NodeVote]) {
         for (node, vote) in self.nodes.iter().zip(votes) {

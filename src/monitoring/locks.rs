@@ -40,7 +40,7 @@ pub enum Removal {
 impl Nodes {
     /// Asks each node what it holds under the key of a claim.
     pub(crate) async fn inspect(&self, claim: Claim) -> Inspection {
-        self.wake().await;
+        self.refresh().await;
         let seen = self
             .of_each(|link| self.ask_one(link, inspect_key(&claim)))
             .await;

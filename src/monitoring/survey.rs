@@ -39,10 +39,7 @@ impl Nodes {
                 name: Arc::clone(self.node(node).name()),
                 failure: match link {
                     Ok(_) if self.roster.has_left() => Some(NodeFailure::ShutDown),
-                    // A client that dozes observes the node before its next lock.
-                    Ok(_) => self.refusal(node, &links, now, latest_start).filter(|why| {
-                        *why != NodeFailure::NotObserved || !self.roster.has_left_out(node)
-                    }),
+                    Ok(_) => self.refusal(node, &links, now, latest_start),
                     Err(failure) => Some(failure.clone()),
                 },
                 facts: self.node(node).facts(),
@@ -82,7 +79,7 @@ impl Nodes {
 
     /// Measures every connected node, and learns which nodes its other clients use.
     pub(crate) async fn survey(&self) -> Vec<NodeSurvey> {
-        self.wake().await;
+        self.refresh().await;
         let addresses = join_all(self.ids().map(|node| self.node(node).addresses()));
         let measured = self.of_each(|link| self.measure(link));
         let (addresses, measured) = join(addresses, measured).await;

@@ -31,8 +31,6 @@ pub(crate) struct Trimming {
     max_clock_skew: Duration,
     /// Whether the last step has found enough old tokens.
     is_behind: AtomicBool,
-    /// Whether this client has sent enough new tokens for a step since it last looked.
-    has_added: AtomicBool,
 }
 
 impl Trimming {
@@ -41,7 +39,6 @@ impl Trimming {
             retention,
             max_clock_skew,
             is_behind: AtomicBool::new(false),
-            has_added: AtomicBool::new(false),
         })
     }
 
@@ -59,7 +56,6 @@ impl Trimming {
 
     /// A step that goes out along with new tokens, if the node has old ones.
     pub(super) fn step_along(&self, config: &NodeConfig) -> Option<Part> {
-        self.has_added.store(true, Ordering::Relaxed);
         if !self.is_behind.load(Ordering::Relaxed) {
             return None;
         }
@@ -72,8 +68,7 @@ impl Trimming {
 }
 
 /// Runs one step when the client connects, so that short-lived clients do their share, and then one every ten
-/// seconds, or more often while tokens become old. While none is old, only two kinds of clients go on: those that add
-/// tokens, and the one that writes the node's record.
+/// seconds, or more often while tokens become old.
 pub(super) async fn keep_trimming(wire: &Wire, config: &NodeConfig) -> Infallible {
     let Some(trimming) = &config.trimming else {
         return std::future::pending().await;
@@ -98,12 +93,6 @@ pub(super) async fn keep_trimming(wire: &Wire, config: &NodeConfig) -> Infallibl
         }
         pause = next_pause(pause, connections);
         if !pause.is_zero() {
-            tokio::time::sleep(pause).await;
-        }
-        while pause == PAUSE_MAX
-            && !trimming.has_added.swap(false, Ordering::Relaxed)
-            && config.roster.is_written_by_another(config.node)
-        {
             tokio::time::sleep(pause).await;
         }
     }

@@ -22,7 +22,6 @@ pub(crate) use memory::{
     clock_peers::{PeerClock, ahead},
     gains::{Delay, Gains},
     holders::Holders,
-    idle::Announced,
     intervals::{LONGEST_LEASE, ORDINARY_TTL, observation_lasts, observe_every, span, used_for},
     node_list::{ListRefusal, ListUse, NamedNodes, NodeList, taken_over, whole_of},
     quarantine::{

@@ -21,7 +21,7 @@ pub(crate) struct Clocks {
     nodes: Box<[Mutex<ClockHistory>]>,
     /// What the clocks have gained on ours.
     pub(crate) gains: Arc<Gains>,
-    /// Changes when our clock may have stood still, or the client wakes up: all nodes are observed then.
+    /// Changes when our clock may have stood still: all nodes are observed then.
     pub(crate) jumps: Published<()>,
     /// Has all leases checked.
     check_leases: Box<dyn Fn() + Send + Sync>,

@@ -2,7 +2,6 @@
 //! supervisors write into the roster what they observe. The rules are in `protocol/`.
 
 mod clocks;
-mod idle;
 mod lists;
 
 use std::sync::Arc;
@@ -19,7 +18,6 @@ use crate::protocol::{
 };
 use crate::types::{Ambient, Moment, NewNodes, NodeId, Published, Ttl};
 pub(crate) use clocks::Clocks;
-use idle::KeptBy;
 pub use lists::{ListInUse, OtherClients};
 
 /// The nodes of one client: which server may vote under which name, so that no server votes twice, and the
@@ -36,8 +34,6 @@ pub(crate) struct Roster {
     members: Published<Vec<Member>>,
     /// When the last look at a connected node will be too long ago, in nanoseconds of our clock.
     outdated_at: AtomicU64,
-    /// When the client was last used, in nanoseconds of our clock, or that it dozes.
-    used: AtomicU64,
     /// The nodes and the quorum that we use; empty until we have met a quorum.
     pub(crate) list: Published<NamedNodes>,
     /// The clock guard.
@@ -61,9 +57,6 @@ struct Member {
     others: OtherClients,
     /// Whether the node's answers count, for each [`Purpose`], by what is known of all nodes.
     standings: [Standing; 2],
-    kept_by: KeptBy,
-    /// When we last read the record while we dozed.
-    read: Moment,
     was_down: bool,
 }
 
@@ -95,7 +88,6 @@ impl Roster {
             has_left: AtomicBool::new(false),
             since: now,
             outdated_at: AtomicU64::new(u64::MAX),
-            used: AtomicU64::new(now.as_nanos()),
             list: Published::new(NamedNodes::default()),
             clocks,
         };
@@ -181,8 +173,8 @@ impl Roster {
     }
 
     /// Whether too few nodes have a vote at `now`, although a quorum is connected, because the last look at some is too long
-    /// ago: this process has stood still, or has dozed.
-    fn is_outdated(&self, now: Moment) -> bool {
+    /// ago: this process has stood still.
+    pub(crate) fn is_outdated(&self, now: Moment) -> bool {
         // Asked before every lock, and mostly no.
         if now.as_nanos() <= self.outdated_at.load(Ordering::Relaxed) {
             return false;
@@ -382,7 +374,6 @@ impl Roster {
                  still does, two quorums may not meet: see redlock members"
             );
         }
-        let is_kept = self.is_kept_by_another(node, &seen.record, seen.reading.clock);
         self.members.change(|members| {
             let member = &mut members[node.0];
             let before = member.known.take();
@@ -396,7 +387,6 @@ impl Roster {
             seen.replaced = if is_same { replaced } else { Some(now) };
             member.known = Some(seen);
             member.others = others;
-            member.kept_by = if is_kept { KeptBy::Both } else { KeptBy::Us };
             let mut known = self.judge(members);
             // Another node may have been observed since.
             let readings = known.iter().flatten().map(|known| known.reading.received);
@@ -410,9 +400,6 @@ impl Roster {
             self.clocks.handle_known(&known, longest, now);
         });
         self.handle_members(now);
-        if !is_kept {
-            self.wake();
-        }
     }
 
     /// Marks a node as disconnected.

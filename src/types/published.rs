@@ -59,11 +59,6 @@ impl<T> Published<T> {
         is_changed
     }
 
-    /// Changes the value in a way that nobody waits for.
-    pub(crate) fn note<R>(&self, note: impl FnOnce(&mut T) -> R) -> R {
-        note(&mut self.write().value)
-    }
-
     /// Returns when `condition` holds; at once if it does already. Cancel safe.
     pub(crate) async fn wait_for(&self, condition: impl Fn(&T) -> bool) {
         self.wait(|current| condition(&current.value)).await;

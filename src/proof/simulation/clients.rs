@@ -50,8 +50,6 @@ pub(super) struct World {
     pub(super) members: Members,
     /// Whether all nodes are addresses of this machine.
     pub(super) are_here: bool,
-    /// Whether all clients but the first take locks rarely.
-    pub(super) are_idle: bool,
     /// For the locks that nobody renews, in runs that have some.
     pub(super) left_seed: Option<u64>,
     /// Since when the node list does not change any more.

@@ -1,4 +1,4 @@
-//! Clients that doze or leave the facts to others, and what happens meanwhile.
+//! Clients that have used no lock for a long time behave like busy ones.
 
 use std::time::Duration;
 
@@ -6,18 +6,17 @@ use tokio::time::sleep;
 
 use super::crowd::{Crowd, NODES};
 use crate::error::NodeFailure;
-use crate::{Guard, LockState, QuarantineCause, Redlock};
+use crate::{QuarantineCause, Redlock};
 
-const CLIENTS: usize = 8;
-/// The quarantine of the new nodes is over by then, and the last observation of a client that dozes is a minute old.
-const LONG: Duration = Duration::from_secs(90);
-const TTL: Duration = Duration::from_secs(10);
-/// Between two observations.
+const CLIENTS: usize = 5;
+/// Long enough for the quarantine of the new nodes to end.
+const REST: Duration = Duration::from_secs(60);
+/// The observation interval.
 const INTERVAL: Duration = Duration::from_millis(2500);
 /// Enough for an observation.
-const WAY: Duration = Duration::from_millis(100);
+const ROUND_TRIPS: Duration = Duration::from_millis(100);
 
-/// Clients that have done nothing for long.
+/// Clients that connected at different times, and have been idle since.
 struct Idle {
     crowd: Crowd,
     clients: Vec<Redlock>,
@@ -29,211 +28,88 @@ impl Idle {
         let mut clients = Vec::new();
         for client in 0..CLIENTS {
             clients.push(crowd.connect(client).await);
-            sleep(Duration::from_millis(100)).await;
+            sleep(Duration::from_millis(430)).await;
         }
-        sleep(LONG).await;
+        sleep(REST).await;
         Self { crowd, clients }
     }
 
-    fn dozing(&self) -> Vec<usize> {
-        let all = 0..CLIENTS;
-        all.filter(|client| dozes(&self.clients[*client])).collect()
-    }
-
-    /// Another client than this one takes the lock, and does not renew it.
-    async fn hold_beside(&self, client: usize) -> Guard {
-        let holder = &self.clients[(client + 1) % CLIENTS];
-        let held = holder.lock("held").ttl(TTL).keep_alive(false);
-        held.await.unwrap()
-    }
-
-    /// Cuts off all clients but one.
-    fn leave_alone(&self, client: usize) {
-        for other in (0..CLIENTS).filter(|other| *other != client) {
-            (0..NODES).for_each(|node| self.cut(other, node));
+    fn set_round_trip(&self, round_trip: Duration) {
+        for client in 0..CLIENTS {
+            for node in 0..NODES {
+                let wire = self.crowd.internet.wire((client, node));
+                wire.change(|wire| {
+                    (wire.shortest, wire.longest) = (round_trip / 2, round_trip / 2)
+                });
+            }
         }
     }
-
-    fn cut(&self, client: usize, node: usize) {
-        let wire = self.crowd.internet.wire((client, node));
-        wire.change(|wire| wire.is_open = [false; 2]);
-    }
 }
 
-fn dozes(redlock: &Redlock) -> bool {
-    redlock.coordinator.nodes.roster.dozes()
-}
-
+/// A client that has to observe its nodes before its first lock needs two round trips within one
+/// node timeout, and is refused a free lock.
 #[tokio::test(start_paused = true)]
-async fn most_idle_clients_doze_and_all_are_healthy() {
-    let idle = Idle::new().await;
-    let mut dozing = 0;
-    let seconds = 300;
-    for _ in 0..seconds {
-        sleep(Duration::from_secs(1)).await;
-        assert!(idle.dozing().len() < CLIENTS, "nobody is awake");
-        dozing += idle.dozing().len();
-        for redlock in &idle.clients {
-            assert!(redlock.has_quorum());
-            let nodes = redlock.nodes();
-            assert!(nodes.iter().all(|node| node.failure().is_none()));
-        }
-    }
-    assert!(dozing > seconds * (CLIENTS - NODES), "{dozing}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_first_try_of_a_client_that_dozes_succeeds() {
-    let idle = Idle::new().await;
-    let dozing = idle.dozing();
-    let [first, second, third] = [0, 1, 2].map(|i| &idle.clients[dozing[i]]);
-    let mutex = first.mutex("a").unwrap();
-    let guard = mutex.try_lock().await.unwrap();
-    let by_token = second.token_lock("b").unwrap();
-    by_token.take("value", TTL).await.unwrap();
-    let seen = third.inspect("c").await.unwrap();
-    assert_eq!(seen.state(), LockState::NotHeld);
-    // Neither a holder nor a waiter dozes again.
-    let waiting = second.lock("a").max_wait(LONG * 2).into_future();
-    let holding = async {
-        sleep(LONG).await;
-        assert!(guard.is_valid());
-        assert!(!dozes(first) && !dozes(second) && dozes(third));
-        guard.release().await.unwrap();
-    };
-    let (waited, ()) = tokio::join!(biased; waiting, holding);
-    drop(waited.unwrap());
-}
-
-/// The nodes evict a lock, and may not evict any more when the client wakes up.
-#[tokio::test(start_paused = true)]
-async fn a_client_that_wakes_up_notices_evictions() {
-    let idle = Idle::new().await;
-    let client = idle.dozing()[0];
-    let held = idle.hold_beside(client).await;
-    idle.leave_alone(client);
-    for server in idle.crowd.internet.servers() {
-        let now = server.wall();
-        server.with(|server| server.evict(0, b"held", now));
-    }
-    let redlock = &idle.clients[client];
-    assert!(dozes(redlock));
-    let error = redlock.try_lock("held").await.unwrap_err();
-    assert!(held.is_valid() && error.quarantine().is_some(), "{error}");
-    let failure = redlock.nodes()[0].failure().cloned();
-    let Some(NodeFailure::Quarantined { cause, .. }) = failure else {
-        panic!("{failure:?}");
-    };
-    assert_eq!(cause, QuarantineCause::Evicted);
-}
-
-/// The lock is on nodes 0 and 1. The clock of node 0 steps by less than clocks may drift in the time for which the client has
-/// dozed, and the key there ends before the lease. The client wakes up and asks nodes 0 and 2. It must neither replace the
-/// distances that show the step, nor take node 0 for alike to node 1 by a reading from before it dozed.
-#[tokio::test(start_paused = true)]
-async fn a_client_that_wakes_up_notices_a_small_step_of_a_clock() {
-    for is_cut in [false, true] {
+async fn the_first_try_lock_after_a_rest_succeeds_on_far_nodes() {
+    for round_trip in [90, 130].map(Duration::from_millis) {
         let idle = Idle::new().await;
-        let servers = idle.crowd.internet.servers();
-        let client = idle.dozing()[0];
-        let held = idle.hold_beside(client).await;
-        sleep(TTL - Duration::from_secs(2)).await;
-        servers[2].delete(&["held".to_owned()]);
-        idle.leave_alone(client);
-        servers[0].step_clock(Duration::from_millis(600));
-        sleep(held.remaining() - Duration::from_millis(400)).await;
-        if is_cut {
-            idle.cut(client, 1);
+        idle.set_round_trip(round_trip);
+        for turn in 0..30 {
+            let offset = Duration::from_millis(turn as u64 * 137 % 1000);
+            sleep(REST / CLIENTS as u32 + offset).await;
+            let tried = idle.clients[turn % CLIENTS].try_lock("invoice").await;
+            let guard = tried.unwrap().expect("the lock is free");
+            guard.finish().await.unwrap();
         }
-        let redlock = &idle.clients[client];
-        assert!(dozes(redlock) && servers[0].holders("held").is_empty());
-        let second = redlock.mutex("held").unwrap().try_lock().await;
-        assert!(second.is_err() || !held.is_valid(), "two holders: {is_cut}");
     }
-}
-
-/// All other clients are replaced by one that changes the nodes. The change must wait for the client that dozes.
-#[tokio::test(start_paused = true)]
-async fn a_list_stays_in_use_when_the_awake_client_has_gone() {
-    let idle = Idle::new().await;
-    let client = idle.dozing()[0];
-    idle.leave_alone(client);
-    let changing = Crowd::builder().next_nodes(["redis://n0"]);
-    let changing = idle.crowd.connect_with(CLIENTS, changing).await;
-    sleep(LONG).await;
-    let redlock = &idle.clients[client];
-    assert!(!dozes(redlock));
-    let nodes = redlock.nodes();
-    let ours = nodes[0].lists().iter().find(|list| list.is_ours);
-    assert!(ours.unwrap().begun > LONG * 2, "{ours:?}");
-    drop(redlock.lock("a").await.unwrap());
-    drop(changing);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_keeps_its_age_while_one_client_after_the_other_dies() {
+async fn has_quorum_turns_false_soon_after_all_nodes_hang() {
     let idle = Idle::new().await;
-    let last = idle.dozing()[0];
-    for client in (0..CLIENTS).filter(|client| *client != last) {
-        (0..NODES).for_each(|node| idle.cut(client, node));
-        sleep(TTL * 3).await;
+    assert!(idle.clients.iter().all(Redlock::has_quorum));
+    for server in idle.crowd.internet.servers() {
+        server.pause(true);
     }
-    assert!(!dozes(&idle.clients[last]));
-    let nodes = idle.clients[last].nodes();
-    let begun = nodes[0].lists()[0].begun;
-    assert!(begun + TTL > idle.crowd.time.now(), "{begun:?}");
+    // The next observation, and the second after which a silent connection is closed.
+    sleep(INTERVAL + Duration::from_secs(1) + ROUND_TRIPS).await;
+    assert!(!idle.clients.iter().any(Redlock::has_quorum));
 }
 
-/// Clients that hold a lock each, and mostly leave it to one of them to ask a node for its facts.
-async fn holders() -> (Idle, Vec<Guard>) {
-    let idle = Idle::new().await;
-    let mut guards = Vec::new();
-    for (number, redlock) in idle.clients.iter().enumerate() {
-        guards.push(redlock.lock(number.to_string()).await.unwrap());
-        sleep(INTERVAL / 7).await;
-    }
-    sleep(TTL).await;
-    (idle, guards)
-}
-
-/// The bug: clients that allow evictions kept the record fresh, so that the others did not ask for two minutes.
 #[tokio::test(start_paused = true)]
-async fn all_holders_refuse_a_node_that_begins_to_evict() {
-    let (idle, _guards) = holders().await;
-    let mut lenient = Vec::new();
-    for client in CLIENTS..4 * CLIENTS {
-        let builder = Crowd::builder().dangerous_allow_eviction();
-        lenient.push(idle.crowd.connect_with(client, builder).await);
-        sleep(WAY).await;
+async fn every_client_notices_an_eviction_with_its_next_observation() {
+    let idle = Idle::new().await;
+    let _held = idle.clients[0].lock("held").await.unwrap();
+    sleep(ROUND_TRIPS).await;
+    let server = &idle.crowd.internet.servers()[0];
+    let now = server.wall();
+    server.with(|server| server.evict(0, b"held", now));
+    sleep(INTERVAL + ROUND_TRIPS).await;
+    for redlock in &idle.clients {
+        let failure = redlock.nodes()[0].failure().cloned();
+        let Some(NodeFailure::Quarantined { cause, .. }) = failure else {
+            panic!("{failure:?}");
+        };
+        assert_eq!(cause, QuarantineCause::Evicted);
     }
+}
+
+/// Clients that allow evictions keep the record fresh. That must not hide the new policy from the
+/// other clients.
+#[tokio::test(start_paused = true)]
+async fn every_client_refuses_a_node_that_begins_to_evict() {
+    let idle = Idle::new().await;
+    let lenient = Crowd::builder().dangerous_allow_eviction();
+    let _lenient = idle.crowd.connect_with(CLIENTS, lenient).await;
     idle.crowd.internet.servers()[0].with(|server| {
         server.settings_mut().max_memory = 1 << 30;
         server.settings_mut().max_memory_policy = "allkeys-lru".into();
     });
-    sleep(INTERVAL * 3 / 2 + WAY).await;
+    sleep(INTERVAL + ROUND_TRIPS).await;
     for redlock in &idle.clients {
         let failure = redlock.nodes()[0].failure().cloned();
         assert!(
             matches!(failure, Some(NodeFailure::MayEvict { .. })),
             "{failure:?}"
         );
-    }
-}
-
-/// All other clients go, and the one that asked last among them.
-#[tokio::test(start_paused = true)]
-async fn a_holder_that_is_left_alone_asks_for_the_facts_itself() {
-    for client in 0..CLIENTS {
-        let (idle, _guards) = holders().await;
-        idle.leave_alone(client);
-        let server = &idle.crowd.internet.servers()[0];
-        let now = server.wall();
-        server.with(|server| server.evict(0, b"0", now));
-        sleep(INTERVAL * 3 / 2 + WAY).await;
-        let failure = idle.clients[client].nodes()[0].failure().cloned();
-        let Some(NodeFailure::Quarantined { cause, .. }) = failure else {
-            panic!("client {client}: {failure:?}");
-        };
-        assert_eq!(cause, QuarantineCause::Evicted);
     }
 }

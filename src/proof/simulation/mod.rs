@@ -81,9 +81,6 @@ const DECLARED_SHARE: f64 = 0.85;
 const HERE_SHARE: f64 = 0.15;
 /// How often a client runs short jobs.
 const JOBS_SHARE: f64 = 0.15;
-/// How often all clients but the first take locks so rarely that they doze, and for how much longer faults happen then.
-const IDLE_SHARE: f64 = 0.15;
-const IDLE_LONGER: Duration = Duration::from_secs(15);
 /// How often a run has a calm phase, for which it waits until all nodes have a vote again.
 const CALM_SHARE: f64 = 0.5;
 /// How often the oracle looks at all leases.
@@ -135,7 +132,6 @@ async fn simulate(plan: &Plan) -> Outcome {
     let mut changes = StdRng::seed_from_u64(plan.seed ^ 1 << 63);
     let is_large = random.random_bool(FIVE_NODES_SHARE);
     let members = Members::draw(&mut changes, if is_large { 5 } else { 3 });
-    let are_idle = random_of(plan.seed, 56).random_bool(IDLE_SHARE);
     let size = Size {
         seed: plan.seed,
         clients,
@@ -143,8 +139,7 @@ async fn simulate(plan: &Plan) -> Outcome {
         minority: members.minority(),
         spares: random.random_range(1..=3),
         faults_end: faults::any_length(&mut random, &scale.faults_end)
-            + members.prolongs(&mut changes, &scale)
-            + IDLE_LONGER * u32::from(are_idle),
+            + members.prolongs(&mut changes, &scale),
         observed: scale.observed,
     };
     let spread = if random.random_bool(0.5) {
@@ -210,7 +205,6 @@ async fn simulate(plan: &Plan) -> Outcome {
         all: Gathering::new(size.clients),
         members,
         are_here,
-        are_idle,
         left_seed,
         unchanged_since: Published::new(None),
     });

@@ -3,7 +3,6 @@
 use super::outcome::Outcome;
 use super::shrink::{Shrunk, shrink};
 use super::sum::run_all;
-use super::work::WAKES;
 use super::{Kept, Plan, run};
 use crate::proof::planted::Fault;
 
@@ -43,7 +42,6 @@ fn nothing_goes_wrong_whatever_happens() {
     }
     let leases = sum.total.leases;
     assert!(leases >= seeds, "{leases} leases");
-    assert!(seeds < SEEDS || sum.total.counts.contains_key(WAKES));
 }
 
 /// Whatever a seed does, it does again, to the byte.

@@ -16,14 +16,10 @@ use crate::Redlock;
 use crate::error::LockError;
 use crate::protocol::Retry;
 
-/// What the sum calls the locks of clients that dozed.
-pub(super) const WAKES: &str = "locks wanted by a client that dozed";
 /// How many tasks of a process take locks.
 const WORKERS: usize = 2;
 /// For how long a lock is still held for its work after the last fault.
 const HOLDS_ON: Duration = Duration::from_millis(500);
-/// For how many of its longest leases a worker of an idle client pauses at most.
-const IDLE_FOR: u64 = 4;
 /// How often a lease that is not renewed is extended at its very end.
 const LATE_SHARE: f64 = 0.3;
 /// How many locks each worker takes in the calm phase.
@@ -91,10 +87,7 @@ pub(super) struct Session<'a> {
 pub(super) async fn work(session: &Session<'_>, random: &mut StdRng) {
     let workers = random.random_range(1..=WORKERS);
     let randoms = seeds(workers, random);
-    let mut busy = random.random_range(20..600);
-    if session.world.are_idle && session.process.client > 0 {
-        busy = session.max_ttl * IDLE_FOR;
-    }
+    let busy = random.random_range(20..600);
     let workers = join_all(randoms.map(|mut random| async move {
         while session.goes_on() {
             section(session, &mut random).await;
@@ -366,10 +359,6 @@ impl Session<'_> {
     /// Takes a lock.
     async fn lock(&self, kind: Kind, name: &str, terms: Terms) -> Result<Holding, LockError> {
         let oracle = &self.world.oracle;
-        if self.redlock.coordinator.nodes.roster.dozes() {
-            self.note("wakes up");
-            oracle.with_outcome(|outcome| outcome.count(WAKES, 1));
-        }
         let wait = oracle.start_wait(kind, name);
         let locked = locks::lock(self.redlock, kind, name, terms).await?;
         Ok(oracle.handle_acquired(self.process, kind, &wait, locked))

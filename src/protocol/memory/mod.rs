@@ -4,7 +4,6 @@ pub(crate) mod clock_history;
 pub(crate) mod clock_peers;
 pub(crate) mod gains;
 pub(crate) mod holders;
-pub(crate) mod idle;
 pub(crate) mod intervals;
 pub(crate) mod node_list;
 pub(crate) mod quarantine;
