@@ -6,7 +6,7 @@ use super::*;
 use crate::lease::held::schedules::{NODE, hold, watch};
 use crate::proof::planted::Fault;
 use crate::proof::schedules::{explore, finds_planted, with_client};
-use crate::protocol::{End, Raise};
+use crate::protocol::End;
 
 /// The answer to a command that was sent at this time comes as the lease expires, while the holder looks.
 fn expire_beside(answer: fn(Arc<HeldLease>, Moment)) {
@@ -31,12 +31,17 @@ fn renewed(lease: Arc<HeldLease>, sent_at: Moment) {
         leases: vec![lease],
         is_shared: false,
     };
-    batch.handle_reply(NODE, sent_at, Ok(vec![KeyReply::Yes]));
+    let request = Request {
+        node: NODE,
+        sent_at,
+        counts: true,
+    };
+    batch.handle_reply(request, Ok(vec![KeyReply::Yes]));
 }
 
 /// The node has said that it lacks the key, and sets it again.
 fn restored(lease: Arc<HeldLease>, sent_at: Moment) {
-    handle_restored(&lease, NODE, sent_at, Ok(Acquired::Granted(Raise::Off)));
+    lease.update(|hold, now| hold.handle_restored(NODE, sent_at, Vote::Granted, now));
 }
 
 /// The bug: an answer that waited for the lock of the lease was handled with the time from before. A lease

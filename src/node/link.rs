@@ -33,6 +33,11 @@ pub(crate) struct Link {
 }
 
 impl Link {
+    /// The id of the server process at the other end.
+    pub(crate) fn run_id(&self) -> &str {
+        self.facts.run_id()
+    }
+
     /// Whether the node can notify us.
     pub(crate) fn subscription(&self) -> Subscription {
         if self.is_subscribed.load(Ordering::Relaxed) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::votes::{Ballot, Reply, vote_of};
 use crate::config::Settings;
 use crate::error::NodeFailure;
-use crate::node::{AcquireReply, Acquired, Pending};
+use crate::node::{AcquireReply, Acquired, Link, Pending};
 use crate::protocol::{Delay, ListRefusal, Purpose, Quarantine, Standing, Vote};
 use crate::roster::Roster;
 use crate::types::{Moment, NodeId, QuarantineCause};
@@ -68,12 +68,25 @@ impl VoteFilter {
         })
     }
 
-    /// Whether a renewal by a node counts that was sent at `sent_at`.
-    pub(crate) fn counts_renewal(&self, node: NodeId, sent_at: Moment) -> bool {
+    /// As [`refusal`](Self::refusal), for a grant that is requested over `link`.
+    pub(crate) fn refusal_over(
+        &self,
+        node: NodeId,
+        link: &Link,
+        now: Moment,
+        latest_start: Moment,
+    ) -> Option<NodeFailure> {
+        if self.roster.counts(node, link.run_id(), Purpose::Grant, now) {
+            return self.clock_refusal(node, now, latest_start);
+        }
+        let refusal = self.refusal(node, now, latest_start);
+        Some(refusal.unwrap_or(NodeFailure::NotObserved))
+    }
+
+    /// Whether a renewal counts that was sent over `link` at `sent_at`.
+    pub(crate) fn counts_renewal(&self, node: NodeId, link: &Link, sent_at: Moment) -> bool {
         self.roster
-            .with_standing(node, Purpose::Renewal, |standing| {
-                standing.counts.contains(&sent_at)
-            })
+            .counts(node, link.run_id(), Purpose::Renewal, sent_at)
     }
 
     /// Before when the node has forgotten what was set, if it is or was in quarantine for that.
@@ -83,15 +96,16 @@ impl VoteFilter {
         })
     }
 
-    /// The answer to an extension or a restore that was sent at `sent_at`, or why it does not count.
+    /// The answer to an extension or a restore that was sent over `link` at `sent_at`, or why it does not count.
     pub(crate) fn renewed<A: Ballot>(
         &self,
         node: NodeId,
+        link: &Link,
         sent_at: Moment,
         reply: Reply<A>,
     ) -> Reply<A> {
         match vote_of(&reply) {
-            Vote::Granted if !self.counts_renewal(node, sent_at) => Err(self
+            Vote::Granted if !self.counts_renewal(node, link, sent_at) => Err(self
                 .usual_refusal(node, sent_at)
                 .unwrap_or(NodeFailure::NotObserved)),
             Vote::Granted | Vote::Denied | Vote::Unknown => reply,

@@ -135,6 +135,24 @@ impl Roster {
             .with(|members| read(&members[node.0].standings[purpose as usize]))
     }
 
+    /// Whether a reply counts that the server process `run_id` gave to a command sent at `sent_at`.
+    ///
+    /// A standing is derived from the last observation, so it says nothing about another process.
+    /// A client can have two connections to one node, and they can lead to different processes.
+    pub(crate) fn counts(
+        &self,
+        node: NodeId,
+        run_id: &str,
+        purpose: Purpose,
+        sent_at: Moment,
+    ) -> bool {
+        self.members.with(|members| {
+            let member = &members[node.0];
+            let standing = &member.standings[purpose as usize];
+            member.is_process(run_id) && standing.counts.contains(&sent_at)
+        })
+    }
+
     /// The nodes that have loaded older data since `at`, in microseconds since 1970. A key from before may have been
     /// released since, and be back.
     pub(crate) fn rolled_back_since(&self, at: u64) -> NodeSet {
@@ -358,7 +376,8 @@ impl Roster {
         all_tried.await;
     }
 
-    /// Handles an observation of a node, with the record as it was written.
+    /// Handles an observation of a node, with the record as it was written. An observation that is
+    /// older than the known one is dropped: its reply was late on another connection.
     pub(crate) fn handle_observed(
         &self,
         node: NodeId,
@@ -376,6 +395,10 @@ impl Roster {
         }
         self.members.change(|members| {
             let member = &mut members[node.0];
+            let is_newer = |known: &NodeView| seen.reading.sent < known.reading.sent;
+            if member.known.as_ref().is_some_and(is_newer) {
+                return;
+            }
             let before = member.known.take();
             let is_same = before.as_ref().is_none_or(|before| {
                 let [before, now] = [&before.record, &seen.record];
@@ -445,6 +468,12 @@ impl Member {
 
     fn id(&self) -> &str {
         self.known.as_ref().map_or("", |known| &known.record.id)
+    }
+
+    /// Whether the server process `run_id` is both admitted and the subject of the last observation.
+    fn is_process(&self, run_id: &str) -> bool {
+        let is_observed = |known: &NodeView| known.record.run == run_id;
+        self.run_id == run_id && self.known.as_ref().is_some_and(is_observed)
     }
 
     /// Whether the node's grants count.
