@@ -18,9 +18,33 @@ const LONGEST: Duration = Duration::from_secs(1);
 /// has work with every connection, and all clients of a service connect to it at once.
 const LONGEST_WHEN_ANSWERED: Duration = Duration::from_secs(3);
 
-/// For how many further connect timeouts an attempt lasts while a server has accepted the connection and is not usable
-/// yet. The address may lead to another server by then.
-pub(super) const PATIENCE: u32 = 30;
+/// The longest handshake timeout, in connect timeouts. A hung server is abandoned after this time,
+/// because its address may lead to a healthy server by then.
+const HANDSHAKE_FACTOR_MAX: u32 = 4;
+
+/// How long a server that has accepted a connection may take for the handshake, beyond the connect
+/// timeout. The time doubles after each timeout, because an overloaded server answers late, and
+/// each further attempt adds to its load.
+#[derive(Debug)]
+pub(super) struct HandshakeTimeout {
+    factor: u32,
+}
+
+impl Default for HandshakeTimeout {
+    fn default() -> Self {
+        Self { factor: 1 }
+    }
+}
+
+impl HandshakeTimeout {
+    pub(super) fn get(&self, connect_timeout: Duration) -> Duration {
+        connect_timeout.saturating_mul(self.factor)
+    }
+
+    pub(super) fn handle_timeout(&mut self) {
+        self.factor = (self.factor * 2).min(HANDSHAKE_FACTOR_MAX);
+    }
+}
 
 /// Whether anything answered at the address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
