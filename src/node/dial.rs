@@ -25,8 +25,8 @@ pub(super) struct Dialer {
     pub(super) config: Arc<NodeConfig>,
     /// How far the last attempt has got.
     pub(super) step: Mutex<Step>,
-    /// How many connections still have to find one master alone, after one has found several.
-    pub(super) clean_missing: AtomicU32,
+    /// How many probes in a row still have to find one master, after a probe has found several.
+    pub(super) clean_probes_needed: AtomicU32,
 }
 
 /// What an attempt to connect waits for.
@@ -53,7 +53,7 @@ impl Dialer {
         Self {
             config,
             step: Mutex::new(Step::Credentials),
-            clean_missing: AtomicU32::new(0),
+            clean_probes_needed: AtomicU32::new(0),
         }
     }
 

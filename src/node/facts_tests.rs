@@ -175,7 +175,6 @@ fn a_server_that_has_restarted_is_no_other_one() {
     let lost = Moment::from_nanos(1);
     let last = LastServer::new(&facts("", ""), lost);
     for (run, uptime, after, expected) in [
-        ("ab", 100, 1, true),
         ("cd", 0, 0, true),
         // It has started just before its clock reached the next second.
         ("cd", 1, 0, true),
@@ -184,7 +183,8 @@ fn a_server_that_has_restarted_is_no_other_one() {
     ] {
         let info = format!("run_id:{run}\nuptime_in_seconds:{uptime}");
         let facts = facts("run_id:ab\nuptime_in_seconds:60", &info);
-        let may_be = last.may_be(&facts, lost + Duration::from_secs(after));
-        assert_eq!(may_be, expected, "{run} {uptime} {after}");
+        let may_have_restarted =
+            last.may_have_restarted_as(&facts, lost + Duration::from_secs(after));
+        assert_eq!(may_have_restarted, expected, "{run} {uptime} {after}");
     }
 }

@@ -5,8 +5,8 @@ use futures::future::join_all;
 use redlock_quorum::{NodeFailure, Redlock};
 
 use crate::support::{
-    SLACK, builder_of, calls, client_of, eventually, give_back, no_quorum, node_up, run, servers,
-    try_lock,
+    SLACK, builder_of, calls, client_of, eventually, give_back, name, no_quorum, node_up, run,
+    servers, try_lock,
 };
 use crate::votes::Address;
 
@@ -40,6 +40,22 @@ async fn clients_of_one_address_with_two_masters_get_no_lock() {
     let attempts = (calls(&nodes, 0, "hello") - before) / 9;
     assert!(attempts >= 2, "{attempts}");
     give_back(redlock.lock("job").await.unwrap()).await;
+}
+
+/// A smoke test reaches each master by its own address, and then clients come through a balancer. The
+/// bug: they relied on the probes of the other addresses, and each held the lock on its master.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_probe_of_one_address_says_nothing_about_another() {
+    let nodes = servers(2);
+    for node in 0..2 {
+        let smoke_test = client_of([nodes.url(node)]).await;
+        give_back(smoke_test.lock("smoke-test").await.unwrap()).await;
+    }
+    let balancer = Address::of(&[nodes.port(0), nodes.port(1)]).await;
+    for _ in 0..2 {
+        let redlock = client_of([&balancer.url]).await;
+        assert!(leads_to_several(&redlock), "{redlock:?}");
+    }
 }
 
 /// The bug: the client waited for the third master, and was then content with the first.
@@ -93,12 +109,13 @@ async fn clients_come_at_once_to_a_server_that_refuses_further_connections() {
 async fn a_node_that_was_observed_and_is_not_usable_yet_holds_up_no_lock() {
     let nodes = servers(3);
     // A look that does not end. It is the same with a node that hangs after its first answers.
-    run(&nodes, 0, &["SET", "redlock-quorum:looked", ""]);
+    let probed = format!("redlock-quorum:probed:{}", name(&nodes, 0));
+    run(&nodes, 0, &["SET", &probed, ""]);
     let redlock = builder_of(nodes.urls()).max_wait(SLACK);
     let redlock = redlock.connect().await.unwrap();
     give_back(redlock.lock("job").await.unwrap()).await;
     assert!(!redlock.nodes()[0].is_connected());
-    run(&nodes, 0, &["SET", "redlock-quorum:looked", "1"]);
+    run(&nodes, 0, &["SET", &probed, "1"]);
     node_up(&redlock, 0).await;
     nodes.kill(1).unwrap();
     give_back(redlock.lock("job").await.unwrap()).await;

@@ -96,8 +96,8 @@ impl Connector for AtAddress {
         self.tcp.addresses()
     }
 
-    fn may_vary(&self) -> bool {
-        self.present().may_vary()
+    fn probed_address(&self) -> Option<String> {
+        self.present().probed_address()
     }
 
     fn handle_member(&self) -> MemberOfCluster {

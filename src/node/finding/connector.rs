@@ -55,9 +55,10 @@ pub(crate) trait Connector: Send + Sync + 'static {
         std::future::ready(Vec::new()).boxed()
     }
 
-    /// Whether another connection may lead to another server, as through a load balancer.
-    fn may_vary(&self) -> bool {
-        false
+    /// The address that is dialed, if it may lead each connection to another server, as that of a
+    /// load balancer does. `None` if the connector knows which server it reaches.
+    fn probed_address(&self) -> Option<String> {
+        None
     }
 
     /// The server that was connected to last is a member of a cluster.

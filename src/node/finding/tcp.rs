@@ -71,8 +71,8 @@ impl Connector for Tcp {
         Box::pin(async { address::of(&self.host).await.unwrap_or_default() })
     }
 
-    fn may_vary(&self) -> bool {
-        true
+    fn probed_address(&self) -> Option<String> {
+        Some(format!("{}:{}", self.host, self.port))
     }
 }
 

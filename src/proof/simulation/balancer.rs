@@ -47,8 +47,8 @@ impl Connector for Balancer {
         connected.boxed()
     }
 
-    fn may_vary(&self) -> bool {
-        true
+    fn probed_address(&self) -> Option<String> {
+        Some("n0".to_owned())
     }
 }
 
