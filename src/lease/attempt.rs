@@ -19,8 +19,8 @@ use crate::nodes::{Acquiring, Fanout, Nodes, vote_of};
 use crate::protocol::{Attempt, Decision, Fence, Next, NodeSet, Retry, Round, RoundFailure};
 use crate::types::{Claim, FencingToken, Moment, Notifies, Timer as _, Token, leader_label};
 
-/// How many slots of a semaphore one attempt tries in a row. A second try at a slot that was said to be free
-/// fails only if another client is faster.
+/// How many rounds one attempt makes in a row: at slots of a semaphore, or after reconnects. A round at a
+/// slot that was said to be free fails only if another client is faster.
 const TRIES_MAX: u32 = 8;
 
 /// A caller's request for a lock.
@@ -113,6 +113,13 @@ async fn try_slots(
                 slot = claim.as_slot().map(|slot| Claim::slot(&slot.of, number));
             }
             Again::WithNewTerm => {}
+            Again::AfterReconnect => {
+                let reconnected = tokio::time::timeout(attempt.limit, nodes.reconnected(tries));
+                if Box::pin(reconnected).await != Ok(true) {
+                    return Err(error);
+                }
+                attempt.limit = nodes.now().until(give_up);
+            }
         }
         tries += 1;
     }

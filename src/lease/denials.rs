@@ -4,7 +4,7 @@
 use std::borrow::Borrow;
 
 use super::Coordinator;
-use crate::error::{LockError, NodeVote, Taken};
+use crate::error::{LockError, NodeFailure, NodeVote, Taken};
 use crate::node::{Denial, TakenKey};
 use crate::nodes::Nodes;
 use crate::protocol::{Quorum, RoundFailure};
@@ -24,14 +24,21 @@ pub(super) enum Again {
     WithSlot(usize),
     /// The term of a candidate for leader was not new, and the next one will be.
     WithNewTerm,
+    /// The quorum was missed because connections were lost, and they are being re-established.
+    AfterReconnect,
 }
 
 impl From<LockError> for AttemptFailure {
     fn from(error: LockError) -> Self {
-        Self {
-            error,
-            again: Again::No,
-        }
+        let is_lost = |(_, failure)| matches!(failure, &NodeFailure::ConnectionLost { .. });
+        let again = if let LockError::NoQuorum { votes, .. } = &error
+            && votes.failures().any(is_lost)
+        {
+            Again::AfterReconnect
+        } else {
+            Again::No
+        };
+        Self { error, again }
     }
 }
 

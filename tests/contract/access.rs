@@ -275,3 +275,20 @@ async fn a_permission_to_subscribe_that_comes_later_is_used() {
         waiting.await.unwrap();
     }
 }
+
+/// Managed services forbid `CONFIG`. The bug: each observation sent it again, and filled the `ACL LOG`.
+#[tokio::test]
+async fn a_forbidden_config_get_is_sent_once_per_connection() {
+    const SHORT: Duration = Duration::from_secs(2);
+    let cluster = servers(1);
+    set_user(&cluster, &["-config"]);
+    let observed_often = as_user(&cluster).ttl(SHORT).max_ttl(SHORT);
+    let _redlock = observed_often.connect().await.unwrap();
+    let observations = calls(&cluster, 0, "hgetall") + 3;
+    let is_observed = || calls(&cluster, 0, "hgetall") >= observations;
+    eventually(SLACK, "three more observations", is_observed).await;
+    let errors = cluster.command(0, &["INFO", "errorstats"]).unwrap();
+    let errors = errors.text().unwrap();
+    // One command for each of the two options.
+    assert!(errors.contains("errorstat_NOPERM:count=2\r"), "{errors}");
+}

@@ -12,6 +12,7 @@
 mod balancer;
 mod clients;
 mod clock;
+mod connections;
 mod crowd;
 mod faults;
 mod idle;

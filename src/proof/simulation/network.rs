@@ -170,6 +170,11 @@ impl Internet {
     /// From now on connections to the address reach another server; those that exist are broken.
     pub(super) fn lead(&self, address: usize, server: usize) {
         self.server_at(address).drop_connections();
+        self.redirect(address, server);
+    }
+
+    /// From now on connections to the address reach another server; those that exist stay open.
+    pub(super) fn redirect(&self, address: usize, server: usize) {
         self.addresses.lock().unwrap()[address] = server;
     }
 
