@@ -5,6 +5,7 @@ mod ended;
 mod found;
 mod guarding;
 mod leader;
+mod logging;
 mod login;
 mod published;
 mod resource;
@@ -20,12 +21,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+
 pub(crate) use claim::{Claim, KEYS_MAX, KeySet};
 pub(crate) use ended::EndedLabel;
 pub(crate) use found::FoundValue;
 pub use guarding::QuarantineCause;
 pub(crate) use guarding::{Eviction, Guarding, NewNodes};
 pub(crate) use leader::{LeaderLabel, leader_label};
+pub(crate) use logging::{is_thread_muted, log, mute_thread};
 pub use login::Login;
 pub(crate) use published::Published;
 pub(crate) use resource::{Resource, name_of, slot_of};
@@ -188,8 +192,8 @@ impl From<NodeId> for usize {
     }
 }
 
-/// The number of a connection to one node, growing with each one. The number tells whether a release followed
-/// its SET on the same connection.
+/// The number of a connection to one node. It tells whether a release followed its SET on the same
+/// connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Epoch(u64);
 
@@ -197,7 +201,13 @@ impl Epoch {
     pub(crate) const FIRST: Self = Self(0);
 
     pub(crate) fn next(self) -> Self {
-        Self(self.0 + 1)
+        Self(self.0.wrapping_add(1))
+    }
+
+    /// The start of another series of connections to the same node. A random start keeps the series
+    /// apart without shared state.
+    pub(crate) fn first_of_series(random: u128) -> Self {
+        Self(random as u64)
     }
 }
 
@@ -268,6 +278,11 @@ pub(crate) trait Ambient: Send + Sync + 'static {
     fn random(&self) -> u128;
     /// A timer on the clock of every deadline. Must be called within a tokio runtime.
     fn timer(&self) -> Box<dyn Timer>;
+    /// Wraps a task that is about to be spawned on the client's runtime. The simulation suspends
+    /// these tasks to imitate a blocked runtime.
+    fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        task
+    }
 }
 
 /// A timer for one moment at a time.

@@ -142,7 +142,9 @@ pub(super) fn change(
         })+};
     }
     #[cfg(feature = "metrics")]
-    tell!(metrics metrics_0_24);
+    if !crate::types::is_thread_muted() {
+        tell!(metrics metrics_0_24);
+    }
 }
 
 /// Describes all metrics to the recorder. Repeated for each client, because the recorder may have been installed since
@@ -161,7 +163,9 @@ pub(super) fn describe() {
         )+};
     }
     #[cfg(feature = "metrics")]
-    tell!(metrics metrics_0_24);
+    if !crate::types::is_thread_muted() {
+        tell!(metrics metrics_0_24);
+    }
 }
 
 #[cfg(test)]

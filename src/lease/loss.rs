@@ -16,6 +16,9 @@ pub(super) fn loss(
     end: End,
     check_at: Moment,
 ) -> Option<Loss> {
+    if end == End::Released {
+        return None;
+    }
     let nodes = &coordinator.nodes;
     let now = nodes.now();
     let resource = claim.name().to_owned();
@@ -58,15 +61,19 @@ fn vote(coordinator: &Coordinator, node: NodeId, hold: &Hold, now: Moment) -> No
         Vote::Unknown if !hold.is_renewed() => return NodeVote::NotAwaited,
         Vote::Unknown => {}
     }
+    let last_failure = coordinator.not_renewed.lock()[node.0].clone();
     let failure = match (
         coordinator.nodes.node(node).link(),
         hold.unanswered_since(node),
+        last_failure,
     ) {
-        (Err(failure), _) => Some(failure),
-        (Ok(_), Some(asked)) => Some(NodeFailure::NoAnswer {
+        // The watchdog's failure is newer than what a blocked runtime knows of its connection.
+        (Ok(_), Some(asked), Some((failed, failure))) if asked <= failed => Some(failure),
+        (Ok(_), Some(asked), _) => Some(NodeFailure::NoAnswer {
             after: asked.until(now),
         }),
-        (Ok(_), None) => coordinator.not_renewed.lock()[node.0].clone(),
+        (Ok(_), None, last_failure) => last_failure.map(|(_, failure)| failure),
+        (Err(failure), ..) => Some(failure),
     };
     // Without a failure the node was not asked: this process may have been stopped.
     failure.map_or(NodeVote::NotAwaited, NodeVote::Unknown)

@@ -102,6 +102,11 @@ impl<L: Clone> Schedule<L> {
         Ok(Task::Runs)
     }
 
+    /// The number of leases. The ones that are being checked may be missed.
+    pub(super) fn len(&self) -> usize {
+        self.timers.lock().leases.len()
+    }
+
     /// Whether there is such a lease. The ones that are being checked may be missed.
     pub(super) fn has(&self, is_it: impl Fn(&L) -> bool) -> bool {
         self.timers.lock().leases.values().any(is_it)

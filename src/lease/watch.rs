@@ -1,185 +1,214 @@
-//! The watch: a thread that has held locks renewed while synchronous work keeps the threads of a client's runtime busy.
-//! There is one for all clients of the process, while one of them keeps locks. A lock that is released soon hardly ever
-//! meets it.
+//! The watchdog: a task outside of the client's runtime that renews the client's leases while
+//! synchronous work blocks that runtime. It runs as long as the keeper does.
 //!
-//! A worker thread of tokio that begins to work for long may leave sockets and timers unattended, although other threads
-//! are idle. An empty task wakes one of these, which then attends to them; mostly the client then renews its locks itself.
-//! What is late all the same the thread renews.
+//! A tokio worker that starts long synchronous work can leave sockets and timers unattended while
+//! other workers are idle. So the watchdog first spawns an empty task, the heartbeat, which wakes an
+//! idle worker. If a renewal is late all the same, the watchdog takes over: it connects to every
+//! node with a second supervisor, and renews and restores keys with the keeper's own code.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, LazyLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::runtime::Builder;
-use tokio::sync::Notify;
-use tokio::task::JoinHandle;
+use futures::future::{BoxFuture, FutureExt as _};
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{sleep, timeout};
 
 use super::Coordinator;
 use super::held::HeldLease;
-use super::renewal::renew_elsewhere;
-use crate::types::Moment;
-use crate::types::sync::{AtomicU64, Mutex, spawn_on, spawn_thread};
+use super::renewal::{Work, by_node};
+use crate::node::Node;
+use crate::nodes::{Nodes, SideRuntime};
+use crate::types::sync::{AtomicBool, spawn_thread};
+use crate::types::{Moment, NodeId};
 
-/// How often the thread looks at the clients.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The interval at which the watchdog checks the schedule.
+const TICK: Duration = Duration::from_millis(100);
 
-/// For how many clients a renewal begins at each look. A process that is overloaded by thousands of clients is late for all of
-/// them, and a new connection for each would keep it so.
-const CLIENTS_MAX: usize = 8;
+/// The keeper retries an unanswered renewal within this time.
+const RETRY_MAX: Duration = Duration::from_millis(500);
 
-/// The thread ends after this time without locks. To start it costs as much as a short lock.
-const IDLE: Duration = Duration::from_secs(60);
+/// How long a takeover continues after the runtime has recovered. Longer than [`RETRY_MAX`], so that
+/// an outage of the nodes causes one takeover, and not one for each retry.
+const LINGER: Duration = Duration::from_secs(2);
 
-/// Leases that were asked for in vain are checked again within this time.
-const CHECKED_WITHIN: Duration = Duration::from_millis(500);
-
-/// After this time in which no thread of the runtime has run, all of them wait for each other, or for nothing. Others get
-/// the locks then.
+/// A runtime that has run no task for this long is deadlocked. Its leases are left to expire, so
+/// that other clients get the locks.
 const DEAD_AFTER: Duration = Duration::from_secs(10 * 60);
 
-static NEWCOMERS: LazyLock<Mutex<Newcomers>> = LazyLock::new(Mutex::default);
-static WAKE: Notify = Notify::const_new();
-
-/// The clients that the thread has not seen yet.
-#[derive(Default)]
-struct Newcomers {
-    clients: Vec<Client>,
-    /// The process in which the thread runs. After a fork it is missing in the child, whose parent's locks are none of its
-    /// business.
-    process: Option<u32>,
-}
-
-/// Watches a client as long as its keeper's task runs.
-pub(super) fn watch(coordinator: Weak<Coordinator>) {
-    let mut newcomers = NEWCOMERS.lock();
-    let process = Some(std::process::id());
-    if newcomers.process != process {
-        // Without a process, the clients wait for a thread that could not be started.
-        if newcomers.process.take().is_some() {
-            newcomers.clients.clear();
-        }
-        match spawn_thread(run) {
-            Ok(()) => newcomers.process = process,
-            Err(error) => {
-                tracing::warn!(%error, "no thread that renews locks while synchronous work blocks their runtime");
-            }
-        }
-    }
-    newcomers.clients.push(Client::new(coordinator));
-    drop(newcomers);
-    WAKE.notify_one();
-}
-
-fn run() {
-    match Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime.block_on(look_after_all()),
-        Err(error) => {
-            NEWCOMERS.lock().process = None;
-            tracing::warn!(%error, "locks are not renewed while synchronous work blocks their runtime");
-        }
+/// Starts the client's watchdog unless it is running.
+pub(super) fn watch(coordinator: &Arc<Coordinator>) {
+    let Some(side) = &coordinator.side_runtime else {
+        return;
+    };
+    if !coordinator
+        .schedule
+        .is_watched
+        .swap(true, Ordering::Relaxed)
+    {
+        side.spawn(run(Arc::downgrade(coordinator), Arc::clone(side)).boxed());
     }
 }
 
-async fn look_after_all() {
-    let mut all = Vec::new();
-    loop {
-        all.append(&mut NEWCOMERS.lock().clients);
-        look(&mut all);
-        if !all.is_empty() {
-            sleep(LOOK_EVERY).await;
-        } else if timeout(IDLE, WAKE.notified()).await.is_err() {
-            let mut newcomers = NEWCOMERS.lock();
-            if newcomers.clients.is_empty() {
-                newcomers.process = None;
-                return;
-            }
-        }
-    }
-}
-
-/// Looks after each client, and forgets those that need the watch no more.
-fn look(clients: &mut Vec<Client>) {
-    let mut begun = 0;
-    clients.retain_mut(|client| {
-        let Some(late) = client.late() else {
-            return false;
+async fn run(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
+    let mut heartbeat = Heartbeat::default();
+    let mut takeover: Option<Takeover> = None;
+    while let Some(coordinator) = client.upgrade() {
+        let now = coordinator.nodes.now();
+        let Some(overdue) = overdue(&coordinator, now) else {
+            break;
         };
-        if !late.is_empty() && !client.is_renewing() && begun < CLIENTS_MAX {
-            client.renewing = Some(tokio::spawn(renew_elsewhere(late)));
-            begun += 1;
+        let blocked_for = if overdue.is_empty() && takeover.is_none() {
+            Duration::ZERO
+        } else {
+            heartbeat.send(&coordinator.nodes, now)
+        };
+        if blocked_for > DEAD_AFTER {
+            give_up(&coordinator, blocked_for);
+            break;
         }
-        true
+        let is_late = overdue.iter().any(|lease| lease.is_late(now));
+        // Held until the next tick.
+        let mut permit = None;
+        if let Some(takeover) = &mut takeover {
+            takeover.work.renew_again(&coordinator, &overdue);
+            if is_late || !blocked_for.is_zero() {
+                takeover.ends = now + LINGER;
+            }
+            if !blocked_for.is_zero() {
+                warn_of_blocking(&coordinator, now);
+            }
+        } else if is_late {
+            permit = side.takeovers().try_acquire().ok();
+            takeover = (permit.is_some()).then(|| Takeover::start(&coordinator, &*side, &overdue));
+        }
+        takeover.take_if(|takeover| takeover.ends <= now && takeover.work.len() == 0);
+        drop(overdue);
+        drop(coordinator);
+        // On a grid, so that the thread wakes once for all clients of the process.
+        let tick = now.until((now + TICK * 3 / 2).align_down(TICK));
+        match &mut takeover {
+            Some(takeover) => drop(timeout(tick, takeover.serve()).await),
+            None => sleep(tick).await,
+        }
+        drop(permit);
+    }
+    // A key that is being restored may still need its release.
+    if let Some(Takeover { mut work, .. }) = takeover {
+        while work.len() > 0 {
+            work.next_answer().await;
+        }
+    }
+}
+
+/// The leases that the keeper has not checked or renewed in time; `None` if the keeper has ended.
+fn overdue(coordinator: &Coordinator, now: Moment) -> Option<Vec<Arc<HeldLease>>> {
+    let schedule = &coordinator.schedule;
+    // The keeper can be running while the tasks of its connections are stuck behind blocking work.
+    if schedule.is_any_late.swap(false, Ordering::Relaxed) {
+        schedule.due_before(now + RETRY_MAX)
+    } else {
+        schedule.due_before(now.ago(TICK))
+    }
+}
+
+/// Has the client's runtime log a warning when it runs again.
+fn warn_of_blocking(coordinator: &Coordinator, now: Moment) {
+    if coordinator.busy_warning.is_due(now) {
+        let locks = coordinator.schedule.len();
+        coordinator.nodes.spawn(async move {
+            tracing::warn!(
+                locks,
+                "the client's runtime was too busy to renew its locks, so a thread of the library did; call synchronous work by \
+                 spawn_blocking"
+            );
+        });
+    }
+}
+
+/// Stops watching a deadlocked runtime. The client's next lock starts another watchdog.
+fn give_up(coordinator: &Coordinator, dead_for: Duration) {
+    let schedule = &coordinator.schedule;
+    schedule.is_watched.store(false, Ordering::Relaxed);
+    let locks = schedule.len();
+    // Neither the runtime nor the watchdog thread can log this.
+    let _ = spawn_thread(move || {
+        tracing::error!(
+            locks,
+            ?dead_for,
+            "no thread of the client's runtime runs; its locks are not renewed any more"
+        );
     });
 }
 
-/// A client that keeps locks.
-struct Client {
-    coordinator: Weak<Coordinator>,
-    /// When the runtime got an empty task that it has not run yet, in nanoseconds; 0 if it has run it.
-    roused: Arc<AtomicU64>,
-    /// One renewal at a time, so that a node that hangs gets no pile of connections.
-    renewing: Option<JoinHandle<()>>,
+/// An empty task on the client's runtime. It wakes an idle worker, and shows whether any worker runs.
+#[derive(Default)]
+struct Heartbeat {
+    is_pending: Arc<AtomicBool>,
+    sent_at: Moment,
 }
 
-impl Client {
-    fn new(coordinator: Weak<Coordinator>) -> Self {
-        Self {
-            coordinator,
-            roused: Arc::default(),
-            renewing: None,
+impl Heartbeat {
+    /// Spawns the task unless the last one has yet to run. Returns for how long that one has waited.
+    fn send(&mut self, nodes: &Nodes, now: Moment) -> Duration {
+        if !self.is_pending.swap(true, Ordering::Relaxed) {
+            self.sent_at = now;
+            let is_pending = Arc::clone(&self.is_pending);
+            nodes.spawn(async move { is_pending.store(false, Ordering::Relaxed) });
         }
+        self.sent_at.until(now)
     }
+}
 
-    fn is_renewing(&self) -> bool {
-        let task = self.renewing.as_ref();
-        task.is_some_and(|task| !task.is_finished())
-    }
+/// The side connections of one client, and the renewals on them.
+struct Takeover {
+    side_nodes: Arc<[Node]>,
+    /// The first connection attempt to each node, with the leases that were overdue at the start.
+    connecting: FuturesUnordered<BoxFuture<'static, (NodeId, Vec<Arc<HeldLease>>)>>,
+    work: Work,
+    ends: Moment,
+}
 
-    /// Sees to it that the client's runtime runs. Returns the locks that have to be renewed for it; `None` when the client
-    /// needs the watch no more.
-    fn late(&self) -> Option<Vec<Arc<HeldLease>>> {
-        let coordinator = self.coordinator.upgrade()?;
-        let schedule = &coordinator.schedule;
-        let now = coordinator.nodes.now();
-        // The task would have checked the earlier ones if it ran.
-        let due = schedule.due_before(if schedule.is_any_late.swap(false, Ordering::Relaxed) {
-            now + CHECKED_WITHIN
-        } else {
-            now.ago(LOOK_EVERY)
-        })?;
-        if due.is_empty() {
-            return Some(due);
-        }
-        let dead_for = self.rouse(&coordinator, now);
-        if dead_for > DEAD_AFTER {
-            schedule.is_watched.store(false, Ordering::Relaxed);
-            tracing::error!(
-                locks = due.len(),
-                ?dead_for,
-                "no thread of the client's runtime runs; its locks are not renewed any more"
-            );
-            return None;
-        }
-        let is_late = due.iter().any(|lease| lease.is_late(now));
-        Some(if is_late { due } else { Vec::new() })
-    }
-
-    /// Gives the runtime an empty task, unless it still has one. Returns for how long none of its threads has run.
-    fn rouse(&self, coordinator: &Coordinator, now: Moment) -> Duration {
-        let since = self.roused.load(Ordering::Relaxed);
-        if since > 0 {
-            return Moment::from_nanos(since).until(now);
-        }
-        self.roused.store(now.as_nanos(), Ordering::Relaxed);
-        let roused = Arc::clone(&self.roused);
-        spawn_on(&coordinator.nodes.runtime, async move {
-            roused.store(0, Ordering::Relaxed);
+impl Takeover {
+    fn start(
+        coordinator: &Coordinator,
+        side: &dyn SideRuntime,
+        overdue: &[Arc<HeldLease>],
+    ) -> Self {
+        let nodes = &coordinator.nodes;
+        let side_nodes = nodes.start_side_nodes(side);
+        let all = nodes.settings.quorum.all();
+        let asked = by_node(overdue, side_nodes.len(), |lease| lease.renew_again(all));
+        let connecting = nodes.ids().zip(asked).map(|(node, leases)| {
+            let side_nodes = Arc::clone(&side_nodes);
+            let tried = async move {
+                side_nodes[node.0].tried().await;
+                (node, leases)
+            };
+            tried.boxed()
         });
-        Duration::ZERO
+        Self {
+            connecting: connecting.collect(),
+            work: Work::over(Arc::clone(&side_nodes)),
+            side_nodes,
+            ends: nodes.now() + LINGER,
+        }
+    }
+
+    /// Sends each node its first renewals as soon as it is connected, and handles replies. Never
+    /// returns. Cancel safe.
+    async fn serve(&mut self) {
+        loop {
+            tokio::select! {
+                biased;
+                () = self.work.next_answer() => {}
+                Some((node, mut leases)) = self.connecting.next() => {
+                    leases.retain(|lease| lease.deadline().is_some());
+                    if let (Ok(link), Some(lease)) = (self.side_nodes[node.0].link(), leases.first()) {
+                        self.work.renew(node, &link, &leases, lease.coordinator.nodes.now());
+                    }
+                }
+            }
+        }
     }
 }
-
-#[cfg(test)]
-#[path = "watch_tests.rs"]
-mod tests;

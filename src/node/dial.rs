@@ -154,7 +154,7 @@ impl Dialer {
             stream.wrap(TaggedStream::new);
         }
         let (connection, driver) = Wire::new(stream, self.config.clone());
-        let driver = AbortOnDropHandle::new(tokio::spawn(driver));
+        let driver = AbortOnDropHandle::new(self.config.spawn(driver));
         Ok(Dialed {
             connection,
             driver,

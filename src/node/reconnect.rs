@@ -18,13 +18,16 @@ const LONGEST: Duration = Duration::from_secs(1);
 /// has work with every connection, and all clients of a service connect to it at once.
 const LONGEST_WHEN_ANSWERED: Duration = Duration::from_secs(3);
 
-/// The longest handshake timeout, in connect timeouts. A hung server is abandoned after this time,
-/// because its address may lead to a healthy server by then.
+/// The first and the longest [`HandshakeTimeout`], in connect timeouts.
+const HANDSHAKE_FACTOR_MIN: u32 = 2;
 const HANDSHAKE_FACTOR_MAX: u32 = 4;
+/// For how many connect timeouts a handshake may last as a whole, while the server keeps replying.
+/// A server to which thousands of clients connect at once is slow in every step.
+pub(super) const WHOLE_HANDSHAKE_FACTOR: u32 = 30;
 
-/// How long a server that has accepted a connection may take for the handshake, beyond the connect
-/// timeout. The time doubles after each timeout, because an overloaded server answers late, and
-/// each further attempt adds to its load.
+/// How long a server that has accepted a connection may be silent during the handshake. A hung
+/// server is then abandoned, because its address may lead to a healthy server by now. The time
+/// doubles after a timeout, because each further attempt adds to the load of an overloaded server.
 #[derive(Debug)]
 pub(super) struct HandshakeTimeout {
     factor: u32,
@@ -32,7 +35,9 @@ pub(super) struct HandshakeTimeout {
 
 impl Default for HandshakeTimeout {
     fn default() -> Self {
-        Self { factor: 1 }
+        Self {
+            factor: HANDSHAKE_FACTOR_MIN,
+        }
     }
 }
 
@@ -41,7 +46,7 @@ impl HandshakeTimeout {
         connect_timeout.saturating_mul(self.factor)
     }
 
-    pub(super) fn handle_timeout(&mut self) {
+    pub(super) fn double(&mut self) {
         self.factor = (self.factor * 2).min(HANDSHAKE_FACTOR_MAX);
     }
 }

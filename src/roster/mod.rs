@@ -8,15 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use tracing::warn;
-
 use crate::error::NodeFailure;
 use crate::protocol::{
     ClockReading, MemoryBreak, NamedNodes, NodeSet, NodeView, Observation, Purpose, Quorum, Record,
     RestartGuard, Standing, is_introduced, lacking, longest_lease, observation_lasts,
     observe_every, wall_clock,
 };
-use crate::types::{Ambient, Moment, NewNodes, NodeId, Published, Ttl};
+use crate::types::{Ambient, Moment, NewNodes, NodeId, Published, Ttl, log};
 pub(crate) use clocks::Clocks;
 pub use lists::{ListInUse, OtherClients};
 
@@ -261,7 +259,7 @@ impl Roster {
     pub(crate) fn handle_reading(&self, node: NodeId, reading: ClockReading) {
         if let Some(gained) = self.clocks.handle_reading(node, reading) {
             let node = &self.names[node.0];
-            warn!(%node, ?gained, "a clock ran ahead of ours, or ours stood still; locks end earlier by that");
+            log!(warn, %node, ?gained, "a clock ran ahead of ours, or ours stood still; locks end earlier by that");
         }
     }
 
@@ -387,7 +385,8 @@ impl Roster {
         let others = self.others_of(&seen, &announced.list);
         let now = seen.reading.received;
         if self.others(node) != others && matches!(others, OtherClients::Different(_)) {
-            warn!(
+            log!(
+                warn,
                 node = %self.names[node.0],
                 "another client uses other nodes or another quorum with this node, or did so before a node was replaced; if it \
                  still does, two quorums may not meet: see redlock members"

@@ -1,13 +1,16 @@
 //! Locks of services whose threads are busy with synchronous work.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use redlock_quorum::testing::Data;
 use redlock_quorum::{Guard, Loss, Released};
+use tracing::{Event, Metadata, Subscriber, span};
 
 use crate::holding::{KEY, TTL, hold, keeper};
 use crate::support::{
-    SLACK, eventually, give_back, info, lost, no_keys, node_down, run, servers, value,
+    SLACK, eventually, give_back, info, lost, no_keys, node_down, on_one_thread, own_process, run,
+    servers, value,
 };
 
 /// Longer than a lease that nobody renews.
@@ -94,4 +97,108 @@ async fn the_keys_of_a_job_that_hangs_end_with_max_hold() {
         assert_eq!(value(&cluster, node, KEY), None);
     }
     assert!(matches!(lost(&guard).await, Loss::MaxHold { .. }));
+}
+
+/// The bug: the loss blamed the process, although the node had refused the watchdog's connection.
+#[tokio::test]
+async fn a_loss_says_that_the_node_has_too_many_clients() {
+    let cluster = servers(1);
+    let guard = hold(&keeper(&cluster).await).await;
+    run(&cluster, 0, &["CONFIG", "SET", "maxclients", "1"]);
+    std::thread::sleep(TTL);
+    let loss = guard.check().unwrap_err().to_string();
+    assert!(loss.contains("too many clients"), "{loss}");
+}
+
+/// Stands for the lock of stdout.
+static OUTPUT: Mutex<()> = Mutex::new(());
+
+/// A logger and a metrics recorder that need [`OUTPUT`].
+struct NeedsOutput;
+
+impl Subscriber for NeedsOutput {
+    fn enabled(&self, _: &Metadata<'_>) -> bool {
+        true
+    }
+
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+
+    fn event(&self, _: &Event<'_>) {
+        drop(OUTPUT.lock());
+    }
+
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+    fn enter(&self, _: &span::Id) {}
+    fn exit(&self, _: &span::Id) {}
+}
+
+#[cfg(feature = "metrics")]
+mod recorder {
+    use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedString, Unit};
+
+    use super::{NeedsOutput, OUTPUT};
+
+    impl metrics::Recorder for NeedsOutput {
+        fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {
+            drop(OUTPUT.lock());
+        }
+
+        fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+        fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+        fn register_counter(&self, _: &Key, _: &Metadata<'_>) -> Counter {
+            drop(OUTPUT.lock());
+            Counter::noop()
+        }
+
+        fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
+            drop(OUTPUT.lock());
+            Gauge::noop()
+        }
+
+        fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
+            drop(OUTPUT.lock());
+            Histogram::noop()
+        }
+    }
+}
+
+/// The work holds stdout while one node is down, one has lost the key, and another lock is lost. The
+/// bug: the watchdog blocked in its own log call. Runs in a process of its own, because logger and
+/// recorder are global.
+#[test]
+fn a_lock_outlasts_work_that_blocks_the_logger() {
+    const IS_CHILD: &str = "REDLOCK_TEST_BLOCKED_LOGGER";
+    if std::env::var_os(IS_CHILD).is_none() {
+        let mut child = own_process("threads::a_lock_outlasts_work_that_blocks_the_logger");
+        let output = child.env(IS_CHILD, "1").output().unwrap();
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(stdout.contains("1 passed"), "{output:?}");
+        return;
+    }
+    tracing::subscriber::set_global_default(NeedsOutput).unwrap();
+    #[cfg(feature = "metrics")]
+    assert!(metrics::set_global_recorder(NeedsOutput).is_ok());
+    let cluster = servers(5);
+    on_one_thread().block_on(async {
+        let redlock = keeper(&cluster).await;
+        let guard = hold(&redlock).await;
+        let broken = redlock.lock("broken").await.unwrap();
+        for node in 0..5 {
+            run(&cluster, node, &["DEL", "broken"]);
+        }
+        run(&cluster, 1, &["DEL", KEY]);
+        cluster.kill(0).unwrap();
+        let output = OUTPUT.lock();
+        std::thread::sleep(WORK);
+        drop(output);
+        assert_eq!(guard.check(), Ok(()));
+        assert!(value(&cluster, 1, KEY).is_some(), "the key is restored");
+        assert!(!broken.is_valid());
+        let is_counted = || redlock.stats().lost.denied == 1;
+        eventually(SLACK, "the loss is counted", is_counted).await;
+    });
 }

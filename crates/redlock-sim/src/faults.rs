@@ -64,6 +64,12 @@ impl Server {
         self.crashed.is_none()
     }
 
+    /// The `run_id` of the server's last process.
+    #[must_use]
+    pub fn run_id(&self) -> &str {
+        &self.state.process.run_id
+    }
+
     /// All that it holds.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {

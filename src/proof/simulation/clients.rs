@@ -12,6 +12,7 @@ use super::locks::KEYS;
 use super::members::{Members, Naming};
 use super::network::Internet;
 use super::oracle::{Oracle, Process};
+use super::quarantines;
 use super::sockets::Sockets;
 use super::storms::Storms;
 use super::work::{Kinds, Session, calm, crowd, heal, work};
@@ -310,6 +311,7 @@ impl Client {
             () = self.requests.changed_since(requests) => Ending::Asked,
             () = tokio::time::sleep(lasts), if is_job => Ending::Asked,
             () = working => Ending::WithTheRun,
+            never = quarantines::check(world, process, redlock) => match never {},
         };
         if ending == Ending::WithTheRun {
             tokio::time::sleep_until(time.at(world.faults_end + LAST_HEALED)).await;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use futures::future::{BoxFuture, FutureExt as _};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::Instant;
@@ -81,6 +82,8 @@ struct Stands {
     /// How much time the clock has lost, because the whole machine stood still.
     lost: Duration,
     last: Option<Standstill>,
+    /// Whether synchronous work blocks the client's runtime. The clock and the watchdog go on.
+    is_blocked: bool,
 }
 
 /// A time in which a machine stood still with its clock.
@@ -130,15 +133,30 @@ impl ClientAmbient {
         stands.lost += lasted;
     }
 
+    /// Suspends the work and all tasks on the client's runtime.
+    pub(super) fn block(&self) {
+        self.0.stands.lock().unwrap().is_blocked = true;
+    }
+
+    pub(super) fn unblock(&self) {
+        self.0.stands.lock().unwrap().is_blocked = false;
+        // Work that is woken while the process stands still goes back to sleep.
+        self.wake();
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.0.stands.lock().unwrap().is_blocked
+    }
+
     pub(super) fn last_standstill(&self) -> Option<Standstill> {
         self.0.stands.lock().unwrap().last
     }
 
-    /// Works, except while the process stands still.
+    /// Works, except while the process stands still or its runtime is blocked.
     pub(super) async fn work<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|cx| {
-            if self.0.stands_still(cx) {
+            if self.0.stands_still(cx) || self.0.is_blocked(cx) {
                 Poll::Pending
             } else {
                 work.as_mut().poll(cx)
@@ -179,6 +197,15 @@ impl Shared {
         stands_still
     }
 
+    /// Whether the runtime is blocked. Then the task is woken when it runs again.
+    fn is_blocked(&self, cx: &Context<'_>) -> bool {
+        let is_blocked = self.stands.lock().unwrap().is_blocked;
+        if is_blocked {
+            self.overslept.lock().unwrap().push(cx.waker().clone());
+        }
+        is_blocked
+    }
+
     fn read(&self) -> Duration {
         let Stands { since, lost, .. } = *self.stands.lock().unwrap();
         since.unwrap_or_else(|| self.time.now()) - lost
@@ -196,6 +223,18 @@ impl Ambient for ClientAmbient {
 
     fn random(&self) -> u128 {
         self.0.random.lock().unwrap().random()
+    }
+
+    fn task(&self, mut task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        let shared = Arc::clone(&self.0);
+        let unless_blocked = poll_fn(move |cx| {
+            if shared.is_blocked(cx) {
+                Poll::Pending
+            } else {
+                task.poll_unpin(cx)
+            }
+        });
+        unless_blocked.boxed()
     }
 
     fn timer(&self) -> Box<dyn Timer> {

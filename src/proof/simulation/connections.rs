@@ -63,9 +63,9 @@ async fn try_lock_does_not_wait_for_nodes_that_refuse_connections() {
 /// healthy server, while the old connection stays open. The bug: the client waited for 30 s.
 #[tokio::test(start_paused = true)]
 async fn a_hung_server_is_abandoned_when_its_address_has_moved() {
-    // The connect timeout, the longest handshake timeout, and the longest pause.
-    let longest = SECOND * (1 + 4 + 3);
-    for (hangs_for, within) in [(SECOND * 4, SECOND * 2), (SECOND * 60, longest)] {
+    // The longest handshake timeout, and the longest pause.
+    let longest = SECOND * (4 + 3);
+    for (hangs_for, within) in [(SECOND * 4, SECOND * 3), (SECOND * 60, longest)] {
         let crowd = Crowd::new();
         crowd.internet.servers()[0].pause(true);
         let one = Redlock::builder().nodes(["redis://n0"]);

@@ -10,7 +10,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::oracle::Exclusion;
 use super::what::{Loss, What};
-use super::{CALM_WIRE, random_of, sequels};
+use super::{CALM_WIRE, blocked, random_of, sequels};
 
 /// One fault: it begins, lasts, and is healed.
 #[derive(Clone, Debug)]
@@ -132,6 +132,7 @@ pub(super) fn draw(random: &mut StdRng, size: Size) -> Faults {
     let nodes = favourites.nodes(size);
     sequels::add(&mut random_of(size.seed, 32), size, &nodes, &mut list);
     stand_still(&mut random_of(size.seed, 48), size, &mut list);
+    blocked::add_faults(&mut random_of(size.seed, 56), size, &mut list);
     upgrade(&mut random_of(size.seed, 8), size, &mut list);
     let random = &mut StdRng::seed_from_u64(!size.seed);
     step_clocks(random, size, &mut list);

@@ -10,6 +10,7 @@
 //! own, within the drift that the library allows.
 
 mod balancer;
+mod blocked;
 mod clients;
 mod clock;
 mod connections;
@@ -24,6 +25,7 @@ mod network;
 mod oracle;
 mod outcome;
 mod play;
+mod quarantines;
 mod restarts;
 mod revivals;
 mod sequels;
@@ -82,6 +84,10 @@ const DECLARED_SHARE: f64 = 0.85;
 const HERE_SHARE: f64 = 0.15;
 /// How often a client runs short jobs.
 const JOBS_SHARE: f64 = 0.15;
+/// How often clients probe the addresses of the nodes for several masters.
+const PROBES_SHARE: f64 = 0.2;
+/// How often a run is about a load balancer in front of several masters.
+const BALANCER_SHARE: f64 = 0.03;
 /// How often a run has a calm phase, for which it waits until all nodes have a vote again.
 const CALM_SHARE: f64 = 0.5;
 /// How often the oracle looks at all leases.
@@ -121,6 +127,9 @@ fn run(plan: &Plan) -> Outcome {
         .start_paused(true)
         .build()
         .expect("a runtime can be made");
+    if random_of(plan.seed, 12).random_bool(BALANCER_SHARE) {
+        return runtime.block_on(balancer::simulate(plan.seed));
+    }
     runtime.block_on(simulate(plan))
 }
 
@@ -162,6 +171,9 @@ async fn simulate(plan: &Plan) -> Outcome {
     // One more is for the operator.
     let wires = vec![vec![CALM_WIRE; size.addresses]; size.clients + 1];
     let internet = Internet::new(time, servers, size.addresses, wires, random.random());
+    if random_of(plan.seed, 20).random_bool(PROBES_SHARE) {
+        internet.enable_probes();
+    }
     let Faults {
         mut list,
         exclusion,
@@ -316,9 +328,10 @@ async fn tell_leftovers(world: &World) {
     }
 }
 
-/// What nodes keep for good: their records, and the fencing tokens.
+/// What nodes keep for good, or for ten minutes: records, fencing tokens and the results of probes.
 fn is_kept(key: &str) -> bool {
-    key == "redlock-quorum:node" || key == "redlock-quorum:fences"
+    let name = key.strip_prefix("redlock-quorum:").unwrap_or_default();
+    matches!(name, "node" | "fences" | "several") || name.starts_with("probed:")
 }
 
 /// A generator of its own, so that what the others draw stays as it is.

@@ -2,6 +2,7 @@
 //! delay, and with a state for each direction.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -25,6 +26,8 @@ pub(super) struct Internet {
     servers: Vec<Arc<SimServer>>,
     /// Which server each address leads to.
     addresses: Mutex<Vec<usize>>,
+    /// Whether clients probe addresses for several masters, as they do over TCP.
+    are_probed: AtomicBool,
     wires: Vec<Vec<Wire>>,
     random: Mutex<StdRng>,
     /// Chunks of bytes that arrived at servers.
@@ -94,6 +97,8 @@ pub(super) struct SimServer {
     rate: Rate,
     /// How far the clock was stepped ahead in all, and how far it was set back.
     stepped: Mutex<[Duration; 2]>,
+    /// When the server last started without data, unless its clock was stepped ahead since.
+    wiped_at: Mutex<Option<Duration>>,
     is_running: Published<bool>,
     /// How long it takes for each piece, and until when it is busy.
     work: Mutex<[Duration; 2]>,
@@ -117,6 +122,7 @@ impl Internet {
                 time,
                 rate,
                 stepped: Mutex::default(),
+                wiped_at: Mutex::default(),
                 is_running: Published::new(true),
                 work: Mutex::default(),
                 outputs: Mutex::default(),
@@ -128,11 +134,21 @@ impl Internet {
             time,
             servers: servers.into_iter().enumerate().map(start).collect(),
             addresses: Mutex::new((0..addresses).collect()),
+            are_probed: AtomicBool::new(false),
             wires: wires.collect(),
             random: Mutex::new(StdRng::seed_from_u64(seed)),
             arrived: Mutex::new(0),
             late: Mutex::default(),
         })
+    }
+
+    /// Lets clients probe addresses. Most runs do without, because a probe costs eight connections.
+    pub(super) fn enable_probes(&self) {
+        self.are_probed.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn are_probed(&self) -> bool {
+        self.are_probed.load(Ordering::Relaxed)
     }
 
     pub(super) fn wire(&self, (client, address): Path) -> &Wire {
@@ -307,8 +323,16 @@ impl SimServer {
     /// Where crashes overlap, a process may still run. Its connections end with it.
     pub(super) fn restart(&self, data: Data) {
         let now = self.wall();
+        *self.wiped_at.lock().unwrap() = matches!(data, Data::Wiped).then(|| self.time.now());
         self.with(|server| server.restart(now, data));
         self.outputs.lock().unwrap().clear();
+    }
+
+    /// How long ago the process `run_id` of this server started without data, if it did.
+    pub(super) fn wiped_ago(&self, run_id: &str) -> Option<Duration> {
+        let wiped_at = (*self.wiped_at.lock().unwrap())?;
+        let is_running = self.with(|server| server.run_id() == run_id);
+        is_running.then(|| self.time.now() - wiped_at)
     }
 
     pub(super) fn is_replica(&self) -> bool {
@@ -389,6 +413,7 @@ impl SimServer {
 
     pub(super) fn step_clock(&self, by: Duration) {
         self.stepped.lock().unwrap()[0] += by;
+        *self.wiped_at.lock().unwrap() = None;
     }
 
     pub(super) fn set_clock_back(&self, by: Duration) {

@@ -75,6 +75,12 @@ impl Stage {
                     sockets.stall(address, lasts);
                 }
             }
+            What::LateReplies { client, address } => {
+                if let Some(sockets) = self.clients[client].sockets() {
+                    sockets.delay_replies(address, lasts);
+                }
+            }
+            What::Block(client) => self.clients[client].ambient().block(),
             What::Reset { client, address } => {
                 if let Some(sockets) = self.clients[client].sockets() {
                     sockets.reset(address);
@@ -154,7 +160,9 @@ impl Stage {
                 client, address, ..
             } => self.slow(client, address, longest, back),
             What::SlowClient { client, .. } => self.slow_all(client, longest, back),
+            What::Block(client) => self.clients[client].ambient().unblock(),
             What::Stall { .. }
+            | What::LateReplies { .. }
             | What::Reset { .. }
             | What::Disconnect(_)
             | What::Kill(_)

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::Semaphore;
 
 use super::clock::TrueTime;
 use super::network::{End, Internet};
@@ -17,7 +18,7 @@ use super::storms::Storms;
 use crate::config::NodeUrl;
 use crate::error::NodeFailure;
 use crate::node::{Connector, Opened, Stream};
-use crate::nodes::Network;
+use crate::nodes::{Network, SideRuntime, TAKEOVERS_MAX};
 use crate::types::Published;
 
 /// The connections of one process.
@@ -30,6 +31,7 @@ struct Process {
     storms: Arc<Storms>,
     sendings: Arc<Published<u64>>,
     is_dead: AtomicBool,
+    takeovers: Semaphore,
     open: Mutex<Vec<(usize, Weak<Mutex<Socket>>)>>,
 }
 
@@ -37,6 +39,8 @@ struct Process {
 struct Socket {
     state: State,
     reader: Option<Waker>,
+    /// Nothing can be read before this time.
+    deaf_until: Duration,
 }
 
 enum State {
@@ -62,8 +66,14 @@ impl Sockets {
             storms: Arc::clone(storms),
             sendings,
             is_dead: AtomicBool::new(false),
+            takeovers: Semaphore::new(TAKEOVERS_MAX),
             open: Mutex::default(),
         }))
+    }
+
+    pub(super) fn connector_to(&self, address: usize) -> Arc<dyn Connector> {
+        let process = Arc::clone(&self.0);
+        Arc::new(Dialer { process, address })
     }
 
     /// The open connections to an address.
@@ -82,7 +92,39 @@ impl Sockets {
     /// Holds back what is written on the present connections to an address. It is delivered after this time,
     /// also if the connection is closed by then.
     pub(super) fn stall(&self, address: usize, lasts: Duration) {
-        for shared in self.to(address) {
+        self.stall_all(self.to(address), lasts);
+    }
+
+    /// As [`stall`](Self::stall), for the connection that was opened last.
+    pub(super) fn stall_newest(&self, address: usize, lasts: Duration) {
+        self.stall_all(self.to(address).pop(), lasts);
+    }
+
+    /// Holds back what arrives on the newest connection to an address, for this time. What the client
+    /// writes gets through.
+    pub(super) fn delay_replies(&self, address: usize, lasts: Duration) {
+        let Some(socket) = self.to(address).pop() else {
+            return;
+        };
+        socket.lock().unwrap().deaf_until = self.0.internet.time().now() + lasts;
+        let socket = Arc::downgrade(&socket);
+        tokio::spawn(async move {
+            tokio::time::sleep(lasts).await;
+            let reader = socket
+                .upgrade()
+                .and_then(|socket| socket.lock().unwrap().reader.take());
+            reader.into_iter().for_each(Waker::wake);
+        });
+    }
+
+    /// Returns when the process sends something.
+    pub(super) async fn sends(&self) {
+        let sendings = &self.0.sendings;
+        sendings.changed_since(sendings.version()).await;
+    }
+
+    fn stall_all(&self, sockets: impl IntoIterator<Item = Arc<Mutex<Socket>>>, lasts: Duration) {
+        for shared in sockets {
             let mut socket = shared.lock().unwrap();
             match std::mem::replace(&mut socket.state, State::Stalled(Vec::new())) {
                 State::Open(end) => {
@@ -134,12 +176,24 @@ fn close(socket: &Mutex<Socket>) {
     socket.reader.take().into_iter().for_each(Waker::wake);
 }
 
+/// The watchdog shares the simulation's runtime. Blocking suspends only the client's own tasks.
+impl SideRuntime for Sockets {
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        tokio::spawn(task);
+    }
+
+    fn takeovers(&self) -> &Semaphore {
+        &self.0.takeovers
+    }
+}
+
 impl Network for Sockets {
+    fn side_runtime(&self) -> Option<Arc<dyn SideRuntime>> {
+        Some(Arc::new(self.clone()))
+    }
+
     fn connector(&self, node: &NodeUrl, _: Duration) -> Arc<dyn Connector> {
-        Arc::new(Dialer {
-            process: Arc::clone(&self.0),
-            address: address_of(node),
-        })
+        self.connector_to(address_of(node))
     }
 }
 
@@ -150,6 +204,11 @@ struct Dialer {
 }
 
 impl Connector for Dialer {
+    fn probed_address(&self) -> Option<String> {
+        let are_probed = self.process.internet.are_probed();
+        are_probed.then(|| format!("n{}", self.address))
+    }
+
     fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>> {
         async {
             let Process {
@@ -164,7 +223,9 @@ impl Connector for Dialer {
                 return std::future::pending().await;
             }
             let path = (*client, self.address);
-            storms.handle_connect(path, internet.time().now());
+            // A probe opens eight further connections at once.
+            let at_once = if internet.are_probed() { 9 } else { 1 };
+            storms.handle_connect(path, at_once, internet.time().now());
             let end = internet.connect(path).await?;
             if is_dead.load(Ordering::Relaxed) {
                 return std::future::pending().await;
@@ -172,6 +233,7 @@ impl Connector for Dialer {
             let socket = Arc::new(Mutex::new(Socket {
                 state: State::Open(end),
                 reader: None,
+                deaf_until: Duration::ZERO,
             }));
             let mut open = open.lock().unwrap();
             open.retain(|(_, socket)| socket.strong_count() > 0);
@@ -208,6 +270,9 @@ impl AsyncRead for Connected {
     ) -> Poll<io::Result<()>> {
         let mut socket = self.socket.lock().unwrap();
         socket.reader = Some(cx.waker().clone());
+        if self.process.internet.time().now() < socket.deaf_until {
+            return Poll::Pending;
+        }
         match &mut socket.state {
             State::Open(end) => end.poll_read(cx, buf).map(Ok),
             State::Stalled(_) => Poll::Pending,

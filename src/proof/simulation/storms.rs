@@ -45,7 +45,8 @@ impl Most {
 }
 
 impl Storms {
-    pub(super) fn handle_connect(&self, path: Path, now: Duration) {
+    /// Counts a connection. One attempt to connect may open `at_once` of them.
+    pub(super) fn handle_connect(&self, path: Path, at_once: usize, now: Duration) {
         let Counts {
             connects,
             most,
@@ -58,7 +59,7 @@ impl Storms {
             times.pop_front();
         }
         most.connects = most.connects.max(times.len());
-        if times.len() == CONNECTS_MAX + 1 {
+        if times.len() == CONNECTS_MAX * at_once + 1 {
             violations.push(format!(
                 "client {} connects to node {} all the time",
                 path.0, path.1

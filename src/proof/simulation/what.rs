@@ -26,6 +26,9 @@ pub(super) enum What {
     /// What a client says on its present connections to an address is held back, and delivered when the fault
     /// is healed, even if they are closed by then. New connections work.
     Stall { client: usize, address: usize },
+    /// Replies on the newest connection of a client to an address are held back until the fault is
+    /// healed. Its requests, and its other connections, are not affected.
+    LateReplies { client: usize, address: usize },
     /// The connections of a client to an address are reset. What it has sent arrives all the same.
     Reset { client: usize, address: usize },
     /// The server closes all its connections.
@@ -48,6 +51,8 @@ pub(super) enum What {
     Revoke(usize, &'static str),
     /// The process of a client stands still.
     Freeze(usize),
+    /// Synchronous work blocks the runtime of a client. Its watchdog goes on.
+    Block(usize),
     /// The machine of a client stands still, and its clock with it.
     StandStill(usize),
     /// The process of a client is killed. The next one starts when the fault is healed.
@@ -95,6 +100,8 @@ impl What {
             Self::Cut { .. } => "cut off",
             Self::Slow { .. } | Self::SlowClient { .. } => "slow",
             Self::Stall { .. } => "connection stalled",
+            Self::LateReplies { .. } => "late replies",
+            Self::Block(_) => "runtime blocked",
             Self::Reset { .. } => "connection reset",
             Self::Disconnect(_) => "connections closed",
             Self::Pause(_) => "node paused",

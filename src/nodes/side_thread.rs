@@ -1,0 +1,80 @@
+//! The watchdog thread: one thread for the whole process, with a tokio runtime of its own. It starts
+//! with its first task, and ends after a minute without tasks.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use crate::types::mute_thread;
+use crate::types::sync::{Mutex, spawn_thread};
+
+/// How long the thread outlives its last task. Starting it costs as much as a short lock.
+const IDLE: Duration = Duration::from_secs(60);
+
+static INBOX: LazyLock<Mutex<Inbox>> = LazyLock::new(Mutex::default);
+static WAKE: Notify = Notify::const_new();
+
+#[derive(Default)]
+struct Inbox {
+    /// The tasks that the thread has not spawned yet.
+    tasks: Vec<BoxFuture<'static, ()>>,
+    /// The process in which the thread runs; `None` if it does not run. The child of a fork has no
+    /// such thread, and must not renew its parent's locks.
+    process: Option<u32>,
+}
+
+/// Runs a task on the thread.
+pub(super) fn spawn(task: BoxFuture<'static, ()>) {
+    let mut inbox = INBOX.lock();
+    let process = Some(std::process::id());
+    if inbox.process != process {
+        // Without a process, the tasks are waiting for a thread that could not be started.
+        if inbox.process.take().is_some() {
+            inbox.tasks.clear();
+        }
+        match spawn_thread(run) {
+            Ok(()) => inbox.process = process,
+            Err(error) => {
+                tracing::warn!(%error, "no thread that renews locks while synchronous work blocks their runtime");
+            }
+        }
+    }
+    inbox.tasks.push(task);
+    drop(inbox);
+    WAKE.notify_one();
+}
+
+fn run() {
+    match Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => {
+            mute_thread();
+            runtime.block_on(spawn_tasks());
+        }
+        Err(error) => {
+            INBOX.lock().process = None;
+            tracing::warn!(%error, "locks are not renewed while synchronous work blocks their runtime");
+        }
+    }
+}
+
+/// Spawns the tasks of the inbox, until the thread has been idle for long enough.
+async fn spawn_tasks() {
+    let metrics = Handle::current().metrics();
+    loop {
+        let tasks = std::mem::take(&mut INBOX.lock().tasks);
+        for task in tasks {
+            tokio::spawn(task);
+        }
+        if timeout(IDLE, WAKE.notified()).await.is_err() && metrics.num_alive_tasks() == 0 {
+            let mut inbox = INBOX.lock();
+            if inbox.tasks.is_empty() {
+                inbox.process = None;
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The oracle of the restart guard: no client counts the vote of a server that has just lost its data.
+//!
+//! Such a vote leads to two holders only if another client holds the lock at that moment, and the
+//! other nodes split accordingly. This oracle reports the vote itself.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use super::clients::World;
+use super::oracle::Process;
+use crate::Redlock;
+
+/// Every quarantine lasts longer than this.
+const QUARANTINE_MIN: Duration = Duration::from_secs(2);
+
+/// Checks the client's votes whenever it learns something about a node.
+pub(super) async fn check(world: &World, process: &Process, redlock: &Redlock) -> Infallible {
+    let nodes = &redlock.coordinator.nodes;
+    loop {
+        let version = nodes.roster.version();
+        let links = nodes.links();
+        let now = nodes.now();
+        for (node, link) in nodes.ids().zip(&links) {
+            let Ok(link) = link else { continue };
+            let mut servers = world.internet.servers().iter();
+            let wiped = servers.find_map(|server| server.wiped_ago(link.run_id()));
+            if let Some(ago) = wiped.filter(|ago| *ago < QUARANTINE_MIN)
+                && nodes.filter.refusal_over(node, link, now, now).is_none()
+            {
+                let owner = process.owner();
+                let name = nodes.node(node).name();
+                let text = format!("{owner} counts votes of {name}, which was wiped {ago:?} ago");
+                world.oracle.violation(&text);
+            }
+        }
+        nodes.roster.changed_since(version).await;
+    }
+}

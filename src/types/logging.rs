@@ -1,0 +1,33 @@
+//! Keeps the watchdog thread away from the program's logger and metrics recorder.
+//!
+//! The thread renews locks while synchronous work blocks their runtime. That work may hold the lock
+//! of stdout or of the logger, and a log call would then block the renewals too.
+//!
+//! A thread-local `tracing` dispatcher cannot do this job: setting one turns off the forwarding to
+//! the `log` crate for the whole process.
+
+use std::cell::Cell;
+
+thread_local! {
+    static IS_MUTED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// From now on, the current thread must not call the logger or the metrics recorder.
+pub(crate) fn mute_thread() {
+    IS_MUTED.set(true);
+}
+
+pub(crate) fn is_thread_muted() -> bool {
+    IS_MUTED.get()
+}
+
+/// Calls the `tracing` macro of this level, unless the thread is muted. For all code that the
+/// watchdog thread can reach.
+macro_rules! log {
+    ($level:ident, $($event:tt)+) => {
+        if !$crate::types::is_thread_muted() {
+            tracing::$level!($($event)+);
+        }
+    };
+}
+pub(crate) use log;
