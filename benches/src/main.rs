@@ -3,12 +3,12 @@
 
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 
-mod bars;
 mod batch;
-mod bed;
 mod plan;
 mod plot;
 mod report;
+mod targets;
+mod testbed;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,11 +24,11 @@ use redlock_quorum::testing::support::Random;
 use rustix::system::uname;
 use serde_json::json;
 
-use bars::Bar;
-use bed::{Bed, Runtimes};
 use plan::{Cell, Condition, PLAIN, Record, Runtime, Section};
 use plot::CHARTS;
 use report::{Row, of_section, rows, table};
+use targets::Bar;
+use testbed::{Bed, Runtimes};
 
 /// Latency, throughput and CPU of redlock-quorum, its floor and other crates, interleaved, against local
 /// masters.
@@ -90,7 +90,7 @@ async fn measure(options: &Options, runtimes: &Runtimes) -> Result<ExitCode, Err
     }
     eprintln!();
 
-    let bars = bars::bars(&records);
+    let bars = targets::bars(&records);
     let text = write(options, runtimes, &sections, &records, &bars)?;
     print!("{text}");
     eprintln!("\nwritten to {}", options.out.display());

@@ -13,7 +13,7 @@ use redlock_bench::sides::Side;
 use redlock_quorum::testing::support::Random;
 
 use crate::batch::Sample;
-use crate::bed::{Bed, Runtimes};
+use crate::testbed::{Bed, Runtimes};
 
 /// Length of one batch, some hundred cycles of one task. Batches are short, so that neighbours see the same
 /// noise.

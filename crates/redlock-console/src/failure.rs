@@ -13,7 +13,7 @@ use redlock_testing::ClusterError;
 
 use crate::exit::Exit;
 use crate::output::{Medium, setting, short};
-use crate::shell::quote;
+use crate::shell_quote::quote;
 
 const NO_NODES: &str = "no nodes given: repeat --node URL for each master, set REDLOCK_NODES to a comma-separated \
                         list of URLs, or name a settings file with --config; `redlock dev` starts local ones to try";
@@ -379,45 +379,4 @@ pub fn node_lines(votes: &Votes) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::os::unix::process::ExitStatusExt as _;
-    use std::time::Duration;
-
-    use super::*;
-
-    /// `docs/messages.md` has what `redlock run` says of its lock, as it is printed.
-    #[test]
-    fn what_run_says_of_its_lock_is_in_the_table_of_messages() {
-        let key = "job".to_owned();
-        let command = ExitStatus::from_raw(15);
-        let max_hold = Loss::MaxHold {
-            resource: key.clone(),
-            max_hold: Duration::from_secs(60),
-        };
-        let failures = [
-            Failure::Nested {
-                key: key.clone(),
-                pid: 12,
-                exit: Exit::CONTENDED,
-            },
-            Failure::LockLost {
-                key: key.clone(),
-                command,
-                loss: None,
-            },
-            Failure::LockLost {
-                key,
-                command,
-                loss: Some(Box::new(max_hold)),
-            },
-        ];
-        let table = include_str!("../../../docs/messages.md");
-        for failure in failures {
-            let text = failure.to_string().replace("signal: 15 (SIGTERM)", "…");
-            assert!(
-                table.contains(&format!("\n| {text} | ")),
-                "docs/messages.md lacks: {text}"
-            );
-        }
-    }
-}
+mod tests;

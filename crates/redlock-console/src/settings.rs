@@ -8,7 +8,7 @@ use std::time::Duration;
 use redlock_quorum::{Redlock, RedlockBuilder, Settings};
 
 use crate::failure::Failure;
-use crate::shell::quote;
+use crate::shell_quote::quote;
 
 /// The environment variable that names the settings file where `--config` is absent.
 const FILE_VARIABLE: &str = "REDLOCK_CONFIG";

@@ -4,5 +4,5 @@
 pub mod chaos;
 pub mod demo;
 pub mod dev;
-mod missing_node;
 mod seed;
+mod unavailable_nodes;

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::draft::{Draft, Held, names, number, split, word};
-use crate::locks::Lock;
+use crate::backend::Lock;
 use crate::refusal::Refusal;
-use crate::{Shared, script};
+use crate::transaction::{Draft, Held, names, number, split, word};
+use crate::{Shared, lua};
 use redlock_resp::{Reply, Request};
 
 /// The longest value of a lock, and how many arguments of a script may be one.
@@ -93,7 +93,7 @@ impl Client {
                 .find(script)
                 .ok_or_else(|| Refusal::redis("NOSCRIPT No matching script. Please use EVAL."))?
         };
-        let run = |draft: &mut Draft<'_>| script::run(&text, keys, arguments, draft);
+        let run = |draft: &mut Draft<'_>| lua::run(&text, keys, arguments, draft);
         let Some(lock) = locks.first() else {
             // It has no lock, and may compute something.
             let mut draft = Draft::new(b"", None, std::time::Duration::ZERO);

@@ -1,6 +1,6 @@
 //! Why a command is not carried out, and the words by which clients know what to do.
 
-use crate::log::seldom;
+use crate::log_limit::seldom;
 use crate::metrics;
 
 /// Why a command is not carried out.

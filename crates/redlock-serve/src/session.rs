@@ -5,12 +5,12 @@ use std::sync::{Arc, OnceLock};
 
 use futures::future::{BoxFuture, FutureExt as _};
 
+use crate::backend::now;
 use crate::commands::Client;
-use crate::draft::{Held, names, split};
-use crate::greetings;
-use crate::locks::now;
+use crate::handshake;
 use crate::metrics;
 use crate::refusal::Refusal;
+use crate::transaction::{Held, names, split};
 use redlock_resp::{Protocol, Reply, Request};
 
 /// The most commands of a transaction.
@@ -136,7 +136,7 @@ impl Session {
             }
             (_, None) => {}
         }
-        if let Some(answer) = greetings::answer(self, command, arguments) {
+        if let Some(answer) = handshake::answer(self, command, arguments) {
             return answer.map(Begun::done);
         }
         if self.is_lost {

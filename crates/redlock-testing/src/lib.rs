@@ -21,6 +21,7 @@
 
 mod binary;
 mod builder;
+mod cleanup;
 mod clock;
 mod cluster;
 mod cluster_mode;
@@ -30,7 +31,6 @@ pub mod history;
 mod links;
 mod nemesis;
 mod port;
-mod reaper;
 mod resp;
 mod server;
 #[doc(hidden)]

@@ -6,11 +6,11 @@
 //! then needs one round trip to a quorum. Both times are measured in the same run. The history checker judges
 //! every run, and at the end of a run no key may be left on any node. Exits with 1 when a bar is missed.
 
-mod clients;
-mod crew;
-mod crowds;
-mod scene;
-mod section;
+mod critical_section;
+mod many_clients;
+mod many_tasks;
+mod scenarios;
+mod workers;
 
 use std::process::ExitCode;
 
@@ -22,13 +22,13 @@ async fn main() -> Result<ExitCode, Error> {
     let run = async move {
         match arguments.as_slice() {
             // The program starts itself again, as a contending process.
-            [word, name, ttl, urls @ ..] if word == crew::WORKER => {
-                crew::work(name, ttl, urls).await
+            [word, name, ttl, urls @ ..] if word == workers::WORKER => {
+                workers::work(name, ttl, urls).await
             }
-            [word, name, ttl, urls @ ..] if word == crew::HOLDER => {
-                crew::hold(name, ttl, urls).await
+            [word, name, ttl, urls @ ..] if word == workers::HOLDER => {
+                workers::hold(name, ttl, urls).await
             }
-            only => scene::play(only).await,
+            only => scenarios::play(only).await,
         }
     };
     // As in a service: each wake-up of what `main` itself runs would cross to this thread.

@@ -15,12 +15,12 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::client_processes::URLS;
-use super::counter::Counter;
 use super::event::{LEADER, Sharing, What, Why, resource_name};
 use super::event_writer::{ReportedLease, tell, tell_at};
-use super::next_lock::NextLock;
 use super::scenario::Work;
-use crate::missing_node::MissingNode;
+use super::shared_counter::Counter;
+use super::workload::NextLock;
+use crate::unavailable_nodes::MissingNode;
 use redlock_testing::support::Random;
 
 /// How often a holder checks its deadline, and a client checks its connections.

@@ -5,7 +5,7 @@
 use redlock_testing::history;
 use serde::{Deserialize, Serialize};
 
-use crate::missing_node::MissingNode;
+use crate::unavailable_nodes::MissingNode;
 
 /// One line. Times are nanoseconds of the machine's clock, see [`redlock_console::clock`]; resources are
 /// numbered.

@@ -3,21 +3,21 @@
 mod against_plain;
 pub mod client;
 mod client_processes;
-pub(crate) mod counter;
 pub(crate) mod event;
 mod event_writer;
 pub(crate) mod fenced_store;
 pub(crate) mod judge;
-mod left_keys;
-pub(crate) mod log;
-mod next_lock;
+mod leftover_keys;
 pub(crate) mod plan;
-mod program;
 mod progress;
 pub(crate) mod report;
+pub(crate) mod run_log;
 pub(crate) mod runner;
 pub(crate) mod scenario;
+pub(crate) mod shared_counter;
 pub(crate) mod targets;
+mod user_program;
+mod workload;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -34,13 +34,13 @@ use redlock_quorum::{NodeFailure, NodeOptions, RedlockBuilder};
 
 use self::fenced_store::FencedStore;
 use self::judge::{Finding, Judgement, Promise, judge};
-use self::log::Log;
-use self::program::Program;
 use self::progress::Progress;
 use self::report::Facts;
+use self::run_log::Log;
 use self::runner::{Ending, Runner, Setup};
 use self::scenario::{CLIENTS_MAX, Given, READY, Scenario};
 use self::targets::{Kind, Targets};
+use self::user_program::Program;
 
 const ABOUT: &str = "\
 Subject nodes and clients to faults, and judge what the clients saw

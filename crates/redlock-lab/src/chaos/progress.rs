@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redlock_console::{Report, clock, stderr};
 
-use super::log::Log;
+use super::run_log::Log;
 
 /// Time between two updates on a terminal.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);

@@ -17,13 +17,13 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::client_processes::{ClientProcesses, News};
 use super::event::What;
-use super::log::Log;
 use super::plan::{self, Act, Planned};
-use super::program::Program;
 use super::progress::Progress;
+use super::run_log::Log;
 use super::scenario::faults_end;
 use super::targets::{self, ObservedKey};
-use super::{Run, left_keys};
+use super::user_program::Program;
+use super::{Run, leftover_keys};
 
 /// How often the plan and the display are updated.
 const TICK: Duration = Duration::from_millis(20);
@@ -249,7 +249,7 @@ impl<'a> Runner<'a> {
         self.dismiss(&mut ticks).await;
         if self.log.troubles.is_empty() && self.log.cut_short.is_empty() {
             let Setup { keys, former, .. } = &self.setup;
-            match left_keys::find(self.run, keys, former, &self.log).await {
+            match leftover_keys::find(self.run, keys, former, &self.log).await {
                 Ok(left) => self.log.left = left,
                 Err(error) => self
                     .log

@@ -1,6 +1,6 @@
 //! `redlock demo`: a run of `redlock chaos` for newcomers. Its clients raise one counter in one file.
 
-mod counted;
+mod result;
 mod scenario;
 
 use std::path::Path;
@@ -11,14 +11,14 @@ use redlock_console::signals::{ENDING, Signals};
 use redlock_console::{Exit, Failure, Report, clock, output, stderr};
 use redlock_quorum::Settings;
 
-use self::counted::Counted;
-use crate::chaos::counter::Counter;
+use self::result::Counted;
 use crate::chaos::event::{COUNTER, resource_name};
 use crate::chaos::fenced_store::FencedStore;
 use crate::chaos::judge::{Finding, judge};
 use crate::chaos::report::Facts;
 use crate::chaos::runner::{Ending, Goal, Setup};
 use crate::chaos::scenario::Scenario;
+use crate::chaos::shared_counter::Counter;
 use crate::chaos::targets::Kind;
 use crate::chaos::{Run, open, work_arguments};
 use crate::seed;

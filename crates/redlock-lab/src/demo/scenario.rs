@@ -119,48 +119,4 @@ fn fault(
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-    use crate::chaos::plan::{self, Act, Planned};
-
-    fn plan(nodes: usize, seed: u64) -> Vec<Planned> {
-        plan::draw(&draw(nodes, 8, seed), Duration::ZERO, seed)
-    }
-
-    #[test]
-    fn every_plan_kills_one_node_pauses_another_and_brings_both_back() {
-        for nodes in 3..=9 {
-            for seed in 0..500 {
-                let plan = plan(nodes, seed);
-                check(nodes, &plan);
-                assert_eq!(plan, self::plan(nodes, seed));
-            }
-        }
-    }
-
-    fn check(nodes: usize, plan: &[Planned]) {
-        let [one, other] = plan else {
-            panic!("{plan:?}")
-        };
-        assert_eq!(
-            BTreeSet::from([one.name, other.name]),
-            BTreeSet::from(["kill", "pause"])
-        );
-        let [first, second] = [one, other].map(|planned| match &planned.act {
-            Act::Node { node, .. } => *node,
-            Act::Client { .. } => panic!("{plan:?}"),
-        });
-        assert!(
-            first != second && first < nodes && second < nodes,
-            "{plan:?}"
-        );
-        let are_both_away = Some(other.at) < one.until;
-        assert_eq!(are_both_away, nodes >= 5, "{plan:?}");
-        for planned in plan {
-            let least = planned.at + Duration::from_millis(2_400);
-            assert!(planned.until >= Some(least), "{plan:?}");
-        }
-    }
-}
+mod tests;

@@ -135,26 +135,4 @@ pub(super) fn not_adjustable(reason: &str) -> ClusterError {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn without_a_compiler_the_reason_is_told() {
-        let directory = tempfile::tempdir().unwrap();
-        let table = [
-            ("/nonexistent/cc", "/nonexistent/cc cannot be run"),
-            ("false", "false failed"),
-        ];
-        for (compiler, reason) in table {
-            let error = compile_by(OsStr::new(compiler), directory.path()).unwrap_err();
-            assert!(
-                matches!(&error, ClusterError::ClocksNotAdjustable { .. }),
-                "{error}"
-            );
-            assert!(
-                error.to_string().contains(reason) && error.to_string().contains("install"),
-                "{error}"
-            );
-        }
-    }
-}
+mod tests;

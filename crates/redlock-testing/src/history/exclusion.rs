@@ -1,6 +1,6 @@
 //! Checks that no two validity windows of one resource overlap.
 
-use super::section::{Section, Sharing};
+use super::critical_section::{Section, Sharing};
 use super::verdict::Violation;
 
 /// The first overlaps among the sections of one resource, which must be in the order of their acquisition: at most `most`,

@@ -1,6 +1,6 @@
 //! Checks that the fencing tokens of one resource are unique and grow.
 
-use super::section::{Section, Sharing};
+use super::critical_section::{Section, Sharing};
 use super::verdict::{Order, Violation};
 
 /// The violations in the tokens of one resource: at most two for each section.

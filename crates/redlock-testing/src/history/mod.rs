@@ -38,14 +38,14 @@
 //! ```
 
 mod breach;
+#[cfg(test)]
+mod brute_force_tests;
+mod critical_section;
 mod exclusion;
 mod fencing;
 mod loss;
-#[cfg(test)]
-mod pairs;
 mod permits;
 mod progress;
-mod section;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -54,10 +54,10 @@ mod writes;
 #[allow(deprecated, reason = "for programs that use this name")]
 pub use crate::deprecated::Loss;
 pub use breach::{Assumption, Breach};
+pub use critical_section::{Section, Sharing};
 pub use loss::{LossNotice, Standstill, check_losses};
 pub use permits::check_permits;
 pub use progress::{LeftKey, Waiter, check_left_keys, check_progress, check_progress_of};
-pub use section::{Section, Sharing};
 pub use verdict::{OVERLAP_LIMIT, Order, Verdict, Violation};
 pub use writes::{Answer, Write, check_writes};
 
@@ -76,10 +76,10 @@ pub use writes::{Answer, Write, check_writes};
 pub fn check(sections: &[Section]) -> Verdict {
     let mut overlaps = Vec::new();
     let mut tokens = Vec::new();
-    for sections in section::by_resource(sections).values() {
+    for sections in critical_section::by_resource(sections).values() {
         overlaps.extend(exclusion::check(sections, OVERLAP_LIMIT - overlaps.len()));
         tokens.extend(fencing::check(sections));
     }
-    let misrecorded = section::check_form(sections);
+    let misrecorded = critical_section::check_form(sections);
     Verdict::new(sections.len(), misrecorded.chain(overlaps).chain(tokens))
 }

@@ -1,6 +1,6 @@
 //! Checks that a semaphore never has more holders than permits.
 
-use super::section::{Section, by_resource, check_form};
+use super::critical_section::{Section, by_resource, check_form};
 use super::verdict::{OVERLAP_LIMIT, Verdict, Violation};
 
 /// Judges the holders of semaphores with this number of permits. Here a section's resource is the semaphore,

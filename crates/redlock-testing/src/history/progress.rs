@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::section::Section;
+use super::critical_section::Section;
 use super::verdict::{Verdict, Violation};
 
 /// A client that asked for a resource and did not get it. Times are nanoseconds of the sections' clock.

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::ops::Range;
 
+use super::critical_section::Section;
 use super::loss::LossNotice;
 use super::progress::{LeftKey, Waiter};
-use super::section::Section;
 use super::writes::Write;
 
 /// The most overlaps that one verdict lists. A broken run has as many overlaps as pairs of sections, and

@@ -1,7 +1,7 @@
 //! Links between clients and nodes: a small TCP proxy for each, whose condition can be changed.
 
-mod carry;
 mod proxy;
+mod relay;
 
 use std::fmt;
 use std::path::Path;

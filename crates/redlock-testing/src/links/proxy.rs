@@ -13,7 +13,7 @@ use tokio::sync::{oneshot, watch};
 use super::super::support::Random;
 use super::super::wait::poll;
 use super::Link;
-use super::carry::carry;
+use super::relay::carry;
 
 /// Pause after a failed accept, which is mostly caused by a temporary lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::log::{Log, Want};
-use super::promise::client_hits;
+use super::super::run_log::{Log, Want};
+use super::guarantees::client_hits;
 
 /// The longest handover from one holder to the next in a healthy run. Shorter times are no gaps.
 const HAND_OVER: Duration = Duration::from_millis(250);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use redlock_console::output::percentile;
 
 use super::super::event::{COUNTER, LONG};
-use super::super::log::Log;
+use super::super::run_log::Log;
 
 /// Waits for locks that are held briefly. A wait for a long hold would measure the hold.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

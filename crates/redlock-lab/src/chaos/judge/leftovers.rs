@@ -6,9 +6,9 @@ use std::ops::Range;
 use redlock_testing::history::{LeftKey, Verdict, check_left_keys};
 
 use super::super::client_processes;
-use super::super::log::{Hit, Log, Visit};
 use super::super::plan::Act;
-use super::promise::Promise;
+use super::super::run_log::{Hit, Log, Visit};
+use super::guarantees::Promise;
 use super::{client_hits, nanos};
 
 /// The number of keys listed at most. A client with a leak leaks at every attempt.

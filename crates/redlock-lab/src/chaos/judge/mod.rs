@@ -1,11 +1,11 @@
 //! The verdict on a run: a pure function of its log.
 
 mod availability;
-mod denied;
+mod coverage;
+mod guarantees;
 mod latency;
 pub(super) mod leftovers;
-mod promise;
-mod tested;
+mod starvation;
 #[cfg(test)]
 mod tests;
 
@@ -20,12 +20,12 @@ use serde::Serialize;
 pub(crate) use self::availability::Availability;
 #[cfg(test)]
 use self::availability::Gap;
-pub(crate) use self::denied::Denied;
+pub(crate) use self::guarantees::Promise;
+use self::guarantees::client_hits;
 pub(crate) use self::latency::Latency;
-pub(crate) use self::promise::Promise;
-use self::promise::client_hits;
+pub(crate) use self::starvation::Denied;
 use super::event::{Sharing, resource_name};
-use super::log::{End, Log, Outcome, Visit};
+use super::run_log::{End, Log, Outcome, Visit};
 use super::scenario::Scenario;
 
 /// How late after the deadline a loss may be announced. The library's timer takes milliseconds; the rest
@@ -111,8 +111,8 @@ pub(crate) fn judge(log: &Log, promise: &Promise, scenario: &Scenario) -> Judgem
         violations: verdict.violations().to_vec(),
         excused: verdict.excused().to_vec(),
         counts: counts(log),
-        untested: tested::untested(log, scenario),
-        denied: denied::of(log, &availability.gaps),
+        untested: coverage::untested(log, scenario),
+        denied: starvation::of(log, &availability.gaps),
         availability,
         latency: Latency::of(log),
         recoveries: recoveries(log),
@@ -313,7 +313,7 @@ fn recoveries(log: &Log) -> Vec<Recovery> {
         let next = grants.get(grants.partition_point(|at| *at <= time))?;
         Some(Duration::from_nanos(next - time))
     };
-    let recovery = |hit: &super::log::Hit| Recovery {
+    let recovery = |hit: &super::run_log::Hit| Recovery {
         after_fault: after(hit.applied_at),
         after_healing: hit.healed_at.and_then(after),
     };

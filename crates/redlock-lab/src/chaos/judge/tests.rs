@@ -3,10 +3,10 @@
 use redlock_testing::{ClientFault, ClockStep, Data, Nemesis};
 
 use super::super::event::{Event, Sharing, What, Why};
-use super::super::log::Hit;
 use super::super::plan::{Act, Origin};
+use super::super::run_log::Hit;
 use super::*;
-use crate::missing_node::MissingNode;
+use crate::unavailable_nodes::MissingNode;
 
 const BEGAN: u64 = 1_000_000_000_000;
 

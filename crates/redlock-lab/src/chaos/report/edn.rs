@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use redlock_testing::history::Answer;
 
 use crate::chaos::event::{Sharing, resource_name};
-use crate::chaos::log::{Log, Visit, Written};
+use crate::chaos::run_log::{Log, Visit, Written};
 
 struct Line {
     at: u64,

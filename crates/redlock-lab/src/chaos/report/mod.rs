@@ -15,7 +15,7 @@ use std::path::Path;
 
 use super::Run;
 use super::judge::Judgement;
-use super::log::Log;
+use super::run_log::Log;
 
 /// Everything that goes into a report.
 #[derive(Clone, Copy)]

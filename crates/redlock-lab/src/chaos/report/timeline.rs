@@ -10,8 +10,8 @@ use redlock_testing::{ClientFault, Clients, FaultDuration, Link, Nemesis};
 use super::Facts;
 use super::scale::{COLUMNS, LEFT, RIGHT, Scale, WIDTH, short};
 use crate::chaos::event::resource_name;
-use crate::chaos::log::{End, Hit, Log};
 use crate::chaos::plan::Act;
+use crate::chaos::run_log::{End, Hit, Log};
 
 const TOP: f64 = 22.0;
 const NODE: f64 = 16.0;

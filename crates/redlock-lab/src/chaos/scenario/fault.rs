@@ -5,8 +5,8 @@ use std::time::Duration;
 use redlock_testing::{ClientFault, Clients, ClockStep, Data, FaultDuration, Link, Nemesis};
 use toml::de::DeValue;
 
-use super::document::{Fields, Spot, shown, suggestion};
-use super::text::{self, Range};
+use super::toml_reader::{Fields, Spot, shown, suggestion};
+use super::values::{self, Range};
 
 /// A fault, its victims and its time.
 #[derive(Debug, Clone)]
@@ -93,9 +93,9 @@ impl Count {
             ("next", Self::Next),
         ];
         if value.as_str().is_some() {
-            text::one_of(words)(value)
+            values::one_of(words)(value)
         } else {
-            text::number(1, all)(value).map(Self::Number)
+            values::number(1, all)(value).map(Self::Number)
         }
     }
 }
@@ -125,7 +125,7 @@ impl Reach {
 fn node(value: &DeValue<'_>, names: &[String]) -> Result<usize, String> {
     let found = match value.as_str() {
         Some(text) => names.iter().position(|name| name == text),
-        None => text::number(0, names.len().saturating_sub(1))(value).ok(),
+        None => values::number(0, names.len().saturating_sub(1))(value).ok(),
     };
     found.ok_or_else(|| {
         let meant = value
@@ -216,7 +216,7 @@ pub(super) struct Cast<'a> {
 /// Reads one table of `[[fault]]`.
 pub(super) fn scheduled(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<Fault> {
     let (at, spot) = fields
-        .optional("at", text::duration)
+        .optional("at", values::duration)
         .unwrap_or((Duration::from_secs(1), fields.spot.clone()));
     if at >= cast.end {
         let text = format!(
@@ -225,7 +225,7 @@ pub(super) fn scheduled(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<Fa
         );
         fields.source.note(spot, text);
     }
-    let timing = match fields.optional("every", text::interval) {
+    let timing = match fields.optional("every", values::interval) {
         None => Timing::Once { at },
         Some((every, _)) => Timing::Repeated { at, every },
     };
@@ -234,13 +234,13 @@ pub(super) fn scheduled(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<Fa
 
 /// Reads one table of `[[random.fault]]`.
 pub(super) fn weighted(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<(u32, Fault)> {
-    let weight = fields.value("weight", 1, text::number(1, 1_000_000));
+    let weight = fields.value("weight", 1, values::number(1, 1_000_000));
     Some((weight, read(fields, cast, Timing::Random)?))
 }
 
 /// Takes the fields that belong to the nemesis; all others are mistakes.
 fn read(mut fields: Fields<'_, '_>, cast: Cast<'_>, timing: Timing) -> Option<Fault> {
-    let given = fields.required("nemesis", "a fault", text::one_of(NEMESES));
+    let given = fields.required("nemesis", "a fault", values::one_of(NEMESES));
     let Some((harm, spot)) = given else {
         // Without the nemesis it is unknown which fields belong to it.
         fields.finish_with(&FIELDS, |_| None);
@@ -260,7 +260,7 @@ fn read(mut fields: Fields<'_, '_>, cast: Cast<'_>, timing: Timing) -> Option<Fa
     let lasts = match &harm {
         Harm::Node(nemesis) if nemesis.span() == FaultDuration::Momentary => None,
         Harm::Node(_) | Harm::Way { .. } | Harm::Client(_) => {
-            fields.required("for", &what, text::range)
+            fields.required("for", &what, values::range)
         }
     };
     fields.finish_with(&FIELDS, |field| {
@@ -288,23 +288,23 @@ fn read(mut fields: Fields<'_, '_>, cast: Cast<'_>, timing: Timing) -> Option<Fa
 fn detailed(mut harm: Harm, fields: &mut Fields<'_, '_>, what: &str, cast: Cast<'_>) -> Harm {
     match &mut harm {
         Harm::Node(Nemesis::Kill { data } | Nemesis::Restart { data }) => {
-            *data = fields.value("data", *data, text::one_of(DATA));
+            *data = fields.value("data", *data, values::one_of(DATA));
         }
         Harm::Node(Nemesis::ClockStep { step }) => fields.fill("by", what, step, self::step),
         Harm::Node(Nemesis::ClockRate { ppm }) => {
-            fields.fill("ppm", what, ppm, text::number(-1_000_000, i32::MAX));
+            fields.fill("ppm", what, ppm, values::number(-1_000_000, i32::MAX));
         }
         Harm::Node(Nemesis::Link { link, .. }) => {
             match link {
                 Link::Slow { latency, jitter } => {
-                    fields.fill("latency", what, latency, text::duration);
-                    *jitter = fields.value("jitter", *jitter, text::duration);
+                    fields.fill("latency", what, latency, values::duration);
+                    *jitter = fields.value("jitter", *jitter, values::duration);
                 }
                 Link::Lossy { percent } => {
-                    fields.fill("percent", what, percent, text::number(1, 90));
+                    fields.fill("percent", what, percent, values::number(1, 90));
                 }
                 Link::Narrow { bytes_per_second } => {
-                    let number = text::number(1, u32::MAX);
+                    let number = values::number(1, u32::MAX);
                     fields.fill("bytes_per_second", what, bytes_per_second, number);
                 }
                 Link::Open | Link::Cut | Link::Reset => {}

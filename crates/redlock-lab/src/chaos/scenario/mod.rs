@@ -1,8 +1,8 @@
 //! Scenarios: planned faults, as data in TOML files, some of them built in. docs/chaos.md is the manual.
 
-mod document;
 mod fault;
-mod text;
+mod toml_reader;
+mod values;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,11 +16,11 @@ use redlock_testing::Durability;
 use serde::{Deserialize, Serialize};
 use toml::de::{DeTable, DeValue};
 
-use self::document::{Fields, Source};
-pub(crate) use self::document::{Mistake, Spot};
 use self::fault::Cast;
 pub(crate) use self::fault::{Count, Fault, Harm, Reach, Timing};
-pub(crate) use self::text::Range;
+use self::toml_reader::{Fields, Source};
+pub(crate) use self::toml_reader::{Mistake, Spot};
+pub(crate) use self::values::Range;
 
 /// The part of a run without faults at the end: a fifth, at most 3 s. Clients have to acquire locks again in
 /// that time.
@@ -171,7 +171,7 @@ impl Scenario {
             Some((_, text)) => (*text).to_owned(),
             None if path.extension().is_none() && !path.exists() => {
                 let ready = READY.map(|(name, _)| name);
-                let meant = document::suggestion(name, ready.into_iter());
+                let meant = toml_reader::suggestion(name, ready.into_iter());
                 let ready = ready.join(", ");
                 return Err(failed(format!(
                     "there is no such file, and the ready ones are {ready}{meant}"
@@ -280,18 +280,18 @@ pub(crate) fn check_duration(duration: Duration) -> Result<Duration, String> {
 }
 
 fn read(name: &str, mut fields: Fields<'_, '_>, given: &Given) -> Option<Scenario> {
-    let about = fields.required("about", "a scenario", text::text);
-    let count = fields.value("nodes", 5, text::number(1, NODES_MAX));
+    let about = fields.required("about", "a scenario", values::text);
+    let count = fields.value("nodes", 5, values::number(1, NODES_MAX));
     let nodes = given
         .nodes
         .clone()
         .unwrap_or_else(|| (0..count).map(local_name).collect());
     let durability = Durability::default();
-    let durability = fields.value("durability", durability, text::one_of(DURABILITIES));
+    let durability = fields.value("durability", durability, values::one_of(DURABILITIES));
     let duration = fields.required("duration", "a scenario", |value| {
-        text::duration(value).and_then(check_duration)
+        values::duration(value).and_then(check_duration)
     });
-    let own_clients = fields.value("clients", 8, text::number(1, CLIENTS_MAX));
+    let own_clients = fields.value("clients", 8, values::number(1, CLIENTS_MAX));
     let clients = given.clients.unwrap_or(own_clients);
     // If a user shortens the run, faults may fall outside of it. The verdict lists them.
     let longest = duration
@@ -338,30 +338,30 @@ fn read(name: &str, mut fields: Fields<'_, '_>, given: &Given) -> Option<Scenari
 
 fn read_work(mut fields: Fields<'_, '_>) -> Work {
     let default = Work::default();
-    let count = || text::number(1, RESOURCES_MAX);
-    let one_in = || text::number(0, u64::from(u32::MAX));
+    let count = || values::number(1, RESOURCES_MAX);
+    let one_in = || values::number(0, u64::from(u32::MAX));
     let work = Work {
         resources: fields.value("resources", default.resources, count()),
-        hold: fields.value("hold", default.hold, text::duration),
-        rest: fields.value("rest", default.rest, text::duration),
+        hold: fields.value("hold", default.hold, values::duration),
+        rest: fields.value("rest", default.rest, values::duration),
         long_resources: fields.value("long_resources", default.long_resources, count()),
-        long_hold: fields.value("long_hold", default.long_hold, text::duration),
+        long_hold: fields.value("long_hold", default.long_hold, values::duration),
         long_one_in: fields.value("long_one_in", default.long_one_in, one_in()),
         shared_one_in: fields.value("shared_one_in", default.shared_one_in, one_in()),
         multi_one_in: fields.value("multi_one_in", default.multi_one_in, one_in()),
         slot_one_in: fields.value("slot_one_in", default.slot_one_in, one_in()),
         lead_one_in: fields.value("lead_one_in", default.lead_one_in, one_in()),
-        slots: fields.value("slots", default.slots, text::number(1, 64)),
-        jobs: fields.value("jobs", default.jobs, text::number(0, CLIENTS_MAX)),
-        shortest_ttl: fields.value("shortest_ttl", default.shortest_ttl, text::ttl),
-        write_takes: fields.value("write_takes", default.write_takes, text::duration),
+        slots: fields.value("slots", default.slots, values::number(1, 64)),
+        jobs: fields.value("jobs", default.jobs, values::number(0, CLIENTS_MAX)),
+        shortest_ttl: fields.value("shortest_ttl", default.shortest_ttl, values::ttl),
+        write_takes: fields.value("write_takes", default.write_takes, values::duration),
     };
     fields.finish();
     work
 }
 
 fn read_random(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<Random> {
-    let every = fields.required("every", "[random]", text::interval);
+    let every = fields.required("every", "[random]", values::interval);
     let nodes = fields.value("nodes", Count::Minority, |value| {
         Count::read(value, cast.nodes.len())
     });
@@ -402,7 +402,7 @@ fn flatten(
             }
             DeValue::String(text) => text.to_string(),
             other @ (DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_)) => {
-                document::shown(other)
+                toml_reader::shown(other)
             }
             DeValue::Datetime(_) | DeValue::Array(_) => {
                 let text = format!("settings.{setting}: must be a text, a number or true or false");

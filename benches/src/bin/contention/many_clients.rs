@@ -1,0 +1,85 @@
+//! What many waiting clients, each as it would be in a process of its own, cost the queue node.
+
+use std::time::Duration;
+
+use redlock_bench::verdicts::Report;
+use redlock_bench::{Bound, Error, calls};
+use redlock_quorum::Redlock;
+use redlock_quorum::testing::LocalCluster;
+use tokio::task::JoinSet;
+
+use crate::critical_section::{RESOURCE, clock};
+
+const CLIENTS: usize = 1000;
+/// Each client looks within five minutes.
+const WATCHED: Duration = Duration::from_secs(300);
+/// The commands of waiting clients, and those that their scripts run. Renewals and observations of nodes use
+/// others.
+const COMMANDS: [&str; 8] = [
+    "evalsha",
+    "zadd",
+    "pttl",
+    "pexpire",
+    "publish",
+    "zrangebyscore",
+    "zremrangebyscore",
+    "zrevrange",
+];
+
+/// All clients wait for a lock that another implementation holds, and that vanishes at the end.
+pub(crate) async fn wait(report: &mut Report) -> Result<(), Error> {
+    Report::heading(&format!(
+        "{CLIENTS} clients wait for another implementation, watched for {WATCHED:?}"
+    ));
+    let cluster = LocalCluster::builder()
+        .nodes(1)
+        .directive("maxclients", "4000")
+        .start()?;
+    cluster.command(0, &["SET", RESOURCE, "of another implementation"])?;
+    let mut waiters = JoinSet::new();
+    let mut clients = Vec::new();
+    for i in 0..CLIENTS {
+        let redlock = Redlock::connect(cluster.urls()).await?;
+        let mutex = redlock.mutex(RESOURCE)?.max_wait(WATCHED * 3);
+        clients.push(redlock);
+        waiters.spawn(async move { mutex.lock().await });
+        if i % 100 == 99 {
+            eprintln!("{} clients wait", i + 1);
+        }
+    }
+    while waiting(&cluster)? < CLIENTS as i64 {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let before = calls(&cluster, &COMMANDS)?[0];
+    let began = clock();
+    tokio::time::sleep(WATCHED).await;
+    let sent = calls(&cluster, &COMMANDS)?[0] - before;
+    let rate = sent as f64 / (clock() - began) as f64 * 1e9;
+    report.figure(
+        "commands a second to the queue node",
+        rate,
+        "",
+        Bound::Below(50.0),
+    );
+    cluster.command(0, &["DEL", RESOURCE])?;
+    let vanished = clock();
+    let first = waiters.join_next().await.ok_or("somebody waits")???;
+    let noticed = (clock() - vanished) as f64 / 1e6;
+    report.figure(
+        "until the next client has the lock",
+        noticed,
+        "ms",
+        Bound::AtMost(2000.0),
+    );
+    drop(first);
+    waiters.abort_all();
+    while waiters.join_next().await.is_some() {}
+    Ok(())
+}
+
+fn waiting(cluster: &LocalCluster) -> Result<i64, Error> {
+    Ok(cluster
+        .command(0, &["ZCARD", &format!("redlock-quorum:queue:{RESOURCE}")])?
+        .int()
+        .unwrap_or(0))
+}

@@ -1,0 +1,107 @@
+//! What a crowd of tasks costs that all want one lock, and whether ten times as many cost ten times as much.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redlock_bench::verdicts::Report;
+use redlock_bench::{Bound, Error, busy_micros, memory};
+use redlock_quorum::Redlock;
+use redlock_quorum::testing::LocalCluster;
+use tokio::sync::Barrier;
+use tokio::task::JoinSet;
+
+use crate::critical_section::{RESOURCE, clock};
+
+const NODES: usize = 3;
+const SIZES: [usize; 2] = [1000, 10_000];
+/// Longer than the whole run.
+const PATIENCE: Duration = Duration::from_secs(600);
+/// How many times as much a task may cost in the larger crowd: no more than what varies from run to run.
+const GROWTH: f64 = 2.0;
+
+/// All wait while somebody writes; then each has the lock, one after the other, or all together as readers.
+pub(crate) async fn gather(report: &mut Report) -> Result<(), Error> {
+    for are_readers in [false, true] {
+        let mut costs = Vec::new();
+        for size in SIZES {
+            let what = if are_readers { "readers" } else { "waiters" };
+            Report::heading(&format!("{size} {what} in one process"));
+            costs.push(crowd(size, are_readers).await?);
+        }
+        let growth = |cost: fn(&Cost) -> f64| cost(&costs[1]) / cost(&costs[0]);
+        report.figure(
+            "CPU of the busiest node for a task, growth",
+            growth(|cost| cost.node),
+            "",
+            Bound::AtMost(GROWTH),
+        );
+        report.figure(
+            "time for a task, growth",
+            growth(|cost| cost.time),
+            "",
+            Bound::AtMost(GROWTH),
+        );
+    }
+    Ok(())
+}
+
+/// What a task costs, in microseconds.
+struct Cost {
+    node: f64,
+    time: f64,
+}
+
+async fn crowd(size: usize, are_readers: bool) -> Result<Cost, Error> {
+    let cluster = LocalCluster::start(NODES)?;
+    // Ten thousand releases at once may take longer than the usual time for an answer.
+    let builder = Redlock::builder()
+        .nodes(cluster.urls())
+        .node_timeout(Duration::from_secs(5));
+    let holder = builder.clone().connect().await?;
+    let redlock = builder.connect().await?;
+    let guard = holder.mutex(RESOURCE)?.lock().await?;
+    let before = memory("VmRSS");
+    let together = Arc::new(Barrier::new(size));
+    let mut tasks = JoinSet::new();
+    for _ in 0..size {
+        let lock = redlock.rwlock(RESOURCE)?.max_wait(PATIENCE);
+        let together = Arc::clone(&together);
+        tasks.spawn(async move {
+            if are_readers {
+                let reader = lock.read().await?;
+                together.wait().await;
+                reader.release().await?;
+            } else {
+                lock.write().await?.release().await?;
+            }
+            Ok::<_, Error>(())
+        });
+    }
+    while redlock.stats().waiting < size as u64 {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let each = |whole: f64| whole / size as f64;
+    let memory = memory("VmRSS").saturating_sub(before) / size;
+    Report::note("memory of a task that waits", &format!("{memory} B"));
+    let busy = busy_micros(&cluster)?;
+    let began = clock();
+    guard.release().await?;
+    while let Some(task) = tasks.join_next().await {
+        task??;
+    }
+    let time = each((clock() - began) as f64 / 1000.0);
+    let node = busy_micros(&cluster)?
+        .into_iter()
+        .zip(busy)
+        .map(|(after, before)| each(after - before));
+    let node = node.fold(0.0, f64::max);
+    Report::note(
+        "CPU of the busiest node for a task",
+        &format!("{node:.1} us"),
+    );
+    Report::note(
+        "time until all have had the lock, for a task",
+        &format!("{time:.1} us"),
+    );
+    Ok(Cost { node, time })
+}

@@ -1,0 +1,125 @@
+//! The planned parts of a run that did not take place. A run without a violation proves nothing about what
+//! was not tried.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use redlock_testing::Nemesis;
+
+use super::super::plan::Origin;
+use super::super::run_log::{Log, Visit, Wait};
+use super::super::scenario::{Fault, Harm, Scenario, Spot, Timing, faults_end};
+
+/// Each planned part that did not take place, as a sentence without a full stop.
+pub(super) fn untested(log: &Log, scenario: &Scenario) -> Vec<String> {
+    if !log.cut_short.is_empty() {
+        return log.cut_short.clone();
+    }
+    let mut untested = Vec::new();
+    if scenario.faults.is_empty() && scenario.random.is_none() {
+        untested.push("the scenario names no fault".to_owned());
+    }
+    let faults = scenario.faults.iter().enumerate();
+    untested.extend(faults.filter_map(|(number, fault)| missing(log, scenario, number, fault)));
+    let ran = Duration::from_nanos(log.healed_at.saturating_sub(log.began_at));
+    if ran < faults_end(scenario.duration) {
+        untested.push(format!(
+            "the faults after {ran:.1?} were not played: the run ended before"
+        ));
+    }
+    if let Some(random) = &scenario.random
+        && random.nodes.of(scenario.nodes.len()) == 0
+        && random
+            .faults
+            .iter()
+            .any(|(_, fault)| takes_a_vote(fault) && !scenario.leaves_out(fault.name))
+    {
+        untested.push("no node failed: there are too few for a minority".to_owned());
+    }
+    if scenario.random.is_some() && !log.hits.iter().any(|hit| hit.origin == Origin::Random) {
+        untested.push("no fault of [random] was drawn and played".to_owned());
+    }
+    if log.sections() == 0 {
+        untested.push("nobody ever had a lock".to_owned());
+    } else if log.counted == 0 && !is_contended(log) {
+        // Whoever raises a shared number may be alone: the number says whether all is well.
+        untested.push("no client ever wanted a lock that another one had".to_owned());
+    }
+    untested
+}
+
+/// Whether a node cannot vote meanwhile.
+fn takes_a_vote(fault: &Fault) -> bool {
+    !matches!(
+        fault.harm,
+        Harm::Client(_) | Harm::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. })
+    )
+}
+
+/// Why a fault does not count as played: no repetition of it has hit all of its victims.
+fn missing(log: &Log, scenario: &Scenario, number: usize, fault: &Fault) -> Option<String> {
+    if scenario.leaves_out(fault.name) {
+        return None;
+    }
+    let mut played: BTreeMap<usize, usize> = BTreeMap::new();
+    for hit in &log.hits {
+        if let Origin::Scheduled { fault, repetition } = hit.origin
+            && fault == number
+        {
+            *played.entry(repetition).or_default() += 1;
+        }
+    }
+    let mut what = fault.name.to_owned();
+    // The faults of the demo are from no file.
+    if fault.spot != Spot::default() {
+        what = format!("{what} ({})", fault.spot);
+    }
+    let at = match fault.timing {
+        Timing::Once { at } | Timing::Repeated { at, .. } => at,
+        Timing::Random => Duration::ZERO,
+    };
+    let acts = fault.acts(scenario.nodes.len(), scenario.clients);
+    let most = played.into_values().max().unwrap_or(0);
+    let end = faults_end(scenario.duration);
+    let ran = Duration::from_nanos(log.healed_at.saturating_sub(log.began_at));
+    match most {
+        _ if acts == 0 => Some(format!(
+            "{what} was not played: there are too few for a minority"
+        )),
+        most if most >= acts => None,
+        0 if at >= end => Some(format!(
+            "{what} was not played: it begins after {at:?}, and the faults of a run of {:?} end after {end:?}",
+            scenario.duration
+        )),
+        0 if ran <= at => Some(format!("{what} was not played: the run ended before")),
+        0 => Some(format!(
+            "{what} was not played: something else was done to its victims all the while"
+        )),
+        most => Some(format!(
+            "{what} hit at most {most} of {acts} at once: something else was done to the others"
+        )),
+    }
+}
+
+/// Whether any client ever wanted a lock while another client held it.
+fn is_contended(log: &Log) -> bool {
+    let mut visits: Vec<&Visit> = log.visits().collect();
+    visits.sort_unstable_by_key(|visit| visit.acquired_at);
+    let mut held_until: BTreeMap<usize, u64> = BTreeMap::new();
+    for visit in &visits {
+        let until = held_until.entry(visit.resource).or_default();
+        if visit.requested_at < *until {
+            return true;
+        }
+        *until = visit.until().max(*until);
+    }
+    let was_in_vain = |wait: &Wait| {
+        let mut holds = visits
+            .iter()
+            .filter(|visit| visit.resource == wait.resource);
+        holds.any(|visit| visit.acquired_at < wait.until && wait.from < visit.until())
+    };
+    log.clients
+        .iter()
+        .any(|client| client.waits.iter().any(was_in_vain))
+}

@@ -1,0 +1,65 @@
+
+use super::super::scenario::{Given, READY};
+use super::*;
+
+const QUARANTINE: Duration = Duration::from_secs(5);
+
+#[test]
+fn what_is_left_out_changes_nothing_else() {
+    let without = Given {
+        without: vec!["clock-step".into(), "kill".into()],
+        ..Given::default()
+    };
+    for name in ["clocks-in-turn", "random"] {
+        let whole = Scenario::load(name, &Given::default()).unwrap();
+        let mut all = draw(&whole, QUARANTINE, 1);
+        let scenario = Scenario::load(name, &without).unwrap();
+        assert!(all.iter().any(|planned| scenario.leaves_out(planned.name)));
+        all.retain(|planned| !scenario.leaves_out(planned.name));
+        assert_eq!(draw(&scenario, QUARANTINE, 1), all);
+    }
+}
+
+#[test]
+fn random_faults_leave_a_majority_and_are_many() {
+    let scenario = Scenario::load("random", &Given::default()).unwrap();
+    for seed in 0..200 {
+        let plan = draw(&scenario, QUARANTINE, seed);
+        assert!(plan.len() >= 30, "{} faults", plan.len());
+        for one in &plan {
+            let at_once: BTreeSet<usize> = plan
+                .iter()
+                .filter(|other| other.at <= one.at && Some(one.at) < other.until)
+                .filter_map(|other| match other.act {
+                    Act::Node { node, .. } => Some(node),
+                    Act::Client { .. } => None,
+                })
+                .collect();
+            assert!(at_once.len() <= 2, "{plan:#?}");
+        }
+    }
+}
+
+#[test]
+fn nobody_is_hit_twice_at_once_and_all_is_healed_before_the_end() {
+    let given = Given {
+        duration: Some(Duration::from_secs(60)),
+        ..Given::default()
+    };
+    for (name, _) in READY {
+        let plan = draw(&Scenario::load(name, &given).unwrap(), QUARANTINE, 7);
+        assert!(!plan.is_empty(), "{name}");
+        for (i, one) in plan.iter().enumerate() {
+            let Some(healed) = one.until else {
+                continue;
+            };
+            assert!(healed <= Duration::from_secs(57), "{name}: {one:?}");
+            for other in &plan[i + 1..] {
+                assert!(
+                    !one.act.meets(&other.act) || other.at >= healed,
+                    "{name}: {one:?} and {other:?}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,565 @@
+//! The log of a run: everything that is shown, judged and drawn is derived from it. All times are nanoseconds
+//! of the machine's clock.
+
+use std::collections::BTreeMap;
+
+use redlock_testing::ClientFault;
+use redlock_testing::history::{Answer, LeftKey};
+
+use super::client_processes;
+use super::event::{Event, Sharing, What, Why};
+use super::fenced_store::FencedStore;
+use super::plan::{Act, Origin, Planned};
+use crate::unavailable_nodes::MissingNode;
+
+/// The log of one run.
+#[derive(Debug, Default)]
+pub(crate) struct Log {
+    /// When the first client was started.
+    pub(crate) started_at: u64,
+    /// When all clients were ready and a lock had been acquired; the faults count from here. If that never
+    /// happened, when the run gave up.
+    pub(crate) began_at: u64,
+    /// When the last fault was healed.
+    pub(crate) healed_at: u64,
+    /// When the clients were asked to finish.
+    pub(crate) ended_at: u64,
+    /// The operator's names for the nodes.
+    pub(crate) nodes: Vec<String>,
+    pub(crate) clients: Vec<ClientLog>,
+    pub(crate) hits: Vec<Hit>,
+    /// How often the shared number was incremented.
+    pub(crate) counted: usize,
+    pub(crate) writes: Vec<Written>,
+    pub(crate) left: Vec<LeftKey>,
+    /// When each value was first and last observed on a node, by node, key and value.
+    pub(crate) seen: BTreeMap<(usize, String, String), (u64, u64)>,
+    /// Other failures, as sentences without a full stop.
+    pub(crate) troubles: Vec<String>,
+    /// Why the faults never began, as sentences without a full stop.
+    pub(crate) cut_short: Vec<String>,
+    pub(super) store: FencedStore,
+}
+
+/// An applied fault.
+#[derive(Debug, Clone)]
+pub(crate) struct Hit {
+    pub(crate) act: Act,
+    /// The scenario's word for the fault.
+    pub(crate) name: &'static str,
+    pub(crate) origin: Origin,
+    /// When its application began.
+    pub(crate) at: u64,
+    /// When the fault had taken effect.
+    pub(crate) applied_at: u64,
+    /// When the fault was healed; for a momentary fault, when it had taken effect.
+    pub(crate) healed_at: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ClientLog {
+    /// When each of its processes was killed; `None` while it lives, and if it ended in order.
+    pub(crate) lives: Vec<Option<u64>>,
+    pub(crate) visits: Vec<Visit>,
+    pub(crate) waits: Vec<Wait>,
+    /// The nodes without a connection, after each change.
+    pub(crate) lost_nodes: Vec<(u64, Vec<MissingNode>)>,
+    /// The terms of the leaders that each life of the client has seen, with the times.
+    pub(crate) leaders: Vec<(usize, u64, u64)>,
+    /// Releases that were not confirmed in time: the nodes that did not answer, with the reasons.
+    pub(crate) unconfirmed: Vec<Vec<MissingNode>>,
+    /// The lock that the client wants, since when, and the time of its last call.
+    wanted: Option<Wanted>,
+    /// How many of the last visits belong to the last lock, which may be one of several resources.
+    together: usize,
+}
+
+#[derive(Debug, Clone)]
+struct Wanted {
+    resources: Vec<usize>,
+    sharing: Sharing,
+    since: u64,
+    asked_at: u64,
+}
+
+/// How long a client wanted a lock, which it had in the end, or never. It asks again after a failed wait, so that its
+/// successive waits count as one.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Want {
+    pub(crate) resource: usize,
+    pub(crate) from: u64,
+    pub(crate) until: u64,
+}
+
+/// A write, with the store's decision.
+#[derive(Debug, Clone)]
+pub(crate) struct Written {
+    pub(crate) client: usize,
+    pub(crate) life: usize,
+    pub(crate) resource: usize,
+    pub(crate) fencing_token: u64,
+    pub(crate) sent_at: u64,
+    /// When the store decided.
+    pub(crate) at: u64,
+    pub(crate) answer: Answer,
+    /// Whether the lease was over at the write, by its last known deadline.
+    pub(crate) is_late: bool,
+}
+
+/// One hold of a resource. A lock of several resources is as many visits.
+#[derive(Debug, Clone)]
+pub(crate) struct Visit {
+    pub(crate) life: usize,
+    pub(crate) resource: usize,
+    /// The place of the resource among those of its lock. What is counted by locks is counted at place 0.
+    pub(crate) place: usize,
+    pub(crate) sharing: Sharing,
+    pub(crate) slot: Option<usize>,
+    /// Since when the client wanted the lock, including its failed waits.
+    pub(crate) wanted_at: u64,
+    /// When the call that acquired the lock began.
+    pub(crate) requested_at: u64,
+    pub(crate) acquired_at: u64,
+    pub(crate) deadline: u64,
+    pub(crate) renewals: usize,
+    pub(crate) fencing_token: u64,
+    /// The key's value on the nodes.
+    pub(crate) token: String,
+    pub(crate) end: End,
+    /// The shared number that the client read, if the client incremented it.
+    pub(crate) counted: Option<u64>,
+    /// When the guard first reported that the lease was over.
+    pub(crate) over_at: Option<u64>,
+    /// When the lease was valid again after its loss.
+    pub(crate) valid_again_at: Option<u64>,
+}
+
+/// The end of a hold.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum End {
+    /// No end is known.
+    Open,
+    Released {
+        at: u64,
+    },
+    Lost {
+        at: u64,
+        why: String,
+    },
+}
+
+/// A wait that ended without the lock.
+#[derive(Debug, Clone)]
+pub(crate) struct Wait {
+    pub(crate) resource: usize,
+    /// As in [`Visit`].
+    pub(crate) place: usize,
+    /// Since when the client wanted the lock, including earlier failed waits.
+    pub(crate) wanted_at: u64,
+    pub(crate) from: u64,
+    pub(crate) until: u64,
+    pub(crate) outcome: Outcome,
+    /// The nodes that did not answer, with the reasons.
+    pub(crate) failures: Vec<MissingNode>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Missed(Why),
+    /// The client was killed, or the run ended.
+    CutShort,
+}
+
+impl Visit {
+    pub(crate) fn ended_at(&self) -> Option<u64> {
+        match self.end {
+            End::Open => None,
+            End::Released { at } | End::Lost { at, .. } => Some(at),
+        }
+    }
+
+    /// The end of the hold: the deadline or the actual end, whichever is earlier.
+    pub(crate) fn until(&self) -> u64 {
+        self.ended_at()
+            .map_or(self.deadline, |end| end.min(self.deadline))
+    }
+}
+
+impl Log {
+    pub(crate) fn new(clients: usize, nodes: Vec<String>) -> Self {
+        Self {
+            clients: (0..clients).map(|_| ClientLog::default()).collect(),
+            nodes,
+            ..Self::default()
+        }
+    }
+
+    /// The holds of all clients.
+    pub(crate) fn visits(&self) -> impl Iterator<Item = &Visit> {
+        self.clients.iter().flat_map(|client| &client.visits)
+    }
+
+    /// Records a client's event, received at `now`.
+    pub(crate) fn handle_event(&mut self, client: usize, life: usize, event: Event, now: u64) {
+        let Event { at, what } = event;
+        let log = &mut self.clients[client];
+        match what {
+            What::Ready => {
+                log.handle_life(life);
+                log.lost_nodes.push((at, Vec::new()));
+            }
+            What::Attempt { resources, sharing } => {
+                let since = log.wanted.as_ref().map_or(at, |wanted| wanted.since);
+                log.wanted = Some(Wanted {
+                    resources,
+                    sharing,
+                    since,
+                    asked_at: at,
+                });
+            }
+            What::Acquired {
+                deadline,
+                fencing_token,
+                token,
+                slot,
+            } => {
+                let Some(Wanted {
+                    resources,
+                    sharing,
+                    since,
+                    asked_at,
+                }) = log.wanted.take()
+                else {
+                    return;
+                };
+                log.together = resources.len();
+                log.visits
+                    .extend(
+                        resources
+                            .into_iter()
+                            .enumerate()
+                            .map(|(place, resource)| Visit {
+                                life,
+                                resource,
+                                place,
+                                sharing,
+                                slot,
+                                wanted_at: since,
+                                requested_at: asked_at,
+                                acquired_at: at,
+                                deadline,
+                                renewals: 0,
+                                fencing_token,
+                                token: token.clone(),
+                                end: End::Open,
+                                counted: None,
+                                over_at: None,
+                                valid_again_at: None,
+                            }),
+                    );
+            }
+            What::Renewed { deadline } => {
+                for visit in log.last_visits() {
+                    match visit.end {
+                        End::Open if visit.over_at.is_none() => {
+                            visit.deadline = visit.deadline.max(deadline);
+                            visit.renewals += 1;
+                        }
+                        End::Open | End::Lost { .. } | End::Released { .. } => {
+                            visit.valid_again_at.get_or_insert(at);
+                        }
+                    }
+                }
+            }
+            What::Missed { why, failures } => {
+                if let Some(wanted) = log.wanted.clone() {
+                    log.waits
+                        .extend(wanted.waits(at, Outcome::Missed(why), &failures));
+                }
+            }
+            What::Over => {
+                for visit in log.last_visits() {
+                    visit.over_at.get_or_insert(at);
+                }
+            }
+            What::Lost { why } => {
+                for visit in log.last_visits() {
+                    visit.over_at.get_or_insert(at);
+                    visit.end = End::Lost {
+                        at,
+                        why: why.clone(),
+                    };
+                }
+            }
+            What::Released => {
+                // A guard that has announced its loss reports nothing when it is dropped.
+                for visit in log.last_visits() {
+                    visit.end = End::Released { at };
+                }
+            }
+            What::Counted { read } => {
+                if let Some(visit) = log.visits.last_mut() {
+                    visit.counted = Some(read);
+                    self.counted += 1;
+                }
+            }
+            What::Write => self.write(client, at, now),
+            What::Unconfirmed { failures } => log.unconfirmed.push(failures),
+            What::Leader { term } => log.leaders.extend(term.map(|term| (life, at, term))),
+            What::Nodes { lost } => log.lost_nodes.push((at, lost)),
+            What::Failed { error } => self
+                .troubles
+                .push(format!("client {client} failed: {error}")),
+        }
+    }
+
+    /// One write to each resource of the client's lock.
+    fn write(&mut self, client: usize, sent_at: u64, now: u64) {
+        for visit in self.clients[client].last_visits() {
+            self.writes.push(Written {
+                client,
+                life: visit.life,
+                resource: visit.resource,
+                fencing_token: visit.fencing_token,
+                sent_at,
+                at: now,
+                answer: self.store.write(visit.resource, visit.fencing_token),
+                is_late: now >= visit.deadline,
+            });
+        }
+    }
+
+    /// Records that a client's process has ended.
+    pub(crate) fn handle_end(&mut self, client: usize, now: u64) {
+        let log = &mut self.clients[client];
+        if let Some(wanted) = log.wanted.take() {
+            log.waits.extend(wanted.waits(now, Outcome::CutShort, &[]));
+        }
+    }
+
+    /// Records that a process was killed, which may not have been ready yet.
+    pub(crate) fn handle_kill(&mut self, client: usize, life: usize, now: u64) {
+        self.clients[client].handle_life(life).get_or_insert(now);
+    }
+
+    /// Records that a fault has taken effect, and returns its number.
+    pub(crate) fn handle_hit(&mut self, planned: &Planned, at: u64, now: u64) -> usize {
+        let Planned {
+            act, name, origin, ..
+        } = planned.clone();
+        self.hits.push(Hit {
+            act,
+            name,
+            origin,
+            at,
+            applied_at: now,
+            healed_at: None,
+        });
+        self.hits.len() - 1
+    }
+
+    pub(crate) fn handle_healed(&mut self, hit: usize, now: u64) {
+        if let Some(hit) = self.hits.get_mut(hit) {
+            hit.healed_at = Some(now);
+        }
+    }
+
+    /// A fault and its victim as a sentence without a full stop, with the operator's name for the victim and the
+    /// scenario's word for the fault.
+    pub(crate) fn describe(&self, act: &Act, name: &str) -> String {
+        let what = match act {
+            Act::Node { nemesis, .. } => nemesis.to_string(),
+            Act::Client { fault, .. } => match fault {
+                ClientFault::Pause => "paused".to_owned(),
+                ClientFault::Kill => "killed".to_owned(),
+            },
+        };
+        format!("{} {what} ({name})", self.victim(act))
+    }
+
+    pub(crate) fn victim(&self, act: &Act) -> String {
+        match act {
+            Act::Node { node, .. } => self.node_name(*node),
+            Act::Client { client, .. } => format!("client {client}"),
+        }
+    }
+
+    /// The operator's name for a node.
+    pub(crate) fn node_name(&self, node: usize) -> String {
+        self.nodes
+            .get(node)
+            .cloned()
+            .unwrap_or_else(|| format!("node {node}"))
+    }
+
+    /// The node's name without the word "node" in front.
+    pub(crate) fn node_label(&self, node: usize) -> String {
+        self.node_name(node).trim_start_matches("node ").to_owned()
+    }
+
+    pub(crate) fn sections(&self) -> usize {
+        self.visits().filter(|visit| visit.place == 0).count()
+    }
+
+    /// Why the faults may not begin yet, as a part of a sentence.
+    pub(crate) fn unready(&self) -> Option<String> {
+        let mut clients = self.clients.iter();
+        if let Some(client) = clients.position(|client| client.lives.is_empty()) {
+            return Some(format!("client {client} was not ready"));
+        }
+        (self.sections() == 0).then(|| "nobody had a lock".to_owned())
+    }
+
+    /// Records that a key was observed at some moment after `began`, which counts as the time of the
+    /// observation.
+    pub(crate) fn handle_observed_key(
+        &mut self,
+        node: usize,
+        key: String,
+        value: String,
+        began: u64,
+    ) {
+        let times = self
+            .seen
+            .entry((node, key, value))
+            .or_insert((began, began));
+        times.1 = began;
+    }
+
+    /// The nodes without a fault at present.
+    pub(crate) fn quiet_nodes(&self, count: usize) -> Vec<usize> {
+        let is_hit = |node: &usize| {
+            self.hits.iter().any(|hit| {
+                hit.healed_at.is_none()
+                    && matches!(&hit.act, Act::Node { node: hit, .. } if hit == node)
+            })
+        };
+        (0..count).filter(|node| !is_hit(node)).collect()
+    }
+
+    /// Whether every client has acquired a lock since then, or still holds one.
+    pub(crate) fn have_all_won_since(&self, then: u64) -> bool {
+        let has_won = |client: &ClientLog| {
+            let Some(visit) = client.visits.last() else {
+                return false;
+            };
+            let holds = visit.end == End::Open && client.killed_at(visit.life).is_none();
+            visit.acquired_at > then || (holds && client.wanted.is_none())
+        };
+        self.clients.iter().all(has_won)
+    }
+
+    /// The clients that have not found some node since then, and which, with the reasons. On a busy machine a
+    /// node is lost and found again and again.
+    pub(crate) fn not_found_since(&self, then: u64) -> Vec<(usize, String)> {
+        // A node in quarantine is connected; only its vote does not count.
+        let is_lost = |node: usize, (_, lost): &(u64, Vec<MissingNode>)| {
+            lost.iter()
+                .any(|lost| lost.node == node && !lost.is_quarantined())
+        };
+        let not_found = |client: &ClientLog| {
+            let last = client.lost_nodes.last()?;
+            let since: Vec<_> = client
+                .lost_nodes
+                .iter()
+                .filter(|(at, _)| *at > then)
+                .chain([last])
+                .collect();
+            let lost = last
+                .1
+                .iter()
+                .filter(|lost| since.iter().all(|seen| is_lost(lost.node, seen)));
+            let lost: Vec<_> = lost
+                .map(|lost| format!("{} ({})", self.node_name(lost.node), lost.reason))
+                .collect();
+            (!lost.is_empty()).then(|| lost.join(", "))
+        };
+        let clients = self.clients.iter().enumerate();
+        clients
+            .filter_map(|(client, log)| Some((client, not_found(log)?)))
+            .collect()
+    }
+
+    /// Whether a value belongs to a client's process that was killed and could not release the key.
+    pub(crate) fn is_of_killed(&self, value: &str) -> bool {
+        let killed_at = || {
+            let (client, life) = client_processes::life_of(value)?;
+            self.clients.get(client)?.killed_at(life)
+        };
+        killed_at().is_some()
+    }
+}
+
+impl ClientLog {
+    /// When this life was killed, to be filled in.
+    fn handle_life(&mut self, life: usize) -> &mut Option<u64> {
+        let lives = self.lives.len().max(life);
+        self.lives.resize(lives, None);
+        &mut self.lives[life - 1]
+    }
+
+    fn killed_at(&self, life: usize) -> Option<u64> {
+        *self.lives.get(life.checked_sub(1)?)?
+    }
+
+    /// The end of a hold, or of the process that held the lock.
+    pub(crate) fn alive_until(&self, visit: &Visit) -> u64 {
+        let killed_at = self.killed_at(visit.life);
+        visit.until().min(killed_at.unwrap_or(u64::MAX))
+    }
+
+    pub(crate) fn wants(&self) -> impl Iterator<Item = Want> {
+        let won = self.visits.iter().map(|visit| Want {
+            resource: visit.resource,
+            from: visit.wanted_at,
+            until: visit.acquired_at,
+        });
+        let in_vain = self
+            .waits
+            .iter()
+            .filter(|wait| wait.outcome == Outcome::CutShort);
+        won.chain(in_vain.map(|wait| Want {
+            resource: wait.resource,
+            from: wait.wanted_at,
+            until: wait.until,
+        }))
+    }
+
+    /// The visits of the client's last lock.
+    fn last_visits(&mut self) -> &mut [Visit] {
+        let first = self.visits.len() - self.together;
+        &mut self.visits[first..]
+    }
+}
+
+impl Wanted {
+    /// The call that began last and ended without the lock.
+    fn waits(
+        self,
+        until: u64,
+        outcome: Outcome,
+        failures: &[MissingNode],
+    ) -> impl Iterator<Item = Wait> {
+        let Self {
+            resources,
+            since,
+            asked_at,
+            ..
+        } = self;
+        resources
+            .into_iter()
+            .enumerate()
+            .map(move |(place, resource)| Wait {
+                resource,
+                place,
+                wanted_at: since,
+                from: asked_at,
+                until,
+                outcome,
+                failures: failures.to_vec(),
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests;

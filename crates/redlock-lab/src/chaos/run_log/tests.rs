@@ -1,0 +1,28 @@
+
+use super::*;
+
+/// The bug: a run on a busy machine was not clean, because no moment was found at which all clients had
+/// all nodes.
+#[test]
+fn a_node_is_found_once() {
+    let mut log = Log::new(1, vec!["one".into(), "two".into()]);
+    let steps: [(&[usize], &str, &str); 4] = [
+        (
+            &[0, 1],
+            "unreachable",
+            "one (unreachable), two (unreachable)",
+        ),
+        (&[1], "unreachable", "two (unreachable)"),
+        (&[0, 1], "not looked at", "two (not looked at)"),
+        (&[1], "in quarantine", ""),
+    ];
+    for (at, (nodes, reason, left)) in (10..).zip(steps) {
+        let lost = nodes.iter().map(|&node| MissingNode {
+            node,
+            reason: reason.into(),
+        });
+        log.clients[0].lost_nodes.push((at, lost.collect()));
+        let found = log.not_found_since(10).pop().unwrap_or_default();
+        assert_eq!(found.1, left);
+    }
+}

@@ -1,0 +1,22 @@
+
+use super::*;
+
+/// The bug: "node 1" stood where all tables have its name.
+#[test]
+fn errors_call_a_node_by_its_name() {
+    let text = "about = \"x\"\nduration = \"2s\"\n";
+    let urls = ["redis://10.0.0.1", "redis://10.0.0.2:7000"]
+        .map(str::to_owned)
+        .to_vec();
+    let targets = Targets::open(&Kind::Urls(urls), &Scenario::of_text(text), 1).unwrap();
+    let named = |error: &str| targets.named(error.to_owned());
+    assert_eq!(
+        named("node 1 refused EVAL: NOPERM"),
+        "10.0.0.2:7000 refused EVAL: NOPERM"
+    );
+    assert_eq!(
+        named("node 7 refused EVAL: NOPERM"),
+        "node 7 refused EVAL: NOPERM"
+    );
+    assert_eq!(named("docker is not there"), "docker is not there");
+}

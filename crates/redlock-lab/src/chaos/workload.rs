@@ -1,0 +1,112 @@
+//! What a client wants next: which resources, and how to lock them.
+
+use std::time::Duration;
+
+use redlock_quorum::{Guard, LockError, Redlock};
+
+use super::client::Args;
+use super::event::{COUNTER, LEADER, LONG, SLOTS, Sharing, What, resource_name};
+use redlock_testing::support::Random;
+
+/// How long a client campaigns before it says that it does not lead.
+const CAMPAIGN: Duration = Duration::from_secs(2);
+
+/// The lock that a client wants next, and how long it will hold it.
+#[derive(Debug)]
+pub(crate) struct NextLock {
+    pub(crate) resources: Vec<usize>,
+    pub(crate) sharing: Sharing,
+    pub(crate) hold: Duration,
+    ttl: Duration,
+}
+
+impl NextLock {
+    /// `longest` is the TTL of the settings.
+    pub(super) fn draw(args: &Args, longest: Duration, rng: &mut Random) -> Self {
+        let work = args.work;
+        let mut one_in = |number: u64| number > 0 && rng.one_in(number);
+        let is_long = one_in(work.long_one_in);
+        let is_shared = one_in(work.shared_one_in);
+        let is_double = one_in(work.multi_one_in);
+        let is_slot = one_in(work.slot_one_in);
+        let is_leader = one_in(work.lead_one_in);
+        let is_long = is_long && !args.is_job;
+        let (first, count, hold) = if is_long {
+            (LONG, work.long_resources, work.long_hold)
+        } else {
+            (0, work.resources, work.hold)
+        };
+        let resource = rng.index(count);
+        let (resources, sharing) = match () {
+            () if args.counter.is_some() => (vec![COUNTER], Sharing::Exclusive),
+            () if is_leader => (vec![LEADER], Sharing::Exclusive),
+            () if is_slot => (vec![SLOTS], Sharing::Slots(work.slots)),
+            () if is_shared => (vec![first + resource], Sharing::Shared),
+            () if is_double && !is_long && count > 1 => {
+                let other = (resource + 1 + rng.index(count - 1)) % count;
+                (vec![resource, other], Sharing::Exclusive)
+            }
+            () => (vec![first + resource], Sharing::Exclusive),
+        };
+        Self {
+            resources,
+            sharing,
+            hold: rng.up_to(hold),
+            ttl: ttl(work.shortest_ttl, longest, rng),
+        }
+    }
+
+    pub(super) fn attempt(&self) -> What {
+        What::Attempt {
+            resources: self.resources.clone(),
+            sharing: self.sharing,
+        }
+    }
+
+    /// Returns the slot as well, if it is one of several.
+    pub(super) async fn lock(
+        &self,
+        redlock: &Redlock,
+    ) -> Result<(Guard, Option<usize>), LockError> {
+        let names: Vec<String> = self.resources.iter().copied().map(resource_name).collect();
+        let guard = match (self.sharing, &names[..]) {
+            (Sharing::Exclusive, [name]) if self.resources == [LEADER] => redlock
+                .election(name)?
+                .ttl(self.ttl)
+                .max_wait(CAMPAIGN)
+                .campaign()
+                .await?
+                .into(),
+            (Sharing::Exclusive, [name]) => redlock.mutex(name)?.ttl(self.ttl).lock().await?,
+            (Sharing::Exclusive, names) => redlock.multi(names)?.ttl(self.ttl).lock().await?,
+            (Sharing::Shared, names) => {
+                redlock.rwlock(names.concat())?.ttl(self.ttl).read().await?
+            }
+            (Sharing::Slots(permits), names) => {
+                let permit = redlock
+                    .semaphore(names.concat(), permits)?
+                    .ttl(self.ttl)
+                    .acquire()
+                    .await?;
+                let slot = permit.slot();
+                return Ok((permit.into(), Some(slot)));
+            }
+        };
+        Ok((guard, None))
+    }
+}
+
+/// A TTL from `shortest` to `longest`. Each order of magnitude is as likely as the others.
+fn ttl(shortest: Duration, longest: Duration, rng: &mut Random) -> Duration {
+    if shortest.is_zero() || shortest >= longest {
+        return longest;
+    }
+    let exponent = rng.between(
+        0.0,
+        longest.as_secs_f64().log2() - shortest.as_secs_f64().log2(),
+    );
+    shortest.mul_f64(exponent.exp2()).min(longest)
+}
+
+#[cfg(test)]
+mod tests;

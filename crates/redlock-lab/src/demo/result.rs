@@ -1,0 +1,227 @@
+//! What the workers did to the shared counter, and the object that `--json` prints.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use redlock_testing::Nemesis;
+use redlock_testing::history::Violation;
+use serde_json::{Value, json};
+
+use crate::chaos::judge::{Finding, Judgement};
+use crate::chaos::plan::Act;
+use crate::chaos::run_log::{End, Hit, Log, Visit};
+use crate::unavailable_nodes::MissingNode;
+
+/// How many of the things that are wrong `verdict` names.
+const NAMED: usize = 10;
+
+/// A section that has raised the counter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Raise {
+    acquired_at: u64,
+    ended_at: u64,
+    /// The value that it found.
+    read: u64,
+}
+
+/// The counter's history, compared with the number in the file.
+#[derive(Debug)]
+pub(super) struct Counted {
+    raises: Vec<Raise>,
+    lost_updates: u64,
+    /// Raises that no worker has recorded.
+    unrecorded: u64,
+    /// Values that more than one section wrote.
+    written_twice: usize,
+    /// Sections that did not read the value that the section before them had written.
+    out_of_order: usize,
+}
+
+impl Counted {
+    /// `growth` is the number in the file.
+    pub(super) fn of(log: &Log, growth: u64) -> Self {
+        Self::new(log.visits().filter_map(raise).collect(), growth)
+    }
+
+    fn new(mut raises: Vec<Raise>, growth: u64) -> Self {
+        raises.sort_unstable();
+        let mut read: Vec<u64> = raises.iter().map(|raise| raise.read).collect();
+        read.sort_unstable();
+        let same = read.chunk_by(|one, next| one == next);
+        let number = raises.len() as u64;
+        Self {
+            lost_updates: number.saturating_sub(growth),
+            unrecorded: growth.saturating_sub(number),
+            written_twice: same.filter(|same| same.len() > 1).count(),
+            out_of_order: raises
+                .windows(2)
+                .filter(|pair| pair[1].read != pair[0].read + 1)
+                .count(),
+            raises,
+        }
+    }
+
+    /// What is wrong with the counter, a sentence each without a full stop.
+    fn wrong(&self) -> Vec<String> {
+        let mut wrong = Vec::new();
+        if self.lost_updates > 0 {
+            wrong.push(format!(
+                "lost updates: the counter was raised {} times, and {} of them are gone",
+                self.raises.len(),
+                self.lost_updates
+            ));
+        }
+        if self.unrecorded > 0 {
+            wrong.push(format!(
+                "the counter grew by {} more than all workers together have raised it",
+                self.unrecorded
+            ));
+        }
+        if self.out_of_order > 0 {
+            wrong.push(format!(
+                "{} times a worker did not read what the worker before it had written",
+                self.out_of_order
+            ));
+        }
+        wrong
+    }
+
+    /// Puts what is wrong with the counter first, and counts the overlaps, of which there are thousands without a lock.
+    pub(super) fn tell(&self, judgement: &mut Judgement) {
+        let mut wrong = self.wrong();
+        let overlaps = count_overlaps(judgement);
+        if overlaps > 0 {
+            wrong.push(format!(
+                "{overlaps} times two workers held the lock at once"
+            ));
+        }
+        let told = std::mem::take(&mut judgement.wrong).into_iter();
+        // The violations come first, in their order.
+        let mut violations = judgement.violations.iter();
+        wrong.extend(told.filter(|_| !violations.next().is_some_and(is_overlap)));
+        judgement.wrong = wrong;
+    }
+
+    /// The fields of `--json`, without those that the command line decides.
+    pub(super) fn json(&self, log: &Log, judgement: &Judgement, addresses: &[String]) -> Value {
+        let mut ends: Vec<u64> = self.raises.iter().map(|raise| raise.ended_at).collect();
+        ends.sort_unstable();
+        let longest_gap = ends.windows(2).map(|pair| pair[1] - pair[0]).max();
+        let after_healing = ends.iter().filter(|end| **end > log.healed_at);
+        let left = judgement
+            .violations
+            .iter()
+            .filter(|violation| matches!(violation, Violation::KeyLeft { .. }));
+        let failures: Vec<Value> = addresses
+            .iter()
+            .enumerate()
+            .map(|(node, name)| failures(log, node, name))
+            .collect();
+        json!({
+            "verdict": sentence(judgement),
+            "sections": self.raises.len(),
+            "lost_updates": self.lost_updates,
+            "overlaps": count_overlaps(judgement),
+            "leftover_keys": left.count(),
+            "written_twice": self.written_twice,
+            "out_of_order": self.out_of_order,
+            "lost_leases": log.visits().filter(|visit| has_lost(visit)).count(),
+            "sections_after_healing": after_healing.count(),
+            "longest_gap_ms": longest_gap.unwrap_or(0) / 1_000_000,
+            "faults": faults(log),
+            "failures": failures,
+            "nodes": addresses.len(),
+            "workers": log.clients.len(),
+        })
+    }
+}
+
+fn count_overlaps(judgement: &Judgement) -> usize {
+    let violations = judgement.violations.iter();
+    violations.filter(|violation| is_overlap(violation)).count()
+}
+
+fn is_overlap(violation: &Violation) -> bool {
+    matches!(violation, Violation::Overlap { .. })
+}
+
+fn raise(visit: &Visit) -> Option<Raise> {
+    Some(Raise {
+        acquired_at: visit.acquired_at,
+        ended_at: visit.ended_at().unwrap_or(visit.deadline),
+        read: visit.counted?,
+    })
+}
+
+/// Whether the section found its lease over before the write, and did not write.
+fn has_lost(visit: &Visit) -> bool {
+    visit.counted.is_none() && (matches!(visit.end, End::Lost { .. }) || visit.over_at.is_some())
+}
+
+fn sentence(judgement: &Judgement) -> String {
+    if judgement.finding() == Finding::Clean {
+        return "clean".to_owned();
+    }
+    let wrong = judgement.wrong.iter().chain(&judgement.untested);
+    let named: Vec<&str> = wrong.take(NAMED).map(String::as_str).collect();
+    named.join("; ")
+}
+
+/// Each fault and its end, as events of a node.
+fn faults(log: &Log) -> Vec<Value> {
+    let mut faults = Vec::new();
+    for Hit {
+        act,
+        applied_at,
+        healed_at,
+        ..
+    } in &log.hits
+    {
+        let Act::Node { node, nemesis } = act else {
+            continue;
+        };
+        let (harm, end) = if *nemesis == Nemesis::Pause {
+            ("pause", "resume")
+        } else {
+            ("kill", "restart")
+        };
+        faults.push((*applied_at, harm, *node));
+        faults.extend(healed_at.map(|at| (at, end, *node)));
+    }
+    faults.sort_unstable();
+    let event = |(at, what, node): (u64, &str, usize)| {
+        let at = at.saturating_sub(log.started_at) / 1_000_000;
+        json!({ "node": node, "what": what, "at": at })
+    };
+    faults.into_iter().map(event).collect()
+}
+
+/// The workers' observations of one node: how many workers were ever without a connection, and how often its
+/// answer was missing in the votes of a wait or a release, by reason.
+fn failures(log: &Log, node: usize, name: &str) -> Value {
+    let mut workers: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut votes: BTreeMap<&str, u64> = BTreeMap::new();
+    for client in &log.clients {
+        let lost = client.lost_nodes.iter().flat_map(|(_, lost)| lost);
+        for reason in of_node(lost, node).collect::<BTreeSet<_>>() {
+            *workers.entry(reason).or_default() += 1;
+        }
+        let missing = client.waits.iter().flat_map(|wait| &wait.failures);
+        for reason in of_node(missing.chain(client.unconfirmed.iter().flatten()), node) {
+            *votes.entry(reason).or_default() += 1;
+        }
+    }
+    json!({ "node": node, "name": name, "workers": workers, "votes": votes })
+}
+
+/// The reasons for which this node was missing.
+fn of_node<'a>(
+    missing: impl Iterator<Item = &'a MissingNode>,
+    node: usize,
+) -> impl Iterator<Item = &'a str> {
+    missing
+        .filter(move |missing| missing.node == node)
+        .map(|missing| missing.reason.as_str())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,35 @@
+
+use super::*;
+
+/// Sections one after the other, each of which has found this number.
+fn counted(read: &[u64], growth: u64) -> Counted {
+    let raises = (0..).zip(read).map(|(at, read)| Raise {
+        acquired_at: at,
+        ended_at: at,
+        read: *read,
+    });
+    Counted::new(raises.collect(), growth)
+}
+
+#[test]
+fn what_is_wrong_with_the_counter_is_found() {
+    let table: [(&[u64], u64, &[&str]); 5] = [
+        (&[0, 1, 2], 3, &[]),
+        (
+            &[0, 1, 1],
+            2,
+            &["lost updates", "1 times a worker did not read"],
+        ),
+        (&[0, 1, 2], 1, &["and 2 of them are gone"]),
+        (&[0, 1, 2], 4, &["grew by 1 more"]),
+        (&[0, 0], 2, &["1 times a worker did not read"]),
+    ];
+    for (read, growth, expected) in table {
+        let wrong = counted(read, growth).wrong();
+        assert_eq!(wrong.len(), expected.len(), "{read:?}: {wrong:?}");
+        for (wrong, expected) in wrong.iter().zip(expected) {
+            assert!(wrong.contains(expected), "{read:?}: {wrong}");
+        }
+    }
+    assert_eq!(counted(&[0, 0, 1], 2).written_twice, 1);
+}

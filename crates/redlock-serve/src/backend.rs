@@ -1,0 +1,543 @@
+//! What commands do on the quorum.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
+use redlock_quorum::{
+    ExtendError, Holder, LockError, LockState, Redlock, ReleaseError, Released, TokenLock,
+};
+
+use crate::coalesce::{Finding, Turn, Turns};
+use crate::commands::Client;
+use crate::log_limit::seldom;
+use crate::refusal::Refusal;
+use crate::stale_delete::{LastLock, LastLocks, Whose};
+use crate::transaction::{Change, Draft, Held, OnlyIf, Owner, SetOptions, split, takes_away};
+use crate::unconfirmed::Left;
+use redlock_resp::{Reply, Request};
+
+/// How often a command begins again because somebody else has changed the lock meanwhile.
+const TRIES_MAX: usize = 16;
+
+/// The shortest time of a lock on the nodes. Clients that keep a lock for a rest of its time may ask for less.
+const SHORTEST: Duration = Duration::from_millis(10);
+
+/// Values that are no plain text are stored in this way. The sign itself is, too, so that each value has its
+/// own text.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+
+/// The locks of all connections.
+#[derive(Debug)]
+pub(crate) struct Locks {
+    redlock: Redlock,
+    /// The longest time that a client may ask for, and that of a lock for which it gives none.
+    longest: Duration,
+    /// How long nodes may take to answer.
+    patience: Duration,
+    last: LastLocks,
+    turns: Arc<Turns>,
+    pub(crate) left: Left,
+}
+
+/// One lock, for one command of a connection.
+pub(crate) struct Lock {
+    client: Client,
+    name: String,
+    lock: TokenLock,
+    turn: Turn,
+}
+
+impl Locks {
+    pub(crate) fn new(redlock: Redlock, longest: Duration, patience: Duration) -> Self {
+        Self {
+            redlock,
+            longest,
+            patience,
+            last: LastLocks::default(),
+            turns: Arc::default(),
+            left: Left::default(),
+        }
+    }
+}
+
+impl Lock {
+    /// # Errors
+    ///
+    /// No lock can have this name.
+    pub(crate) fn new(client: &Client, name: &[u8]) -> Result<Self, Refusal> {
+        let name = std::str::from_utf8(name)
+            .map_err(|_| Refusal::Lock("the name of a lock must be UTF-8 here".to_owned()))?;
+        let locks = &client.server.locks;
+        let lock = locks.redlock.token_lock(name);
+        Ok(Self {
+            client: client.clone(),
+            name: name.to_owned(),
+            lock: lock.map_err(|error| Refusal::Lock(error.to_string()))?,
+            turn: locks.turns.join(name, now()),
+        })
+    }
+
+    fn locks(&self) -> &Locks {
+        &self.client.server.locks
+    }
+
+    /// The last lock of this name that the connection took or read.
+    fn last(&self) -> Option<LastLock> {
+        let whose = Whose::Connection(self.client.connection);
+        self.locks().last.get(whose, &self.name)
+    }
+
+    fn put_last(&self, lock: LastLock) {
+        let whose = Whose::Connection(self.client.connection);
+        self.locks().last.put(whose, &self.name, lock);
+    }
+
+    fn forget_last(&self) {
+        let whose = Whose::Connection(self.client.connection);
+        self.locks().last.forget(whose, &self.name);
+    }
+
+    /// Whether a client on the same host has taken the lock through this server.
+    fn is_of_this_host(&self, token: &str) -> bool {
+        self.last_of_host().is_some_and(|last| last.token == token)
+    }
+
+    fn last_of_host(&self) -> Option<LastLock> {
+        let whose = Whose::Host(self.client.host);
+        self.locks().last.get(whose, &self.name)
+    }
+
+    fn draft<'a>(&'a self, found: Option<&'a Held>) -> Draft<'a> {
+        Draft::new(self.name.as_bytes(), found, self.locks().longest)
+    }
+
+    /// Runs a command that is on its own. One that ends a lock, or sets its time, may have been meant for an
+    /// earlier lock than the one that is held; [`last`](crate::last) has the rule.
+    ///
+    /// # Errors
+    ///
+    /// As [`change`](Self::change).
+    pub(crate) async fn run(&self, request: &Request) -> Result<Reply, Refusal> {
+        let (command, arguments) = split(request);
+        let longest = self.locks().longest;
+        // Whether it is so is tried first.
+        let mut likely = None;
+        // The answer to a command that was meant for an earlier lock.
+        let mut no = None;
+        match command {
+            "GET" | "MGET" | "GETRANGE" => {
+                let found = self.read().await?;
+                self.remember(found.as_ref());
+                return self.draft(found.as_ref()).call(request);
+            }
+            "SET" if arguments.len() > 1 => {
+                let options = SetOptions::parse(&arguments[2..])?;
+                match options.only_if {
+                    None => return Err(takes_away()),
+                    Some(OnlyIf::Present) => no = Some(Reply::Nil),
+                    Some(OnlyIf::Free) => {
+                        let ttl = options.ttl.unwrap_or(longest);
+                        let is_taken = self.take(&arguments[1], ttl, self.turn.came).await?;
+                        return Ok(if is_taken { Reply::ok() } else { Reply::Nil });
+                    }
+                    Some(OnlyIf::Is(value)) => likely = Some(Held::of_value(&value)),
+                }
+            }
+            "MSET" | "SETEX" | "PSETEX" if arguments.len() > 1 => return Err(takes_away()),
+            "SETNX" | "MSETNX" if arguments.len() == 2 => {
+                let is_taken = self.take(&arguments[1], longest, self.turn.came).await?;
+                return Ok(Reply::Int(is_taken.into()));
+            }
+            "DEL" | "UNLINK" | "EXPIRE" | "PEXPIRE" | "EXPIREAT" | "PEXPIREAT" | "PERSIST" => {
+                no = Some(Reply::Int(0));
+            }
+            "DELIFEQ" | "DELEX" => likely = arguments.last().map(|value| Held::of_value(value)),
+            _ => {}
+        }
+        if let Some(no) = no
+            && let Some(LastLock { token, until }) = self.last()
+        {
+            let left = until.saturating_duration_since(now());
+            let is_delete = matches!(command, "DEL" | "UNLINK");
+            if left.is_zero() {
+                let found = self.read().await?;
+                let is_own = |held: &Held| match &held.owner {
+                    Owner::Token(found) => *found == token || self.is_of_this_host(found),
+                    Owner::OfValue | Owner::Other => false,
+                };
+                let own = found.as_ref().filter(|held| is_own(held));
+                if found.is_some() && own.is_none() {
+                    let line = format_args!(
+                        "{command} of {:?} was not carried out: the lock of this client has run out, and another host has the \
+                         next one",
+                        self.name
+                    );
+                    seldom("late", line);
+                }
+                // Once, and on that lock alone: the next holder may come after the look.
+                let changed = self.try_change(own, now(), |draft| draft.call(request));
+                let changed = changed.await?;
+                if is_delete {
+                    self.forget_last();
+                }
+                return Ok(changed.unwrap_or(no));
+            }
+            // Others may have extended it, so that its time is not known.
+            likely = Some(if is_delete {
+                held_by(&token, Some(left))
+            } else {
+                Held::of_value(&value_of(&token))
+            });
+        }
+        self.change(&[likely], |draft| draft.call(request)).await
+    }
+
+    /// Whether a command could be carried out if the lock were free.
+    ///
+    /// # Errors
+    ///
+    /// Why not.
+    pub(crate) fn check(&self, request: &Request) -> Result<(), Refusal> {
+        let mut draft = self.draft(None);
+        draft.call(request)?;
+        match draft.into_change()? {
+            Change::Take { ttl, .. } | Change::Last(ttl) => self.checked(ttl).map(drop),
+            Change::Nothing | Change::Delete => Ok(()),
+        }
+    }
+
+    /// Runs commands, and then carries out their change on the nodes, if the lock is as the commands have
+    /// seen it. Tries first whether it is as is `likely`, which saves a question to the nodes.
+    ///
+    /// # Errors
+    ///
+    /// That of a command, or too few nodes answered. Nothing was changed, except that a release may go on.
+    pub(crate) async fn change(
+        &self,
+        likely: &[Option<Held>],
+        run: impl Fn(&mut Draft<'_>) -> Result<Reply, Refusal>,
+    ) -> Result<Reply, Refusal> {
+        for found in likely {
+            let mut draft = self.draft(found.as_ref());
+            let reply = run(&mut draft);
+            if !draft.has_told_time()
+                && let (Ok(reply), Ok(change)) = (reply, draft.into_change())
+                && change != Change::Nothing
+                && self
+                    .carry_out(change, found.as_ref(), self.turn.came)
+                    .await?
+            {
+                return Ok(reply);
+            }
+        }
+        for _ in 0..TRIES_MAX {
+            let asked = now();
+            let found = self.read().await?;
+            if let Some(reply) = self.try_change(found.as_ref(), asked, &run).await? {
+                return Ok(reply);
+            }
+        }
+        Err(Refusal::Outage(
+            "the lock changed hands each time that the command was about to change it".to_owned(),
+        ))
+    }
+
+    /// As [`change`](Self::change), once. `None` if the lock is not as it was `found` after `asked`.
+    async fn try_change(
+        &self,
+        found: Option<&Held>,
+        asked: Instant,
+        run: impl Fn(&mut Draft<'_>) -> Result<Reply, Refusal>,
+    ) -> Result<Option<Reply>, Refusal> {
+        let mut draft = self.draft(found);
+        let reply = run(&mut draft);
+        let change = draft.into_change()?;
+        let reply = reply?;
+        let is_done = self.carry_out(change, found, asked).await?;
+        Ok(is_done.then_some(reply))
+    }
+
+    /// Runs the commands of a transaction: nothing if the lock differs from what was `watched`.
+    ///
+    /// # Errors
+    ///
+    /// As [`change`](Self::change).
+    pub(crate) async fn execute(
+        &self,
+        requests: &[Request],
+        watched: Option<&Option<Held>>,
+    ) -> Result<Reply, Refusal> {
+        let run = |draft: &mut Draft<'_>| {
+            let replies = requests.iter().map(|request| draft.call(request));
+            replies.collect::<Result<_, _>>().map(Reply::Array)
+        };
+        let Some(watched) = watched else {
+            return self.change(&[None], run).await;
+        };
+        let watched = watched.as_ref();
+        let mut draft = self.draft(watched);
+        let reply = run(&mut draft);
+        let change = draft.into_change()?;
+        let is_same = if change == Change::Nothing {
+            // Its time may have changed.
+            let found = self.read().await?;
+            let who = |held: &Held| (held.owner.clone(), held.value.clone());
+            found.as_ref().map(who) == watched.map(who)
+        } else {
+            self.carry_out(change, watched, self.turn.came).await?
+        };
+        if is_same { reply } else { Ok(Reply::NilArray) }
+    }
+
+    /// Whether the lock was as it was found, or supposed to be, after `since`.
+    async fn carry_out(
+        &self,
+        change: Change,
+        found: Option<&Held>,
+        since: Instant,
+    ) -> Result<bool, Refusal> {
+        match (change, found) {
+            (Change::Nothing, _) => Ok(true),
+            (Change::Take { value, ttl }, _) => self.take(&value, ttl, since).await,
+            (Change::Last(ttl), Some(held)) => self.extend(held, ttl).await,
+            (Change::Delete, Some(held)) => self.release(held).await,
+            (Change::Last(_) | Change::Delete, None) => Ok(false),
+        }
+    }
+
+    async fn extend(&self, held: &Held, ttl: Duration) -> Result<bool, Refusal> {
+        let ttl = self.checked(ttl)?;
+        let lock = &self.lock;
+        let extending = async {
+            match &held.owner {
+                Owner::Token(token) if held.left.is_some_and(|left| ttl < left) => {
+                    lock.shorten(token, ttl).await.map(|()| true)
+                }
+                Owner::Token(token) => lock.extend(token, ttl).await.map(|()| true),
+                Owner::OfValue => {
+                    let value = stored(&held.value);
+                    lock.extend_of_value(&value, ttl).await.map(|()| true)
+                }
+                Owner::Other => Ok(false),
+            }
+        };
+        match self.in_time(extending).await? {
+            Ok(is_ours) => {
+                self.handle_extended(held, ttl);
+                Ok(is_ours)
+            }
+            Err(ExtendError::Lost { .. }) => Ok(false),
+            Err(ExtendError::NoQuorum { votes, .. }) => Err(Refusal::Outage(format!(
+                "too few nodes answered to extend {:?} ({votes})",
+                self.name
+            ))),
+            Err(error) => Err(Refusal::Lock(error.to_string())),
+        }
+    }
+
+    /// If this connection has taken or read the lock, a `DEL` of it is late when `ttl` is over.
+    fn handle_extended(&self, held: &Held, ttl: Duration) {
+        if let Some(LastLock { token, .. }) = self.last()
+            && value_of(&token) == held.value
+        {
+            let until = now() + ttl;
+            self.put_last(LastLock { token, until });
+        }
+    }
+
+    async fn release(&self, held: &Held) -> Result<bool, Refusal> {
+        if held.owner == Owner::Other {
+            return Ok(false);
+        }
+        // Before the release, after which another thread of the host may take the next lock.
+        let of_host = self.last_of_host();
+        let releasing = release(self.lock.clone(), held.clone(), self.last());
+        let mut releasing = Box::pin(releasing);
+        let released = match self.in_time(&mut releasing).await {
+            Ok(released) => released.map_err(|error| Refusal::Outage(error.to_string())),
+            Err(outage) => {
+                // It goes on until the nodes have answered.
+                tokio::spawn(releasing);
+                Err(outage)
+            }
+        };
+        let released = released.inspect_err(|_| self.locks().left.add(&self.name, now()))?;
+        self.locks().left.handle_answer(now());
+        let is_released = released == Released::InTime;
+        if is_released {
+            self.turn.attempts.handle_released(now());
+            self.forget_last();
+            if let Some(ended) = of_host {
+                let host = Whose::Host(self.client.host);
+                self.locks().last.forget_ended(host, &self.name, &ended);
+            }
+        }
+        Ok(is_released)
+    }
+
+    /// Whether the connection has taken or read the lock, and not released it.
+    pub(crate) fn is_remembered(&self) -> bool {
+        self.last().is_some()
+    }
+
+    /// The answer of the nodes, if it comes in time.
+    async fn in_time<T>(&self, asking: impl Future<Output = T>) -> Result<T, Refusal> {
+        let patience = self.locks().patience;
+        let answer = tokio::time::timeout(patience, asking).await;
+        answer.map_err(|_| {
+            Refusal::Outage(format!(
+                "too few nodes answered about {:?} within {patience:?}: `redlock doctor` says what is wrong",
+                self.name
+            ))
+        })
+    }
+
+    /// Whether the lock was free. If somebody had it after `since`, it was not.
+    async fn take(&self, value: &[u8], ttl: Duration, since: Instant) -> Result<bool, Refusal> {
+        let ttl = self.checked(ttl)?;
+        let attempts = &self.turn.attempts;
+        let mut finding = attempts.last.lock().await;
+        if let Some(finding) = &*finding
+            && since <= finding.at
+            && !attempts.is_released_since(finding.at)
+        {
+            return finding.is_held.clone().map(|()| false);
+        }
+        let asked = now();
+        let value = stored(value);
+        let taken = self.in_time(self.lock.take(&value, ttl)).await;
+        let found = |at, is_held| Some(Finding { at, is_held });
+        let outage = match taken {
+            Ok(Ok(taking)) => {
+                let now = now();
+                let lock = LastLock {
+                    token: taking.token,
+                    until: now + ttl,
+                };
+                let host = Whose::Host(self.client.host);
+                self.locks().last.put(host, &self.name, lock.clone());
+                self.put_last(lock);
+                self.locks().left.handle_answer(now);
+                *finding = found(now, Ok(()));
+                return Ok(true);
+            }
+            Ok(Err(error)) if error.is_contended() => {
+                *finding = found(asked, Ok(()));
+                return Ok(false);
+            }
+            Ok(Err(error @ (LockError::NoQuorum { .. } | LockError::TooLate { .. }))) => {
+                Refusal::Outage(error.to_string())
+            }
+            Ok(Err(error)) => return Err(Refusal::Lock(error.to_string())),
+            Err(outage) => outage,
+        };
+        *finding = found(now(), Err(outage.clone()));
+        // A node that hangs may yet take it.
+        self.locks().left.add(&self.name, now());
+        Err(outage)
+    }
+
+    /// Who holds the lock.
+    ///
+    /// # Errors
+    ///
+    /// That depends on nodes that do not answer.
+    pub(crate) async fn read(&self) -> Result<Option<Held>, Refusal> {
+        match self.in_time(self.lock.holder()).await? {
+            LockState::NotHeld => Ok(None),
+            LockState::Held(holder) => Ok(Some(self.found(&holder))),
+            LockState::HeldByReaders(readers) => Ok(readers.first().map(|one| self.found(one))),
+            LockState::Unknown | _ => Err(Refusal::Outage(format!(
+                "who holds {:?} depends on nodes that do not answer: `redlock doctor` says what is wrong",
+                self.name
+            ))),
+        }
+    }
+
+    fn found(&self, holder: &Holder) -> Held {
+        let left = self.lock.left_of(holder);
+        let stored = holder.token().unwrap_or(holder.owner());
+        if holder.value().is_some() {
+            return held_by(stored, left);
+        }
+        Held {
+            // With the random part, which no client of ours takes for its own.
+            value: stored.as_bytes().to_vec(),
+            left,
+            owner: Owner::Other,
+        }
+    }
+
+    fn remember(&self, found: Option<&Held>) {
+        if let Some(held) = found
+            && let Owner::Token(token) = &held.owner
+        {
+            let lock = LastLock {
+                token: token.clone(),
+                until: now() + held.left.unwrap_or_default(),
+            };
+            self.put_last(lock);
+        }
+    }
+
+    /// The time for which the nodes keep a lock that is asked for this time.
+    fn checked(&self, ttl: Duration) -> Result<Duration, Refusal> {
+        let longest = self.locks().longest;
+        if ttl <= longest {
+            return Ok(ttl.max(SHORTEST));
+        }
+        Err(Refusal::Lock(format!(
+            "a lock lasts for at most {longest:?} here, and {ttl:?} were asked for: ask for less and extend it, or see \
+             --max-ttl of `redlock serve`"
+        )))
+    }
+}
+
+/// Releases the lock by its token if the connection has taken it. That is one command, which goes on until
+/// each node has answered; by the value, a second one has to follow.
+async fn release(
+    lock: TokenLock,
+    held: Held,
+    last: Option<LastLock>,
+) -> Result<Released, ReleaseError> {
+    if let Owner::Token(token) = &held.owner {
+        return lock.release(token).await;
+    }
+    if let Some(LastLock { token, .. }) = last
+        && value_of(&token) == held.value
+        && lock.release(&token).await? == Released::InTime
+    {
+        return Ok(Released::InTime);
+    }
+    lock.release_of_value(&stored(&held.value)).await
+}
+
+/// A lock that was taken through a server such as this one.
+fn held_by(token: &str, left: Option<Duration>) -> Held {
+    Held {
+        value: value_of(token),
+        left,
+        owner: Owner::Token(token.to_owned()),
+    }
+}
+
+fn stored(value: &[u8]) -> String {
+    percent_encode(value, ESCAPED).to_string()
+}
+
+/// What the client gave that took the lock.
+fn value_of(token: &str) -> Vec<u8> {
+    percent_decode_str(token.rsplit_once(':').map_or(token, |(value, _)| value)).collect()
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the times of commands; the other files get them as arguments"
+)]
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,46 @@
+
+use std::net::Ipv4Addr;
+
+use redlock_quorum::testing::InProcessCluster;
+
+use super::*;
+use crate::{Options, Shared};
+
+/// The lock `job` for a client of a new server.
+async fn job(cluster: &InProcessCluster) -> Lock {
+    let client = Client {
+        server: Shared::new(cluster.connect().await, Options::default()),
+        connection: 1,
+        host: Ipv4Addr::LOCALHOST.into(),
+    };
+    client.lock(b"job").unwrap()
+}
+
+async fn is_done(lock: &Lock, command: &str) -> bool {
+    let request = command.split(' ').map(Vec::from).collect();
+    [Ok(Reply::ok()), Ok(Reply::Int(1))].contains(&lock.run(&request).await)
+}
+
+/// The bug: the host's entry stayed after the release. Names that were used once pushed out the lock of a late
+/// holder, whose `DEL` then ended the lock of another host.
+#[tokio::test(start_paused = true)]
+async fn a_released_lock_takes_no_room_from_those_that_are_held() {
+    let cluster = InProcessCluster::new();
+    let lock = job(&cluster).await;
+    assert!(is_done(&lock, "SET job me NX EX 5").await);
+    assert!(lock.last_of_host().is_some());
+    assert!(is_done(&lock, "DEL job").await);
+    assert_eq!([lock.last(), lock.last_of_host()], [None, None]);
+}
+
+/// The bug: only a release ended an outage. A server whose clients let their locks run out said at its end that too
+/// few nodes answer, waited for them, and named the locks of an outage long ago.
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_is_taken_shows_that_an_outage_is_over() {
+    let cluster = InProcessCluster::new();
+    let lock = job(&cluster).await;
+    let long_ago = now().checked_sub(Duration::from_secs(5)).unwrap();
+    lock.locks().left.add("asked", long_ago);
+    assert!(is_done(&lock, "SET job me NX EX 5").await);
+    assert!(lock.locks().left.names().is_empty());
+}

@@ -1,0 +1,188 @@
+//! Moves the bytes of one connection: requests in, and replies out in the order of the requests. Every command
+//! starts at once, unless an earlier one has the same lock in hand.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::{BoxFuture, FutureExt as _};
+use futures::stream::FuturesOrdered;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::{oneshot, watch};
+
+use crate::commands::Client;
+use crate::log_limit::seldom;
+use crate::requests::{REQUEST_BYTES_MAX, next_request};
+use crate::session::{Begun, Session};
+use redlock_resp::{Protocol, Reply};
+
+/// How many commands of a connection may run at a time. Further ones are left in the network.
+const RUNNING_MAX: usize = 64;
+
+/// How long a client may take for the handshake of TLS, and to give its password.
+const ADMITTED_WITHIN: Duration = Duration::from_secs(10);
+
+/// How long a client may take to read what TLS says at the end.
+const CLOSED_WITHIN: Duration = Duration::from_secs(1);
+
+/// Answers a connection to its end, or until the sender of `is_stopping` is gone.
+pub(crate) async fn begin(
+    client: Client,
+    stream: TcpStream,
+    address: SocketAddr,
+    is_stopping: watch::Receiver<()>,
+) {
+    let _ = stream.set_nodelay(true);
+    let Some(tls) = client.server.options.tls.clone() else {
+        return talk(Session::new(client, address), stream, is_stopping).await;
+    };
+    match tokio::time::timeout(ADMITTED_WITHIN, tls.accept(stream)).await {
+        Ok(Ok(stream)) => talk(Session::new(client, address), stream, is_stopping).await,
+        Ok(Err(error)) => seldom("TLS", format_args!("refused {address}: TLS: {error}")),
+        Err(_) => {
+            let line = format_args!("refused {address}: no TLS within {ADMITTED_WITHIN:?}");
+            seldom("no TLS", line);
+        }
+    }
+}
+
+async fn talk(
+    mut session: Session,
+    stream: impl AsyncRead + AsyncWrite,
+    mut is_stopping: watch::Receiver<()>,
+) {
+    let (mut reader, mut writer) = tokio::io::split(stream);
+    let mut input = Vec::new();
+    let mut output = Vec::new();
+    let mut running = Running::default();
+    let mut is_flushed = true;
+    // The client sends no more, or nobody reads it. What has begun is answered.
+    let mut is_over = false;
+    let mut patience = pin!(tokio::time::sleep(ADMITTED_WITHIN));
+    loop {
+        begin_requests(&mut session, &mut input, &mut running);
+        is_over |= session.is_done;
+        if is_over && running.replies.is_empty() && output.is_empty() && is_flushed {
+            break;
+        }
+        let has_room = running.replies.len() < RUNNING_MAX && output.len() < REQUEST_BYTES_MAX;
+        // No branch waits within its body: a command that somebody else waits for may run here.
+        tokio::select! {
+            biased;
+            Some(reply) = running.replies.next() => {
+                output.extend(reply);
+                // Replies that are there go out together.
+                while let Some(Some(reply)) = running.replies.next().now_or_never() {
+                    output.extend(reply);
+                }
+            }
+            sent = send(&mut writer, &output), if !output.is_empty() || !is_flushed => match sent {
+                Ok(sent) => {
+                    is_flushed = output.is_empty();
+                    output.drain(..sent);
+                }
+                Err(_) => break,
+            },
+            read = reader.read_buf(&mut input), if has_room && !is_over => match read {
+                Ok(0) => is_over = true,
+                Ok(_) => {}
+                Err(_) => break,
+            },
+            _ = is_stopping.changed(), if !session.is_done => session.is_done = true,
+            () = &mut patience, if !session.is_admitted => {
+                let address = session.address;
+                let line = format_args!("closed {address}: no password within {ADMITTED_WITHIN:?}");
+                seldom("no password", line);
+                break;
+            }
+        }
+    }
+    // A command that has begun is carried out, whether or not its client is still there.
+    let ended = async { while running.replies.next().await.is_some() {} };
+    let closed = tokio::time::timeout(CLOSED_WITHIN, writer.shutdown());
+    let _ = futures::future::join(ended, closed).await;
+}
+
+/// Sends the beginning of the output, and returns how much. If there is none, sees to it that TLS keeps nothing
+/// back. Cancel safe.
+async fn send(writer: &mut (impl AsyncWrite + Unpin), output: &[u8]) -> io::Result<usize> {
+    if output.is_empty() {
+        return writer.flush().await.map(|()| 0);
+    }
+    match writer.write(output).await {
+        Ok(0) => Err(io::ErrorKind::WriteZero.into()),
+        sent => sent,
+    }
+}
+
+/// Begins the commands that have come.
+fn begin_requests(session: &mut Session, input: &mut Vec<u8>, running: &mut Running) {
+    let mut rest = &input[..];
+    while !session.is_done && running.replies.len() < RUNNING_MAX {
+        match next_request(&mut rest) {
+            Ok(Some(request)) if request.is_empty() => {}
+            Ok(Some(request)) => {
+                let begun = session.begin(request);
+                running.push(session.protocol, begun);
+            }
+            Ok(None) => break,
+            Err(error) => {
+                let line = format_args!("closed {}: {error}", session.address);
+                seldom("protocol", line);
+                let reply = Reply::Error(format!("ERR Protocol error: {error}"));
+                running.push(session.protocol, Begun::done(reply));
+                session.is_done = true;
+            }
+        }
+    }
+    let begun = input.len() - rest.len();
+    input.drain(..begun);
+}
+
+/// The commands that run, in the order in which they came.
+#[derive(Default)]
+struct Running {
+    /// Each in the protocol that the client had asked for.
+    replies: FuturesOrdered<BoxFuture<'static, Vec<u8>>>,
+    /// The end of the last command about each lock.
+    in_hand: HashMap<Vec<u8>, oneshot::Receiver<()>>,
+}
+
+impl Running {
+    fn push(&mut self, protocol: Protocol, begun: Begun) {
+        let Begun { mut names, reply } = begun;
+        names.sort_unstable();
+        names.dedup();
+        if self.in_hand.len() > 2 * RUNNING_MAX {
+            let is_open = |end: &mut oneshot::Receiver<()>| {
+                end.try_recv() == Err(oneshot::error::TryRecvError::Empty)
+            };
+            self.in_hand.retain(|_, end| is_open(end));
+        }
+        let mut earlier = Vec::new();
+        let mut ends = Vec::new();
+        for name in names {
+            let (end, ended) = oneshot::channel::<()>();
+            earlier.extend(self.in_hand.insert(name, ended));
+            ends.push(end);
+        }
+        let answer = async move {
+            for ended in earlier {
+                // Its sender is dropped at the end.
+                let _ = ended.await;
+            }
+            let mut bytes = Vec::new();
+            reply.await.write(protocol, &mut bytes);
+            drop(ends);
+            bytes
+        };
+        self.replies.push_back(answer.boxed());
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,229 @@
+//! What clients say when they connect, and to see whether the connection lives.
+
+use crate::log_limit::seldom;
+use crate::refusal::Refusal;
+use crate::session::Session;
+use crate::transaction::{number, word};
+use redlock_resp::{Protocol, Reply};
+
+/// The version of Redis whose commands clients may expect.
+const VERSION: &str = "7.2.0";
+
+/// The channels on which StackExchange.Redis hears of another configuration, and any client of keys that it has asked to
+/// track. There is no news on them.
+const CHANGES: [&[u8]; 2] = [b"__Booksleeve_MasterChanged", b"__redis__:invalidate"];
+
+/// Answers a command that is about the connection or the server; `None` for others.
+pub(crate) fn answer(
+    session: &mut Session,
+    command: &str,
+    arguments: &[Vec<u8>],
+) -> Option<Result<Reply, Refusal>> {
+    Some(match (command, arguments) {
+        // A subscriber in RESP2 is answered in the form of messages.
+        ("PING", _) if session.channels > 0 && session.protocol == Protocol::Resp2 => {
+            Ok(Reply::Array(vec![
+                Reply::text("pong"),
+                Reply::Bulk(arguments.first().cloned().unwrap_or_default()),
+            ]))
+        }
+        ("PING", []) => Ok(Reply::Status("PONG".into())),
+        ("PING" | "ECHO", [text]) => Ok(Reply::Bulk(text.clone())),
+        ("AUTH", [password]) => authenticate(session, None, password).map(|()| Reply::ok()),
+        ("AUTH", [user, password]) => {
+            authenticate(session, Some(user), password).map(|()| Reply::ok())
+        }
+        ("HELLO", _) => hello(session, arguments),
+        ("SELECT", [database]) => {
+            session.is_lost = database != b"0";
+            if session.is_lost {
+                Err(other_database(database))
+            } else {
+                Ok(Reply::ok())
+            }
+        }
+        ("CLIENT", [subcommand, rest @ ..]) => match (&*word(subcommand), rest) {
+            ("ID", []) => Ok(Reply::Int(session.client.connection.cast_signed())),
+            ("GETNAME", []) if session.name.is_empty() => Ok(Reply::Nil),
+            ("GETNAME", []) => Ok(Reply::Bulk(session.name.clone())),
+            ("SETNAME", [name]) => {
+                session.name.clone_from(name);
+                Ok(Reply::ok())
+            }
+            ("SETINFO" | "NO-EVICT" | "NO-TOUCH", _) => Ok(Reply::ok()),
+            // Nothing is tracked before `CLIENT CACHING`, which is not served. Without OPTIN, a client would believe
+            // what it has read for ever.
+            ("TRACKING", options)
+                if options
+                    .iter()
+                    .any(|option| ["OFF", "OPTIN"].contains(&&*word(option))) =>
+            {
+                Ok(Reply::ok())
+            }
+            (other, _) => Err(Refusal::subcommand(command, other)),
+        },
+        ("SCRIPT", _) => session.client.manage_scripts(arguments),
+        ("INFO", _) => Ok(Reply::text(&info())),
+        ("CONFIG", [subcommand, names @ ..]) if word(subcommand) == "GET" => Ok(config(names)),
+        // Tools ask for the list of commands, and do without.
+        ("COMMAND", [count]) if word(count) == "COUNT" => Ok(Reply::Int(0)),
+        ("COMMAND", _) => Ok(Reply::Array(Vec::new())),
+        ("ROLE", []) => Ok(Reply::Array(vec![
+            Reply::text("master"),
+            Reply::Int(0),
+            Reply::Array(Vec::new()),
+        ])),
+        ("CLUSTER", _) => Err(Refusal::redis(
+            "ERR This instance has cluster support disabled",
+        )),
+        // Who waits for a message about a lock would wait for ever.
+        ("SUBSCRIBE" | "PSUBSCRIBE", [channel]) if !CHANGES.contains(&&channel[..]) => {
+            Err(nobody_is_notified())
+        }
+        // PHP's extension leaves the error unread, and would take it for the answer to its next command.
+        ("SCAN" | "HSCAN" | "SSCAN" | "ZSCAN", _) => {
+            session.is_done = true;
+            Err(Refusal::unknown(command))
+        }
+        ("BLPOP" | "BRPOP", _) => Err(nobody_is_notified()),
+        ("SUBSCRIBE" | "UNSUBSCRIBE" | "PSUBSCRIBE" | "PUNSUBSCRIBE", [channel]) => {
+            let change = if command.contains("UNSUB") { -1 } else { 1 };
+            session.channels = (session.channels + change).max(0);
+            let kind = Reply::text(&command.to_lowercase());
+            Ok(Reply::Push(vec![
+                kind,
+                Reply::Bulk(channel.clone()),
+                Reply::Int(session.channels),
+            ]))
+        }
+        ("RESET", []) => {
+            session.reset();
+            Ok(Reply::Status("RESET".into()))
+        }
+        ("QUIT", _) => {
+            session.is_done = true;
+            Ok(Reply::ok())
+        }
+        _ => return None,
+    })
+}
+
+fn nobody_is_notified() -> Refusal {
+    Refusal::Lock("nobody is notified here: ask for the lock again and again".to_owned())
+}
+
+/// Without a password on the server, its user `default` may give any.
+fn authenticate(
+    session: &mut Session,
+    user: Option<&[u8]>,
+    password: &[u8],
+) -> Result<(), Refusal> {
+    let expected = session.client.server.options.password.as_deref();
+    let Some(expected) = expected else {
+        return match user {
+            Some(b"default") => Ok(()),
+            Some(_) => Err(wrong_password()),
+            None => Err(Refusal::Redis(
+                "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
+                 configuration is correct?"
+                    .to_owned(),
+            )),
+        };
+    };
+    // Takes as long for any password of the right length.
+    let differ = expected
+        .bytes()
+        .zip(password)
+        .fold(0, |differ, (a, b)| differ | (a ^ b));
+    session.is_admitted = expected.len() == password.len() && differ == 0;
+    if session.is_admitted {
+        return Ok(());
+    }
+    let line = format_args!("refused {}: wrong password", session.address);
+    seldom("wrong password", line);
+    Err(wrong_password())
+}
+
+fn wrong_password() -> Refusal {
+    Refusal::redis("WRONGPASS invalid username-password pair or user is disabled.")
+}
+
+fn other_database(database: &[u8]) -> Refusal {
+    number(database).err().unwrap_or_else(|| {
+        Refusal::redis("ERR DB index is out of range: this address has database 0 alone")
+    })
+}
+
+fn hello(session: &mut Session, arguments: &[Vec<u8>]) -> Result<Reply, Refusal> {
+    let protocol = match arguments.first().map(Vec::as_slice) {
+        None => session.protocol,
+        Some(b"2") => Protocol::Resp2,
+        Some(b"3") => Protocol::Resp3,
+        Some(_) => {
+            return Err(Refusal::redis("NOPROTO unsupported protocol version"));
+        }
+    };
+    let mut options = arguments.get(1..).unwrap_or_default();
+    while let Some((option, rest)) = options.split_first() {
+        options = match (&*word(option), rest) {
+            ("AUTH", [user, password, rest @ ..]) => {
+                authenticate(session, Some(user), password)?;
+                rest
+            }
+            ("SETNAME", [name, rest @ ..]) => {
+                session.name.clone_from(name);
+                rest
+            }
+            (other, _) => return Err(Refusal::syntax(&format!("{other} in HELLO"))),
+        };
+    }
+    if !session.is_admitted {
+        return Err(Refusal::Redis("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
+                    <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
+                    the same time"
+            .to_owned()));
+    }
+    session.protocol = protocol;
+    let version = if protocol == Protocol::Resp3 { 3 } else { 2 };
+    let fields = [
+        ("server", Reply::text("redis")),
+        ("version", Reply::text(VERSION)),
+        ("proto", Reply::Int(version)),
+        ("id", Reply::Int(session.client.connection.cast_signed())),
+        ("mode", Reply::text("standalone")),
+        ("role", Reply::text("master")),
+        ("modules", Reply::Array(Vec::new())),
+    ];
+    let named = fields.map(|(name, value)| (Reply::text(name), value));
+    Ok(Reply::Map(named.into()))
+}
+
+fn info() -> String {
+    format!(
+        "# Server\r\nredis_version:{VERSION}\r\nredis_mode:standalone\r\nredlock_version:{}\r\n\r\n\
+         # Persistence\r\nloading:0\r\n\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n",
+        env!("CARGO_PKG_VERSION")
+    )
+}
+
+/// The settings that clients ask for, as those of a server that never closes idle connections.
+fn config(names: &[Vec<u8>]) -> Reply {
+    let known = [
+        ("timeout", "0"),
+        ("databases", "1"),
+        ("replica-read-only", "yes"),
+        ("slave-read-only", "yes"),
+    ];
+    let asked = |(name, _): &(&str, &str)| {
+        names
+            .iter()
+            .any(|asked| asked.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    Reply::Map(
+        known
+            .into_iter()
+            .filter(asked)
+            .map(|(name, value)| (Reply::text(name), Reply::text(value)))
+            .collect(),
+    )
+}

@@ -1,0 +1,161 @@
+//! Runs the scripts of clients in Lua 5.1, the language of Redis, on a [`Draft`] of their lock.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+
+use mlua::{
+    ChunkMode, Error, Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value,
+    VmState,
+};
+
+use crate::refusal::Refusal;
+use crate::transaction::Draft;
+use redlock_resp::{Reply, lua as values};
+
+/// How many instructions a script may take: a hundred times what a lock needs.
+const STEPS_MAX: u32 = 10_000;
+/// How much memory Lua may take for a script, itself included. With it, no single instruction takes long.
+const MEMORY_MAX: usize = 1024 * 1024;
+/// How many scripts each thread keeps compiled. With one more, all are dropped.
+const COMPILED_MAX: usize = 32;
+
+/// What could read files, go on after an error, or take long within one instruction; and what Redis adds. As
+/// there, a script has no global variables.
+const BEGINNING: &str = "
+    for _, name in ipairs {'dofile', 'loadfile', 'load', 'loadstring', 'print', 'pcall', 'xpcall', 'coroutine', 'module',
+                           'require', 'collectgarbage', 'newproxy'} do
+        _G[name] = nil
+    end
+    for _, name in ipairs {'find', 'match', 'gmatch', 'gsub', 'dump'} do string[name] = nil end
+    redis.status_reply = function(text) return {ok = text} end
+    redis.error_reply = function(text) return {err = text} end
+    redis.replicate_commands = function() return true end
+    redis.log = function() end
+    redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
+    setmetatable(_G, {
+        __index = function(_, name)
+            error('Script attempted to access nonexistent global variable \\'' .. tostring(name) .. '\\'', 2)
+        end,
+        __newindex = function() error('Attempt to modify a readonly table', 2) end,
+    })";
+
+thread_local! {
+    /// Each script has a Lua of its own, so that none can change what another one finds.
+    static COMPILED: RefCell<HashMap<Box<[u8]>, Compiled>> = RefCell::default();
+}
+
+struct Compiled {
+    lua: Lua,
+    redis: Table,
+    script: Function,
+}
+
+/// Runs a script. Its only effect is that on the draft, which also knows of commands that the script may not
+/// use.
+///
+/// # Errors
+///
+/// The mistake of the script.
+pub(crate) fn run(
+    script: &[u8],
+    keys: &[Vec<u8>],
+    arguments: &[Vec<u8>],
+    draft: &mut Draft<'_>,
+) -> Result<Reply, Refusal> {
+    let known = COMPILED.with_borrow_mut(|compiled| compiled.remove(script));
+    let ran = known
+        .map_or_else(|| Compiled::new(script), Ok)
+        .and_then(|compiled| {
+            let reply = compiled.run(keys, arguments, draft)?;
+            // One that has failed may have left anything behind.
+            COMPILED.with_borrow_mut(|all| {
+                if all.len() == COMPILED_MAX {
+                    all.clear();
+                }
+                all.insert(script.into(), compiled);
+            });
+            Ok(reply)
+        });
+    ran.map_err(|error| {
+        let text = error.to_string();
+        let first = text.lines().next().unwrap_or_default();
+        // It may be right on one Redis, which has more functions.
+        Refusal::Lock(format!("Error running script: {first}"))
+    })
+}
+
+impl Compiled {
+    fn new(script: &[u8]) -> mlua::Result<Self> {
+        let libraries = StdLib::MATH | StdLib::STRING | StdLib::TABLE;
+        let lua = Lua::new_with(libraries, LuaOptions::default())?;
+        lua.set_memory_limit(MEMORY_MAX)?;
+        let redis = lua.create_table()?;
+        let hash = |_: &Lua, text: mlua::String| {
+            Ok(sha1_smol::Sha1::from(&*text.as_bytes())
+                .digest()
+                .to_string())
+        };
+        redis.raw_set("sha1hex", lua.create_function(hash)?)?;
+        lua.globals().raw_set("redis", &redis)?;
+        lua.load(BEGINNING).exec()?;
+        let script = lua
+            .load(without_shebang(script))
+            .set_name("=script")
+            .set_mode(ChunkMode::Text)
+            .into_function()?;
+        Ok(Self { lua, redis, script })
+    }
+
+    fn run(
+        &self,
+        keys: &[Vec<u8>],
+        arguments: &[Vec<u8>],
+        draft: &mut Draft<'_>,
+    ) -> mlua::Result<Reply> {
+        let Self { lua, redis, script } = self;
+        for (name, words) in [("KEYS", keys), ("ARGV", arguments)] {
+            let words = words.iter().map(|word| mlua::BString::from(&word[..]));
+            lua.globals()
+                .raw_set(name, lua.create_sequence_from(words)?)?;
+        }
+        let stop = |_: &Lua, _: &mlua::Debug<'_>| -> mlua::Result<VmState> {
+            Err(Error::runtime(format!(
+                "it took more than {STEPS_MAX} steps"
+            )))
+        };
+        // Counts from here on.
+        lua.set_hook(HookTriggers::new().every_nth_instruction(STEPS_MAX), stop)?;
+        let draft = RefCell::new(draft);
+        let command = |words: MultiValue| {
+            let mut request = values::arguments(words).ok_or_else(|| {
+                Refusal::redis("ERR Lua redis lib command arguments must be strings or integers")
+            })?;
+            if let Some(command) = request.first_mut() {
+                command.make_ascii_uppercase();
+            }
+            draft.borrow_mut().call_of_script(&request)
+        };
+        lua.scope(|scope| {
+            let call = |lua: &Lua, words| match command(words) {
+                Ok(reply) => values::to_lua(lua, &reply),
+                Err(refusal) => Err(Error::runtime(refusal.text())),
+            };
+            redis.raw_set("call", scope.create_function(call)?)?;
+            let pcall = |lua: &Lua, words| {
+                let reply = command(words).unwrap_or_else(|refusal| Reply::Error(refusal.text()));
+                values::to_lua(lua, &reply)
+            };
+            redis.raw_set("pcall", scope.create_function(pcall)?)?;
+            values::from_lua(&script.call::<Value>(())?)
+        })
+    }
+}
+
+/// Since Redis 7, a script may begin with the name of its language.
+fn without_shebang(script: &[u8]) -> &[u8] {
+    if !script.starts_with(b"#!lua") {
+        return script;
+    }
+    let end = script.iter().position(|byte| *byte == b'\n');
+    &script[end.unwrap_or(script.len())..]
+}

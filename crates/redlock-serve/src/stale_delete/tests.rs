@@ -1,0 +1,31 @@
+
+use super::*;
+
+#[test]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "an `Instant` comes from nowhere else"
+)]
+fn each_connection_has_its_own_last_locks_and_old_ones_are_forgotten() {
+    let (locks, until) = (LastLocks::default(), Instant::now());
+    let lock = |token: &str| LastLock {
+        token: token.to_owned(),
+        until,
+    };
+    locks.put(Whose::Connection(1), "k", lock("a"));
+    locks.put(Whose::Connection(2), "k", lock("b"));
+    locks.put(Whose::Connection(1), "k", lock("c"));
+    locks.forget_ended(Whose::Connection(1), "k", &lock("a"));
+    assert_eq!(locks.get(Whose::Connection(1), "k"), Some(lock("c")));
+    for name in 0..3 * REMEMBERED {
+        locks.put(Whose::Connection(3), &name.to_string(), lock("d"));
+    }
+    assert_eq!(locks.get(Whose::Connection(2), "k"), None);
+    let last = (3 * REMEMBERED - 1).to_string();
+    assert_eq!(locks.get(Whose::Connection(3), &last), Some(lock("d")));
+    locks.forget(Whose::Connection(3), &last);
+    assert_eq!(locks.get(Whose::Connection(3), &last), None);
+    let locks = locks.lock();
+    let remembered = locks.young.len() + locks.old.len();
+    assert!(remembered <= 2 * REMEMBERED, "{remembered}");
+}

@@ -1,0 +1,88 @@
+
+use super::*;
+
+#[test]
+fn tls_is_spoken_only_where_there_is_nothing_else() {
+    let table = [
+        ("redis-server", (6379, false)),
+        ("redis-server --port 7001", (7001, false)),
+        ("redis-server --port 7001 --tls-port 7002", (7001, false)),
+        ("redis-server --tls-port 7002", (6379, false)),
+        ("redis-server --port 0 --tls-port 7002", (7002, true)),
+    ];
+    for (command, expected) in table {
+        let words: Vec<_> = command.split(' ').map(str::to_owned).collect();
+        assert_eq!(port_of(&words), expected, "{command}");
+    }
+}
+
+/// The bug: docker 29 says "invalid IP" of a container on the host's network, which was taken for one that does not
+/// run.
+#[test]
+fn a_container_on_the_host_s_network_has_the_host_s_address() {
+    let host = |found| {
+        located(found).map(|(image, network, address)| format!("{image} {network} {address}"))
+    };
+    let table = [
+        ("redis:7 host", Some("redis:7 host 127.0.0.1")),
+        ("redis:7 host invalid IP", Some("redis:7 host 127.0.0.1")),
+        (
+            "redis:7 bridge 172.17.0.2",
+            Some("redis:7 bridge 172.17.0.2"),
+        ),
+        ("redis:7 bridge invalid IP", None),
+        ("redis:7 bridge", None),
+        ("redis:7", None),
+    ];
+    for (found, expected) in table {
+        assert_eq!(host(found).as_deref(), expected, "{found}");
+    }
+}
+
+/// The bug: a password with a blank was cut, or taken for none.
+#[test]
+fn arguments_keep_their_blanks() {
+    let table = [
+        (
+            "redis-server\n--requirepass\ntwo words",
+            vec!["redis-server", "--requirepass", "two words"],
+        ),
+        (
+            "redis-server\n--save\n\n--port\n7001",
+            vec!["redis-server", "--save", "", "--port", "7001"],
+        ),
+        (
+            "sh\n-c\nexec redis-server --requirepass 'two words' --save \"\"",
+            vec![
+                "sh",
+                "-c",
+                "exec",
+                "redis-server",
+                "--requirepass",
+                "two words",
+                "--save",
+                "",
+            ],
+        ),
+    ];
+    for (command, expected) in table {
+        assert_eq!(words_of(command), expected);
+    }
+}
+
+#[test]
+fn port_and_password_are_read_where_images_have_them() {
+    let words = "sh -c exec redis-server --port 7001 --requirepass p REDIS_PASSWORD=q A=";
+    let words: Vec<_> = words.split(' ').map(str::to_owned).collect();
+    let value = |option, variable| value_of(&words, option, variable);
+    assert_eq!(
+        value("--port", "REDIS_PORT_NUMBER=").as_deref(),
+        Some("7001")
+    );
+    assert_eq!(
+        value("--requirepass", "REDIS_PASSWORD=").as_deref(),
+        Some("p")
+    );
+    assert_eq!(value("--other", "REDIS_PASSWORD=").as_deref(), Some("q"));
+    assert_eq!((value("--other", "A="), value("A=", "B=")), (None, None));
+}

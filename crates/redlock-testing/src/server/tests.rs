@@ -1,0 +1,56 @@
+
+use std::net::TcpListener;
+
+use super::super::binary;
+use super::*;
+
+#[test]
+fn a_port_that_was_taken_is_replaced_where_that_is_allowed() {
+    let directory = tempfile::tempdir().unwrap();
+    // Ends the servers that a failing test leaves.
+    let reaper = Reaper::start(directory.path()).unwrap();
+    let directives = "bind 127.0.0.1\ndir data\nsave \"\"\n".to_owned();
+    let setup = Setup {
+        binary: binary::find().unwrap(),
+        has_tls: false,
+        chosen: Vec::new(),
+        further: Further::None,
+        directives,
+        password: None,
+        reaper,
+        clock_library: None,
+    };
+    let mut server = Server::new(0, directory.path(), &setup).unwrap();
+    let taken = server.port();
+    let _other = TcpListener::bind(address(taken)).unwrap();
+
+    server.launch(&setup).unwrap();
+    let error = server.await_answer(&setup, 0).unwrap_err();
+    assert!(
+        error.to_string().contains("Address already in use"),
+        "{error}"
+    );
+    assert_eq!(server.state(&setup), NodeState::Stopped);
+    assert_eq!(server.port(), taken);
+
+    server.launch(&setup).unwrap();
+    server.await_answer(&setup, 1).unwrap();
+    assert_ne!(server.port(), taken);
+    server.kill(&setup).unwrap();
+}
+
+#[test]
+fn a_server_is_known_by_its_process() {
+    let table = [
+        (
+            Reply::Bulk("# Server\r\nprocess_id:12\r\nrun_id:a\r\n".into()),
+            true,
+        ),
+        (Reply::Bulk("# Server\r\nprocess_id:123\r\n".into()), false),
+        (Reply::Bulk("# Server\r\n".into()), true),
+        (Reply::Error("NOPERM no".into()), true),
+    ];
+    for (info, expected) in table {
+        assert_eq!(is_by(12, &info), expected, "{info:?}");
+    }
+}
