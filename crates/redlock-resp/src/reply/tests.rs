@@ -1,4 +1,3 @@
-
 use super::*;
 
 /// Each reply as it is written in RESP2 and in RESP3.

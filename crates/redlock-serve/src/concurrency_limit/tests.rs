@@ -1,4 +1,3 @@
-
 use std::cell::Cell;
 
 use futures::future::join_all;

@@ -1,4 +1,3 @@
-
 use super::*;
 
 /// The faults of a released report depend on these numbers.

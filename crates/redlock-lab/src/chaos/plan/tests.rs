@@ -1,4 +1,3 @@
-
 use super::super::scenario::{Given, READY};
 use super::*;
 

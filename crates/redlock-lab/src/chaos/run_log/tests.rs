@@ -1,4 +1,3 @@
-
 use super::*;
 
 /// The bug: a run on a busy machine was not clean, because no moment was found at which all clients had

@@ -1,4 +1,3 @@
-
 use super::*;
 
 /// The bug: "node 1" stood where all tables have its name.

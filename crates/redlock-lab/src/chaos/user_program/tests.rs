@@ -1,4 +1,3 @@
-
 use redlock_testing::support::eventually;
 use rustix::process::test_kill_process;
 

@@ -1,4 +1,3 @@
-
 use super::*;
 
 /// Sections one after the other, each of which has found this number.
