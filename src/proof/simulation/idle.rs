@@ -39,7 +39,7 @@ impl Idle {
             for node in 0..NODES {
                 let wire = self.crowd.internet.wire((client, node));
                 wire.change(|wire| {
-                    (wire.shortest, wire.longest) = (round_trip / 2, round_trip / 2)
+                    (wire.shortest, wire.longest) = (round_trip / 2, round_trip / 2);
                 });
             }
         }

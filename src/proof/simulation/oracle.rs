@@ -423,7 +423,7 @@ impl Held {
             (false, None) => self.over = Some((now, clock)),
             // The holder cannot learn of it before it goes on.
             (false, Some(_)) if ambient.is_frozen() || ambient.is_blocked() => {
-                self.over = Some((now, clock))
+                self.over = Some((now, clock));
             }
             (false, Some((since, _))) => {
                 if self.watch == Watch::Watching && now - since > TELL_MAX {
