@@ -1,5 +1,5 @@
-//! The failure laboratory without the rest of the tool, for `make demo`: less to compile until something is
-//! seen.
+//! A build of the failure laboratory without the rest of the `redlock` tool. `make demo` uses it
+//! because it has less to compile before the demo starts.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `redlock dev`: runs local masters, to try things with.
+//! `redlock dev`: runs local Redis masters for experiments and development.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use redlock_testing::{LocalCluster, MAX_NODES, NodeState};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// How often the servers are checked, so that the end of one of them is noticed.
+/// How often the servers are checked for an unexpected exit.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Start Redis masters on this machine, and keep them until Ctrl-C.
@@ -32,14 +32,14 @@ pub struct Args {
     json: bool,
 }
 
-/// Runs the masters until a signal.
+/// Runs the masters until a signal arrives.
 ///
 /// # Errors
 ///
-/// The servers could not be started.
+/// Fails if the servers cannot be started.
 pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     let Args { nodes, json } = args;
-    // Listens before the start, so that a signal during the start still leads to a clean-up.
+    // Install the signal handlers first, so that a signal during startup still leads to a clean-up.
     let mut signals = Signals::listen(&ENDING)?;
     let cluster = spawn_blocking(move || LocalCluster::start(nodes)).await;
     let cluster = cluster.map_err(|panic| Failure::Internal(panic.to_string()))??;
@@ -64,7 +64,7 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     Ok(Exit::SUCCESS)
 }
 
-/// Reports each server that ends by itself, once. Never returns.
+/// Reports each server that exits unexpectedly, once. Never returns.
 async fn report_deaths(cluster: &LocalCluster, report: Report) {
     let mut running: Vec<usize> = (0..cluster.len()).collect();
     let mut looks = interval(LOOK_INTERVAL);

@@ -1,5 +1,5 @@
-//! The failure laboratory of the tool `redlock`: its commands `chaos`, `demo` and `dev`. Each has its
-//! options, `Args`, and `run`.
+//! The failure laboratory of the `redlock` tool: the commands `chaos`, `demo` and `dev`. Each
+//! command's module has its options, `Args`, and an entry point, `run`.
 
 pub mod chaos;
 pub mod demo;

@@ -1,4 +1,4 @@
-//! The seed of a run that names none.
+//! The default seed, for a run without `--seed`.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use rand::TryRng as _;
 use rand::rngs::SysRng;
 use redlock_console::Failure;
 
-/// A random seed, short enough to type again and exact in every JSON reader.
+/// Returns a random 32-bit seed, which is short enough to retype and exact in every JSON parser.
 pub(crate) fn random_seed() -> Result<u64, Failure> {
     let seed = SysRng.try_next_u32().map_err(io::Error::other);
     let seed = seed.map_err(Failure::refused("draw a seed"))?;

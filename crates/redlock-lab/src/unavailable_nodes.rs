@@ -1,11 +1,11 @@
-//! The nodes from which a client has no answer, with the reasons.
+//! The nodes that are unavailable to a client, with the reasons.
 
 use std::time::Duration;
 
 use redlock_quorum::{NodeFailure, NodeStatus, QuarantineCause, Redlock, Votes};
 use serde::{Deserialize, Serialize};
 
-/// A node without an answer, and why.
+/// A node that is unavailable to a client, and the kind of its failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MissingNode {
     pub(crate) node: usize,
@@ -24,7 +24,7 @@ impl MissingNode {
             .collect()
     }
 
-    /// The nodes to which the client has no connection now.
+    /// Returns the nodes that are currently unavailable to the client, including quarantined nodes.
     pub(crate) fn of_client(redlock: &Redlock) -> Vec<Self> {
         let nodes = redlock.nodes();
         let failures = nodes.iter().map(NodeStatus::failure).enumerate();
@@ -33,8 +33,8 @@ impl MissingNode {
             .collect()
     }
 
-    /// Polls [`of_client`](Self::of_client) until its result differs from `known`, and returns the new
-    /// result. Cancel safe.
+    /// Polls [`of_client`](Self::of_client) until its result differs from `known`, and returns the
+    /// new result. Cancel safe.
     pub(crate) async fn change(redlock: &Redlock, known: &[Self], every: Duration) -> Vec<Self> {
         loop {
             let lost = Self::of_client(redlock);
@@ -45,7 +45,7 @@ impl MissingNode {
         }
     }
 
-    /// Whether the node is connected, and its vote does not count yet.
+    /// Whether the node is in quarantine: it is connected, but its vote does not count yet.
     pub(crate) fn is_quarantined(&self) -> bool {
         let quarantined = NodeFailure::Quarantined {
             left: Duration::ZERO,

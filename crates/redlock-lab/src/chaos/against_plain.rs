@@ -1,5 +1,5 @@
-//! `redlock chaos --against-plain`: the same scenario and seed for a plain Redlock and for this library,
-//! beside each other.
+//! `redlock chaos --against-plain`: runs the same scenario and seed with a plain Redlock and with
+//! this library, and prints the results side by side.
 
 use std::fmt::Write as _;
 use std::future::ready;
@@ -12,8 +12,8 @@ use super::Args;
 use super::fenced_store::FencedStore;
 use super::report::Facts;
 
-/// What turns this library into Redlock as Redis' page specifies it: no guards, no renewals, and tries after
-/// random pauses.
+/// The settings that reduce this library to Redlock as the Redis documentation specifies it: no
+/// restart guard, no clock guard, no renewals, and retries after random delays.
 const PLAIN: [(&str, &str); 4] = [
     ("dangerous_no_restart_guard", "true"),
     ("dangerous_no_clock_guard", "true"),
@@ -24,16 +24,16 @@ const PLAIN: [(&str, &str); 4] = [
 const PLAIN_NAME: &str = "plain Redlock";
 const OUR_NAME: &str = "redlock-quorum";
 
-/// Plays the scenario twice. The exit code is that of the second run: it is no news that the first one
-/// breaks.
+/// Runs the scenario twice: with plain Redlock, then with this library. The exit code is that of
+/// the second run, because the first run is expected to show violations.
 pub(super) async fn play(mut args: Args, report: Report) -> Result<Exit, Failure> {
-    // One seed for both runs.
+    // Both runs use the same seed.
     args.seed = Some(args.seed.map_or_else(crate::seed::random_seed, Ok)?);
     let mut signals = Signals::listen(&ENDING)?;
     let mut plain = args.clone();
     let settings = PLAIN.map(|(setting, value)| (setting.to_owned(), value.to_owned()));
     plain.set.extend(settings);
-    // Redlock has no fencing tokens, so that the store cannot check them.
+    // Plain Redlock has no fencing tokens, so its store cannot check them.
     let runs = [
         (PLAIN_NAME, plain, FencedStore::unfenced()),
         (OUR_NAME, args.clone(), FencedStore::default()),
@@ -55,13 +55,13 @@ pub(super) async fn play(mut args: Args, report: Report) -> Result<Exit, Failure
             signal = signals.next() => Some(signal),
             () = ready(()) => None,
         };
-        // A verdict about a part of the second run is one, too.
+        // If the second run was interrupted, its partial verdict is still printed.
         if let Some(signal) = interrupted
             && verdicts.len() < 2
         {
             return Ok(Exit::by_signal(signal));
         }
-        // Nothing was played, and the user has been told why.
+        // The scenario did not run, and the reason has already been reported.
         if verdicts.len() == before {
             return Ok(exit);
         }
@@ -77,11 +77,11 @@ pub(super) async fn play(mut args: Args, report: Report) -> Result<Exit, Failure
     Ok(exit)
 }
 
-/// The kinds of violations in which a lock had one holder too many.
+/// The kinds of violation in which a lock had too many holders.
 const HELD_TWICE: [&str; 2] = ["overlap", "too_many"];
 const STALE_WRITE: [&str; 1] = ["stale_write"];
 
-/// What a column says about its verdict.
+/// Formats one cell of the comparison table from a run's JSON verdict.
 type Cell = fn(&Value) -> String;
 
 fn text(plain: &Value, ours: &Value) -> String {
@@ -132,10 +132,10 @@ fn text(plain: &Value, ours: &Value) -> String {
     text
 }
 
-/// Columns of the picture.
+/// The width of the overlap diagram, in terminal columns.
 const WIDTH: f64 = 60.0;
 
-/// The holds of an overlap as bars, one below the other.
+/// Draws the overlapping holds of a violation as bars, one per line.
 fn picture(violation: &Value) -> String {
     let holds: Vec<(&str, f64, f64)> = violation["holds"]
         .as_array()

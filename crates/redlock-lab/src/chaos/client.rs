@@ -1,5 +1,7 @@
-//! `redlock chaos-client`: one client in a process of its own, on the public API. The client does what a
-//! user's program would: lock, work, check the lease, write with the fencing token, release.
+//! `redlock chaos-client`: one client of a chaos run, in its own process.
+//!
+//! The client uses only the public API, and does what a user's program would: it acquires a lock,
+//! works, checks the lease, writes with the fencing token, and releases the lock.
 
 use std::future::pending;
 use std::path::PathBuf;
@@ -23,15 +25,16 @@ use super::workload::NextLock;
 use crate::unavailable_nodes::MissingNode;
 use redlock_testing::support::Random;
 
-/// How often a holder checks its deadline, and a client checks its connections.
+/// How often a holder checks its deadline, and how often a client checks its connections.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// During a long hold a client writes at every tenth check: five times a second.
+/// The number of lease checks per write to the store. During a long hold, a client thus writes five
+/// times a second.
 const LOOKS_PER_WRITE: u32 = 10;
-/// How long a client that has lost its lease checks that the lease stays lost.
+/// How long a client waits after losing its lease before it checks that the lease is still invalid.
 const WATCH_AFTER_LOSS: Duration = Duration::from_millis(60);
-/// The shortest pause between two jobs: each of them makes new connections to all nodes.
+/// The shortest pause between two jobs. Each job opens new connections to all nodes.
 const JOB_REST: Duration = Duration::from_millis(100);
-/// Room for the ends of writes; there is one write at a time.
+/// The capacity of the channel for write acknowledgements. Only one write is in flight at a time.
 const ANSWERS_WAITING: usize = 4;
 
 /// One client of `redlock chaos`. Prints what it observes to stdout, as JSON lines, until stdin ends.
@@ -67,11 +70,11 @@ pub struct Args {
 }
 
 impl Args {
-    /// The settings that the client will use.
+    /// Builds and validates the client's settings.
     fn settings(&mut self) -> Result<Settings, Failure> {
         let nodes = std::mem::take(&mut self.nodes);
-        // The node names are the same for every client, whatever its proxies, because the names decide which
-        // node keeps the wait queue.
+        // All clients use the same node names, even if their proxies differ, because the names
+        // determine which node hosts a wait queue.
         let urls = std::env::var(URLS).unwrap_or_default();
         let named = urls.split(' ').zip(&self.name);
         let named = named.map(|(url, name)| NodeOptions::new(url).name(name));
@@ -83,23 +86,24 @@ impl Args {
             builder = nodes.over(builder);
         }
         if !self.name.is_empty() {
-            // The settings file may name the nodes of a service, and those to which it changes.
+            // The settings file may list the current and next nodes of a real service. Override
+            // both lists.
             builder = builder.nodes(named).next_nodes([] as [NodeOptions; 0]);
         }
         checked(builder.owner(&self.owner))
     }
 }
 
-/// Works until stdin ends.
+/// Runs the client's workload until stdin is closed.
 ///
 /// # Errors
 ///
-/// Settings that cannot be used, or what the operating system has refused.
+/// Fails if the settings are invalid, or if a call to the operating system fails.
 pub async fn run(mut args: Args) -> Result<Exit, Failure> {
     go_on_alone()?;
     let settings = args.settings()?;
     let redlock = settings.clone().connect().await;
-    // Jobs end before they could watch anything.
+    // A job is too short-lived to watch the nodes or the leader.
     let watches = args.work.lead_one_in > 0;
     let watched = (!args.is_job).then(|| redlock.clone());
     let counter = args.counter.as_deref().map(Counter::open).transpose();
@@ -129,16 +133,18 @@ pub async fn run(mut args: Args) -> Result<Exit, Failure> {
     tokio::select! {
         () = client.work() => {}
         _ = watch => {}
-        // Dropped half way, a wait is cancelled and a held lock is released.
+        // Dropping the work future cancels a pending wait and releases a held lock.
         () = stop.cancelled() => {}
     }
     client.redlock.shutdown().await;
     Ok(Exit::SUCCESS)
 }
 
-/// Lets the kernel send SIGCONT when the parent dies. A paused client then resumes and finds its stdin
-/// closed, instead of staying stopped for ever. The kernel continues orphans of its own accord, but too early
-/// for a client that is about to be stopped.
+/// Asks the kernel to send SIGCONT to this process when its parent dies.
+///
+/// A paused client then resumes and finds its stdin closed, instead of staying stopped for ever.
+/// The kernel also continues orphaned processes by itself, but too early for a client that is just
+/// about to be stopped.
 fn go_on_alone() -> Result<(), Failure> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::CONT))
@@ -157,7 +163,7 @@ struct Client {
 }
 
 impl Client {
-    /// Runs one section after another until one fails.
+    /// Runs one critical section after another, with a random pause in between. Never returns.
     async fn work(&mut self) {
         loop {
             let next = NextLock::draw(&self.args, self.settings.ttl(), &mut self.rng);
@@ -180,7 +186,8 @@ impl Client {
         let (guard, slot) = loop {
             tell(next.attempt());
             if self.args.is_job {
-                // The end of the job before does not keep this one waiting.
+                // Shut the previous job's client down in the background, so that it does not delay
+                // this job.
                 let before =
                     std::mem::replace(&mut self.redlock, self.settings.clone().connect().await);
                 tokio::spawn(async move { before.shutdown().await });
@@ -190,7 +197,8 @@ impl Client {
                 Err(error) => tell(missed(&error)),
             }
         };
-        // Declared after the guard and so dropped before it: the end is reported before the lock is released.
+        // Declared after the guard and therefore dropped before it, so the end of the hold is
+        // reported before the lock is released.
         let mut reported = ReportedLease::begin(&guard, slot);
         let worked = tokio::select! {
             biased;
@@ -209,18 +217,21 @@ impl Client {
             Err(loss) => {
                 reported.lose(&loss);
                 sleep(WATCH_AFTER_LOSS).await;
-                // The lease must not become valid again. The verdict reports it if it does.
+                // The lease must not become valid again. If it does, the verdict reports a
+                // violation.
                 reported.look(&guard);
             }
         }
     }
 
-    /// The write with which a hold ends. What is under way reaches the store whatever becomes of the lease.
+    /// Performs the write that ends a hold, if the lease is still valid. After that check, the
+    /// write reaches the store even if the lease is lost in the meantime.
     async fn write_at_last(&mut self, guard: &Guard, reported: &mut ReportedLease) {
         if guard.is_valid() {
             let write_takes = self.args.work.write_takes;
             if !write_takes.is_zero() {
-                // Most writes arrive soon, so that somebody is overtaken.
+                // Skew the delay towards zero, so that fast writes overtake the occasional slow
+                // one.
                 let share = self.rng.between(0.0, 1.0).powi(3);
                 reported.look_for(write_takes.mul_f64(share), guard).await;
             }
@@ -228,7 +239,7 @@ impl Client {
         }
     }
 
-    /// One section of a program that does not lock and believes to be alone.
+    /// Runs one critical section without acquiring the lock, but reports it as a regular hold.
     async fn visit_unlocked(&self, next: &NextLock) {
         let Some(counter) = &self.counter else { return };
         tell(next.attempt());
@@ -248,8 +259,11 @@ impl Client {
     }
 }
 
-/// Reads, computes and writes. The client cannot be stopped between the last check and the write, nor between
-/// the write and its record. Every write therefore has its record.
+/// Increments the shared counter: reads it, sleeps for `hold`, and writes it if `is_valid` still
+/// returns true.
+///
+/// There is no await point between the check and the write, or between the write and its event.
+/// Cancellation therefore cannot leave a write unreported.
 async fn raise(counter: &Counter, hold: Duration, is_valid: impl Fn() -> bool) {
     let read = counter.read();
     sleep(hold).await;
@@ -282,7 +296,8 @@ async fn release(guard: Guard) {
     }
 }
 
-/// The protected work: time passes and the client writes to the store, while the lease is renewed.
+/// Does the work that the lock protects: holds the lock for the chosen time while the lease is
+/// renewed, and writes to the store or increments the shared counter.
 async fn work_for(
     next: &NextLock,
     guard: &Guard,
@@ -304,7 +319,8 @@ async fn work_for(
         }
         reported.look(guard);
         let is_to_write = number.is_multiple_of(LOOKS_PER_WRITE);
-        // As a user's program would: the client checks its lease, and the store checks the token.
+        // As in a user's program, the client checks its lease and the store checks the fencing
+        // token.
         if is_to_write && next.sharing == Sharing::Exclusive && guard.is_valid() {
             deliver(answers).await;
         }
@@ -312,10 +328,10 @@ async fn work_for(
 }
 
 async fn deliver(answers: &mut mpsc::Receiver<()>) {
-    // Answers to a write that was cut short by a loss.
+    // Discard acknowledgements of earlier writes that were cancelled by the loss of a lease.
     while answers.try_recv().is_ok() {}
     tell(What::Write);
-    // No answer means that the parent has ended.
+    // A closed channel means that the parent has closed stdin or exited.
     let _ = answers.recv().await;
 }
 
@@ -330,7 +346,7 @@ fn missed(error: &LockError) -> What {
                 error: error.to_string(),
             };
         }
-        // The enum may grow.
+        // `LockError` is non-exhaustive.
         LockError::Timeout { .. } | _ => Why::Other,
     };
     What::Missed {
@@ -339,7 +355,8 @@ fn missed(error: &LockError) -> What {
     }
 }
 
-/// Passes on the store's answers until the pipe from the parent is closed.
+/// Forwards the store's write acknowledgements from stdin to `answers`. Cancels `stop` when the
+/// parent closes the pipe.
 async fn listen(answers: mpsc::Sender<()>, stop: CancellationToken) {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Ok(Some(_)) = lines.next_line().await {
@@ -350,7 +367,7 @@ async fn listen(answers: mpsc::Sender<()>, stop: CancellationToken) {
     stop.cancel();
 }
 
-/// Reports the nodes without a connection, whenever they change. Never returns.
+/// Reports the set of unavailable nodes whenever it changes. Never returns.
 async fn watch_nodes(redlock: &Redlock) {
     let mut known = Vec::new();
     loop {
@@ -361,7 +378,7 @@ async fn watch_nodes(redlock: &Redlock) {
     }
 }
 
-/// Reports each change of the leader. Never returns, unless there can be no election.
+/// Reports each change of leader, or nothing if the election cannot be created. Never returns.
 async fn watch_leader(redlock: &Redlock) {
     let Ok(election) = redlock.election(resource_name(LEADER)) else {
         return pending().await;

@@ -1,4 +1,7 @@
-//! The client processes, from their parent's view.
+//! The parent's handle on the client processes: starts, signals and reaps them, and reads their
+//! events.
+//!
+//! A client can be killed and restarted. Each of its processes is called a *life*, numbered from 1.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -13,17 +16,18 @@ use tokio::sync::mpsc;
 use super::event::Event;
 use super::targets::Targets;
 
-/// Messages that may be queued for the parent. Beyond that the pipes fill up and the clients block.
+/// The capacity of the channel from the pipe readers to the parent. When the channel is full, the
+/// pipes fill up and the clients block.
 const NEWS_WAITING: usize = 4096;
-/// How much of a client's stderr is kept: enough for a panic's message.
+/// How many bytes of a client's stderr are kept: enough for a panic message.
 const KEPT: u64 = 16 * 1024;
 
-/// The variable with the URLs of a client's nodes, with spaces between them.
+/// The environment variable that passes the node URLs to a client, separated by spaces.
 pub(super) const URLS: &str = "CHAOS_CLIENT_URLS";
-/// What the system may refuse.
+/// The name of the operation, for the error message if a client process cannot be started.
 const START: &str = "start a client process";
 
-/// News from a client process.
+/// A message from the task that reads a client process's output.
 #[derive(Debug)]
 pub(crate) enum News {
     Event {
@@ -31,7 +35,7 @@ pub(crate) enum News {
         life: usize,
         event: Event,
     },
-    /// The process has closed its pipe: it has ended or is about to.
+    /// The process has closed its pipes: it has exited or is about to.
     Closed {
         client: usize,
         life: usize,
@@ -39,13 +43,13 @@ pub(crate) enum News {
     },
 }
 
-/// All client processes. Dropped, it kills those that still run.
+/// All client processes of a run. Dropping this value kills the processes that are still running.
 #[derive(Debug)]
 pub(crate) struct ClientProcesses {
     program: PathBuf,
-    /// The arguments of each client, except its owner and seed.
+    /// The command-line arguments of each client, except `--owner` and `--seed`.
     arguments: Vec<Vec<OsString>>,
-    /// [`URLS`] of each client.
+    /// The value of the environment variable [`URLS`] for each client.
     urls: Vec<String>,
     seed: u64,
     clients: Vec<ClientProcess>,
@@ -53,7 +57,7 @@ pub(crate) struct ClientProcesses {
     news: mpsc::Receiver<News>,
 }
 
-/// One client. Its process may be killed and started several times.
+/// The current process of one client. A client may be killed and restarted several times.
 #[derive(Debug, Default)]
 struct ClientProcess {
     life: usize,
@@ -85,7 +89,7 @@ impl ClientProcesses {
         Ok(processes)
     }
 
-    /// Starts the next process of a client whose last one has ended.
+    /// Starts a new process for a client. The client's previous process, if any, must have exited.
     pub(crate) fn start_process(&mut self, client: usize) -> Result<(), Failure> {
         let process = &mut self.clients[client];
         process.life += 1;
@@ -95,13 +99,14 @@ impl ClientProcesses {
             .arg("chaos-client")
             .args(&self.arguments[client])
             .args(["--owner", &owner(client, life), "--seed", &seed.to_string()])
-            // Not among the arguments, which every user of the machine can read: URLs may have passwords.
+            // URLs may contain passwords, so they are not passed as arguments, which every user of
+            // the machine can read.
             .env(URLS, &self.urls[client])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            // In a process group of its own: the terminal's interrupt is for the parent, which then ends the
-            // clients in order.
+            // A separate process group keeps Ctrl-C from reaching the client. The parent handles
+            // the signal and shuts the clients down cleanly.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
@@ -113,17 +118,18 @@ impl ClientProcesses {
         Ok(())
     }
 
-    /// The next news. Cancel safe.
+    /// Waits for the next message from any client process. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<News> {
         self.news.recv().await
     }
 
-    /// The number of the client's present process, from 1.
+    /// Returns the number of the client's current process, counted from 1.
     pub(crate) fn life(&self, client: usize) -> usize {
         self.clients[client].life
     }
 
-    /// Tells this life of the client that its write is over, if that life has not ended.
+    /// Acknowledges a write to the client's process number `life`, unless that process has already
+    /// ended.
     pub(crate) async fn answer(&mut self, client: usize, life: usize) {
         let process = &mut self.clients[client];
         let stdin = process
@@ -133,12 +139,13 @@ impl ClientProcesses {
         if let Some(stdin) = stdin
             && process.life == life
         {
-            // A killed client needs no answer. A paused client has room in its pipe for this one line.
+            // Errors are ignored, because a killed client needs no acknowledgement. The write does
+            // not block for a paused client, whose pipe can buffer this one line.
             let _ = stdin.write_all(b"\n").await;
         }
     }
 
-    /// Sends the signal of the fault.
+    /// Applies a fault to a client by sending the corresponding signal to its process.
     pub(crate) fn apply(&self, client: usize, fault: ClientFault) -> std::io::Result<()> {
         self.id(client).map_or(Ok(()), |id| fault.apply_to(id))
     }
@@ -147,17 +154,17 @@ impl ClientProcesses {
         self.id(client).map_or(Ok(()), |id| fault.heal_of(id))
     }
 
-    /// The process id; `None` once the process has been reaped.
+    /// Returns the client's process id, or `None` once the process has been reaped.
     fn id(&self, client: usize) -> Option<u32> {
         self.clients[client].child.as_ref().and_then(Child::id)
     }
 
-    /// Whether the process has not been reaped yet.
+    /// Whether the client has a process that has not been reaped yet.
     pub(crate) fn is_alive(&self, client: usize) -> bool {
         self.clients[client].child.is_some()
     }
 
-    /// Reaps a process that has closed its pipe.
+    /// Reaps the client's process after it has closed its pipes, and returns the exit status.
     pub(crate) async fn reap(&mut self, client: usize) -> std::io::Result<Option<ExitStatus>> {
         match self.clients[client].child.take() {
             Some(mut child) => child.wait().await.map(Some),
@@ -165,7 +172,7 @@ impl ClientProcesses {
         }
     }
 
-    /// Closes the stdin of all processes, which makes them finish.
+    /// Closes the stdin of all client processes, which makes them shut down.
     pub(crate) fn stop(&mut self) {
         for child in self
             .clients
@@ -176,25 +183,28 @@ impl ClientProcesses {
         }
     }
 
-    /// Whether any process has not been reaped yet.
+    /// Whether any client process has not been reaped yet.
     pub(crate) fn is_anybody_left(&self) -> bool {
         self.clients.iter().any(|process| process.child.is_some())
     }
 }
 
-/// The owner label of one life of a client, with which its keys' values begin.
+/// Returns the owner label of a client's process number `life`. The values of that process's lock
+/// keys begin with this label.
 pub(crate) fn owner(client: usize, life: usize) -> String {
     format!("client-{client}.{life}")
 }
 
-/// The client to whom a key's value belongs, and which of its lives.
+/// Parses the value of a lock key into the client and the process number (life) that wrote it.
+/// Returns `None` if the value is not from a chaos client.
 pub(crate) fn life_of(value: &str) -> Option<(usize, usize)> {
     let (owner, _) = value.strip_prefix("client-")?.split_once(':')?;
     let (client, life) = owner.split_once('.')?;
     Some((client.parse().ok()?, life.parse().ok()?))
 }
 
-/// Forwards the events of one process until it closes its pipe.
+/// Forwards the events of one client process until it closes its pipes, then sends
+/// [`News::Closed`].
 async fn read(
     client: usize,
     life: usize,
@@ -209,7 +219,7 @@ async fn read(
     if let Err(error) = said {
         stderr = format!("it says something unreadable: {error}; {stderr}");
     }
-    // The parent may have ended.
+    // The parent may have dropped the receiver.
     let _ = news
         .send(News::Closed {
             client,
@@ -219,14 +229,14 @@ async fn read(
         .await;
 }
 
-/// Reads to the end, and returns the beginning.
+/// Reads a client's stderr to the end, and returns its first [`KEPT`] bytes.
 async fn read_stderr(stderr: Option<ChildStderr>) -> String {
     let Some(mut stderr) = stderr else {
         return String::new();
     };
     let mut kept = Vec::new();
-    // A read error keeps what was read before it. The rest is drained, because a full pipe would block the
-    // client.
+    // After a read error, the bytes read so far are kept. Output beyond the limit is drained,
+    // because a full pipe would block the client.
     let _ = (&mut stderr).take(KEPT).read_to_end(&mut kept).await;
     let _ = tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await;
     String::from_utf8_lossy(&kept).into_owned()
@@ -243,7 +253,7 @@ async fn read_events(
     while let Some(line) = lines.next_line().await? {
         let event = match serde_json::from_str(&line) {
             Ok(event) => event,
-            // The unfinished last line of a killed process.
+            // A killed process may leave its last line incomplete.
             Err(error) if error.is_eof() => continue,
             Err(error) => return Err(error.into()),
         };

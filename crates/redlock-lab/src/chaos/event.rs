@@ -1,18 +1,20 @@
-//! The messages of a client process: one JSON line on stdout for each event, written before the client goes
-//! on, so that a kill loses no event. On stdin the client reads a line for each write that the store has answered;
-//! the end of stdin asks it to finish.
+//! The events that a client process reports to its parent.
+//!
+//! The client writes one JSON line to stdout for each event before it continues, so that killing it
+//! loses no event. On stdin it reads one line for each write that the store has processed. Closing
+//! stdin asks the client to shut down.
 
 use redlock_testing::history;
 use serde::{Deserialize, Serialize};
 
 use crate::unavailable_nodes::MissingNode;
 
-/// One line. Times are nanoseconds of the machine's clock, see [`redlock_console::clock`]; resources are
-/// numbered.
+/// One event of a client, sent as one line of JSON. Times are nanoseconds on the machine's clock
+/// (see [`redlock_console::clock`]). Resources are identified by number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Event {
-    /// When the event happened: read before the call that asks for or releases a lock, and after all other
-    /// calls.
+    /// When the event happened. The clock is read before a call that acquires or releases a lock,
+    /// and after any other call.
     pub(crate) at: u64,
     #[serde(flatten)]
     pub(crate) what: What,
@@ -21,57 +23,58 @@ pub(crate) struct Event {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub(crate) enum What {
-    /// The client has tried every node and begins.
+    /// The client has tried to connect to every node, and starts its workload.
     Ready,
-    /// The client asks for a lock. `at` is before the call.
+    /// The client starts to acquire a lock. The event's time is taken before the call.
     Attempt {
         resources: Vec<usize>,
         sharing: Sharing,
     },
     /// The client has acquired the lock.
     Acquired {
-        /// The deadline that the guard promises.
+        /// The deadline of the lease, according to the guard.
         deadline: u64,
         fencing_token: u64,
-        /// The key's value on the nodes.
+        /// The value of the lock's key on the nodes.
         token: String,
-        /// The slot, of a lock that has slots.
+        /// The slot that was acquired, if the lock is a semaphore.
         slot: Option<usize>,
     },
-    /// The guard promises a later deadline.
+    /// The lease has been renewed: the guard reports a later deadline.
     Renewed { deadline: u64 },
-    /// The client's call has ended without the lock.
+    /// The call to acquire the lock has failed.
     Missed {
         why: Why,
         failures: Vec<MissingNode>,
     },
-    /// The guard's lease is over, and the guard has not announced a loss.
+    /// The lease has expired, but the guard has not signalled a loss yet.
     Over,
-    /// The guard has announced that the lock is lost.
+    /// The guard has signalled that the lock is lost.
     Lost { why: String },
-    /// The client has incremented the shared number, right after a check that its lease was valid.
+    /// The client has incremented the shared counter, right after checking that its lease was
+    /// valid.
     Counted { read: u64 },
-    /// The client writes to the store, right after a check that its lease was valid.
+    /// The client writes to the store, after checking that its lease was valid.
     Write,
-    /// The client releases the lock. `at` is before the call.
+    /// The client releases the lock. The event's time is taken before the call.
     Released,
-    /// No quorum has confirmed the release, which continues in the background.
+    /// The release was not confirmed by a quorum, and continues in the background.
     Unconfirmed { failures: Vec<MissingNode> },
-    /// The nodes to which the client has no connection, reported whenever they change.
+    /// The set of nodes that are unavailable to the client has changed.
     Nodes { lost: Vec<MissingNode> },
-    /// The client has seen another leader; `None` if nobody leads.
+    /// The client has seen the leader change. `term` is `None` if there is no leader.
     Leader { term: Option<u64> },
-    /// The client cannot continue.
+    /// The client has hit an unexpected error, which fails the run.
     Failed { error: String },
 }
 
-/// Whether others may hold a lock at the same time.
+/// The mode of a lock: whether other clients may hold it at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Sharing {
     Exclusive,
     Shared,
-    /// So many clients at once, each in a slot of its own.
+    /// A semaphore with this many slots, each held by at most one client.
     Slots(usize),
 }
 
@@ -79,7 +82,7 @@ impl From<Sharing> for history::Sharing {
     fn from(sharing: Sharing) -> Self {
         match sharing {
             Sharing::Exclusive => Self::Exclusive,
-            // The number of holders is judged by itself.
+            // The limit on the number of holders is checked separately.
             Sharing::Shared | Sharing::Slots(_) => Self::Shared,
         }
     }
@@ -92,25 +95,25 @@ pub(crate) enum Why {
     Contended,
     NoQuorum,
     TooLate,
-    /// The nodes granted no fencing token.
+    /// The nodes did not grant a fencing token.
     NoToken,
     Other,
 }
 
-/// Resources from this number on are held for long, so that leases are renewed and lost. The others are held
-/// briefly.
+/// The first number of the resources that are held for a long time, so that their leases get
+/// renewed and lost. Resources with lower numbers are held briefly.
 pub(crate) const LONG: usize = 1000;
 
-/// The single resource of a run that increments a shared number.
+/// The number of the only resource in a run that increments the shared counter.
 pub(crate) const COUNTER: usize = 2 * LONG;
 
-/// The resource with slots.
+/// The resource number of the semaphore.
 pub(crate) const SLOTS: usize = 3 * LONG;
 
-/// The election.
+/// The resource number of the leader election.
 pub(crate) const LEADER: usize = SLOTS + 1;
 
-/// The name of a resource's lock.
+/// Returns the lock name for a resource number.
 pub(crate) fn resource_name(resource: usize) -> String {
     match resource {
         COUNTER => "demo:counter".to_owned(),

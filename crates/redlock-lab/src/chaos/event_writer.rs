@@ -1,4 +1,5 @@
-//! What a client reports: a line for each event, and all that its parent has to know of a held lock.
+//! The client's side of event reporting: writes each event to stdout, and tracks a held lease to
+//! report its changes to the parent.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -10,11 +11,12 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use super::client::LOOK_INTERVAL;
 use super::event::{Event, What};
 
-/// A deadline counts as renewed if it is later by more than this. Smaller differences come from reading it at
-/// another moment. 1 ms, in nanoseconds.
+/// How far a deadline must advance to count as a renewal: more than 1 ms, in nanoseconds. Smaller
+/// differences come from sampling the same deadline at different moments.
 const RENEWED_BY: u64 = 1_000_000;
 
-/// The reported state of a held lock. Dropped, it reports the end, wherever the client is stopped.
+/// The state of a held lease as last reported to the parent. Dropping this value reports the
+/// release, so the end of the hold is reported wherever the client's work is cancelled.
 pub(super) struct ReportedLease {
     deadline: u64,
     state: State,
@@ -23,9 +25,9 @@ pub(super) struct ReportedLease {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Held,
-    /// The guard's lease is over, and the guard has not announced a loss.
+    /// The lease has expired, but the guard has not signalled a loss yet.
     Over,
-    /// The end has been reported.
+    /// The loss of the lease has been reported.
     Ended,
 }
 
@@ -49,7 +51,7 @@ impl ReportedLease {
         }
     }
 
-    /// Reports any change of the lease.
+    /// Checks the lease, and reports an expiry or a renewal since the last check.
     pub(super) fn look(&mut self, guard: &Guard) {
         let (at, left) = look(guard);
         match (self.state, left) {
@@ -71,7 +73,7 @@ impl ReportedLease {
         }
     }
 
-    /// Reports what becomes of the lease in that time.
+    /// Waits for `time`, and meanwhile reports renewals, expiry and loss of the lease.
     pub(super) async fn look_for(&mut self, time: Duration, guard: &Guard) {
         let mut looks = interval(LOOK_INTERVAL);
         let ended = sleep(time);
@@ -103,9 +105,11 @@ impl Drop for ReportedLease {
     }
 }
 
-/// The present, and how long the guard promises the lock from then on: 0 once the lease is over.
+/// Returns the current time and the lease's remaining validity, both in nanoseconds. The validity
+/// is 0 once the lease has ended.
 fn look(guard: &Guard) -> (u64, u64) {
-    // Read before the remaining time, so that their sum is not later than the true deadline.
+    // Read the clock before the remaining validity, so that their sum is never later than the true
+    // deadline.
     let before = clock::now();
     (before, clock::nanos(guard.remaining()))
 }
@@ -114,13 +118,13 @@ pub(super) fn tell(what: What) {
     tell_at(clock::now(), what);
 }
 
-/// Writes a line at once and in one piece, which blocks for microseconds. A line buffered in this process
-/// would be lost with it.
+/// Writes an event to stdout immediately and in a single write, which blocks for microseconds. A
+/// buffered line would be lost if the process were killed.
 pub(super) fn tell_at(at: u64, what: What) {
     let Ok(mut line) = serde_json::to_string(&Event { at, what }) else {
         return;
     };
     line.push('\n');
-    // Without a reader the process is about to end.
+    // If the parent no longer reads the pipe, this process is about to exit anyway.
     let _ = std::io::stdout().lock().write_all(line.as_bytes());
 }

@@ -1,11 +1,11 @@
-//! The protected store, which checks fencing tokens as docs/safety.md asks.
+//! The simulated store that the locks protect. It checks fencing tokens as docs/safety.md requires.
 
 use std::collections::BTreeMap;
 
 use redlock_testing::history::Answer;
 
-/// The largest accepted token of each resource. A write with a smaller one is refused, in one step with the
-/// check.
+/// A store that remembers the largest accepted fencing token of each resource, and refuses writes
+/// with a smaller token. The check and the write are atomic.
 #[derive(Debug, Default)]
 pub(crate) struct FencedStore {
     largest: BTreeMap<usize, u64>,
@@ -13,7 +13,7 @@ pub(crate) struct FencedStore {
 }
 
 impl FencedStore {
-    /// A store that checks nothing, as behind a lock without tokens.
+    /// Creates a store that accepts every write, for a lock without fencing tokens.
     pub(crate) fn unfenced() -> Self {
         Self {
             takes_all: true,

@@ -1,4 +1,4 @@
-//! The keys that are left on the nodes when all clients have ended.
+//! The final scan for lock keys that remain on the nodes after all clients have exited.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,13 +13,13 @@ use super::judge::leftovers::was_hit;
 use super::run_log::Log;
 use super::targets::{self, ObservedKey};
 
-/// How long releases may take to arrive after the clients have ended. At most a third of the TTL is used,
-/// because a leaked key has to be observed before it expires.
+/// How long releases may take to arrive after the clients have exited. The limit is capped at a
+/// third of the TTL, because a leaked key has to be seen before it expires.
 const KEYS_LIMIT: Duration = Duration::from_secs(2);
 const KEYS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The keys that are left on any node after [`KEYS_LIMIT`], except those of killed clients and of a former
-/// run.
+/// Returns the lock keys that are still on a node after [`KEYS_LIMIT`], except keys of killed
+/// clients and of an earlier run.
 pub(crate) async fn find(
     run: &Run,
     keys: &[String],
@@ -28,7 +28,8 @@ pub(crate) async fn find(
 ) -> Result<Vec<LeftKey>, String> {
     let began_at = clock::now();
     let limit = KEYS_LIMIT.min(run.promise.ttl / 3);
-    // After an interrupt, the clients may have ended before they were connected again to a node that was down.
+    // Skip nodes with a recent fault: after an interrupt, the clients may have exited before they
+    // reconnected to such a node.
     let ended = began_at..began_at;
     let reached =
         (0..run.targets.count()).filter(|node| !was_hit(log, &run.promise, *node, &ended));
@@ -38,7 +39,8 @@ pub(crate) async fn find(
         let left: Vec<LeftKey> = found
             .into_iter()
             .filter(|ObservedKey { value, .. }| {
-                // The program that runs along may hold locks of the same names.
+                // Only keys of chaos clients count. The user's program may hold locks with the same
+                // names.
                 life_of(value).is_some() && !log.is_of_killed(value) && !former.contains(value)
             })
             .map(|observed| LeftKey {

@@ -1,4 +1,5 @@
-//! `redlock chaos`: real clients and real faults, with a verdict and a picture.
+//! `redlock chaos`: runs real client processes against real nodes, injects faults, and reports a
+//! verdict and a timeline.
 
 mod against_plain;
 pub mod client;
@@ -136,9 +137,9 @@ fn percent(text: &str) -> Result<f64, String> {
     percent.ok_or_else(|| "must be a number from 0 to 100".to_owned())
 }
 
-/// How often the locks of a former run are looked at.
+/// How often the nodes are polled for locks left by an earlier run.
 const FORMER_INTERVAL: Duration = Duration::from_millis(250);
-/// How long they are waited for: longer than leases last by default.
+/// How long to wait for the locks of an earlier run to expire: longer than the default TTL.
 const FORMER_LIMIT: Duration = Duration::from_secs(30);
 
 fn duration(text: &str) -> Result<Duration, String> {
@@ -154,11 +155,12 @@ fn more_help() -> String {
     ))
 }
 
-/// Plays the scenario, and prints the verdict.
+/// Runs the scenario and prints the verdict.
 ///
 /// # Errors
 ///
-/// A scenario or settings that cannot be used, or a run that could not begin. A violation is an exit code.
+/// Fails if the scenario or the settings are invalid, or if the run cannot start. A violation is
+/// not an error: it is reported through the exit code.
 pub async fn run(mut args: Args, report: Report) -> Result<Exit, Failure> {
     if args.list {
         return list();
@@ -173,14 +175,15 @@ pub async fn run(mut args: Args, report: Report) -> Result<Exit, Failure> {
     .await
 }
 
-/// Plays the scenario once. `tell` gets the verdict after the report was written, unless nothing was played.
+/// Runs the scenario once, writes the report files, and passes the results to the callback `tell`.
+/// The callback is not called if the run was declined or abandoned.
 async fn play(
     args: &Args,
     store: FencedStore,
     report: Report,
     tell: impl FnOnce(Facts<'_>) -> Result<(), Failure>,
 ) -> Result<Exit, Failure> {
-    // Listens before the start, so that a signal during the start still leads to a clean-up.
+    // Install the signal handlers first, so that a signal during startup still leads to a clean-up.
     let mut signals = Signals::listen(&ENDING)?;
     let seed = args.seed.map_or_else(crate::seed::random_seed, Ok)?;
     let kind = Kind::parse(&args.nodes)?;
@@ -196,7 +199,8 @@ async fn play(
     let mut builder = self::builder(args, &kind, &scenario);
     let mistakes = builder.clone().settings().err();
     if mistakes.iter().flatten().any(|one| one.setting() == "ttl") {
-        // The scenario's own is short, so that quarantines are, and the user may have chosen a longer `ttl`.
+        // A scenario sets a short `max_ttl` to keep quarantines short. Drop that setting, because
+        // the user may have chosen a longer `ttl`.
         let settings = &mut scenario.settings;
         settings.retain(|assignment| assignment.setting != "max_ttl");
         builder = self::builder(args, &kind, &scenario);
@@ -235,7 +239,7 @@ async fn play(
         judgement: &judgement,
     };
     let written = args.report.as_ref().map(|directory| facts.write(directory));
-    // Also if the disk is full.
+    // Report the verdict even if the files could not be written, for example on a full disk.
     tell(facts)?;
     written
         .transpose()
@@ -259,8 +263,8 @@ async fn ask_to_attack(names: &[String], duration: Duration) -> Result<Answer, F
     ask(question).await
 }
 
-/// Names the nodes that cannot vote, such as replicas, at once. Clients would wait for them until the run is
-/// given up.
+/// Warns before the run about nodes that cannot vote, such as replicas. Clients would wait for
+/// these nodes until the run times out.
 async fn tell_unusable(
     builder: RedlockBuilder,
     scenario: &Scenario,
@@ -269,7 +273,7 @@ async fn tell_unusable(
 ) {
     let named = targets.urls(0).into_iter().zip(&scenario.nodes);
     let nodes = named.map(|(url, name)| NodeOptions::new(url).name(name));
-    // A name that cannot be used, or a URL, is told by the clients.
+    // An invalid node name or URL is reported later by the clients.
     let Ok(redlock) = builder.nodes(nodes).only_looks().connect().await else {
         return;
     };
@@ -281,9 +285,11 @@ async fn tell_unusable(
     }
 }
 
-/// Runs in a thread that may block, because starting servers blocks.
+/// Starts or attaches to the nodes of a run. Uses a blocking thread, because starting servers
+/// blocks.
 ///
-/// `programs` is how many ways to the nodes are needed beside those of the clients.
+/// `programs` is the number of user programs, each of which needs its own route to the nodes in
+/// addition to the clients' routes.
 pub(crate) async fn open(
     kind: &Kind,
     scenario: &Scenario,
@@ -301,16 +307,16 @@ pub(crate) async fn open(
         .map(Arc::new)
 }
 
-/// What is known before the run begins.
+/// The fixed inputs of a run: its scenario, seed, nodes and settings.
 pub(crate) struct Run {
     pub(crate) kind: Kind,
     pub(crate) scenario: Scenario,
     pub(crate) seed: u64,
     pub(crate) targets: Arc<Targets>,
     pub(crate) promise: Promise,
-    /// The settings that are not defaults, without the nodes.
+    /// The settings that differ from the defaults, except the node list.
     settings: Vec<(String, String)>,
-    /// The command that repeats the run, without passwords.
+    /// The command line that repeats the run, with passwords removed.
     pub(crate) command: String,
 }
 
@@ -335,8 +341,8 @@ impl Run {
         }
     }
 
-    /// Plays the run. In every case nodes are healed and clients ended in order, unless a second signal
-    /// comes.
+    /// Executes the run. Whatever its outcome, the nodes are healed and the clients are shut down
+    /// cleanly, unless a second signal arrives.
     pub(crate) async fn play(
         &self,
         setup: Setup,
@@ -354,7 +360,8 @@ impl Run {
                 tokio::select! {
                     () = &mut closing => break None,
                     signal = signals.next() => match played {
-                        // The first one, which came late.
+                        // This is the first signal, which arrived only during the clean-up. Keep
+                        // going.
                         Ok(Ending::Played) => played = Ok(Ending::Interrupted(signal)),
                         _ => break Some(signal),
                     },
@@ -374,8 +381,9 @@ impl Run {
         Ok((runner.log, ending))
     }
 
-    /// Waits until the locks of a run that was killed have expired, because clients could not have them.
-    /// Returns the values of those that last longer, which are no locks that this run leaves behind.
+    /// Waits until the locks left by an earlier, killed run have expired, because they would block
+    /// this run's clients. Returns the values of the keys that outlast the wait, so that they are
+    /// not counted as leaks of this run.
     async fn await_former_locks(&self, keys: &[String], report: Report) -> BTreeSet<String> {
         let began = clock::now();
         let mut is_told = false;
@@ -387,7 +395,7 @@ impl Run {
                     targets::values(&self.targets, nodes, keys.to_vec()).await
                 }
             };
-            // Clients tell of a node that does not answer.
+            // An unresponsive node is reported later by the clients.
             let found = found.unwrap_or_default();
             if found.is_empty() || clock::since(began) >= FORMER_LIMIT {
                 return found.into_iter().map(|key| key.value).collect();
@@ -423,7 +431,7 @@ impl Args {
         Ok(setup)
     }
 
-    /// The arguments of a client.
+    /// Returns the command-line arguments of one client process.
     fn of_client(&self, run: &Run, client: usize) -> Vec<OsString> {
         let mut arguments = work_arguments(&run.scenario, client);
         if let Some(file) = &self.config {
@@ -450,7 +458,8 @@ impl Args {
         }
     }
 
-    /// What the user does not accept, although no promise of the lock was broken.
+    /// Describes the user's thresholds (`--min-availability`, `--max-gap`) that the run missed. A
+    /// missed threshold fails the run even if the lock kept all of its guarantees.
     fn missed_gates(&self, judgement: &Judgement) -> Vec<String> {
         let share = judgement.availability.share * 100.0;
         let gap = judgement.availability.longest_gap();
@@ -474,7 +483,7 @@ impl Args {
         missed
     }
 
-    /// The command that repeats the run, without passwords.
+    /// Returns the command line that repeats the run, with passwords removed.
     fn again(&self, kind: &Kind, scenario: &Scenario, seed: u64) -> String {
         let nodes = match kind {
             Kind::Local => "local".to_owned(),
@@ -518,32 +527,33 @@ impl Args {
     }
 }
 
-/// The arguments of a client that describe its work.
+/// Returns the command-line arguments that pass the scenario's settings, node names and workload to
+/// a client process.
 pub(crate) fn work_arguments(scenario: &Scenario, client: usize) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = Vec::new();
     for scenario::Assignment { setting, value, .. } in &scenario.settings {
         arguments.extend(["--default".into(), format!("{setting}={value}").into()]);
     }
     for name in &scenario.nodes {
-        // The same for every client, whatever its proxies, because the names decide which node keeps the wait
-        // queue.
+        // All clients use the same node names, even if their proxies differ, because the names
+        // determine which node hosts a wait queue.
         arguments.extend(["--name".into(), name.replace(' ', "-").into()]);
     }
     let jobs = scenario.work.jobs.min(scenario.clients / 2);
     if client >= scenario.clients - jobs {
         arguments.push("--is-job".into());
     }
-    // Numbers and durations can always be serialized.
+    // Serialization cannot fail: `Work` contains only numbers and durations.
     let work = serde_json::to_string(&scenario.work).unwrap_or_default();
     arguments.extend(["--work".into(), work.into()]);
     arguments
 }
 
-/// The clients' settings. The number of nodes is right but their URLs are not, because nodes are started
-/// after the settings have been checked.
+/// Returns a builder with the clients' settings. It has the right number of nodes but placeholder
+/// URLs, because the nodes are started only after the settings have been validated.
 fn builder(args: &Args, kind: &Kind, scenario: &Scenario) -> RedlockBuilder {
     let url = |node: usize| match kind {
-        // One of the containers may speak TLS, so that settings for it are no mistake.
+        // A container may use TLS. One TLS URL keeps TLS settings from being rejected.
         Kind::Containers(_) if node == 1 => "rediss://127.0.0.1:1".to_owned(),
         Kind::Containers(_) | Kind::Local | Kind::Docker | Kind::Urls(_) => {
             format!("redis://127.0.0.1:{node}")
@@ -563,10 +573,10 @@ fn builder(args: &Args, kind: &Kind, scenario: &Scenario) -> RedlockBuilder {
     builder.next_nodes([] as [NodeOptions; 0])
 }
 
-/// The names of as many local nodes as the settings file names; `None` without such a file. The nodes of the
-/// file are left alone.
+/// Returns names for as many local nodes as the settings file lists, or `None` without a valid
+/// settings file. The nodes in the file are never contacted.
 fn configured(args: &Args) -> Option<Vec<String>> {
-    // Mistakes are reported with those of all other settings.
+    // Errors in the file are reported later, together with those of all other settings.
     let settings = redlock_quorum::Redlock::builder()
         .file(args.config.as_ref()?)
         .next_nodes([] as [NodeOptions; 0])
@@ -575,8 +585,8 @@ fn configured(args: &Args) -> Option<Vec<String>> {
     Some((0..settings.nodes()).map(scenario::local_name).collect())
 }
 
-/// The settings that somebody has chosen, except the nodes, which are shown elsewhere. The library hides
-/// passwords.
+/// Returns the settings that were set explicitly, for the report. The node list is omitted because
+/// the report shows it elsewhere. The library masks passwords.
 fn shown(settings: &redlock_quorum::Settings) -> Vec<(String, String)> {
     let chosen = settings.effective().filter(|(setting, _, place)| {
         **place != redlock_quorum::SettingOrigin::Default && setting.name() != "nodes"

@@ -1,4 +1,5 @@
-//! The plan: the seed decides before the start which fault hits which victim and when.
+//! The fault plan. Before a run starts, the seed determines which fault is applied to which victim
+//! (a node or a client), and when.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -9,21 +10,22 @@ use redlock_testing::{ClientFault, Clients, Data, Nemesis};
 use super::scenario::{Count, Fault, Harm, Reach, Scenario, Timing, faults_end};
 use redlock_testing::support::Random;
 
-/// How long a fault still counts as present after its end, in the choice of the next faults. Clients take up
-/// to a second to reconnect to a node.
+/// How long a victim still counts as faulty after healing, when further random faults are chosen.
+/// Clients take up to a second to reconnect to a node.
 const AFTERMATH: Duration = Duration::from_secs(1);
-/// The most faults of one run. A file with more would ask for a fault every few milliseconds.
+/// The maximum number of faults in one run. A scenario that needs more would inject a fault every
+/// few milliseconds.
 const FAULTS_MAX: usize = 100_000;
 
-/// One fault of one node or client.
+/// A planned fault of one node or one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Planned {
-    /// Since the clients have begun.
+    /// When the fault starts, measured from the beginning of the run.
     pub(crate) at: Duration,
-    /// When it is healed; `None` if it needs no healing.
+    /// When the fault is healed, or `None` if it needs no healing.
     pub(crate) until: Option<Duration>,
     pub(crate) act: Act,
-    /// The scenario's word for the fault.
+    /// The name of the fault in the scenario file.
     pub(crate) name: &'static str,
     pub(crate) origin: Origin,
 }
@@ -31,7 +33,7 @@ pub(crate) struct Planned {
 /// The part of the scenario that a fault comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The number of the scheduled fault, and the number of its repetition.
+    /// A scheduled fault: its index in the scenario, and the index of the repetition.
     Scheduled {
         fault: usize,
         repetition: usize,
@@ -45,11 +47,12 @@ pub(crate) enum Act {
     Client { client: usize, fault: ClientFault },
 }
 
-/// How many draws are made in search of a fault with a free victim, before the moment passes without a fault.
+/// How many random faults are drawn to find one with an available victim. If all draws fail, no
+/// fault is planned for that moment.
 const DRAWS: u32 = 8;
 
-/// All faults, in the order of their start. `quarantine` is how long the vote of a node that has lost its data does
-/// not count.
+/// Plans all faults of a run, sorted by start time. `quarantine` is how long a node's votes do not
+/// count after it has lost its data.
 pub(crate) fn draw(scenario: &Scenario, quarantine: Duration, seed: u64) -> Vec<Planned> {
     let mut planner = Planner {
         end: faults_end(scenario.duration),
@@ -73,7 +76,8 @@ pub(crate) fn draw(scenario: &Scenario, quarantine: Duration, seed: u64) -> Vec<
 }
 
 impl Fault {
-    /// The number of acts in one repetition of a scheduled fault, if no victim is faulty already.
+    /// Returns the number of [`Act`]s in one repetition of this scheduled fault, assuming that none
+    /// of its victims is already faulty.
     pub(crate) fn acts(&self, nodes: usize, clients: usize) -> usize {
         let all = match self.harm {
             Harm::Client(_) => clients,
@@ -92,7 +96,8 @@ impl Fault {
 }
 
 impl Planned {
-    /// The same end for a fault that begins later than planned.
+    /// Postpones the fault to start at `at`. The fault keeps its duration, but is healed by `end`
+    /// at the latest.
     pub(crate) fn moved_to(self, at: Duration, end: Duration) -> Self {
         let later = at.saturating_sub(self.at);
         let until = self.until.map(|healed| (healed + later).min(end));
@@ -101,8 +106,8 @@ impl Planned {
 }
 
 impl Act {
-    /// Whether the two acts exclude each other: both have the same node or client as their victim, and do not
-    /// only concern different ways.
+    /// Whether the two faults cannot be active at once. They conflict if they have the same victim,
+    /// unless each affects only a single client's route to that node.
     pub(crate) fn meets(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Client { client, .. }, Self::Client { client: other, .. }) => client == other,
@@ -131,12 +136,13 @@ impl Act {
     }
 }
 
-/// The times in which a victim is faulty.
+/// The periods in which one node or client is faulty.
 #[derive(Debug, Clone, Default)]
 struct Busy(Vec<Range<Duration>>);
 
 impl Busy {
-    /// Ends are inclusive: a victim that is healed at a moment is not hit again at the same moment.
+    /// Whether the victim is faulty at any time in `stretch`. Both ends are inclusive, so that a
+    /// victim gets no new fault at the very moment of its healing.
     fn meets(&self, stretch: &Range<Duration>) -> bool {
         self.0
             .iter()
@@ -145,18 +151,18 @@ impl Busy {
 }
 
 struct Planner {
-    /// When all faults end.
+    /// The time by which all faults are healed.
     end: Duration,
     quarantine: Duration,
     rng: Random,
-    /// When each victim is faulty and not to be hit again.
+    /// For each node, the periods in which it is faulty and must not get another fault.
     nodes: Vec<Busy>,
     clients: Vec<Busy>,
     planned: Vec<Planned>,
 }
 
 impl Planner {
-    /// When each victim of such a fault is faulty.
+    /// Returns the faulty periods of the possible victims of `harm`: all clients or all nodes.
     fn busy(&mut self, harm: &Harm) -> &mut Vec<Busy> {
         match harm {
             Harm::Client(_) => &mut self.clients,
@@ -208,7 +214,8 @@ impl Planner {
                 let stretch = self.stretch(fault, at);
                 let room = match fault.harm {
                     Harm::Client(_) => most_clients.saturating_sub(busy(&self.clients, &stretch)),
-                    // Neither fault keeps a node from voting.
+                    // Neither fault keeps a node from voting, so the limit on faulty nodes does not
+                    // apply.
                     Harm::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. }) => {
                         self.nodes.len()
                     }
@@ -227,7 +234,8 @@ impl Planner {
         }
     }
 
-    /// From when until when a fault lasts; at most until the end of all faults.
+    /// Draws the period of a fault that starts at `at`. The period is cut off at the end of the
+    /// fault phase.
     fn stretch(&mut self, fault: &Fault, at: Duration) -> Range<Duration> {
         let lasts = fault
             .lasts
@@ -235,7 +243,8 @@ impl Planner {
         at..(at + lasts).min(self.end)
     }
 
-    /// The free victims: as many as wanted, or as there are.
+    /// Chooses the victims of a fault among the nodes or clients that are healthy throughout
+    /// `stretch`. Returns fewer than the fault asks for if too few are healthy.
     fn victims(
         &mut self,
         fault: &Fault,
@@ -260,7 +269,7 @@ impl Planner {
         }
     }
 
-    /// Plans a fault for its victims. Victims that are hit together are healed together.
+    /// Adds a fault to the plan for each of its victims. All victims are healed at the same time.
     fn plan(&mut self, fault: &Fault, origin: Origin, stretch: Range<Duration>, victims: &[usize]) {
         if victims.is_empty() {
             return;
@@ -279,7 +288,7 @@ impl Planner {
             Harm::Node(_) | Harm::Client(_) => Vec::new(),
         };
         let aftermath = match origin {
-            // The scenario itself decides when the next fault follows.
+            // For scheduled faults, the scenario alone decides when the next fault follows.
             Origin::Scheduled { .. } => Duration::ZERO,
             Origin::Random => self.aftermath(&fault.harm),
         };

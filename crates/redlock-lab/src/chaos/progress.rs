@@ -1,4 +1,5 @@
-//! Shows the progress of a run: one line that is redrawn on a terminal, and a line for each fault.
+//! The progress display of a run: a status line, redrawn in place on a terminal, and one line for
+//! each fault.
 
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
@@ -7,14 +8,14 @@ use redlock_console::{Report, clock, stderr};
 
 use super::run_log::Log;
 
-/// Time between two updates on a terminal.
+/// The time between two updates of the status line on a terminal.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
-/// Time between two lines elsewhere.
+/// The time between two status lines when stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
-/// Clears the line right of the cursor.
+/// The ANSI sequence that clears the line to the right of the cursor.
 const CLEAR: &str = "\x1b[K";
 
-/// Shows the progress on stderr; stdout is for the verdict.
+/// Shows the progress of a run on stderr. Stdout is reserved for the verdict.
 #[derive(Debug)]
 pub(super) struct Progress {
     style: Style,
@@ -30,7 +31,7 @@ enum Style {
 }
 
 impl Progress {
-    /// `duration` is the duration of the run.
+    /// Creates the display for a run that is planned to last `duration`.
     pub(super) fn new(report: Report, duration: Duration) -> Self {
         let style = match report {
             Report::Quiet => Style::Quiet,
@@ -53,7 +54,7 @@ impl Progress {
         }
     }
 
-    /// Time has passed.
+    /// Prints or redraws the status line, if an update is due.
     pub(super) fn tick(&mut self, log: &Log) {
         let interval = match self.style {
             Style::Quiet => return,
@@ -84,7 +85,7 @@ impl Progress {
             );
         }
         let broken = log.hits.iter().filter(|hit| hit.healed_at.is_none());
-        // A run takes longer where the machine is too slow for its goal.
+        // A run exceeds its planned duration if the machine is too slow to reach the goal in time.
         let all = if elapsed < self.duration {
             format!(" of {}", self.duration.as_secs())
         } else {
@@ -98,13 +99,13 @@ impl Progress {
         )
     }
 
-    /// The fault with this number has taken effect.
+    /// Prints that the fault at index `hit` in the log has taken effect.
     pub(super) fn hit(&mut self, log: &Log, hit: usize) {
         let hit = &log.hits[hit];
         self.line(&log.describe(&hit.act, hit.name), log);
     }
 
-    /// The fault with this number is healed.
+    /// Prints that the fault at index `hit` in the log has been healed.
     pub(super) fn healed(&mut self, log: &Log, hit: usize) {
         let hit = &log.hits[hit];
         self.line(
@@ -113,7 +114,7 @@ impl Progress {
         );
     }
 
-    /// Clears the live line.
+    /// Clears the status line on a terminal.
     pub(super) fn end(&mut self) {
         if self.style == Style::Terminal {
             stderr::say(format!("\r{CLEAR}").into_bytes());

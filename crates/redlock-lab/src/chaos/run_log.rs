@@ -1,5 +1,7 @@
-//! The log of a run: everything that is shown, judged and drawn is derived from it. All times are nanoseconds
-//! of the machine's clock.
+//! The log of a run, from which the progress display, the verdict and the reports are derived. All
+//! times are nanoseconds on the machine's clock.
+//!
+//! A client can be killed and restarted. Each of its processes is called a *life*, numbered from 1.
 
 use std::collections::BTreeMap;
 
@@ -12,65 +14,69 @@ use super::fenced_store::FencedStore;
 use super::plan::{Act, Origin, Planned};
 use crate::unavailable_nodes::MissingNode;
 
-/// The log of one run.
+/// Everything that was recorded during one run.
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     /// When the first client was started.
     pub(crate) started_at: u64,
-    /// When all clients were ready and a lock had been acquired; the faults count from here. If that never
-    /// happened, when the run gave up.
+    /// The beginning of the run, from which faults are timed: when all clients were ready and a
+    /// lock had been acquired. 0 until then. If the run ends before that point, this is set to
+    /// `started_at`.
     pub(crate) began_at: u64,
     /// When the last fault was healed.
     pub(crate) healed_at: u64,
-    /// When the clients were asked to finish.
+    /// When the clients were asked to shut down.
     pub(crate) ended_at: u64,
-    /// The operator's names for the nodes.
+    /// The display names of the nodes.
     pub(crate) nodes: Vec<String>,
     pub(crate) clients: Vec<ClientLog>,
     pub(crate) hits: Vec<Hit>,
-    /// How often the shared number was incremented.
+    /// The number of times that the shared counter was incremented.
     pub(crate) counted: usize,
     pub(crate) writes: Vec<Written>,
     pub(crate) left: Vec<LeftKey>,
-    /// When each value was first and last observed on a node, by node, key and value.
+    /// When each lock key was first and last seen, indexed by node, key and value.
     pub(crate) seen: BTreeMap<(usize, String, String), (u64, u64)>,
-    /// Other failures, as sentences without a full stop.
+    /// Failures other than violations, such as a crashed client, as sentences without a full stop.
     pub(crate) troubles: Vec<String>,
-    /// Why the faults never began, as sentences without a full stop.
+    /// The reasons why the fault phase never began, as sentences without a full stop.
     pub(crate) cut_short: Vec<String>,
     pub(super) store: FencedStore,
 }
 
-/// An applied fault.
+/// A fault that has been applied to a node or a client.
 #[derive(Debug, Clone)]
 pub(crate) struct Hit {
     pub(crate) act: Act,
-    /// The scenario's word for the fault.
+    /// The name of the fault in the scenario file.
     pub(crate) name: &'static str,
     pub(crate) origin: Origin,
-    /// When its application began.
+    /// When the runner started to apply the fault.
     pub(crate) at: u64,
     /// When the fault had taken effect.
     pub(crate) applied_at: u64,
-    /// When the fault was healed; for a momentary fault, when it had taken effect.
+    /// When the fault was healed, or `None` while it is active. A momentary fault counts as healed
+    /// as soon as it has taken effect.
     pub(crate) healed_at: Option<u64>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct ClientLog {
-    /// When each of its processes was killed; `None` while it lives, and if it ended in order.
+    /// For each process of the client, when it was killed. `None` if the process is still running
+    /// or exited normally.
     pub(crate) lives: Vec<Option<u64>>,
     pub(crate) visits: Vec<Visit>,
     pub(crate) waits: Vec<Wait>,
-    /// The nodes without a connection, after each change.
+    /// Each change of the set of unavailable nodes: its time and the new set.
     pub(crate) lost_nodes: Vec<(u64, Vec<MissingNode>)>,
-    /// The terms of the leaders that each life of the client has seen, with the times.
+    /// Each leader that the client saw, as `(life, time, term)`.
     pub(crate) leaders: Vec<(usize, u64, u64)>,
-    /// Releases that were not confirmed in time: the nodes that did not answer, with the reasons.
+    /// For each release that was not confirmed in time, the nodes that failed and why.
     pub(crate) unconfirmed: Vec<Vec<MissingNode>>,
-    /// The lock that the client wants, since when, and the time of its last call.
+    /// The lock that the client is currently trying to acquire.
     wanted: Option<Wanted>,
-    /// How many of the last visits belong to the last lock, which may be one of several resources.
+    /// The number of entries at the end of `visits` that belong to the most recent lock. A lock of
+    /// several resources has one entry per resource.
     together: usize,
 }
 
@@ -82,8 +88,8 @@ struct Wanted {
     asked_at: u64,
 }
 
-/// How long a client wanted a lock, which it had in the end, or never. It asks again after a failed wait, so that its
-/// successive waits count as one.
+/// The whole period in which a client tried to acquire a resource, successfully or not. A client
+/// retries after a failed call, so consecutive calls form one period.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Want {
     pub(crate) resource: usize,
@@ -91,7 +97,7 @@ pub(crate) struct Want {
     pub(crate) until: u64,
 }
 
-/// A write, with the store's decision.
+/// A write to the store, and whether the store accepted it.
 #[derive(Debug, Clone)]
 pub(crate) struct Written {
     pub(crate) client: usize,
@@ -99,23 +105,25 @@ pub(crate) struct Written {
     pub(crate) resource: usize,
     pub(crate) fencing_token: u64,
     pub(crate) sent_at: u64,
-    /// When the store decided.
+    /// When the store accepted or refused the write.
     pub(crate) at: u64,
     pub(crate) answer: Answer,
-    /// Whether the lease was over at the write, by its last known deadline.
+    /// Whether the write arrived after the last known deadline of its lease.
     pub(crate) is_late: bool,
 }
 
-/// One hold of a resource. A lock of several resources is as many visits.
+/// One hold of one resource by a client. A lock of several resources has one such record per
+/// resource.
 #[derive(Debug, Clone)]
 pub(crate) struct Visit {
     pub(crate) life: usize,
     pub(crate) resource: usize,
-    /// The place of the resource among those of its lock. What is counted by locks is counted at place 0.
+    /// The index of the resource within its lock. To count locks, count only the records with index
+    /// 0.
     pub(crate) place: usize,
     pub(crate) sharing: Sharing,
     pub(crate) slot: Option<usize>,
-    /// Since when the client wanted the lock, including its failed waits.
+    /// When the client first tried to acquire the lock, including earlier calls that failed.
     pub(crate) wanted_at: u64,
     /// When the call that acquired the lock began.
     pub(crate) requested_at: u64,
@@ -123,21 +131,22 @@ pub(crate) struct Visit {
     pub(crate) deadline: u64,
     pub(crate) renewals: usize,
     pub(crate) fencing_token: u64,
-    /// The key's value on the nodes.
+    /// The value of the lock's key on the nodes.
     pub(crate) token: String,
     pub(crate) end: End,
-    /// The shared number that the client read, if the client incremented it.
+    /// The value that the client read from the shared counter, if it incremented the counter during
+    /// this hold.
     pub(crate) counted: Option<u64>,
-    /// When the guard first reported that the lease was over.
+    /// When the guard first reported that the lease had ended.
     pub(crate) over_at: Option<u64>,
-    /// When the lease was valid again after its loss.
+    /// When the guard reported the lease as valid again after it had ended, which is a violation.
     pub(crate) valid_again_at: Option<u64>,
 }
 
-/// The end of a hold.
+/// How a hold ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum End {
-    /// No end is known.
+    /// No end was reported: the lock is still held, or the client was killed.
     Open,
     Released {
         at: u64,
@@ -148,25 +157,25 @@ pub(crate) enum End {
     },
 }
 
-/// A wait that ended without the lock.
+/// A call that ended without acquiring the lock, recorded once per resource.
 #[derive(Debug, Clone)]
 pub(crate) struct Wait {
     pub(crate) resource: usize,
-    /// As in [`Visit`].
+    /// The index of the resource within its lock, as in [`Visit`].
     pub(crate) place: usize,
-    /// Since when the client wanted the lock, including earlier failed waits.
+    /// When the client first tried to acquire the lock, including earlier calls that failed.
     pub(crate) wanted_at: u64,
     pub(crate) from: u64,
     pub(crate) until: u64,
     pub(crate) outcome: Outcome,
-    /// The nodes that did not answer, with the reasons.
+    /// The nodes that failed to vote, with the reasons.
     pub(crate) failures: Vec<MissingNode>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Missed(Why),
-    /// The client was killed, or the run ended.
+    /// The call did not finish, because the client was killed or the run ended.
     CutShort,
 }
 
@@ -178,7 +187,7 @@ impl Visit {
         }
     }
 
-    /// The end of the hold: the deadline or the actual end, whichever is earlier.
+    /// Returns when the hold ended: at its deadline or at its reported end, whichever is earlier.
     pub(crate) fn until(&self) -> u64 {
         self.ended_at()
             .map_or(self.deadline, |end| end.min(self.deadline))
@@ -194,7 +203,7 @@ impl Log {
         }
     }
 
-    /// The holds of all clients.
+    /// Returns the holds of all clients.
     pub(crate) fn visits(&self) -> impl Iterator<Item = &Visit> {
         self.clients.iter().flat_map(|client| &client.visits)
     }
@@ -292,7 +301,8 @@ impl Log {
                 }
             }
             What::Released => {
-                // A guard that has announced its loss reports nothing when it is dropped.
+                // This never overwrites a loss: after reporting a loss, a client reports no
+                // release.
                 for visit in log.last_visits() {
                     visit.end = End::Released { at };
                 }
@@ -313,7 +323,8 @@ impl Log {
         }
     }
 
-    /// One write to each resource of the client's lock.
+    /// Sends one write to the store for each resource of the client's current lock, and records the
+    /// results.
     fn write(&mut self, client: usize, sent_at: u64, now: u64) {
         for visit in self.clients[client].last_visits() {
             self.writes.push(Written {
@@ -329,7 +340,7 @@ impl Log {
         }
     }
 
-    /// Records that a client's process has ended.
+    /// Records that a client's process has exited.
     pub(crate) fn handle_end(&mut self, client: usize, now: u64) {
         let log = &mut self.clients[client];
         if let Some(wanted) = log.wanted.take() {
@@ -337,12 +348,12 @@ impl Log {
         }
     }
 
-    /// Records that a process was killed, which may not have been ready yet.
+    /// Records that a client's process was killed, possibly before it reported that it was ready.
     pub(crate) fn handle_kill(&mut self, client: usize, life: usize, now: u64) {
         self.clients[client].handle_life(life).get_or_insert(now);
     }
 
-    /// Records that a fault has taken effect, and returns its number.
+    /// Records that a fault has taken effect, and returns its index in `hits`.
     pub(crate) fn handle_hit(&mut self, planned: &Planned, at: u64, now: u64) -> usize {
         let Planned {
             act, name, origin, ..
@@ -364,8 +375,8 @@ impl Log {
         }
     }
 
-    /// A fault and its victim as a sentence without a full stop, with the operator's name for the victim and the
-    /// scenario's word for the fault.
+    /// Describes a fault as a sentence without a full stop, using the victim's display name and the
+    /// fault's name in the scenario.
     pub(crate) fn describe(&self, act: &Act, name: &str) -> String {
         let what = match act {
             Act::Node { nemesis, .. } => nemesis.to_string(),
@@ -384,7 +395,7 @@ impl Log {
         }
     }
 
-    /// The operator's name for a node.
+    /// Returns the display name of a node.
     pub(crate) fn node_name(&self, node: usize) -> String {
         self.nodes
             .get(node)
@@ -392,7 +403,7 @@ impl Log {
             .unwrap_or_else(|| format!("node {node}"))
     }
 
-    /// The node's name without the word "node" in front.
+    /// Returns the display name of a node without a leading "node ".
     pub(crate) fn node_label(&self, node: usize) -> String {
         self.node_name(node).trim_start_matches("node ").to_owned()
     }
@@ -401,7 +412,8 @@ impl Log {
         self.visits().filter(|visit| visit.place == 0).count()
     }
 
-    /// Why the faults may not begin yet, as a part of a sentence.
+    /// Returns why the fault phase cannot begin yet, as a clause for a message, or `None` if it can
+    /// begin.
     pub(crate) fn unready(&self) -> Option<String> {
         let mut clients = self.clients.iter();
         if let Some(client) = clients.position(|client| client.lives.is_empty()) {
@@ -410,8 +422,8 @@ impl Log {
         (self.sections() == 0).then(|| "nobody had a lock".to_owned())
     }
 
-    /// Records that a key was observed at some moment after `began`, which counts as the time of the
-    /// observation.
+    /// Records that a key was seen on a node by the scan that started at `began`. The start of the
+    /// scan counts as the time of the sighting.
     pub(crate) fn handle_observed_key(
         &mut self,
         node: usize,
@@ -426,7 +438,7 @@ impl Log {
         times.1 = began;
     }
 
-    /// The nodes without a fault at present.
+    /// Returns the nodes that have no active fault.
     pub(crate) fn quiet_nodes(&self, count: usize) -> Vec<usize> {
         let is_hit = |node: &usize| {
             self.hits.iter().any(|hit| {
@@ -437,7 +449,7 @@ impl Log {
         (0..count).filter(|node| !is_hit(node)).collect()
     }
 
-    /// Whether every client has acquired a lock since then, or still holds one.
+    /// Whether every client has acquired a lock after the time `then`, or still holds one.
     pub(crate) fn have_all_won_since(&self, then: u64) -> bool {
         let has_won = |client: &ClientLog| {
             let Some(visit) = client.visits.last() else {
@@ -449,10 +461,11 @@ impl Log {
         self.clients.iter().all(has_won)
     }
 
-    /// The clients that have not found some node since then, and which, with the reasons. On a busy machine a
-    /// node is lost and found again and again.
+    /// Returns each client that has been disconnected from some node ever since the time `then`,
+    /// with a description of these nodes and the reasons. A node that was connected at any point
+    /// since then is omitted, because connections come and go on a busy machine.
     pub(crate) fn not_found_since(&self, then: u64) -> Vec<(usize, String)> {
-        // A node in quarantine is connected; only its vote does not count.
+        // A quarantined node is connected. Only its vote does not count.
         let is_lost = |node: usize, (_, lost): &(u64, Vec<MissingNode>)| {
             lost.iter()
                 .any(|lost| lost.node == node && !lost.is_quarantined())
@@ -480,7 +493,8 @@ impl Log {
             .collect()
     }
 
-    /// Whether a value belongs to a client's process that was killed and could not release the key.
+    /// Whether a key's value belongs to a client process that was killed, and so could not release
+    /// the key.
     pub(crate) fn is_of_killed(&self, value: &str) -> bool {
         let killed_at = || {
             let (client, life) = client_processes::life_of(value)?;
@@ -491,7 +505,7 @@ impl Log {
 }
 
 impl ClientLog {
-    /// When this life was killed, to be filled in.
+    /// Returns the entry of `lives` for this process, and creates it if it is missing.
     fn handle_life(&mut self, life: usize) -> &mut Option<u64> {
         let lives = self.lives.len().max(life);
         self.lives.resize(lives, None);
@@ -502,7 +516,7 @@ impl ClientLog {
         *self.lives.get(life.checked_sub(1)?)?
     }
 
-    /// The end of a hold, or of the process that held the lock.
+    /// Returns when the hold ended or its process was killed, whichever is earlier.
     pub(crate) fn alive_until(&self, visit: &Visit) -> u64 {
         let killed_at = self.killed_at(visit.life);
         visit.until().min(killed_at.unwrap_or(u64::MAX))
@@ -525,7 +539,7 @@ impl ClientLog {
         }))
     }
 
-    /// The visits of the client's last lock.
+    /// Returns the holds of the client's most recent lock, one per resource.
     fn last_visits(&mut self) -> &mut [Visit] {
         let first = self.visits.len() - self.together;
         &mut self.visits[first..]
@@ -533,7 +547,8 @@ impl ClientLog {
 }
 
 impl Wanted {
-    /// The call that began last and ended without the lock.
+    /// Converts the most recent call, which did not acquire the lock, into one [`Wait`] per
+    /// resource.
     fn waits(
         self,
         until: u64,

@@ -1,4 +1,5 @@
-//! The run: nodes, clients, faults, and the search for keys left behind.
+//! The event loop of a run: starts the clients, applies and heals faults, records events, and scans
+//! the nodes for leaked keys.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -25,44 +26,45 @@ use super::targets::{self, ObservedKey};
 use super::user_program::Program;
 use super::{Run, leftover_keys};
 
-/// How often the plan and the display are updated.
+/// How often the runner checks for due faults and updates the progress display.
 const TICK: Duration = Duration::from_millis(20);
-/// How often the keys are read while the clients work.
+/// How often the nodes are scanned for lock keys while the clients work.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long clients may take to connect at the start.
+/// How long clients may take to connect at startup.
 const READY_LIMIT: Duration = Duration::from_secs(20);
-/// How long clients may take to finish and to release what they hold.
+/// How long clients may take to release their locks and exit.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
-/// What differs between the runs of a scenario.
+/// The inputs of a run that do not come from the scenario.
 #[derive(Default)]
 pub(crate) struct Setup {
-    /// The arguments of each client, except its owner and seed.
+    /// The command-line arguments of each client, except `--owner` and `--seed`.
     pub(crate) arguments: Vec<Vec<OsString>>,
-    /// The work that has to be done, in addition to the plan.
+    /// The amount of work that the clients must complete, in addition to running for the scenario's
+    /// duration.
     pub(crate) goal: Goal,
-    /// The keys of the locks.
+    /// The Redis keys of the locks, which are scanned for leaks.
     pub(crate) keys: Vec<String>,
-    /// The values that were under these keys before the run.
+    /// The values that these keys already had before the run. They do not count as leaks.
     pub(crate) former: BTreeSet<String>,
-    /// The file for the clients' events.
+    /// The file to which the clients' events are written.
     pub(crate) history: Option<PathBuf>,
-    /// The user's own program, which runs from the first fault to the end.
+    /// The user's own program, which runs from the start of the fault phase to the end of the run.
     pub(crate) program: Option<Program>,
 }
 
-/// How often the shared number has to be incremented before the run ends, even beyond its duration; 0 without
-/// a shared number.
+/// How often the shared counter must be incremented before the run ends, even if that exceeds the
+/// run's duration. The counts are 0 for a run without the shared counter.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Goal {
     pub(crate) sections: usize,
-    /// How many of these sections have to follow the last healing.
+    /// The number of increments required after the last fault has been healed.
     pub(crate) afterwards: usize,
-    /// After how long the run is given up.
+    /// The time limit after which the run fails.
     pub(crate) limit: Option<Duration>,
 }
 
-/// The state of the run. Dropped, it ends all processes.
+/// The state of a run in progress. Dropping it kills all child processes.
 pub(crate) struct Runner<'a> {
     run: &'a Run,
     setup: Setup,
@@ -71,35 +73,37 @@ pub(crate) struct Runner<'a> {
     processes: Option<ClientProcesses>,
     history: Option<std::io::BufWriter<std::fs::File>>,
     tasks: JoinSet<Done>,
-    /// The lasting faults: the number of each, and when to heal it.
+    /// The active faults that need healing: each fault's index in the log, and when to heal it.
     healings: Vec<(usize, Duration)>,
-    /// Faults that are due, and acts that have begun and are not over.
+    /// The faults that are due but have not started yet. `under_way` has the faults that have
+    /// started and are not healed.
     due: Vec<Planned>,
     under_way: Vec<Act>,
-    /// When the last search for keys ended; `None` while one is under way.
+    /// When the last key scan finished, or `None` while a scan is running.
     looked_at: Option<u64>,
-    /// Clients to be started again, each with the hit that killed it.
+    /// The killed clients that await a restart, each with the log index of the fault that killed
+    /// it.
     killed: Vec<(usize, usize)>,
 }
 
-/// Why the faults have ended.
+/// How a run ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// The time has passed, or something went wrong that is in the log.
+    /// The run reached its planned end, or stopped early on a failure that is recorded in the log.
     Played,
     Interrupted(Signal),
-    /// A second signal came before all was in order again.
+    /// A second signal arrived before the clean-up had finished.
     Abandoned(Signal),
 }
 
-/// The next event of the run.
+/// An input to the runner's event loop.
 enum Happened {
     News(News),
     Done(Done),
     Tick,
 }
 
-/// The result of a finished task.
+/// The result of applying a fault, healing a fault, or scanning for keys.
 enum Done {
     Hit {
         planned: Planned,
@@ -110,7 +114,8 @@ enum Done {
         hit: usize,
         result: Result<(), String>,
     },
-    /// The keys found by a search that began at `began`. A node that did not answer has just been hit.
+    /// A key scan that started at `began` has finished. An error is ignored, because it means that
+    /// a fault has just been applied to a scanned node.
     Looked {
         began: u64,
         found: Result<Vec<ObservedKey>, String>,
@@ -136,8 +141,9 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Plays the run from the first client to the end of the last fault, or until a signal. Failures are in
-    /// the log. [`close`](Self::close) heals the faults that are left.
+    /// Starts the clients and injects the planned faults, until the run is complete or a signal
+    /// arrives. Failures are recorded in the log. [`close`](Self::close) heals the remaining
+    /// faults.
     pub(crate) async fn play(&mut self, signals: &mut Signals) -> Result<Ending, Failure> {
         let failed = Failure::refused("write the history");
         if let Some(path) = &self.setup.history {
@@ -167,7 +173,7 @@ impl<'a> Runner<'a> {
             self.progress.tick(&self.log);
             self.give_up_in_time();
             if self.log.began_at == 0 {
-                // Nodes that nobody has declared new are in quarantine at first.
+                // Nodes that were not declared as new start in quarantine.
                 let limit = READY_LIMIT + promise.quarantine;
                 let Some(unready) = self.log.unready() else {
                     self.log.began_at = clock::now();
@@ -222,8 +228,9 @@ impl<'a> Runner<'a> {
         ));
     }
 
-    /// Heals the faults that are left, lets the clients work until all have acquired a lock again or the
-    /// bound has passed, ends them, and searches for keys left behind.
+    /// Finishes the run: heals the remaining faults, lets the clients work until each has acquired
+    /// a lock again or the progress bound has passed, shuts the clients down, and scans for leaked
+    /// keys.
     pub(crate) async fn close(&mut self) {
         let mut ticks = interval(TICK);
         self.heal_due(Duration::MAX);
@@ -244,8 +251,9 @@ impl<'a> Runner<'a> {
             }
         }
         self.log.ended_at = clock::now();
-        // While the program ends, a client that waits for an answer would seem to tell a loss too late, and a key
-        // that is left would expire before the search.
+        // Stop the clients and scan for keys before stopping the user's program, which can be slow.
+        // Meanwhile a client waiting for a write acknowledgement would appear to report a loss too
+        // late, and a leaked key could expire before the scan.
         self.dismiss(&mut ticks).await;
         if self.log.troubles.is_empty() && self.log.cut_short.is_empty() {
             let Setup { keys, former, .. } = &self.setup;
@@ -270,8 +278,8 @@ impl<'a> Runner<'a> {
         self.progress.end();
     }
 
-    /// Waits until all clients have reconnected to all nodes and have acquired a lock, and the goal is
-    /// reached.
+    /// Waits until every client has reconnected to all nodes and acquired a lock, and the goal is
+    /// reached. Gives up after the progress bound.
     async fn recover(&mut self, ticks: &mut tokio::time::Interval) {
         let healed_at = self.log.healed_at;
         let goal = self.setup.goal;
@@ -293,7 +301,7 @@ impl<'a> Runner<'a> {
             );
             self.log.troubles.push(trouble);
         }
-        // Missing progress is the verdict's matter; missing connections are recorded here.
+        // The judge checks for a lack of progress. Only failures to reconnect are recorded here.
         for (client, lost) in self.log.not_found_since(healed_at) {
             self.log.troubles.push(format!(
                 "client {client} had not found {lost} again after {bound:?}"
@@ -307,7 +315,7 @@ impl<'a> Runner<'a> {
         self.progress.tick(&self.log);
     }
 
-    /// The next event. Cancel safe.
+    /// Waits for the next client message, finished task or tick. Cancel safe.
     async fn next(&mut self, ticks: &mut tokio::time::Interval) -> Happened {
         let news = async {
             match &mut self.processes {
@@ -346,7 +354,7 @@ impl<'a> Runner<'a> {
                 if let Some(history) = &mut self.history {
                     let line =
                         serde_json::json!({ "client": client, "life": life, "event": &event });
-                    // An error is found by the flush at the end.
+                    // A write error is reported by the flush at the end of the run.
                     let _ = writeln!(history, "{line}");
                 }
                 let is_write = event.what == What::Write;
@@ -437,7 +445,8 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Begins the next search for keys, if it is due. A key that stays without a holder is a leak.
+    /// Starts the next scan for lock keys, if one is due. A key that remains without a holder is a
+    /// leak.
     fn look_at_keys(&mut self) {
         let is_due = |at: &mut u64| clock::since(*at) >= LOOK_INTERVAL;
         if self.looked_at.take_if(is_due).is_none() {
@@ -455,7 +464,7 @@ impl<'a> Runner<'a> {
         });
     }
 
-    /// Lets the clients finish, and kills them if they do not.
+    /// Asks the clients to shut down, and kills them if they do not exit in time.
     async fn dismiss(&mut self, ticks: &mut tokio::time::Interval) {
         let Some(processes) = &mut self.processes else {
             return;
@@ -479,10 +488,11 @@ impl<'a> Runner<'a> {
     }
 }
 
-/// Applies faults when they are due, one at a time for each victim, and heals them.
+/// Fault injection: applies faults when they are due, one at a time per victim, and heals them.
 impl Runner<'_> {
-    /// Begins the faults that are due and possible. Docker takes a second to start a container; the node's
-    /// next fault waits for that.
+    /// Starts the due faults that do not conflict with an active fault, and postpones the others.
+    /// For example, Docker takes a second to restart a container, and that node's next fault has to
+    /// wait.
     fn hit_due(&mut self, elapsed: Duration) {
         let end = faults_end(self.run.scenario.duration);
         for planned in std::mem::take(&mut self.due) {
@@ -503,7 +513,7 @@ impl Runner<'_> {
         }
     }
 
-    /// Begins a fault.
+    /// Starts to apply one fault.
     fn hit(&mut self, planned: Planned) {
         let at = clock::now();
         match planned.act.clone() {
@@ -538,7 +548,7 @@ impl Runner<'_> {
         }
     }
 
-    /// Begins to heal the faults whose end is due.
+    /// Starts to heal the faults whose end is due.
     fn heal_due(&mut self, elapsed: Duration) {
         let (due, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.healings)
             .into_iter()
@@ -564,7 +574,8 @@ impl Runner<'_> {
                             .heal(client, fault)
                             .map_err(|error| error.to_string()),
                         ClientFault::Kill if processes.is_alive(client) => {
-                            // The killed client's pipe has not been read to its end yet.
+                            // The killed process has not been reaped, because its pipe has not been
+                            // drained yet. Retry later.
                             self.healings.push((hit, until));
                             continue;
                         }

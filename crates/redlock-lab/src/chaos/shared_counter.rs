@@ -1,18 +1,18 @@
-//! The shared file: one number, read and written in place.
+//! The shared counter: a file with one number, which client processes read and write in place.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// Decimal digits of the largest number.
+/// The fixed width of the number in the file: the decimal digits of `u64::MAX`.
 const WIDTH: usize = 20;
 
 #[derive(Debug)]
 pub(crate) struct Counter(File);
 
 impl Counter {
-    /// Creates a file that contains 0.
+    /// Creates the counter file with the value 0.
     pub(crate) fn create(path: &Path) -> io::Result<Self> {
         let file = File::options()
             .read(true)

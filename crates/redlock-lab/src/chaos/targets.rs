@@ -1,5 +1,5 @@
-//! The nodes of a run: local processes, containers, or nodes that somebody else runs. Proxies stand in front
-//! of the nodes where a fault needs them.
+//! The nodes of a run: local processes, containers, or externally managed servers. Proxies are
+//! placed in front of the nodes if a fault needs them.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -12,35 +12,35 @@ use redlock_testing::{
 
 use super::scenario::{Fault, Harm, Scenario};
 
-/// The kind of nodes.
+/// Where the nodes of a run come from, as chosen with `--nodes`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Kind {
     Local,
     Docker,
-    /// The names of containers that somebody else has set up.
+    /// Existing containers that the user has set up, by name.
     Containers(Vec<String>),
     Urls(Vec<String>),
 }
 
-/// The nodes and the way to them. Shared by the threads that apply faults.
+/// The nodes of a run and the routes to them. Shared by the threads that apply faults.
 pub(crate) struct Targets {
     way: Way,
-    /// The operator's names for the nodes; none for local ones, which are called by their numbers.
+    /// The display names of the nodes. Empty for local nodes, which are identified by number.
     names: Vec<String>,
     directory: Option<PathBuf>,
-    /// The nodes that are members of a Redis Cluster. Clients learn the addresses of the members from them, and go past
-    /// every proxy.
+    /// The nodes that are members of a Redis Cluster. Clients discover the members' real addresses
+    /// from these nodes, and so bypass any proxy.
     members: Vec<usize>,
 }
 
 enum Way {
     Direct(Box<dyn Nodes>),
-    /// Each client has URLs of its own, which lead through its proxies.
+    /// Each client has its own URLs, which lead through its own proxies.
     Linked(Linked<Box<dyn Nodes>>),
 }
 
 impl Kind {
-    /// Parses `--nodes`, and looks up the containers of a project. Blocks.
+    /// Parses `--nodes`. For a Compose project, this blocks while it looks up the containers.
     pub(crate) fn parse(text: &str) -> Result<Self, Failure> {
         let list = |text: &str| text.split(',').map(|item| item.trim().to_owned()).collect();
         Ok(match (text, text.split_once(':')) {
@@ -62,8 +62,8 @@ impl Kind {
         }
     }
 
-    /// The operator's names for the nodes: names of containers, or host and port of nodes given by URL.
-    /// `None` for local nodes, whose number and names the scenario decides.
+    /// Returns the display names of the nodes: container names, or host and port for nodes given by
+    /// URL. Returns `None` for local nodes, because the scenario determines their number and names.
     pub(crate) fn nodes(&self) -> Option<Vec<String>> {
         let name = |url: &String| {
             let host = url.rsplit('@').next().unwrap_or_default();
@@ -81,7 +81,7 @@ impl Kind {
 }
 
 impl Targets {
-    /// Finds or starts the nodes. Blocks.
+    /// Starts the nodes or attaches to them, and sets up proxies if needed. Blocks.
     pub(crate) fn open(kind: &Kind, scenario: &Scenario, clients: usize) -> Result<Self, Failure> {
         let mut directory = None;
         let nodes: Box<dyn Nodes> = match kind {
@@ -103,7 +103,7 @@ impl Targets {
                 .filter(|node| is_member(&*nodes, *node))
                 .collect(),
         };
-        // The address of a container may change when it is started again, and proxies follow it.
+        // A container's address may change on restart. The proxies follow it to the new address.
         let needs_proxies = matches!(kind, Kind::Containers(_))
             || nemeses(scenario).any(|nemesis| nodes.check(&nemesis) == Err(Refusal::NoProxy));
         let way = if needs_proxies {
@@ -119,11 +119,12 @@ impl Targets {
         })
     }
 
-    /// Removes the random faults that cannot be applied to these nodes, and returns their descriptions.
+    /// Removes the random faults that cannot be applied to these nodes, and returns their
+    /// descriptions.
     ///
     /// # Errors
     ///
-    /// All scheduled faults that cannot be applied to these nodes.
+    /// Fails with a list of all scheduled faults that cannot be applied to these nodes.
     pub(crate) fn admit(&self, scenario: &mut Scenario) -> Result<Vec<String>, Failure> {
         let without = scenario.without.clone();
         let refused = |fault: &Fault| {
@@ -153,12 +154,12 @@ impl Targets {
                 }
             });
         }
-        // A pool has some faults with several durations.
+        // The random pool may list one fault several times, with different durations.
         dropped.dedup();
         Ok(dropped)
     }
 
-    /// Why these nodes cannot be harmed so.
+    /// Returns why `harm` cannot be applied to these nodes, or `None` if it can.
     fn refusal(&self, harm: &Harm) -> Option<String> {
         let is_of_link = match harm {
             Harm::Client(_) => return None,
@@ -181,7 +182,8 @@ impl Targets {
         }
     }
 
-    /// The directory of the local nodes' files, which is removed with the nodes.
+    /// Returns the data directory of the local nodes. The directory is removed together with the
+    /// nodes.
     pub(crate) fn directory(&self) -> Option<&Path> {
         self.directory.as_deref()
     }
@@ -190,7 +192,7 @@ impl Targets {
         self.nodes().count()
     }
 
-    /// The URLs by which a client reaches the nodes.
+    /// Returns the URLs through which a client reaches the nodes.
     pub(crate) fn urls(&self, client: usize) -> Vec<String> {
         match &self.way {
             Way::Direct(nodes) => (0..nodes.count())
@@ -200,7 +202,7 @@ impl Targets {
         }
     }
 
-    /// An error that begins with the number of a node, with the operator's name instead.
+    /// Replaces a leading "node N" in an error message with that node's display name.
     fn named(&self, error: String) -> String {
         let named = || {
             let (number, rest) = error.strip_prefix("node ")?.split_once(' ')?;
@@ -220,7 +222,7 @@ impl Targets {
     }
 }
 
-/// Applies a fault, in a thread that may block.
+/// Applies a fault to a node, on a blocking thread.
 pub(crate) async fn apply(
     targets: &Arc<Targets>,
     node: usize,
@@ -247,7 +249,8 @@ async fn blocking<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
         .map_err(|error| targets.named(error.to_string()))
 }
 
-/// The number of each key that exists, and its value; of a key with readers, each of those that are not over.
+/// A Lua script that returns the index and value of each existing key, as a flat list of pairs. For
+/// a read lock, it returns one pair for each unexpired reader.
 const VALUES: &str = "\
 local now, found = redis.call('TIME'), {}
 now = now[1] * 1000 + math.floor(now[2] / 1000)
@@ -268,14 +271,14 @@ for number, key in ipairs(KEYS) do
 end
 return found";
 
-/// The values of the keys that exist on the given nodes.
+/// Reads `keys` on the nodes listed in `of`, and returns the keys that exist, with their values.
 pub(crate) async fn values(
     targets: &Arc<Targets>,
     mut of: Vec<usize>,
     keys: Vec<String>,
 ) -> Result<Vec<ObservedKey>, String> {
-    // Only clients speak TLS, and only they know where the keys of a Redis Cluster are. Keys left behind are on
-    // the other nodes as well.
+    // Skip TLS nodes and Redis Cluster members: only the clients support TLS and can locate keys in
+    // a cluster. A leaked key also shows up on the other nodes.
     of.retain(|node| {
         !targets.members.contains(node) && !targets.nodes().node_url(*node).starts_with("rediss:")
     });
@@ -314,16 +317,17 @@ pub(crate) async fn values(
     .await
 }
 
-/// A key with its value, observed on a node.
+/// A lock key that was found on a node, with its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ObservedKey {
     pub(crate) node: usize,
-    /// Index in the list of keys.
+    /// The index of the key in the list of scanned keys.
     pub(crate) key: usize,
     pub(crate) value: String,
 }
 
-/// The nodes at these URLs, with the login that clients use where a URL has none.
+/// Returns a handle on the nodes at these URLs. Like the clients, it uses the credentials from the
+/// environment for URLs that contain none.
 fn remote(urls: &[String]) -> Result<RemoteNodes, ClusterError> {
     let nodes = RemoteNodes::new(urls)?;
     Ok(match env::var("REDLOCK_PASSWORD") {
@@ -332,7 +336,7 @@ fn remote(urls: &[String]) -> Result<RemoteNodes, ClusterError> {
     })
 }
 
-/// Whether a node says that it is a member of a Redis Cluster.
+/// Whether a node reports in `INFO` that it is a member of a Redis Cluster.
 fn is_member(nodes: &dyn Nodes, node: usize) -> bool {
     let told = nodes.ask(node, &["INFO", "cluster"]).ok();
     told.as_ref()
@@ -354,7 +358,8 @@ fn start_local(scenario: &Scenario) -> Result<LocalCluster, ClusterError> {
         return builder.start();
     }
     match builder.clone().adjustable_clocks().start() {
-        // A scheduled fault of a clock is rejected later, with a reason that names the fault.
+        // Fall back to normal clocks. A scheduled clock fault is rejected later, with an error that
+        // names the fault.
         Err(ClusterError::ClocksNotAdjustable { .. }) if scenario.random.is_some() => {
             builder.start()
         }
@@ -362,7 +367,7 @@ fn start_local(scenario: &Scenario) -> Result<LocalCluster, ClusterError> {
     }
 }
 
-/// All faults of nodes in a scenario that are played.
+/// Returns the node and network faults of a scenario, except the excluded ones.
 fn nemeses(scenario: &Scenario) -> impl Iterator<Item = Nemesis> {
     let faults = scenario.all_faults();
     let played = faults.filter(|fault| !scenario.leaves_out(fault.name));

@@ -1,4 +1,5 @@
-//! The user's own program, which works under the same faults as the clients.
+//! The user's own program (`redlock chaos -- COMMAND`), which runs under the same faults as the
+//! clients.
 
 use std::ffi::OsString;
 use std::io;
@@ -10,13 +11,14 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// How long the program may take to end after SIGTERM.
+/// How long the program may take to exit after SIGTERM.
 const END_LIMIT: Duration = Duration::from_secs(10);
 
-/// A program that is started once, and ended with the run. Dropped, it is killed with its children.
+/// The user's program, which is started once and stopped at the end of the run. Dropping this value
+/// kills the program and its children.
 pub(crate) struct Program {
     command: Vec<OsString>,
-    /// The URLs by which it reaches the nodes.
+    /// The URLs through which the program reaches the nodes.
     nodes: Vec<String>,
     child: Option<Child>,
 }
@@ -30,7 +32,8 @@ impl Program {
         }
     }
 
-    /// Starts the program. What it prints goes to stderr, because stdout has the verdict.
+    /// Starts the program. Its output is redirected to stderr, because stdout is reserved for the
+    /// verdict.
     pub(crate) fn start(&mut self) -> Result<(), Failure> {
         let Some((program, arguments)) = self.command.split_first() else {
             return Ok(());
@@ -40,7 +43,7 @@ impl Program {
             .env("REDLOCK_NODES", self.nodes.join(","))
             .stdin(Stdio::null())
             .stdout(io::stderr())
-            // In a process group of its own, which is ended as a whole.
+            // A separate process group lets the program be signalled together with its children.
             .process_group(0)
             .kill_on_drop(true)
             .spawn();
@@ -52,15 +55,15 @@ impl Program {
         Ok(())
     }
 
-    /// What is wrong if the program has ended by itself, and not with success.
+    /// Returns a failure message if the program has already exited unsuccessfully. Does not block.
     pub(crate) fn trouble(&mut self) -> Option<String> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
         (!status.success()).then(|| self.told(status))
     }
 
-    /// Ends the program by SIGTERM, and kills it if it stays. What is wrong if it ended neither with success
-    /// nor by that signal.
+    /// Stops the program with SIGTERM, and kills it if it does not exit in time. Returns a failure
+    /// message unless the program exited successfully or because of that SIGTERM.
     pub(crate) async fn end(&mut self) -> Option<String> {
         if let Some(trouble) = self.trouble() {
             return Some(trouble);
@@ -68,7 +71,7 @@ impl Program {
         let group = group(self.child.as_ref()?);
         signal(group, Signal::TERM);
         let ended = timeout(END_LIMIT, self.child.as_mut()?.wait()).await;
-        // Its children may have stayed.
+        // The program's children may still be running.
         signal(group, Signal::KILL);
         self.child = None;
         let Ok(ended) = ended else {
@@ -103,13 +106,14 @@ impl Drop for Program {
     }
 }
 
-/// The process group of a program; `None` once it has ended, because another one may have its number then.
+/// Returns the program's process group, or `None` once the program has been reaped, because its id
+/// may then be reused.
 fn group(child: &Child) -> Option<Pid> {
     Pid::from_raw(child.id()?.cast_signed())
 }
 
 fn signal(group: Option<Pid>, signal: Signal) {
-    // An error only means that nobody is left.
+    // An error only means that no process is left in the group.
     let _ = group.map(|group| kill_process_group(group, signal));
 }
 

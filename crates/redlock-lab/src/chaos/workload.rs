@@ -1,4 +1,4 @@
-//! What a client wants next: which resources, and how to lock them.
+//! A client's workload: chooses the next lock at random, and acquires it.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use super::client::Args;
 use super::event::{COUNTER, LEADER, LONG, SLOTS, Sharing, What, resource_name};
 use redlock_testing::support::Random;
 
-/// How long a client campaigns before it says that it does not lead.
+/// How long a client campaigns for leadership before it reports a failed call.
 const CAMPAIGN: Duration = Duration::from_secs(2);
 
-/// The lock that a client wants next, and how long it will hold it.
+/// The lock that a client acquires next, and how long the client will hold it.
 #[derive(Debug)]
 pub(crate) struct NextLock {
     pub(crate) resources: Vec<usize>,
@@ -21,7 +21,8 @@ pub(crate) struct NextLock {
 }
 
 impl NextLock {
-    /// `longest` is the TTL of the settings.
+    /// Draws the next lock from the client's workload. `longest` is the `ttl` setting, the upper
+    /// bound of the lease's TTL.
     pub(super) fn draw(args: &Args, longest: Duration, rng: &mut Random) -> Self {
         let work = args.work;
         let mut one_in = |number: u64| number > 0 && rng.one_in(number);
@@ -63,7 +64,7 @@ impl NextLock {
         }
     }
 
-    /// Returns the slot as well, if it is one of several.
+    /// Acquires the lock. For a semaphore, also returns the acquired slot.
     pub(super) async fn lock(
         &self,
         redlock: &Redlock,
@@ -96,7 +97,8 @@ impl NextLock {
     }
 }
 
-/// A TTL from `shortest` to `longest`. Each order of magnitude is as likely as the others.
+/// Draws a TTL between `shortest` and `longest`, log-uniformly: each order of magnitude is equally
+/// likely.
 fn ttl(shortest: Duration, longest: Duration, rng: &mut Random) -> Duration {
     if shortest.is_zero() || shortest >= longest {
         return longest;

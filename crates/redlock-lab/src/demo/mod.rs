@@ -1,4 +1,5 @@
-//! `redlock demo`: a run of `redlock chaos` for newcomers. Its clients raise one counter in one file.
+//! `redlock demo`: a short chaos run for newcomers, in which the clients increment a counter in a
+//! shared file.
 
 mod result;
 mod scenario;
@@ -23,11 +24,12 @@ use crate::chaos::targets::Kind;
 use crate::chaos::{Run, open, work_arguments};
 use crate::seed;
 
-/// The most nodes that the lock supports.
+/// The maximum number of nodes that the library supports.
 const NODES_MAX: u64 = 31;
-/// The most workers. Each is a client with a connection to each node.
+/// The maximum number of workers. Each worker is a client with a connection to every node.
 const WORKERS_MAX: u64 = 64;
-/// One in this many of the wanted increments has to follow the return of all nodes.
+/// The divisor that gives the increments required after all nodes have recovered: a tenth of
+/// `--sections`.
 const AFTERWARDS: usize = 10;
 
 /// See the lock at work while nodes are killed and paused.
@@ -83,13 +85,14 @@ Masters to try it with:     redlock dev
 Any command under the lock: redlock run --help
 ";
 
-/// Plays the demo, and prints the verdict.
+/// Runs the demo and prints the verdict.
 ///
 /// # Errors
 ///
-/// The servers or the workers could not be started. What went wrong under the lock is an exit code.
+/// Fails if the servers or the workers cannot be started. A violation is not an error: it is
+/// reported through the exit code.
 pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
-    // Listens before the start, so that a signal during the start still leads to a clean-up.
+    // Install the signal handlers first, so that a signal during startup still leads to a clean-up.
     let mut signals = Signals::listen(&ENDING)?;
     let started_at = clock::now();
     let seed = args.seed.map_or_else(seed::random_seed, Ok)?;
@@ -167,7 +170,7 @@ impl Args {
         )
     }
 
-    /// The command that plays the same faults.
+    /// Returns the command line that repeats the demo with the same faults.
     fn again(&self, seed: u64) -> String {
         let Self { nodes, workers, .. } = self;
         let mut command = format!("redlock demo --seed {seed}");
@@ -193,13 +196,15 @@ impl Args {
     }
 }
 
-/// The demo's own settings. The settings of the environment are for other nodes.
+/// Returns the demo's settings. Settings from the environment are ignored, because they are meant
+/// for other nodes.
 fn settings(scenario: &Scenario) -> Result<Settings, Failure> {
     let nodes = (1..=scenario.nodes.len()).map(|node| format!("redis://127.0.0.1:{node}"));
     checked(scenario.builder().nodes(nodes))
 }
 
-/// Converts an argument. The bounds of the arguments are far below any machine's limit.
+/// Converts a command-line number to `usize`, saturating. Realistic values are far below the limit
+/// on any machine.
 fn count(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }

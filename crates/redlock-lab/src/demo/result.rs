@@ -1,4 +1,5 @@
-//! What the workers did to the shared counter, and the object that `--json` prints.
+//! The result of the demo: checks the history of the shared counter, and builds the `--json`
+//! output.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,33 +12,33 @@ use crate::chaos::plan::Act;
 use crate::chaos::run_log::{End, Hit, Log, Visit};
 use crate::unavailable_nodes::MissingNode;
 
-/// How many of the things that are wrong `verdict` names.
+/// The maximum number of failures listed in the JSON field `verdict`.
 const NAMED: usize = 10;
 
-/// A section that has raised the counter.
+/// A critical section that incremented the counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Raise {
     acquired_at: u64,
     ended_at: u64,
-    /// The value that it found.
+    /// The counter value that the section read.
     read: u64,
 }
 
-/// The counter's history, compared with the number in the file.
+/// The recorded increments of the counter, checked against the final value in the file.
 #[derive(Debug)]
 pub(super) struct Counted {
     raises: Vec<Raise>,
     lost_updates: u64,
-    /// Raises that no worker has recorded.
+    /// The number of increments that the file shows but no worker reported.
     unrecorded: u64,
-    /// Values that more than one section wrote.
+    /// The number of values that more than one section wrote.
     written_twice: usize,
-    /// Sections that did not read the value that the section before them had written.
+    /// The number of sections that did not read the value written by the preceding section.
     out_of_order: usize,
 }
 
 impl Counted {
-    /// `growth` is the number in the file.
+    /// Checks the increments in `log` against `growth`, the final value of the counter file.
     pub(super) fn of(log: &Log, growth: u64) -> Self {
         Self::new(log.visits().filter_map(raise).collect(), growth)
     }
@@ -60,7 +61,7 @@ impl Counted {
         }
     }
 
-    /// What is wrong with the counter, a sentence each without a full stop.
+    /// Describes each anomaly of the counter, as a sentence without a full stop.
     fn wrong(&self) -> Vec<String> {
         let mut wrong = Vec::new();
         if self.lost_updates > 0 {
@@ -85,7 +86,8 @@ impl Counted {
         wrong
     }
 
-    /// Puts what is wrong with the counter first, and counts the overlaps, of which there are thousands without a lock.
+    /// Adds the counter's anomalies to the front of the judgement's failures. Also replaces the
+    /// individual overlaps with their count, because a run without the lock has thousands.
     pub(super) fn tell(&self, judgement: &mut Judgement) {
         let mut wrong = self.wrong();
         let overlaps = count_overlaps(judgement);
@@ -95,13 +97,13 @@ impl Counted {
             ));
         }
         let told = std::mem::take(&mut judgement.wrong).into_iter();
-        // The violations come first, in their order.
+        // `wrong` starts with one entry per violation, in the same order as `violations`.
         let mut violations = judgement.violations.iter();
         wrong.extend(told.filter(|_| !violations.next().is_some_and(is_overlap)));
         judgement.wrong = wrong;
     }
 
-    /// The fields of `--json`, without those that the command line decides.
+    /// Returns the `--json` object, except the seed and the elapsed time, which the caller adds.
     pub(super) fn json(&self, log: &Log, judgement: &Judgement, addresses: &[String]) -> Value {
         let mut ends: Vec<u64> = self.raises.iter().map(|raise| raise.ended_at).collect();
         ends.sort_unstable();
@@ -152,7 +154,7 @@ fn raise(visit: &Visit) -> Option<Raise> {
     })
 }
 
-/// Whether the section found its lease over before the write, and did not write.
+/// Whether a critical section skipped its write because its lease had ended.
 fn has_lost(visit: &Visit) -> bool {
     visit.counted.is_none() && (matches!(visit.end, End::Lost { .. }) || visit.over_at.is_some())
 }
@@ -166,7 +168,7 @@ fn sentence(judgement: &Judgement) -> String {
     named.join("; ")
 }
 
-/// Each fault and its end, as events of a node.
+/// Returns the start and the healing of each node fault as JSON events, sorted by time.
 fn faults(log: &Log) -> Vec<Value> {
     let mut faults = Vec::new();
     for Hit {
@@ -195,8 +197,8 @@ fn faults(log: &Log) -> Vec<Value> {
     faults.into_iter().map(event).collect()
 }
 
-/// The workers' observations of one node: how many workers were ever without a connection, and how often its
-/// answer was missing in the votes of a wait or a release, by reason.
+/// Summarises one node's failures as JSON, by reason: how many workers ever found the node
+/// unavailable, and how often the node failed to vote on an acquisition or a release.
 fn failures(log: &Log, node: usize, name: &str) -> Value {
     let mut workers: BTreeMap<&str, u64> = BTreeMap::new();
     let mut votes: BTreeMap<&str, u64> = BTreeMap::new();
@@ -213,7 +215,7 @@ fn failures(log: &Log, node: usize, name: &str) -> Value {
     json!({ "node": node, "name": name, "workers": workers, "votes": votes })
 }
 
-/// The reasons for which this node was missing.
+/// Returns the failure reasons of the entries in `missing` that concern `node`.
 fn of_node<'a>(
     missing: impl Iterator<Item = &'a MissingNode>,
     node: usize,

@@ -1,4 +1,5 @@
-//! The demo as a scenario: two nodes are killed and paused. The seed decides everything before the start.
+//! The scenario of the demo: one node is killed and another is paused. The seed determines the
+//! whole scenario in advance.
 
 use std::time::Duration;
 
@@ -9,34 +10,40 @@ use crate::chaos::scenario::{
 };
 use redlock_testing::support::Random;
 
-/// How long a fault lasts, in seconds. A client notices a hung peer within 2 s, and should then work without
-/// it for a while.
+/// The range of a fault's duration, in seconds. A client detects a hung node within 2 s, and should
+/// then run without that node for a while.
 const LASTS: (f64, f64) = (2.5, 3.3);
-/// When the first fault comes, in seconds, and how much later a second one follows while the first lasts.
+/// The range of the first fault's start time, in seconds. `SECOND` is the range of the delay until
+/// the second fault, if the two faults overlap.
 const FIRST: (f64, f64) = (0.3, 0.8);
 const SECOND: (f64, f64) = (0.3, 1.2);
-/// Time for clients to reconnect to a node before another node fails, where only one may be away at a time.
+/// The pause between the two faults if only one node may be down at a time. It lets clients
+/// reconnect to the first node.
 const BETWEEN: Duration = Duration::from_secs(2);
-/// The engine keeps a fifth of a run free of faults.
+/// The divisor for the fault-free time at the end. The runner keeps the last fifth of a run free of
+/// faults, so the demo adds a quarter to the time that its faults take.
 const CALM: u32 = 4;
 
-/// The settings of the lock. The TTL is long compared with a section, so that only a lost release can leave a
-/// key behind for longer than the search takes. After `max_wait` a client finds out which nodes did not
-/// answer, reports them, and waits again. The retries are shorter than the default, because sections are
-/// short.
+/// The lock settings of the demo.
+///
+/// The TTL is long compared with a critical section, so only a lost release can leave a key behind
+/// for longer than the final key scan takes. After `max_wait`, a client learns which nodes failed,
+/// reports them, and tries again. The retry delays are shorter than the defaults, because the
+/// critical sections are short.
 const SETTINGS: [(&str, &str); 4] = [
     ("ttl", "6s"),
     ("max_wait", "500ms"),
     ("retry.first", "2ms"),
     ("retry.longest", "32ms"),
 ];
-/// The longest pretended computation between read and write. The computation makes a race without the lock
-/// likely.
+/// The maximum duration of the simulated computation between reading and writing the counter. The
+/// delay makes a race likely when the lock is not used.
 const WORK_MAX: Duration = Duration::from_millis(5);
-/// The longest pause of a worker between two sections.
+/// The maximum pause of a worker between two critical sections.
 const REST_MAX: Duration = Duration::from_millis(5);
 
-/// Draws the faults. Both nodes are away at once if that leaves a quorum, otherwise one after the other.
+/// Draws the demo's scenario from the seed. The two faults overlap if that leaves a quorum, and
+/// otherwise follow one another.
 pub(super) fn draw(nodes: usize, workers: usize, seed: u64) -> Scenario {
     let mut rng = Random::new(seed);
     let first_at = seconds(&mut rng, FIRST);

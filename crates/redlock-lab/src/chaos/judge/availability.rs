@@ -1,4 +1,4 @@
-//! The time in which locks could be acquired.
+//! The availability of locks during a run: the share of the time in which they could be acquired.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,17 +6,18 @@ use std::time::Duration;
 use super::super::run_log::{Log, Want};
 use super::guarantees::client_hits;
 
-/// The longest handover from one holder to the next in a healthy run. Shorter times are no gaps.
+/// The longest time that passing a lock to the next holder takes in a healthy run. Shorter periods
+/// without a holder do not count as gaps.
 const HAND_OVER: Duration = Duration::from_millis(250);
 
-/// The availability of all resources together.
+/// The availability of locks during a run, over all resources.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Availability {
-    /// Share of the time, from 0 to 1, in which every lock was held by a living client, was not wanted, or
-    /// was being handed over.
+    /// The share of the time, from 0 to 1 and averaged over the resources, in which a lock was held
+    /// by a live client, was not wanted, or was passing to the next holder.
     pub(crate) share: f64,
-    /// The times when a client waited for a lock that no living client held, for longer than a handover
-    /// takes.
+    /// The periods longer than [`HAND_OVER`] in which a client waited for a lock that no live
+    /// client held.
     pub(crate) gaps: Vec<Gap>,
 }
 
@@ -57,7 +58,7 @@ impl Availability {
                 until,
             } in client.wants()
             {
-                // A paused client wants nothing.
+                // The time in which a client was paused does not count as waiting.
                 for (_, pause) in client_hits(log).filter(|(paused, _)| *paused == number) {
                     let over = pause.healed_at.unwrap_or(log.ended_at);
                     if pause.at < until && from < over {
@@ -89,8 +90,8 @@ impl Availability {
     }
 }
 
-/// A change at a moment. Changes at the same moment are sorted in this order, so that a handover without a
-/// pause is no gap.
+/// A change in the number of holders or waiters of a resource. Simultaneous changes are sorted in
+/// the order of the variants, so that passing a lock on without delay creates no gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Change {
     Held,

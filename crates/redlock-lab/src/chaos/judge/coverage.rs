@@ -1,5 +1,5 @@
-//! The planned parts of a run that did not take place. A run without a violation proves nothing about what
-//! was not tried.
+//! The coverage check: finds the planned parts of a run that did not take place. A run without
+//! violations proves nothing about what it did not exercise.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use super::super::plan::Origin;
 use super::super::run_log::{Log, Visit, Wait};
 use super::super::scenario::{Fault, Harm, Scenario, Spot, Timing, faults_end};
 
-/// Each planned part that did not take place, as a sentence without a full stop.
+/// Describes each planned part of the run that did not take place, as a sentence without a full
+/// stop.
 pub(super) fn untested(log: &Log, scenario: &Scenario) -> Vec<String> {
     if !log.cut_short.is_empty() {
         return log.cut_short.clone();
@@ -42,13 +43,14 @@ pub(super) fn untested(log: &Log, scenario: &Scenario) -> Vec<String> {
     if log.sections() == 0 {
         untested.push("nobody ever had a lock".to_owned());
     } else if log.counted == 0 && !is_contended(log) {
-        // Whoever raises a shared number may be alone: the number says whether all is well.
+        // A run with the shared counter needs no contention: the counter's value shows whether the
+        // run was correct.
         untested.push("no client ever wanted a lock that another one had".to_owned());
     }
     untested
 }
 
-/// Whether a node cannot vote meanwhile.
+/// Whether the fault keeps a node from voting while it lasts.
 fn takes_a_vote(fault: &Fault) -> bool {
     !matches!(
         fault.harm,
@@ -56,7 +58,8 @@ fn takes_a_vote(fault: &Fault) -> bool {
     )
 }
 
-/// Why a fault does not count as played: no repetition of it has hit all of its victims.
+/// Explains why a scheduled fault does not count as tested. Returns `None` if some repetition of
+/// the fault reached all of its victims, or if the user excluded the fault.
 fn missing(log: &Log, scenario: &Scenario, number: usize, fault: &Fault) -> Option<String> {
     if scenario.leaves_out(fault.name) {
         return None;
@@ -70,7 +73,7 @@ fn missing(log: &Log, scenario: &Scenario, number: usize, fault: &Fault) -> Opti
         }
     }
     let mut what = fault.name.to_owned();
-    // The faults of the demo are from no file.
+    // The demo's faults have no position, because they do not come from a file.
     if fault.spot != Spot::default() {
         what = format!("{what} ({})", fault.spot);
     }

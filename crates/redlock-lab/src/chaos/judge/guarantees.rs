@@ -1,4 +1,5 @@
-//! The promises of the lock with the given settings, and the times when a run was outside their assumptions.
+//! The guarantees that the lock gives with the run's settings, and the periods in which faults
+//! broke the assumptions behind them.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,40 +13,43 @@ use super::super::plan::Act;
 use super::super::run_log::{Hit, Log};
 use super::nanos;
 
-/// How long a release may take after a failed attempt, on a busy machine. The TTL has to be longer, because
-/// otherwise no leaked key exists for long enough to be noticed.
+/// How long the rollback of a failed attempt may take on a busy machine. The TTL has to be longer
+/// than this, or a leaked key expires before it can be detected.
 const RELEASE: Duration = Duration::from_secs(1);
-/// Additional time of a wait on a busy machine.
+/// Extra time allowed for acquiring a lock on a busy machine.
 const SLACK: Duration = Duration::from_secs(3);
 
-/// How much too fast a clock may run with the default settings: 1 %. A user who lowers the drift is judged by
-/// this value all the same.
+/// The clock drift that the default settings tolerate: 1 %. A run with a lower drift setting is
+/// still judged by this value.
 const DRIFT_PPM: i64 = 10_000;
 
-/// The settings that contain promises. A setting that weakens them is no excuse: a user who turns off the
-/// restart guard or lowers the drift sees here what they are for.
+/// The guarantees that a run is judged by, derived from its settings.
+///
+/// A setting that weakens the lock does not excuse a violation. A user who turns off the restart
+/// guard or lowers the drift thus sees what these settings protect against.
 #[derive(Debug, Clone)]
 pub(crate) struct Promise {
     pub(crate) nodes: usize,
     pub(crate) quorum: usize,
     pub(crate) ttl: Duration,
     pub(crate) max_ttl: Duration,
-    /// How far clocks may run apart during a TTL.
+    /// How far clocks may drift apart during one TTL.
     pub(crate) drift: Duration,
-    /// How much too fast a clock may run, in parts per million.
+    /// How much faster than real time a clock may run, in parts per million.
     pub(crate) drift_ppm: i64,
     pub(crate) quarantine: Duration,
     /// The prefix of all keys.
     pub(crate) key_prefix: String,
-    /// How long a failed attempt may take to remove its keys.
+    /// How long a failed attempt may take to delete its keys.
     pub(crate) rollback_within: Duration,
-    /// How long some client may take to acquire a lock while a quorum can be reached.
+    /// The progress bound: while a quorum is reachable, some client has to acquire a wanted lock
+    /// within this time.
     pub(crate) bound: Duration,
 }
 
 impl Promise {
-    /// How long clients take to reconnect to a node after a fault: up to a second between two attempts, plus
-    /// the delays of a busy machine.
+    /// How long clients take to reconnect to a node after a fault: up to a second between two
+    /// connection attempts, plus the delays of a busy machine.
     pub(super) const RECONNECT: Duration = Duration::from_secs(3);
 
     pub(crate) fn of(settings: &Settings, longest_hold: Duration) -> Self {
@@ -66,12 +70,13 @@ impl Promise {
             quarantine: settings.quarantine(),
             key_prefix: value_of(settings, "key_prefix"),
             rollback_within: settings.node_timeout() + RELEASE,
-            // A holder has to finish, or the lease of a killed holder has to expire.
+            // The current holder has to finish, or a killed holder's lease has to expire.
             bound: longest_hold + ttl + SLACK,
         }
     }
 
-    /// For each fault that broke an assumption, the time until the last lease affected by it has expired.
+    /// Returns a breach for each fault that broke an assumption. A breach lasts from the start of
+    /// the fault until the last affected lease has expired.
     pub(super) fn breaches(&self, log: &Log) -> Vec<Breach> {
         let breach = |hit: &Hit| {
             let Act::Node { nemesis, .. } = &hit.act else {
@@ -94,8 +99,9 @@ impl Promise {
             Nemesis::ClockRate { ppm } if i64::from(*ppm) > self.drift_ppm => {
                 Some(Assumption::Clocks)
             }
-            // These faults affect neither keys nor clocks, or let keys live longer. Lost data is the restart
-            // guard's task, and steps of clocks are the clock guard's.
+            // These faults break no assumption. They affect neither keys nor clocks, or only make
+            // keys live longer, or are handled by the restart guard (state loss) or the clock guard
+            // (clock steps).
             Nemesis::Kill { .. }
             | Nemesis::Restart { .. }
             | Nemesis::Pause
@@ -109,7 +115,7 @@ impl Promise {
         }
     }
 
-    /// The periods in which a client ran and could reach a quorum.
+    /// Returns the periods in which a client was running and could reach a quorum.
     pub(super) fn well(&self, log: &Log, client: usize) -> Vec<Range<u64>> {
         let mut changes: Vec<(u64, isize)> = Vec::new();
         let stops = isize::try_from(self.nodes).unwrap_or(isize::MAX);
@@ -157,18 +163,19 @@ impl Promise {
         well
     }
 
-    /// How long after its end a fault still costs a node its vote; `None` for a fault that never does.
+    /// Returns how long a node may remain unable to vote after the fault has ended, or `None` if
+    /// the fault never keeps a node from voting.
     pub(super) fn aftermath(&self, nemesis: &Nemesis) -> Option<Duration> {
         match nemesis {
             Nemesis::Kill { data: Data::Lost }
             | Nemesis::Restart { data: Data::Lost }
             | Nemesis::FlushAll => Some(self.quarantine + Self::RECONNECT),
             Nemesis::ScriptFlush | Nemesis::ClockRate { .. } => None,
-            // Keys live longer by the step.
+            // A backward step extends the life of existing keys by the size of the step.
             Nemesis::ClockStep {
                 step: ClockStep::Backward(by),
             } => Some(*by),
-            // Leases that the step endangers have to be over.
+            // The leases that a forward step endangers have to expire first.
             Nemesis::ClockStep {
                 step: ClockStep::Forward(_),
             } => Some(self.max_ttl + self.drift + Self::RECONNECT),
@@ -183,7 +190,7 @@ impl Promise {
     }
 }
 
-/// The pauses of clients.
+/// Returns each applied fault that paused a client, with the number of that client.
 pub(super) fn client_hits(log: &Log) -> impl Iterator<Item = (usize, &Hit)> {
     log.hits.iter().filter_map(|hit| match hit.act {
         Act::Client {

@@ -1,4 +1,4 @@
-//! The time it took to acquire a lock.
+//! The latency of acquiring locks during a run.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use redlock_console::output::percentile;
 use super::super::event::{COUNTER, LONG};
 use super::super::run_log::Log;
 
-/// Waits for locks that are held briefly. A wait for a long hold would measure the hold.
+/// The acquisition latencies of the briefly held locks. Locks with long holds are excluded, because
+/// their latency would only measure the previous hold.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Latency {
     /// When each lock was acquired and how long that took, in order of acquisition.
@@ -30,7 +31,7 @@ impl Latency {
         Self { waits }
     }
 
-    /// The wait at a percentage from 0 to 100; zero if there are none.
+    /// Returns the latency at a percentile from 0 to 100, or zero if there are no samples.
     pub(crate) fn percentile(&self, percent: usize) -> Duration {
         percentile(self.waits.iter().map(|(_, wait)| *wait), percent).unwrap_or_default()
     }

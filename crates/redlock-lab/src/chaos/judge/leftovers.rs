@@ -1,4 +1,5 @@
-//! Keys that stayed on a node without a holder for longer than an attempt and its rollback take.
+//! The check for leaked keys: keys that stayed on a node without a holder for longer than an
+//! attempt and its rollback take.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,7 +12,8 @@ use super::super::run_log::{Hit, Log, Visit};
 use super::guarantees::Promise;
 use super::{client_hits, nanos};
 
-/// The number of keys listed at most. A client with a leak leaks at every attempt.
+/// The maximum number of leaked keys that are reported. A client with such a bug leaks keys on
+/// every attempt.
 const LISTED: usize = 100;
 
 pub(super) fn check(log: &Log, promise: &Promise) -> Verdict {
@@ -23,7 +25,7 @@ pub(super) fn check(log: &Log, promise: &Promise) -> Verdict {
         .seen
         .iter()
         .filter_map(|((node, key, value), (first, last))| {
-            // While the lock was held, the key belonged there.
+            // A key is legitimate while its lock is held, so only the time after the hold counts.
             let since = visits
                 .get(value.as_str())
                 .map_or(*first, |visit| visit.until().max(*first));
@@ -37,11 +39,12 @@ pub(super) fn check(log: &Log, promise: &Promise) -> Verdict {
         });
     let mut left: Vec<LeftKey> = left.chain(log.left.iter().cloned()).take(LISTED).collect();
     left.dedup();
-    // No holds are passed, because none of these keys had a holder at that time.
+    // No holds are passed, because each of these keys is already known to have had no holder.
     check_left_keys(&[], &left)
 }
 
-/// Whether the release could not reach the node: the client was killed or paused, or the node was faulty.
+/// Whether a leftover key is excused: it is not from a chaos client, or its release could not reach
+/// the node because the client was killed or paused, or the node was faulty.
 fn is_excused(log: &Log, promise: &Promise, node: usize, value: &str, unheld: &Range<u64>) -> bool {
     let Some((client, _)) = client_processes::life_of(value) else {
         return true;
@@ -50,7 +53,7 @@ fn is_excused(log: &Log, promise: &Promise, node: usize, value: &str, unheld: &R
     was_hit(log, promise, node, unheld) || stood_still || log.is_of_killed(value)
 }
 
-/// Whether clients may not have reached a node in this time.
+/// Whether a fault may have kept clients from reaching `node` during `time`.
 pub(crate) fn was_hit(log: &Log, promise: &Promise, node: usize, time: &Range<u64>) -> bool {
     log.hits.iter().any(|hit| match &hit.act {
         Act::Node {
@@ -62,7 +65,7 @@ pub(crate) fn was_hit(log: &Log, promise: &Promise, node: usize, time: &Range<u6
 }
 
 fn meets(hit: &Hit, time: &Range<u64>) -> bool {
-    // Clients need a while to reconnect to a node.
+    // Clients need some time to reconnect after a fault has been healed.
     let over = hit.healed_at.unwrap_or(u64::MAX / 2) + nanos(Promise::RECONNECT);
     hit.at <= time.end && time.start <= over
 }

@@ -1,4 +1,4 @@
-//! The verdict on a run: a pure function of its log.
+//! The judge: computes the verdict on a run as a pure function of its log.
 
 mod availability;
 mod coverage;
@@ -28,53 +28,55 @@ use super::event::{Sharing, resource_name};
 use super::run_log::{End, Log, Outcome, Visit};
 use super::scenario::Scenario;
 
-/// How late after the deadline a loss may be announced. The library's timer takes milliseconds; the rest
-/// allows for a machine with more processes than processors.
+/// How long after a lease's deadline the guard may signal the loss. The library's timer needs only
+/// milliseconds. The rest allows for a machine with more processes than processors.
 const LOSS_BOUND: Duration = Duration::from_secs(1);
 
 /// The complete verdict on a run.
 #[derive(Debug)]
 pub(crate) struct Judgement {
-    /// Each failure as a sentence without a full stop; empty when the run was clean.
+    /// Each failure, as a sentence without a full stop. Empty if the run was clean.
     pub(crate) wrong: Vec<String>,
     pub(crate) violations: Vec<Violation>,
-    /// Violations that are excused, because a fault broke an assumption.
+    /// The violations that are excused because a fault broke an assumption.
     pub(crate) excused: Vec<Violation>,
     /// Each planned part of the run that did not take place, as a sentence without a full stop.
     pub(crate) untested: Vec<String>,
-    /// The clients that could not acquire a lock, the longest wait first.
+    /// The clients that could not acquire a lock, sorted by longest wait first.
     pub(crate) denied: Vec<Denied>,
     pub(crate) counts: Counts,
     pub(crate) availability: Availability,
     pub(crate) latency: Latency,
-    /// For each fault: the time until the next acquired lock, after its start and after its end.
+    /// For each fault, the time from its start and from its healing until the next lock was
+    /// acquired.
     pub(crate) recoveries: Vec<Recovery>,
 }
 
-/// The result of the judgement.
+/// The overall outcome of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Finding {
-    /// Everything was tested, and nothing was wrong.
+    /// Everything planned was tested, and there was no failure.
     Clean,
-    /// Nothing was wrong, but not everything was tested.
+    /// There was no failure, but some planned part of the run did not take place.
     Inconclusive,
     Violated,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Counts {
-    /// Number of holds.
+    /// The number of times that a lock was held.
     pub(crate) sections: usize,
     pub(crate) renewals: usize,
     pub(crate) losses: usize,
-    /// Waits that ended without the lock.
+    /// The number of calls that failed to acquire a lock.
     pub(crate) misses: usize,
     pub(crate) unconfirmed_releases: usize,
     pub(crate) faults: usize,
     pub(crate) writes: usize,
-    /// Writes that the store refused because of their fencing token.
+    /// The number of writes that the store refused because their fencing token was stale.
     pub(crate) stale_writes: usize,
-    /// Writes that the store accepted although the lease was over, because no later holder had written yet.
+    /// The number of writes that arrived after their lease had ended, and that the store accepted
+    /// because no later holder had written yet.
     pub(crate) late_writes: usize,
 }
 
@@ -133,7 +135,7 @@ fn client_name(client: usize) -> String {
     format!("client {client}")
 }
 
-/// The clients' holds in the checker's format.
+/// Converts the clients' holds to the format of the history checker.
 fn sections(log: &Log) -> Vec<Section> {
     visits(log)
         .map(|(client, visit)| section(client, visit))
@@ -156,12 +158,13 @@ fn section(client: usize, visit: &Visit) -> Section {
         acquired_at: visit.acquired_at,
         deadline: visit.deadline,
         ended_at: visit.ended_at(),
-        // 0 stands for a lock without fencing.
+        // A fencing token of 0 means that the lock was acquired without fencing.
         fencing_token: Some(visit.fencing_token).filter(|token| *token > 0),
     }
 }
 
-/// Checks that each slot had one holder at a time, and that there were never more holders than slots.
+/// Checks the semaphore: each slot had one holder at a time, and there were never more holders than
+/// slots.
 fn check_slots(log: &Log) -> Verdict {
     let mut all = Vec::new();
     let mut each = Vec::new();
@@ -184,7 +187,7 @@ fn check_slots(log: &Log) -> Verdict {
     history::check(&each).and(history::check_permits(&all, count))
 }
 
-/// The leaders that a client saw after leaders with a higher term, a sentence each.
+/// Describes each case in which a client process saw the leader's term decrease.
 fn elders(log: &Log) -> impl Iterator<Item = String> {
     log.clients.iter().enumerate().flat_map(move |(client, seen)| {
         let next = seen.leaders.iter().skip(1);
@@ -198,13 +201,14 @@ fn elders(log: &Log) -> impl Iterator<Item = String> {
     })
 }
 
-/// The announced losses, and the releases of leases that were over.
+/// Collects the lease losses for the history checker: losses that a guard signalled, releases after
+/// the deadline, and leases that became valid again.
 fn losses(log: &Log) -> Vec<LossNotice> {
     let mut losses = Vec::new();
     for (client, log) in log.clients.iter().enumerate() {
         for visit in &log.visits {
             let told_at = match (visit.valid_again_at, &visit.end) {
-                // The guard had reported the end of the lease before the lease was valid again.
+                // The guard reported the end of the lease, and later reported it as valid again.
                 (Some(again), _) => visit.over_at.unwrap_or(again),
                 (None, End::Open) => continue,
                 (None, End::Released { at }) if *at <= visit.deadline => continue,
@@ -243,13 +247,13 @@ fn writes(log: &Log) -> Vec<Write> {
     writes.collect()
 }
 
-/// Checks that in each period in which a client could reach a quorum, some client acquires the lock that it
-/// waits for.
+/// Checks liveness: whenever a waiting client can reach a quorum, some client acquires the awaited
+/// lock within the progress bound.
 fn progress(log: &Log, promise: &Promise) -> Verdict {
     let all = sections(log);
     let mut verdict = history::check(&[]);
     if !log.cut_short.is_empty() {
-        // Nobody knows whether a quorum could be reached.
+        // The run never got under way, so it is unknown whether a quorum was reachable.
         return verdict;
     }
     for (client, seen) in log.clients.iter().enumerate() {

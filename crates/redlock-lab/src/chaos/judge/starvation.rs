@@ -1,4 +1,4 @@
-//! The clients that could not acquire a lock, with times and reasons.
+//! The search for starved clients: which clients could not acquire a lock, when, and why.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use super::super::run_log::{ClientLog, Log, Outcome, Wait};
 use super::availability::Gap;
 use crate::unavailable_nodes::MissingNode;
 
-/// A client that wanted a lock while no living client held it.
+/// A period in which a client could not acquire a lock: either no live client held the lock, or the
+/// client never acquired any lock in the run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Denied {
     pub(crate) client: usize,
@@ -23,7 +24,8 @@ impl Denied {
     }
 }
 
-/// The clients that waited in a gap, and those that never acquired a lock; the longest wait first.
+/// Returns the clients that waited during an availability gap or never acquired a lock, sorted by
+/// longest wait first.
 pub(super) fn of(log: &Log, gaps: &[Gap]) -> Vec<Denied> {
     let mut denied = Vec::new();
     for (client, seen) in log.clients.iter().enumerate() {
@@ -84,7 +86,7 @@ fn denied_in(log: &Log, client: usize, seen: &ClientLog, gap: &Gap) -> Option<De
     })
 }
 
-/// The reason of the last failed wait.
+/// Describes why the last failed call among `waits` did not acquire its lock.
 fn reason<'w>(log: &Log, waits: impl DoubleEndedIterator<Item = &'w Wait>) -> Option<String> {
     waits.rev().find_map(|wait| match wait.outcome {
         Outcome::CutShort => None,
@@ -113,7 +115,8 @@ fn nodes(log: &Log, failures: &[MissingNode]) -> String {
     failures.join(", ")
 }
 
-/// A killed client's key stays for a TTL.
+/// Explains a gap by a holder that was killed, if there was one. A killed client's key remains
+/// until its TTL expires.
 fn killed_holder(log: &Log, gap: &Gap) -> Option<String> {
     let killed = log.clients.iter().enumerate().find(|(_, client)| {
         client.visits.iter().any(|visit| {

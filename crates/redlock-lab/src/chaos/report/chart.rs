@@ -1,4 +1,4 @@
-//! The chart of the time to acquire a lock, over the run.
+//! The latency chart of the HTML report: the time to acquire a lock, over the course of the run.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use super::timeline::{axis, label};
 const HEIGHT: f64 = 170.0;
 const TOP: f64 = 22.0;
 const BOTTOM: f64 = HEIGHT - 8.0;
-/// Few enough that each bin has enough locks for a percentile.
+/// The number of time bins: few enough that each bin has enough samples for a percentile.
 const BINS: usize = 138;
-/// The axis shows times from 0.1 ms, in powers of ten.
+/// The lower end of the logarithmic latency axis, in seconds (0.1 ms).
 const LEAST: f64 = 1e-4;
 
 pub(super) fn of(facts: Facts<'_>) -> String {
@@ -52,7 +52,7 @@ pub(super) fn of(facts: Facts<'_>) -> String {
     }
     for (class, percent) in [("slowest", 100), ("p99", 99), ("p50", 50)] {
         let mut path = String::new();
-        // A bin without locks interrupts the line.
+        // A bin without samples interrupts the line.
         let mut pen = 'M';
         for (bin, waits) in bins.iter().enumerate() {
             let Some(wait) = percentile(waits.iter().copied(), percent) else {

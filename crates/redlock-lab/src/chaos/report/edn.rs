@@ -1,5 +1,5 @@
-//! history.edn: what the clients did, in the form that Jepsen's checkers read: one operation in a line, and
-//! `:key` says on which object. docs/chaos.md describes it.
+//! history.edn: the clients' operations in the format that Jepsen's checkers read. Each line is one
+//! operation, and `:key` names the object that it acts on. docs/chaos.md describes the format.
 
 use std::fmt::Write as _;
 
@@ -27,7 +27,7 @@ pub(super) fn of(log: &Log) -> String {
     for written in &log.writes {
         lines.extend(write(written, process(log, written.client, written.life)));
     }
-    // Stable, so that a call stays before its return.
+    // The sort is stable, so an invocation stays before its completion.
     lines.sort_by_key(|line| line.at);
     let mut text = String::new();
     for (
@@ -56,13 +56,14 @@ pub(super) fn of(log: &Log) -> String {
     text
 }
 
-/// A killed process never returns, and its client goes on under another number, as in Jepsen.
+/// Returns the Jepsen process number for one process (life) of a client. As in Jepsen, a killed
+/// process never comes back, and its client continues under a new number.
 fn process(log: &Log, client: usize, life: usize) -> usize {
     client + (life - 1) * log.clients.len()
 }
 
-/// The call that acquired a lock, and the moment from which its holder did not count on it, which takes no
-/// time.
+/// Returns the history lines of one hold: the call that acquired the lock, and an instantaneous
+/// release at the moment when the holder stopped relying on the lock.
 fn lock(visit: &Visit, process: usize) -> Vec<Line> {
     let resource = resource_name(visit.resource);
     let (acquire, release, key) = match (visit.sharing, visit.slot) {
@@ -83,7 +84,7 @@ fn lock(visit: &Visit, process: usize) -> Vec<Line> {
     let token = visit.fencing_token;
     let call = line(visit.requested_at, "invoke", acquire, 0);
     if until <= acquired_at {
-        // The client was paused, and its guard was over when it came.
+        // The client was paused, and the lease had expired by the time the call returned.
         return vec![call, line(acquired_at, "fail", acquire, 0)];
     }
     let granted = line(acquired_at, "ok", acquire, token);
@@ -95,7 +96,8 @@ fn lock(visit: &Visit, process: usize) -> Vec<Line> {
     ]
 }
 
-/// A write to the store, which is an object of its own.
+/// Returns the invocation and completion of a write to the store. The store's `:key` differs from
+/// the lock's, because it is a separate object.
 fn write(written: &Written, process: usize) -> [Line; 2] {
     let kind = match written.answer {
         Answer::Accepted => "ok",

@@ -1,4 +1,5 @@
-//! report.json. docs/chaos.md describes its fields. Times are seconds since all clients were ready.
+//! report.json: the verdict in machine-readable form. docs/chaos.md describes its fields. Times are
+//! in seconds since all clients were ready.
 
 use std::ops::Range;
 
@@ -10,7 +11,7 @@ use crate::chaos::event::resource_name;
 use crate::chaos::judge::Finding;
 use crate::chaos::plan::Act;
 
-/// Raised when a field is removed or changes its meaning.
+/// The version of the JSON format. Increment it when a field is removed or changes its meaning.
 const SCHEMA: u32 = 1;
 
 pub(super) fn of(facts: Facts<'_>) -> Value {
@@ -104,7 +105,8 @@ fn hold(facts: Facts<'_>, section: &Section) -> Value {
     })
 }
 
-/// Since when there was one holder too many, or when the store took the write.
+/// Returns when a violation happened: when a lock first had too many holders, or when the store
+/// accepted a stale write. Returns `None` for other kinds of violation.
 fn moment(violation: &Violation) -> Option<u64> {
     let has_moment = matches!(
         violation,
@@ -114,7 +116,7 @@ fn moment(violation: &Violation) -> Option<u64> {
     Some(span.start)
 }
 
-/// The kind of a violation, as one word for programs.
+/// Returns the machine-readable name of a violation's kind.
 fn kind(violation: &Violation) -> &'static str {
     match violation {
         Violation::Misrecorded { .. } => "misrecorded",
@@ -127,7 +129,7 @@ fn kind(violation: &Violation) -> &'static str {
         Violation::LossLate { .. } => "loss_late",
         Violation::Revived { .. } => "revived",
         Violation::StaleWrite { .. } => "stale_write",
-        // The enum may grow.
+        // `Violation` is non-exhaustive.
         _ => "other",
     }
 }
@@ -167,7 +169,7 @@ fn faults_of(facts: Facts<'_>) -> Vec<Value> {
     .collect()
 }
 
-/// Rounds to microseconds. Further digits would be noise.
+/// Rounds seconds to whole microseconds. Further digits would be noise.
 fn round(seconds: f64) -> f64 {
     (seconds * 1e6).round() / 1e6
 }

@@ -1,4 +1,4 @@
-//! junit.xml, in which CI systems show the verdict as two test cases.
+//! junit.xml: the verdict as two JUnit test cases, for display in CI systems.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,5 @@
-//! The reports on a run: a text, a JSON object, and a page with a picture.
+//! The reports on a run: terminal text, JSON, JUnit XML, a Jepsen history, and an HTML page with a
+//! timeline.
 
 mod chart;
 mod edn;
@@ -17,7 +18,7 @@ use super::Run;
 use super::judge::Judgement;
 use super::run_log::Log;
 
-/// Everything that goes into a report.
+/// The inputs of all reports: the run, its log and its verdict.
 #[derive(Clone, Copy)]
 pub(crate) struct Facts<'a> {
     pub(crate) run: &'a Run,
@@ -26,12 +27,12 @@ pub(crate) struct Facts<'a> {
 }
 
 impl Facts<'_> {
-    /// The report for a terminal.
+    /// Formats the report for a terminal.
     pub(crate) fn text(self) -> String {
         text::of(self)
     }
 
-    /// The contents of report.json.
+    /// Returns the contents of report.json.
     pub(super) fn json(self) -> serde_json::Value {
         json::of(self)
     }
@@ -47,7 +48,7 @@ impl Facts<'_> {
         fs::write(directory.join("report.html"), page::of(self))
     }
 
-    /// Seconds from the beginning of the run to `time`.
+    /// Converts a timestamp to seconds since the beginning of the run.
     fn seconds(self, time: u64) -> f64 {
         let since = i128::from(time) - i128::from(self.log.began_at);
         since as f64 / 1e9

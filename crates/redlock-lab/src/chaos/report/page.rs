@@ -1,4 +1,4 @@
-//! report.html: one file without scripts that needs no network.
+//! report.html: the report as a self-contained page that needs neither scripts nor network access.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use crate::chaos::judge::{Counts, Finding};
 use crate::chaos::plan::Act;
 
 const STYLE: &str = include_str!("style.css");
-/// The number of failures shown above the picture; the others can be unfolded.
+/// How many items of a list of failures are visible at first. The rest can be expanded.
 const SHOWN: usize = 4;
-/// The number of violations and faults that are listed; report.json has all.
+/// The maximum number of violations or faults listed on the page. report.json has all of them.
 const LISTED: usize = 200;
 
 pub(super) fn of(facts: Facts<'_>) -> String {
@@ -132,7 +132,7 @@ fn wrong(facts: Facts<'_>) -> String {
     wrong + &section("untested", "What was not tested", &facts.judgement.untested)
 }
 
-/// The table of clients that could not acquire a lock.
+/// Renders the table of clients that could not acquire a lock.
 fn denied(facts: Facts<'_>) -> String {
     let denied = &facts.judgement.denied;
     if denied.is_empty() {
@@ -155,7 +155,7 @@ fn denied(facts: Facts<'_>) -> String {
     )
 }
 
-/// A list that shows its first items; the others can be unfolded.
+/// Renders an HTML list whose first items are visible, and whose other items can be expanded.
 fn list(texts: &[String]) -> String {
     let items = |texts: &[String]| {
         texts
@@ -267,7 +267,7 @@ fn again(facts: Facts<'_>) -> String {
     )
 }
 
-/// A number with thin spaces between thousands.
+/// Formats a number with thin spaces as thousands separators.
 fn grouped(number: usize) -> String {
     let digits = number.to_string();
     let mut text = String::new();

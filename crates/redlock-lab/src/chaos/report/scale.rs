@@ -1,19 +1,20 @@
-//! Conversion of times to positions in the picture.
+//! The time axis of the report's SVG pictures: converts timestamps to horizontal positions.
 
-/// Width of the whole picture; it is scaled to the page.
+/// The width of a picture in SVG units. The browser scales the picture to the page.
 pub(super) const WIDTH: f64 = 1200.0;
-/// Where time begins. The names of lanes stand left of it.
+/// The x coordinate at which the time axis starts. Lane labels are drawn to the left of it.
 pub(super) const LEFT: f64 = 84.0;
-/// Where time ends. The number of the last second needs room on both sides.
+/// The x coordinate at which the time axis ends. The margin leaves space for the last tick label.
 pub(super) const RIGHT: f64 = WIDTH - 24.0;
-/// Lanes are drawn in columns of two units, because a run has far more events than a picture has points.
+/// The number of columns, two units wide each, in which lanes are drawn. Events are aggregated per
+/// column, because a run has far more events than a picture has pixels.
 pub(super) const COLUMNS: usize = 546;
-/// The distances between two ticks, in seconds.
+/// The possible distances between two ticks, in seconds.
 const STEPS: [f64; 15] = [
     0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0,
 ];
 
-/// The time axis.
+/// The time axis, which maps the duration of a run to the width of a picture.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scale {
     began_at: u64,
@@ -26,23 +27,25 @@ impl Scale {
         Self { began_at, ended_at }
     }
 
-    /// How much of the axis is left of a time, from 0 to 1. Times outside of the axis are moved to its edge.
+    /// Returns the relative position of `time` on the axis, from 0 to 1. Times outside the run are
+    /// clamped.
     fn share(self, time: u64) -> f64 {
         let time = time.clamp(self.began_at, self.ended_at);
         (time - self.began_at) as f64 / (self.ended_at - self.began_at) as f64
     }
 
-    /// The position of a time.
+    /// Returns the x coordinate of `time`.
     pub(super) fn x(self, time: u64) -> f64 {
         LEFT + self.share(time) * (RIGHT - LEFT)
     }
 
-    /// The column of a time.
+    /// Returns the index of the column that contains `time`, if the axis is divided into `columns`
+    /// columns.
     pub(super) fn column(self, time: u64, columns: usize) -> usize {
         ((self.share(time) * columns as f64) as usize).min(columns - 1)
     }
 
-    /// Adds to each column the share of it that the period covers.
+    /// Adds to each column the fraction of its width that the period `from..until` covers.
     pub(super) fn cover(self, columns: &mut [f64], from: u64, until: u64) {
         let first = self.share(from) * columns.len() as f64;
         let last = self.share(until) * columns.len() as f64;
@@ -55,7 +58,8 @@ impl Scale {
         }
     }
 
-    /// About ten ticks, a round number of seconds apart: the position and the seconds of each.
+    /// Returns about ten ticks, a round number of seconds apart, each as its x coordinate and its
+    /// time in seconds.
     pub(super) fn ticks(self) -> impl Iterator<Item = (f64, f64)> {
         let seconds = (self.ended_at - self.began_at) as f64 / 1e9;
         let step = STEPS.into_iter().find(|step| seconds / step <= 13.0);
@@ -65,7 +69,7 @@ impl Scale {
     }
 }
 
-/// A number with as few characters as possible.
+/// Formats a number with one decimal place, omitting a trailing `.0`.
 pub(super) fn short(number: f64) -> String {
     let text = format!("{number:.1}");
     text.trim_end_matches(".0").to_owned()

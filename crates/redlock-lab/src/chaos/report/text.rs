@@ -1,4 +1,4 @@
-//! The verdict for a terminal.
+//! The verdict as plain text for a terminal.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -9,9 +9,10 @@ use super::Facts;
 use crate::chaos::event::resource_name;
 use crate::chaos::judge::{Counts, Denied, Finding};
 
-/// The number of failures that are shown; report.json has all.
+/// The maximum number of failures shown. report.json has all of them.
 const SHOWN: usize = 10;
-/// The number of clients without a lock that are shown, and how long these have waited at least; report.json has all.
+/// The maximum number of starved clients shown. Only waits of at least [`DENIED_FOR`] are shown;
+/// report.json has all of them.
 const DENIED_SHOWN: usize = 3;
 const DENIED_FOR: Duration = Duration::from_secs(1);
 
@@ -127,7 +128,7 @@ fn list(text: &mut String, indent: &str, lines: &[String], most: usize) {
     }
 }
 
-/// The client, the lock, the time and the reason.
+/// Formats one line about a starved client: the client, the lock, the time and the reason.
 fn as_line(denied: &Denied, from: f64) -> String {
     format!(
         "client {} waited {} for {} from {from:.1} s on: {}",
@@ -138,7 +139,7 @@ fn as_line(denied: &Denied, from: f64) -> String {
     )
 }
 
-/// `1 client`, `2 clients`.
+/// Formats a count with its noun in the singular or plural: `1 client`, `2 clients`.
 pub(super) fn counted(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

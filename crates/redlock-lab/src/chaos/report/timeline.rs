@@ -1,4 +1,4 @@
-//! The timeline: a lane for each node and each client on one time axis.
+//! The timeline of the HTML report: one lane for each node and each client, on a common time axis.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -18,15 +18,17 @@ const NODE: f64 = 16.0;
 const SPACE: f64 = 4.0;
 const SECTION_SPACE: f64 = 14.0;
 const STRIP: f64 = 10.0;
-/// Shares of a column are drawn in this many shades.
+/// The number of shades that show how much of a column a client spent holding or waiting.
 const LEVELS: usize = 4;
 
-/// Number of characters that fit left of a lane.
+/// The number of characters that fit into the label to the left of a lane.
 const LABEL_MAX: usize = 15;
-/// Height of the strip at the bottom of a client's lane that shows cut or bad ways to nodes.
+/// The height of the strip at the bottom of a client's lane that shows network faults between the
+/// client and the nodes.
 const WAY: f64 = 3.0;
 
-/// Height of a client's lane, and the space below it: the fewer clients, the higher.
+/// Returns the height of a client's lane and the spacing below it. Lanes are taller when there are
+/// fewer clients.
 fn client_lane(clients: usize) -> [f64; 2] {
     match clients {
         0..=8 => [16.0, SPACE],
@@ -66,11 +68,11 @@ pub(super) fn of(facts: Facts<'_>) -> String {
         .end_in_page("timeline", WIDTH, height, label)
 }
 
-/// Stripes, so that states can be told apart without colours.
+/// An SVG stripe pattern that makes states distinguishable without colour.
 const STRIPES: &str = "<pattern id=\"stripes\" width=\"5\" height=\"5\" patternUnits=\"userSpaceOnUse\" \
                        patternTransform=\"rotate(45)\"><rect class=\"stripe\" width=\"2\" height=\"5\"/></pattern>";
 
-/// Draws the lines and numbers of the time axis, down to `bottom`.
+/// Draws the tick labels of the time axis, and its grid lines down to `bottom`.
 pub(super) fn axis(picture: &mut Picture, scale: Scale, bottom: f64) {
     for (x, seconds) in scale.ticks() {
         let line = format!("class=\"grid\" d=\"M{x:.1} {TOP}V{bottom:.1}\"");
@@ -87,7 +89,7 @@ struct Timeline<'a> {
     y: f64,
 }
 
-/// A cut or bad way of a client to some nodes.
+/// A period in which a client's network routes to some nodes were cut or degraded.
 struct Way {
     from: u64,
     until: u64,
@@ -97,7 +99,7 @@ struct Way {
 }
 
 impl Timeline<'_> {
-    /// Marks the periods in which no lock could be acquired.
+    /// Draws the strip that marks the periods in which a wanted lock could not be acquired.
     fn gaps(&mut self) {
         let facts = self.facts;
         self.label("no lock", STRIP);
@@ -155,12 +157,12 @@ impl Timeline<'_> {
         let log = &facts.log.clients[client];
         let clients = facts.log.clients.len();
         let [height, space] = client_lane(clients);
-        // Names of narrow lanes would overlap.
+        // With narrow lanes, label only every second one, or the labels would overlap.
         if clients <= 16 || client.is_multiple_of(2) {
             self.label(&format!("client {client}"), height);
         }
         self.rect("lane", LEFT, RIGHT - LEFT, height, "");
-        // Holds and waits are shares of columns, because there are thousands of short ones.
+        // Holds and waits are aggregated per column, because there are thousands of short ones.
         let mut waiting = vec![0.0; COLUMNS];
         let mut holding = vec![0.0; COLUMNS];
         for visit in &log.visits {
@@ -212,7 +214,8 @@ impl Timeline<'_> {
         self.y += height + space;
     }
 
-    /// The cut or bad ways of one client. Those that changed together are one.
+    /// Returns the network faults between one client and the nodes. Faults of the same kind that
+    /// overlap in time are merged.
     fn ways(&self, client: usize) -> Vec<Way> {
         let mut ways: Vec<Way> = Vec::new();
         for hit in &self.facts.log.hits {
@@ -252,12 +255,12 @@ impl Timeline<'_> {
         hit.healed_at.unwrap_or(self.facts.log.ended_at)
     }
 
-    /// Marks a violation in red, across the lanes of all clients involved.
+    /// Marks each violation in red, across the lanes of the clients involved.
     fn violations(&mut self, clients_from: f64) {
         let [height, space] = client_lane(self.facts.log.clients.len());
         let bottom = self.y - space;
         for violation in &self.facts.judgement.violations {
-            // A key that was left behind belongs to no time of the run.
+            // A leaked key has no time span, so it cannot be drawn.
             let Some(span) = violation.span() else {
                 continue;
             };
@@ -286,7 +289,8 @@ impl Timeline<'_> {
         self.picture.add("rect", frame, &tooltip(title));
     }
 
-    /// Position and width of a period; never too narrow to be visible.
+    /// Returns the x coordinate and width of a period. The width has a minimum, so that short
+    /// periods stay visible.
     fn place(&self, from: u64, until: u64) -> (f64, f64) {
         let x = self.scale.x(from);
         (x, (self.scale.x(until) - x).max(1.5))
@@ -309,7 +313,8 @@ impl Timeline<'_> {
         self.picture.add("path", path, &tooltip(title));
     }
 
-    /// Draws one path for each level, because a rectangle for each column would make a file of megabytes.
+    /// Draws a row of shaded columns, as one path per shade. One rectangle per column would make
+    /// the file megabytes large.
     fn columns(&mut self, class: &str, shares: &[f64], top: f64, height: f64) {
         let y = self.y + top + height / 2.0;
         let unit = (RIGHT - LEFT) / COLUMNS as f64;
@@ -332,8 +337,8 @@ impl Timeline<'_> {
     }
 }
 
-/// When clients did not count a node's votes because it may have forgotten locks. Several clients see the same
-/// quarantine at about the same time.
+/// Returns the periods in which any client saw `node` in quarantine. Overlapping periods are
+/// merged, because several clients see the same quarantine at about the same time.
 fn quarantines(log: &Log, node: usize) -> Vec<(u64, u64)> {
     let mut seen = Vec::new();
     for client in &log.clients {
@@ -357,7 +362,7 @@ fn quarantines(log: &Log, node: usize) -> Vec<(u64, u64)> {
     seen
 }
 
-/// The CSS class of a fault.
+/// Returns the CSS class of a fault.
 fn class(nemesis: &Nemesis) -> &'static str {
     match nemesis {
         Nemesis::Kill { .. } => "down",
@@ -383,13 +388,13 @@ fn class_of_link(link: &Link) -> &'static str {
     }
 }
 
-/// Writes a text left of the time axis.
+/// Draws a label to the left of the time axis.
 pub(super) fn label(picture: &mut Picture, y: f64, text: &str) {
     let place = format!("class=\"label\" x=\"{:.1}\" y=\"{y:.1}\"", LEFT - 8.0);
     picture.add("text", place, &escaped(text));
 }
 
-/// The attributes of a rectangle.
+/// Formats the attributes of an SVG rectangle.
 fn frame(class: &str, x: f64, y: f64, width: f64, height: f64) -> String {
     format!(
         "class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" rx=\"2\""

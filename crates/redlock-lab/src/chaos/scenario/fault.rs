@@ -1,4 +1,4 @@
-//! One fault of a scenario.
+//! The faults of a scenario, and how they are parsed from the scenario file.
 
 use std::time::Duration;
 
@@ -8,27 +8,27 @@ use toml::de::DeValue;
 use super::toml_reader::{Fields, Spot, shown, suggestion};
 use super::values::{self, Range};
 
-/// A fault, its victims and its time.
+/// A fault in a scenario: its kind, its victims and its timing.
 #[derive(Debug, Clone)]
 pub(crate) struct Fault {
-    /// The file's word for the fault.
+    /// The name of the fault in the scenario file.
     pub(crate) name: &'static str,
-    /// The position of that word in the file.
+    /// The position of the fault's name in the scenario file.
     pub(crate) spot: Spot,
     pub(crate) harm: Harm,
-    /// How many nodes, or which ones; for a fault of clients, how many clients.
+    /// Which nodes are affected, or how many. For a client fault, how many clients are affected.
     pub(crate) reach: Reach,
-    /// The duration, for a fault that lasts.
+    /// The duration of the fault, or `None` for a momentary fault.
     pub(crate) lasts: Option<Range>,
     pub(crate) timing: Timing,
 }
 
-/// The victims and the kind of the fault.
+/// The effect of a fault, grouped by what it acts on: nodes, network routes or clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Harm {
-    /// A fault of nodes. A fault of a link concerns all clients.
+    /// A fault of nodes. A network fault of this kind affects all clients.
     Node(Nemesis),
-    /// A fault of the way between some clients and some nodes.
+    /// A network fault between some clients and some nodes.
     Way {
         clients: Count,
         link: Link,
@@ -36,27 +36,27 @@ pub(crate) enum Harm {
     Client(ClientFault),
 }
 
-/// The victims.
+/// How the victims of a fault are selected: from an explicit list, or by count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Reach {
     These(Vec<usize>),
     Drawn(Count),
 }
 
-/// How many of all.
+/// A number of nodes or clients, given either absolutely or relative to their total.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Count {
     Number(usize),
-    /// The largest number whose loss leaves a majority.
+    /// The largest number that can fail while a majority remains.
     Minority,
-    /// The smallest number whose loss leaves no majority.
+    /// The smallest number whose failure leaves no majority.
     Majority,
     All,
-    /// One, and at each repetition the next one.
+    /// One victim, rotating to the next with each repetition of the fault.
     Next,
 }
 
-/// When the fault comes, since the clients have begun.
+/// When a fault starts, measured from the beginning of the run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Timing {
     Once {
@@ -66,7 +66,7 @@ pub(crate) enum Timing {
         at: Duration,
         every: Range,
     },
-    /// At a random time.
+    /// The fault is drawn at random times from the scenario's `[random]` pool.
     Random,
 }
 
@@ -82,9 +82,11 @@ impl Count {
         }
     }
 
+    /// Parses a count: a number from 1 to `all`, or a keyword such as `minority`.
+    ///
     /// # Errors
     ///
-    /// The values that would be accepted.
+    /// Returns a message that describes the accepted values.
     pub(super) fn read(value: &DeValue<'_>, all: usize) -> Result<Self, String> {
         let words: &'static [(&'static str, Self)] = &[
             ("minority", Self::Minority),
@@ -101,7 +103,8 @@ impl Count {
 }
 
 impl Reach {
-    /// Reads the victims. `names` are the names of all nodes.
+    /// Parses the victims of a node fault: a count or a list of nodes. `names` has the names of all
+    /// nodes.
     fn read(value: &DeValue<'_>, names: &[String]) -> Result<Self, String> {
         let DeValue::Array(items) = value else {
             let count = Count::read(value, names.len())?;
@@ -121,7 +124,7 @@ impl Reach {
     }
 }
 
-/// Finds a node by its number or its name.
+/// Resolves a node's number or name to its index.
 fn node(value: &DeValue<'_>, names: &[String]) -> Result<usize, String> {
     let found = match value.as_str() {
         Some(text) => names.iter().position(|name| name == text),
@@ -141,14 +144,14 @@ fn node(value: &DeValue<'_>, names: &[String]) -> Result<usize, String> {
     })
 }
 
-/// A fault of links, for all clients.
+/// Returns a network fault that affects all clients.
 const fn of_links(link: Link) -> Harm {
     let from = Clients::All;
     Harm::Node(Nemesis::Link { from, link })
 }
 
-/// The words of a scenario file, as documented in docs/chaos.md. What the file says further of a fault takes the
-/// place of the zeros.
+/// The fault names of a scenario file, as documented in docs/chaos.md. The zeros are placeholders
+/// for parameters that are read from the file.
 const NEMESES: &[(&str, Harm)] = &[
     ("kill", Harm::Node(Nemesis::Kill { data: Data::Kept })),
     ("restart", Harm::Node(Nemesis::Restart { data: Data::Kept })),
@@ -185,7 +188,7 @@ const NEMESES: &[(&str, Harm)] = &[
 
 const DATA: &[(&str, Data)] = &[("kept", Data::Kept), ("lost", Data::Lost)];
 
-/// All fields that any fault has.
+/// The fields that a fault table can have, over all kinds of fault.
 const FIELDS: [&str; 14] = [
     "nemesis",
     "at",
@@ -203,17 +206,18 @@ const FIELDS: [&str; 14] = [
     "ppm",
 ];
 
-/// The possible victims, and the end of all faults.
+/// The limits that a fault is validated against: the available nodes and clients, and the end of
+/// the fault phase.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cast<'a> {
     /// The names of the nodes.
     pub(super) nodes: &'a [String],
     pub(super) clients: usize,
-    /// When the faults of the run end.
+    /// The end of the fault phase.
     pub(super) end: Duration,
 }
 
-/// Reads one table of `[[fault]]`.
+/// Parses one `[[fault]]` table.
 pub(super) fn scheduled(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<Fault> {
     let (at, spot) = fields
         .optional("at", values::duration)
@@ -232,17 +236,18 @@ pub(super) fn scheduled(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<Fa
     read(fields, cast, timing)
 }
 
-/// Reads one table of `[[random.fault]]`.
+/// Parses one `[[random.fault]]` table, and returns the fault with its weight.
 pub(super) fn weighted(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<(u32, Fault)> {
     let weight = fields.value("weight", 1, values::number(1, 1_000_000));
     Some((weight, read(fields, cast, Timing::Random)?))
 }
 
-/// Takes the fields that belong to the nemesis; all others are mistakes.
+/// Parses the fields that apply to the fault's nemesis, and reports all other fields as errors.
 fn read(mut fields: Fields<'_, '_>, cast: Cast<'_>, timing: Timing) -> Option<Fault> {
     let given = fields.required("nemesis", "a fault", values::one_of(NEMESES));
     let Some((harm, spot)) = given else {
-        // Without the nemesis it is unknown which fields belong to it.
+        // Without a valid nemesis, it is unknown which fields apply. Report only fields that no
+        // fault has.
         fields.finish_with(&FIELDS, |_| None);
         return None;
     };
@@ -284,7 +289,7 @@ fn read(mut fields: Fields<'_, '_>, cast: Cast<'_>, timing: Timing) -> Option<Fa
     })
 }
 
-/// The fault with what the file says of it.
+/// Fills in the parameters of a fault, such as a latency or a clock step, from its table.
 fn detailed(mut harm: Harm, fields: &mut Fields<'_, '_>, what: &str, cast: Cast<'_>) -> Harm {
     match &mut harm {
         Harm::Node(Nemesis::Kill { data } | Nemesis::Restart { data }) => {
@@ -313,7 +318,7 @@ fn detailed(mut harm: Harm, fields: &mut Fields<'_, '_>, what: &str, cast: Cast<
             let clients = fields.optional("clients", |value| Count::read(value, cast.clients));
             match clients {
                 Some((clients, _)) => return Harm::Way { clients, link },
-                // Some nodes cut their network themselves.
+                // Some kinds of node can cut their own network, without a proxy.
                 None if link == Link::Cut => return Harm::Node(Nemesis::Cut),
                 None => {}
             }
@@ -323,7 +328,7 @@ fn detailed(mut harm: Harm, fields: &mut Fields<'_, '_>, what: &str, cast: Cast<
     harm
 }
 
-/// Reads `"2s"`, or `"-2s"` to step back.
+/// Parses a clock step: `"2s"` steps forward, `"-2s"` steps back.
 fn step(value: &DeValue<'_>) -> Result<ClockStep, String> {
     let expected = || "must be a duration such as \"2s\", or \"-2s\" to step back".to_owned();
     let DeValue::String(text) = value else {

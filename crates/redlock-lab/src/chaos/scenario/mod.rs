@@ -1,4 +1,5 @@
-//! Scenarios: planned faults, as data in TOML files, some of them built in. docs/chaos.md is the manual.
+//! Scenarios: TOML files that describe the nodes, workload and faults of a run. Some scenarios are
+//! built in. docs/chaos.md documents the format.
 
 mod fault;
 mod toml_reader;
@@ -22,20 +23,21 @@ use self::toml_reader::{Fields, Source};
 pub(crate) use self::toml_reader::{Mistake, Spot};
 pub(crate) use self::values::Range;
 
-/// The part of a run without faults at the end: a fifth, at most 3 s. Clients have to acquire locks again in
-/// that time.
+/// The maximum length of the fault-free phase at the end of a run, in which clients have to acquire
+/// locks again. Up to this limit, the phase is a fifth of the run.
 const CALM_MAX: Duration = Duration::from_secs(3);
 const CALM_PART: u32 = 5;
 
-/// The most nodes that the lock supports.
+/// The maximum number of nodes that the library supports.
 const NODES_MAX: usize = 31;
-/// The most clients. Each is a process with a connection to each node.
+/// The maximum number of clients. Each client is a process with a connection to every node.
 pub(crate) const CLIENTS_MAX: usize = redlock_testing::MAX_CLIENTS;
-/// More names than this are never contended. The numbers of resources that are held for long begin here.
+/// The maximum number of resources of each kind. With more, locks would never be contended. This is
+/// also the first number of the resources with long holds.
 const RESOURCES_MAX: usize = super::event::LONG;
-/// A shorter run would be over before the first client is ready.
+/// The minimum duration of a run. A shorter run would end before the first client is ready.
 const DURATION_MIN: Duration = Duration::from_secs(1);
-/// All faults are drawn before the start.
+/// The maximum duration of a run. There is a limit because all faults are planned in advance.
 const DURATION_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 macro_rules! ready {
@@ -44,14 +46,14 @@ macro_rules! ready {
     };
 }
 
-/// The scenarios that are built in, by name.
+/// The built-in scenarios, as pairs of name and TOML text.
 pub(super) const READY: [(&str, &str); 15] = ready! {
     "minority-down" "rolling-restart" "majority-outage" "flapping-node" "partitioned-client" "slow-node"
     "clock-step" "clocks-in-turn" "amnesia" "paused-writer" "paused-acquirer" "delayed-network"
     "jumping-clocks" "lost-locks" "random"
 };
 
-/// A complete and valid scenario.
+/// A parsed and validated scenario.
 #[derive(Debug, Clone)]
 pub(crate) struct Scenario {
     pub(crate) name: String,
@@ -62,78 +64,81 @@ pub(crate) struct Scenario {
     pub(crate) duration: Duration,
     pub(crate) clients: usize,
     pub(crate) work: Work,
-    /// Overridden by the user's own settings.
+    /// The scenario's lock settings. The user's own settings override them.
     pub(crate) settings: Vec<Assignment>,
     pub(crate) faults: Vec<Fault>,
     pub(crate) random: Option<Random>,
-    /// The words of faults that are planned and not played.
+    /// The names of the faults that `--without` excludes. These faults are planned but not applied.
     pub(crate) without: Vec<String>,
 }
 
-/// One setting of the lock, as the scenario gives it.
+/// One lock setting from the scenario's `[settings]` table.
 #[derive(Debug, Clone)]
 pub(crate) struct Assignment {
     pub(crate) setting: String,
     pub(crate) value: String,
-    /// The position in the file.
+    /// The position of the setting in the scenario file.
     pub(crate) spot: Spot,
 }
 
-/// The command line's part of a scenario, which overrides the file.
+/// The command-line options that override parts of a scenario file.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Given {
-    /// The names of the nodes, where these are not the scenario's own.
+    /// The names of the nodes, if the command line determines them instead of the scenario.
     pub(crate) nodes: Option<Vec<String>>,
     pub(crate) clients: Option<usize>,
     pub(crate) duration: Option<Duration>,
-    /// The words of faults that are not played.
+    /// The names of the faults to exclude.
     pub(crate) without: Vec<String>,
 }
 
-/// The work of the clients.
+/// The clients' workload: which locks they acquire, how often, and for how long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Work {
-    /// Number of resources that are locked briefly.
+    /// The number of resources that are held briefly.
     pub(crate) resources: usize,
-    /// The longest brief hold.
+    /// The maximum duration of a brief hold.
     pub(crate) hold: Duration,
-    /// The longest pause between two holds.
+    /// The maximum pause between two holds.
     pub(crate) rest: Duration,
-    /// Number of resources that are held for long.
+    /// The number of resources that are held for a long time.
     pub(crate) long_resources: usize,
-    /// The longest long hold, long enough for renewals.
+    /// The maximum duration of a long hold, which should be long enough for renewals.
     pub(crate) long_hold: Duration,
-    /// One hold of this many is a long one; 0 for none.
+    /// On average, one in this many holds is long. 0 disables long holds.
     pub(crate) long_one_in: u64,
-    /// One lock of this many is a reader's; 0 for none.
+    /// On average, one in this many locks is a read lock. 0 disables read locks.
     pub(crate) shared_one_in: u64,
-    /// One brief lock of this many is of two resources; 0 for none.
+    /// On average, one in this many brief locks covers two resources. 0 disables such locks.
     pub(crate) multi_one_in: u64,
-    /// One lock of this many is a slot; 0 for none.
+    /// On average, one in this many locks is a semaphore slot. 0 disables the semaphore.
     pub(crate) slot_one_in: u64,
-    /// One lock of this many is a leadership; 0 for none.
+    /// On average, one in this many locks is a campaign for leadership. 0 disables the election.
     pub(crate) lead_one_in: u64,
-    /// Number of slots.
+    /// The number of slots of the semaphore.
     pub(crate) slots: usize,
-    /// Number of clients that are short jobs, which connect anew for each lock; at most half of them are.
+    /// The number of clients that act as short jobs, which open new connections for each lock. At
+    /// most half of the clients are jobs.
     pub(crate) jobs: usize,
-    /// The TTL of each lease is drawn from here to the setting `ttl`; zero for always the latter.
+    /// The lower bound for the TTL of a lease, which is drawn between this value and the `ttl`
+    /// setting. If this is zero, every lease uses the `ttl` setting.
     pub(crate) shortest_ttl: Duration,
-    /// The longest time from the last check of a brief hold to the arrival of its write at the store.
+    /// The maximum delay between the last lease check of a hold and the arrival of its final write
+    /// at the store.
     pub(crate) write_takes: Duration,
 }
 
-/// Faults that are drawn at random, one after the other.
+/// The `[random]` section of a scenario: a pool from which faults are drawn one after another.
 #[derive(Debug, Clone)]
 pub(crate) struct Random {
     /// The time from one fault to the next.
     pub(crate) every: Range,
-    /// The most nodes that are faulty at once.
+    /// The maximum number of nodes that are faulty at once.
     pub(crate) nodes: Count,
-    /// The most clients that are faulty at once.
+    /// The maximum number of clients that are faulty at once.
     pub(crate) clients: Count,
-    /// Each fault with its weight.
+    /// The faults in the pool, each with its weight.
     pub(crate) faults: Vec<(u32, Fault)>,
 }
 
@@ -159,11 +164,11 @@ impl Default for Work {
 }
 
 impl Scenario {
-    /// Loads the ready scenario of that name, or else the file.
+    /// Loads the built-in scenario called `name`, or else the file at that path.
     ///
     /// # Errors
     ///
-    /// All mistakes in the scenario.
+    /// Returns all errors found in the scenario.
     pub(crate) fn load(name: &str, given: &Given) -> Result<Self, Failure> {
         let path = Path::new(name);
         let failed = |reason: String| Failure::Scenario(vec![format!("scenario {name}: {reason}")]);
@@ -186,8 +191,8 @@ impl Scenario {
         scenario.leaving_out(&given.without)
     }
 
-    /// The scenario without the faults of these words. They stay in the plan, so that a seed decides the same
-    /// of the others.
+    /// Marks the faults with these names as excluded. They still take part in planning, so that a
+    /// seed produces the same plan for all other faults.
     fn leaving_out(self, without: &[String]) -> Result<Self, Failure> {
         let words: BTreeSet<&str> = self.all_faults().map(|fault| fault.name).collect();
         let words = Vec::from_iter(words);
@@ -208,14 +213,15 @@ impl Scenario {
         })
     }
 
-    /// The scheduled faults, and those that may be drawn.
+    /// Returns the scheduled faults and the faults of the random pool.
     pub(crate) fn all_faults(&self) -> impl Iterator<Item = &Fault> {
         let random = self.random.iter().flat_map(|random| &random.faults);
         let random = random.map(|(_, fault)| fault);
         self.faults.iter().chain(random)
     }
 
-    /// The settings of a client, which the user's own override.
+    /// Returns a client builder with the scenario's settings. The user's settings are applied on
+    /// top.
     pub(crate) fn builder(&self) -> RedlockBuilder {
         let mut builder = Redlock::builder();
         for given in &self.settings {
@@ -224,7 +230,7 @@ impl Scenario {
         builder
     }
 
-    /// Whether faults of this word are not played.
+    /// Whether the faults with this name are excluded from the run.
     pub(crate) fn leaves_out(&self, word: &str) -> bool {
         self.without.iter().any(|left_out| left_out == word)
     }
@@ -237,7 +243,7 @@ impl Scenario {
     }
 }
 
-/// The name of a local node, in messages and in scenarios.
+/// Returns the name of a local node, as used in messages and scenario files.
 pub(crate) fn local_name(node: usize) -> String {
     format!("node {node}")
 }
@@ -251,8 +257,8 @@ fn parse(name: &str, file: &str, text: &str, given: &Given) -> Result<Scenario, 
     let (document, errors) = DeTable::parse_recoverable(text);
     let source = Source::new(file, text);
     if !errors.is_empty() {
-        // Reading stops here, because the rest of a file that is not TOML is incomplete and would produce
-        // false mistakes.
+        // Stop after syntax errors: the document is only partly parsed, and validating it would
+        // report spurious errors.
         for error in &errors {
             source.note(
                 source.spot(&error.span().unwrap_or(0..0)),
@@ -270,7 +276,7 @@ fn parse(name: &str, file: &str, text: &str, given: &Given) -> Result<Scenario, 
     scenario.filter(|_| mistakes.is_empty()).ok_or(mistakes)
 }
 
-/// Returns the duration of a run, if there can be such a run.
+/// Checks that the duration of a run is within the supported range, and returns it.
 pub(crate) fn check_duration(duration: Duration) -> Result<Duration, String> {
     match duration {
         short if short < DURATION_MIN => Err(format!("must be at least {DURATION_MIN:?}")),
@@ -293,7 +299,8 @@ fn read(name: &str, mut fields: Fields<'_, '_>, given: &Given) -> Option<Scenari
     });
     let own_clients = fields.value("clients", 8, values::number(1, CLIENTS_MAX));
     let clients = given.clients.unwrap_or(own_clients);
-    // If a user shortens the run, faults may fall outside of it. The verdict lists them.
+    // Validate faults against the longer of both durations. If the user shortens the run, some
+    // faults may fall outside it, and the verdict lists them as untested.
     let longest = duration
         .iter()
         .map(|(own, _)| *own)
@@ -385,7 +392,7 @@ fn read_random(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<Random> {
     })
 }
 
-/// Flattens a table of settings to names as `--set` takes them.
+/// Flattens a nested table of settings into dotted names, as `--set` takes them.
 fn flatten(
     source: &Rc<Source<'_>>,
     prefix: &str,
@@ -424,8 +431,8 @@ fn flatten(
     }
 }
 
-/// The mistake of a single setting. Mistakes that depend on several settings are found when all settings are
-/// known.
+/// Returns the error of a single setting, if its name is unknown or its value is malformed. Errors
+/// that involve several settings are found later, when all settings are known.
 fn setting_mistake(setting: &str, value: &str) -> Option<SettingsError> {
     let builder = Redlock::builder()
         .nodes(["redis://127.0.0.1"])
@@ -441,7 +448,8 @@ fn setting_mistake(setting: &str, value: &str) -> Option<SettingsError> {
     reasons.find(is_its_own).cloned()
 }
 
-/// When the faults of a run end. Afterwards clients have to acquire locks again.
+/// Returns when the fault phase of a run of this duration ends. After that, clients have to acquire
+/// locks again.
 pub(crate) fn faults_end(duration: Duration) -> Duration {
     duration.saturating_sub(CALM_MAX.min(duration / CALM_PART))
 }

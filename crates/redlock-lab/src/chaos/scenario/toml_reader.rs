@@ -1,5 +1,5 @@
-//! A scenario file in TOML. Each value knows its line and column. Mistakes are collected, so that all are
-//! reported at once.
+//! A reader for the TOML tables of a scenario file. It tracks the line and column of each value,
+//! and collects errors so that all of them can be reported at once.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -9,14 +9,15 @@ use std::rc::Rc;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
-/// The longest word that is compared with known words, because the comparison takes quadratic time.
+/// The maximum length of a word for which a spelling suggestion is computed. The comparison takes
+/// quadratic time.
 const COMPARED_BYTES_MAX: usize = 64;
 
-/// A position in a file.
+/// A position in a file: the file's name, a line and a column.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Spot {
     file: String,
-    /// Counted from 1, as is the column, which counts characters.
+    /// The line number. Lines and columns are counted from 1, and columns count characters.
     line: usize,
     column: usize,
 }
@@ -27,7 +28,7 @@ impl fmt::Display for Spot {
     }
 }
 
-/// One mistake and its position.
+/// An error in a scenario file, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Mistake {
     pub(super) spot: Spot,
@@ -40,7 +41,7 @@ impl fmt::Display for Mistake {
     }
 }
 
-/// A named file, with the mistakes found in it.
+/// The name and text of a scenario file, and the errors found in it so far.
 #[derive(Debug)]
 pub(super) struct Source<'a> {
     file: &'a str,
@@ -74,7 +75,7 @@ impl<'a> Source<'a> {
         });
     }
 
-    /// All mistakes, in the order of the file.
+    /// Takes all recorded errors, sorted by position.
     pub(super) fn mistakes(&self) -> Vec<Mistake> {
         let mut mistakes = self.mistakes.take();
         mistakes.sort();
@@ -82,15 +83,15 @@ impl<'a> Source<'a> {
     }
 }
 
-/// The fields of a table that have not been taken yet.
+/// A reader for one TOML table. It tracks the fields that have not been consumed yet.
 pub(super) struct Fields<'a, 'v> {
     pub(super) source: Rc<Source<'a>>,
-    /// The table's own position.
+    /// The position of the table itself.
     pub(super) spot: Spot,
-    /// The table's name with a dot; empty for the top level.
+    /// The table's name followed by a dot, for error messages. Empty for the top level.
     prefix: &'static str,
     left: Vec<(&'v str, Spot, &'v Spanned<DeValue<'v>>)>,
-    /// The names that were asked for.
+    /// The field names that the parser has requested so far, for spelling suggestions.
     known: Vec<&'static str>,
 }
 
@@ -115,15 +116,15 @@ impl<'a, 'v> Fields<'a, 'v> {
         }
     }
 
-    /// Takes a field without interpreting its value.
+    /// Consumes a field and returns its unparsed value.
     pub(super) fn take(&mut self, name: &'static str) -> Option<&'v Spanned<DeValue<'v>>> {
         self.known.push(name);
         let at = self.left.iter().position(|(field, ..)| *field == name)?;
         Some(self.left.swap_remove(at).2)
     }
 
-    /// Takes a field and returns its value and position; `None` if the field is absent. A wrong value is
-    /// reported as a mistake and also gives `None`.
+    /// Consumes and parses a field, and returns its value and position. Returns `None` if the field
+    /// is absent or invalid. An invalid value is also recorded as an error.
     pub(super) fn optional<T>(
         &mut self,
         name: &'static str,
@@ -145,7 +146,7 @@ impl<'a, 'v> Fields<'a, 'v> {
         }
     }
 
-    /// Takes a field as [`optional`](Self::optional) does, and returns its value or the default.
+    /// Consumes a field like [`optional`](Self::optional), and returns its value or `default`.
     pub(super) fn value<T>(
         &mut self,
         name: &'static str,
@@ -156,7 +157,8 @@ impl<'a, 'v> Fields<'a, 'v> {
             .map_or(default, |(value, _)| value)
     }
 
-    /// Takes a field as [`optional`](Self::optional) does, but reports a missing field as a mistake.
+    /// Consumes a field like [`optional`](Self::optional), but records an error if the field is
+    /// absent.
     pub(super) fn required<T>(
         &mut self,
         name: &'static str,
@@ -169,7 +171,7 @@ impl<'a, 'v> Fields<'a, 'v> {
         self.optional(name, read)
     }
 
-    /// Takes a field as [`required`](Self::required) does, and puts its value into its place.
+    /// Consumes a field like [`required`](Self::required), and stores its value in `place`.
     pub(super) fn fill<T>(
         &mut self,
         name: &'static str,
@@ -182,7 +184,7 @@ impl<'a, 'v> Fields<'a, 'v> {
         }
     }
 
-    /// Takes a field that is a table.
+    /// Consumes a field that must be a table, and returns a reader for that table.
     pub(super) fn table(
         &mut self,
         name: &'static str,
@@ -201,7 +203,7 @@ impl<'a, 'v> Fields<'a, 'v> {
         Some(Fields::new(&self.source, prefix, &value.span(), table))
     }
 
-    /// Takes the tables of `[[name]]`.
+    /// Consumes the array of tables `[[name]]`, and returns a reader for each table.
     pub(super) fn tables(
         &mut self,
         name: &'static str,
@@ -228,18 +230,18 @@ impl<'a, 'v> Fields<'a, 'v> {
             .collect()
     }
 
-    /// Reports a mistake of the table as a whole.
+    /// Records an error at the position of the table itself.
     pub(super) fn note(&self, text: impl fmt::Display) {
         self.source.note(self.spot.clone(), text);
     }
 
-    /// Reports every field that is left as a mistake: nobody has asked for it.
+    /// Records an error for each unknown field, that is, each field that was not consumed.
     pub(super) fn finish(self) {
         self.finish_with(&[], |_| None);
     }
 
-    /// As [`finish`](Self::finish), where more fields are known. `why` returns the reason why such a field does
-    /// not belong here.
+    /// Like [`finish`](Self::finish), but also treats the names in `more` as known. For a leftover
+    /// field with a known name, `why` returns the error message, or `None` to accept the field.
     pub(super) fn finish_with(
         mut self,
         more: &[&'static str],
@@ -266,7 +268,7 @@ fn table_of<'v>(item: &'v Spanned<DeValue<'v>>) -> Option<(Bytes<usize>, &'v DeT
     Some((item.span(), item.get_ref().as_table()?))
 }
 
-/// A value as messages quote it.
+/// Formats a TOML value for an error message.
 pub(super) fn shown(value: &DeValue<'_>) -> String {
     match value {
         DeValue::String(text) => format!("{text:?}"),
@@ -284,8 +286,8 @@ fn list(items: &DeArray<'_>) -> String {
     format!("[{}]", items.join(", "))
 }
 
-/// The known word that was probably meant, as the end of a sentence. At most a third of the word's letters
-/// may be wrong.
+/// Returns "; did you mean ...?" with the known word closest to `word`, or an empty string if none
+/// is close. The edit distance may be at most a third of the known word's length.
 pub(super) fn suggestion<'k>(word: &str, known: impl Iterator<Item = &'k str>) -> String {
     if word.len() > COMPARED_BYTES_MAX {
         return String::new();

@@ -1,4 +1,5 @@
-//! Types of values: durations (written as in the settings), numbers and words.
+//! Parsers for the values in a scenario file: durations (written as in the settings), numbers and
+//! keywords.
 
 use std::time::Duration;
 
@@ -7,13 +8,14 @@ use toml::de::DeValue;
 use super::toml_reader::suggestion;
 use redlock_testing::support::Random;
 
-/// Faults in a closer sequence than this would be one fault.
+/// The minimum interval between two faults. Faults in quicker succession would act as one.
 const SHORTEST: Duration = Duration::from_millis(10);
 
-/// The shortest TTL that the lock takes.
+/// The shortest TTL that the library accepts.
 const TTL_MIN: Duration = Duration::from_millis(10);
 
-/// `"2s"`, or `["1s", "3s"]` for a random value in between.
+/// A range from which a duration is drawn. Written as `"2s"` for a fixed duration, or as `["1s",
+/// "3s"]` for a random one in between.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Range {
     low: Duration,
@@ -54,7 +56,7 @@ pub(super) fn range(value: &DeValue<'_>) -> Result<Range, String> {
     Ok(Range { low, high })
 }
 
-/// Reads a range of pauses between two faults.
+/// Parses the range of intervals between two faults.
 pub(super) fn interval(value: &DeValue<'_>) -> Result<Range, String> {
     let range = range(value)?;
     if range.low < SHORTEST {
@@ -71,7 +73,7 @@ pub(super) fn duration(value: &DeValue<'_>) -> Result<Duration, String> {
         .ok_or_else(expected)
 }
 
-/// Reads the TTL of a lease.
+/// Parses the TTL of a lease.
 pub(super) fn ttl(value: &DeValue<'_>) -> Result<Duration, String> {
     let ttl = duration(value)?;
     if ttl < TTL_MIN {
@@ -88,7 +90,7 @@ pub(super) fn text(value: &DeValue<'_>) -> Result<String, String> {
         .ok_or_else(|| "must be a text".to_owned())
 }
 
-/// Reads a whole number within bounds.
+/// Returns a parser for an integer from `least` to `most`.
 pub(super) fn number<T>(least: T, most: T) -> impl Fn(&DeValue<'_>) -> Result<T, String>
 where
     T: Copy + PartialOrd + std::fmt::Display + TryFrom<i64>,
@@ -104,7 +106,7 @@ where
     }
 }
 
-/// Reads one of several words.
+/// Returns a parser that accepts one of the keywords in `words`, and yields its associated value.
 pub(super) fn one_of<T: Clone>(
     words: &'static [(&'static str, T)],
 ) -> impl Fn(&DeValue<'_>) -> Result<T, String> {
