@@ -1,4 +1,5 @@
-//! A batch: a short measurement of one side with one number of tasks on one cluster.
+//! A batch: one short measurement of one side (a lock implementation), with a fixed number of tasks
+//! on one set of nodes.
 
 use std::time::{Duration, Instant};
 
@@ -6,27 +7,27 @@ use redlock_bench::sides::Locker;
 use redlock_bench::{Error, cpu_time};
 use redlock_console::output::percentile;
 
-/// First cycles of each task, which are not counted because the batch before was another side's and left its
-/// caches.
+/// The number of initial cycles of each task that are excluded from the latencies. The previous
+/// batch measured another side, so the caches are cold.
 const WARM_UP: usize = 3;
 
-/// The figures of a batch.
+/// The measurements of one batch.
 #[derive(Clone, Copy)]
 pub(crate) struct Sample {
     pub(crate) p50: Duration,
     pub(crate) p99: Duration,
     pub(crate) cycles_per_second: f64,
-    /// CPU time of this process for each cycle.
+    /// The CPU time of this process per cycle.
     pub(crate) cpu: Duration,
     pub(crate) cycles: usize,
-    /// Cycles that ended with an error.
+    /// The number of cycles that ended with an error.
     pub(crate) failed: usize,
     /// How long the batch took.
     pub(crate) took: Duration,
 }
 
-/// Runs cycles for a time: a task for each name, which nobody else locks. Every task runs on the runtime's workers, as
-/// in a service, and does at least one cycle.
+/// Runs lock-and-release cycles for `length`, with one task per name, so the locks are uncontended.
+/// As in a service, the tasks are spawned on the runtime. Each task completes at least one cycle.
 pub(crate) async fn run(
     side: Locker,
     names: Vec<String>,
@@ -65,14 +66,14 @@ pub(crate) async fn run(
     })
 }
 
-/// What one task did, or all together.
+/// The results of one task of a batch, or the sum over all tasks.
 #[derive(Default)]
 struct Done {
-    /// How long each cycle took, without the warm-up.
+    /// The duration of each cycle after the warm-up.
     counted: Vec<Duration>,
     warm: usize,
     failed: usize,
-    /// Why one of them failed.
+    /// The error of one failed cycle, as an example.
     error: Option<Error>,
 }
 
@@ -85,7 +86,8 @@ async fn cycles(side: &Locker, name: &str, end: Instant) -> Done {
             done.error = Some(error);
         }
         let now = Instant::now();
-        // The first cycle of a slow side may be its only one, and then counts.
+        // A slow side may complete only one cycle. That cycle is measured, and not treated as
+        // warm-up.
         if done.warm < WARM_UP && now < end {
             done.warm += 1;
         } else {

@@ -1,5 +1,5 @@
-//! What the programs of this package share: the sides that are compared, and what processes and servers say of
-//! themselves.
+//! Code shared by the benchmark programs: the lock implementations that are compared ("sides"),
+//! performance targets, and resource statistics of this process and of the servers.
 
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 
@@ -12,17 +12,18 @@ use std::time::Duration;
 use redlock_quorum::testing::Nodes;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Any error; the programs only print it.
+/// A boxed error of any type. The benchmark programs only print errors.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// CPU time of all threads of this process, user and system.
+/// Returns the CPU time of all threads of this process, user plus system.
 #[must_use]
 pub fn cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// A memory figure in this process's `/proc` status, as `VmRSS`, in bytes; 0 where the system has none.
+/// Returns a memory field of `/proc/self/status`, such as `VmRSS`, in bytes. Returns 0 if the
+/// system does not provide the field.
 #[must_use]
 pub fn memory(figure: &str) -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -31,11 +32,11 @@ pub fn memory(figure: &str) -> usize {
     1024 * kilobytes.unwrap_or(0)
 }
 
-/// How often each node has executed these commands together, also in scripts.
+/// Returns for each node the total number of calls of `commands`, including calls from scripts.
 ///
 /// # Errors
 ///
-/// Why a node does not answer.
+/// Fails if a node does not reply.
 pub fn calls(nodes: &dyn Nodes, commands: &[&str]) -> Result<Vec<u64>, Error> {
     let mut of_nodes = Vec::new();
     for node in 0..nodes.count() {
@@ -53,11 +54,11 @@ pub fn calls(nodes: &dyn Nodes, commands: &[&str]) -> Result<Vec<u64>, Error> {
     Ok(of_nodes)
 }
 
-/// How long each node has used the processor.
+/// Returns the CPU time that each node has used, in microseconds.
 ///
 /// # Errors
 ///
-/// Why a node does not answer.
+/// Fails if a node does not reply.
 pub fn busy_micros(nodes: &dyn Nodes) -> Result<Vec<f64>, Error> {
     let mut busy = Vec::new();
     for node in 0..nodes.count() {
@@ -74,19 +75,19 @@ pub fn busy_micros(nodes: &dyn Nodes) -> Result<Vec<f64>, Error> {
     Ok(busy)
 }
 
-/// What a measured figure has to meet.
+/// A limit that a measured value has to meet.
 #[derive(Clone, Copy, Debug)]
 pub enum Bound {
-    /// This or more.
+    /// The value must be greater than or equal to the limit.
     AtLeast(f64),
-    /// This or less.
+    /// The value must be less than or equal to the limit.
     AtMost(f64),
-    /// Less than this.
+    /// The value must be less than the limit.
     Below(f64),
 }
 
 impl Bound {
-    /// Whether a figure meets it.
+    /// Whether `figure` meets this bound.
     #[must_use]
     pub fn is_met(self, figure: f64) -> bool {
         match self {
@@ -98,7 +99,7 @@ impl Bound {
 }
 
 impl Display for Bound {
-    /// With as many digits as the formatter is told.
+    /// Formats the bound, using the formatter's precision for the number.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (words, bound) = match self {
             Self::AtLeast(bound) => ("at least ", bound),

@@ -1,5 +1,5 @@
-//! Compares redlock-quorum with the bare exchange on redis-rs (the floor) and with other crates; see
-//! README.md.
+//! The main benchmark: compares redlock-quorum with a minimal implementation on redis-rs (the
+//! "floor") and with other crates. See README.md.
 
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 
@@ -98,7 +98,7 @@ async fn measure(options: &Options, runtimes: &Runtimes) -> Result<ExitCode, Err
     Ok(ExitCode::from(u8::from(is_missed)))
 }
 
-/// Writes the report, its plots and the same figures as JSON. Returns the report.
+/// Writes RESULTS.md, its plots and results.json. Returns the Markdown text.
 fn write(
     options: &Options,
     runtimes: &Runtimes,
@@ -153,7 +153,7 @@ fn write(
     Ok(text)
 }
 
-/// What `make counts` has recorded: figures by their names, for each side.
+/// The counts that `make counts` has recorded, by side and then by name.
 type Counts = BTreeMap<String, BTreeMap<String, f64>>;
 
 fn counts_table(counts: &Counts) -> String {
@@ -183,7 +183,7 @@ fn progress(section: &Section, round: usize, left: Duration) {
     }
 }
 
-/// Cores, processor and kernel.
+/// Describes the machine: its number of cores, its processor and its kernel.
 fn machine() -> Result<String, Error> {
     let cores = std::thread::available_parallelism()?;
     let processor = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();

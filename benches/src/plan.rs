@@ -1,9 +1,10 @@
-//! What is measured, and in which order.
+//! The benchmark plan: what is measured, and in which order.
 //!
-//! A section compares sides under some conditions. A round of a section runs one batch for each condition and
-//! side, in random order, but with the sides of one condition next to each other. Noise of the machine
-//! therefore hits all sides alike, and each round gives a ratio of neighbours. Figures are medians over
-//! rounds.
+//! A *section* compares several *sides* (lock implementations) under several conditions. Each
+//! *round* of a section runs one batch for each condition and side. The order is random, but the
+//! sides of one condition run back to back. Machine noise therefore affects all sides alike, and
+//! each round yields a ratio between neighbouring batches. The reported figures are medians over
+//! the rounds.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -15,34 +16,37 @@ use redlock_quorum::testing::support::Random;
 use crate::batch::Sample;
 use crate::testbed::{Bed, Runtimes};
 
-/// Length of one batch, some hundred cycles of one task. Batches are short, so that neighbours see the same
-/// noise.
+/// The duration of one batch: a few hundred cycles of one task. Batches are short so that
+/// neighbouring batches see the same noise.
 const BATCH: Duration = Duration::from_millis(100);
-/// The least length of a batch in round trips, over a slow link.
+/// The minimum duration of a batch over a slow link, in round trips.
 const ROUND_TRIPS_MIN: u32 = 12;
-/// Pause between batches, in which late answers to the last batch arrive.
+/// The pause between batches, in which late replies to the previous batch arrive.
 const BREATHER: Duration = Duration::from_millis(3);
-/// A batch that takes so many times its length is slow: rslock takes a second for each cycle while a node
-/// hangs.
+/// A batch counts as slow if it takes more than this multiple of its planned duration. For example,
+/// rslock takes a second per cycle while a node hangs.
 const SLOW: u32 = 8;
-/// Number of batches that a slow cell gets.
+/// The number of slow batches after which a cell is skipped in further rounds.
 const SLOW_BATCHES: usize = 3;
-/// Number of batches in the first moments of a fault. All together take less time than this library takes to
-/// stop sending to a node that hangs.
+/// The number of batches measured right after a fault starts. Together they take less time than
+/// this library needs to stop sending to a hung node.
 const ONSET_BATCHES: usize = 8;
-/// Longest time until this library must have stopped sending to nodes that hang.
+/// The time within which this library must stop sending to hung nodes.
 const GIVE_UP_LIMIT: Duration = Duration::from_secs(10);
-/// Time after the last batch within which all releases have run, far below any TTL.
+/// The time after the last batch within which all releases have completed, far shorter than any
+/// TTL.
 const SETTLED_WITHIN: Duration = Duration::from_millis(300);
-/// Tasks, at most, of the crate `redlock`, because each takes a thread and ten connections.
+/// The maximum number of tasks for the `redlock` crate, which needs a thread and ten connections
+/// per task.
 const REDLOCK_TASKS_MAX: usize = 64;
 
-/// Everything under which sides are compared. Results are in this order.
+/// The parameters under which sides are compared. Results are sorted by these fields, in this
+/// order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Condition {
     pub(crate) runtime: Runtime,
     pub(crate) nodes: usize,
-    /// The round trip of the links; zero for this machine's own network.
+    /// The round-trip time of the simulated links, or zero for direct loopback connections.
     pub(crate) round_trip: Duration,
     pub(crate) fault: Fault,
     pub(crate) tasks: usize,
@@ -54,10 +58,10 @@ pub(crate) enum Runtime {
     CurrentThread,
 }
 
-/// The state of the last nodes.
+/// The fault of a condition. It affects the last nodes in the list.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Fault {
-    /// How many are broken.
+    /// The number of faulty nodes.
     pub(crate) nodes: usize,
     pub(crate) kind: Broken,
     pub(crate) since: Since,
@@ -65,21 +69,21 @@ pub(crate) struct Fault {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Broken {
-    /// Killed: connections are refused.
+    /// The node is killed, so connections are refused.
     Dead,
-    /// Stopped by a signal: connections stay, nothing is answered.
+    /// The node is stopped by a signal, so connections stay open but get no replies.
     Hung,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Since {
-    /// The clients have noticed.
+    /// The steady state, after the clients have detected the fault.
     Long,
-    /// The first moments.
+    /// The first moments, before the clients have detected the fault.
     Onset,
 }
 
-/// The plain condition, from which others differ.
+/// The baseline condition, from which the other conditions are derived.
 pub(crate) const PLAIN: Condition = Condition {
     runtime: Runtime::MultiThread,
     nodes: 5,
@@ -92,7 +96,7 @@ pub(crate) const PLAIN: Condition = Condition {
     tasks: 64,
 };
 
-/// One side under one condition.
+/// A combination of one side and one condition, which becomes one row of the results.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Cell {
     pub(crate) condition: Condition,
@@ -100,13 +104,13 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
-    /// Another side under the same condition.
+    /// Returns the cell for another side under the same condition.
     pub(crate) fn of(self, side: Side) -> Self {
         Self { side, ..self }
     }
 }
 
-/// One batch.
+/// The result of one batch, with the section, round and cell that it belongs to.
 pub(crate) struct Record {
     pub(crate) section: &'static str,
     pub(crate) round: usize,
@@ -209,7 +213,8 @@ pub(crate) fn sections() -> Vec<Section> {
 }
 
 impl Section {
-    /// Measures rounds until the time is over, but at least one. Calls `progress` before each.
+    /// Measures rounds until `length` has elapsed, and at least one round. Calls `progress` before
+    /// each round.
     pub(crate) async fn measure(
         &self,
         runtimes: &Runtimes,
@@ -257,7 +262,7 @@ impl Section {
     }
 }
 
-/// The measurement of a section.
+/// The state of a section's measurement: its testbeds and the results so far.
 struct Plan<'a> {
     section: &'a Section,
     beds: Vec<Bed>,
@@ -265,7 +270,8 @@ struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    /// Starts all nodes that the section needs, and lets each side lock once, because rslock connects then.
+    /// Starts all nodes that the section needs, and warms up each side, because rslock connects
+    /// only on its first lock.
     async fn start(&mut self, runtimes: &Runtimes) -> Result<(), Error> {
         let section = self.section;
         for condition in &section.conditions {
@@ -289,8 +295,8 @@ impl Plan<'_> {
         self.beds.iter_mut().find(|bed| bed.condition == nodes)
     }
 
-    /// Measures the first moments of a fault, while this library still sends to the broken nodes. Then waits
-    /// until the library has stopped sending to them.
+    /// Injects a testbed's fault and measures its first moments, while this library still sends to
+    /// the faulty nodes. Then waits until the library has stopped sending to them.
     async fn onset(&mut self, bed: usize, random: &mut Random) -> Result<(), Error> {
         let mut fault = self.beds[bed].condition.fault;
         if fault.nodes == 0 {
@@ -344,7 +350,8 @@ impl Plan<'_> {
 }
 
 impl Condition {
-    /// The condition of the nodes alone.
+    /// Returns this condition with the client-side parameters reset. Conditions with the same
+    /// result share a testbed.
     fn of_nodes(&self) -> Self {
         let mut fault = self.fault;
         fault.since = Since::Long;
@@ -356,7 +363,7 @@ impl Condition {
         }
     }
 
-    /// The length of a batch.
+    /// Returns the duration of one batch under this condition.
     fn batch(&self) -> Duration {
         BATCH.max(self.round_trip * ROUND_TRIPS_MIN)
     }

@@ -1,4 +1,4 @@
-//! Line charts as SVG.
+//! SVG line charts of the benchmark results.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +10,12 @@ use crate::report::Row;
 
 const WIDTH: f64 = 720.0;
 const HEIGHT: f64 = 360.0;
-/// Left of the chart, above it, right of it (for the names of the lines), and below it.
+/// The margins of a chart: left, top, right (for the legend) and bottom.
 const MARGINS: [f64; 4] = [70.0, 40.0, 170.0, 50.0];
 
-/// A chart of some rows of a section, with a line for each side.
+/// A chart of selected rows of a section, with one line per side.
 pub(crate) struct Chart {
-    /// The name of its file, without the ending.
+    /// The chart's file name, without the extension.
     pub(crate) name: &'static str,
     title: &'static str,
     pub(crate) section: &'static str,
@@ -60,7 +60,8 @@ pub(crate) const CHARTS: [Chart; 4] = [
 ];
 
 impl Chart {
-    /// Draws the rows of the section. The values of `x` are equally far apart.
+    /// Draws the chart from the rows of its section, and returns the SVG. The distinct `x` values
+    /// are spaced evenly.
     pub(crate) fn draw(&self, rows: &[Row]) -> String {
         let mut ticks = BTreeSet::new();
         let mut lines: BTreeMap<Side, Vec<(usize, f64)>> = BTreeMap::new();
@@ -110,7 +111,8 @@ impl Chart {
     }
 }
 
-/// The same in every chart, and told apart by those who are colour-blind.
+/// Returns the colour of a side. The colours are the same in every chart, and distinguishable for
+/// colour-blind readers.
 fn colour(side: Side) -> &'static str {
     if side == Side::Ours {
         "#0072b2"
@@ -125,7 +127,8 @@ fn colour(side: Side) -> &'static str {
     }
 }
 
-/// The next of 1, 2, 4, 8, 10, 20, … from `value` on: its quarters are short numbers.
+/// Rounds `value` up to the next of 1, 2, 4, 8, 10, 20, … for the top of an axis, so that the ticks
+/// at its quarters are short numbers.
 fn nice(value: f64) -> f64 {
     let decade = 10_f64.powf(value.log10().floor());
     let steps = [1.0, 2.0, 4.0, 8.0, 10.0].map(|step| step * decade);

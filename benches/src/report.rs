@@ -1,4 +1,5 @@
-//! Turns records into rows, and these into Markdown and JSON.
+//! The result tables: aggregates batch records into rows, and formats the rows as Markdown and
+//! JSON.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 use crate::batch::Sample;
 use crate::plan::{Cell, Record};
 
-/// Medians over the batches of one condition and side.
+/// One row of results: the medians over all batches of one condition and side.
 pub(crate) struct Row {
     pub(crate) cell: Cell,
     batches: usize,
@@ -18,7 +19,8 @@ pub(crate) struct Row {
     p50: f64,
     p99: f64,
     pub(crate) rate: f64,
-    /// None where the proxies of slow links run in this process.
+    /// The CPU time per cycle, in seconds. `None` with slow links, because their proxies run in
+    /// this process and distort the figure.
     pub(crate) cpu: Option<f64>,
     pub(crate) p50_to_floor: Option<f64>,
     rate_to_floor: Option<f64>,
@@ -39,7 +41,8 @@ pub(crate) fn of_section<'a>(records: &'a [Record], section: &str) -> Vec<&'a Re
         .collect()
 }
 
-/// The rows of one section; none if it was not measured.
+/// Aggregates the records of one section into rows. The result is empty if the section was not
+/// measured.
 pub(crate) fn rows(records: &[&Record]) -> Vec<Row> {
     let cells: BTreeSet<Cell> = records.iter().map(|record| record.cell).collect();
     cells
@@ -77,7 +80,8 @@ fn row(records: &[&Record], cell: Cell) -> Option<Row> {
     })
 }
 
-/// The median of the ratios of two cells of one section, taken round by round.
+/// Returns the median ratio of `figure` between two cells of one section, pairing their batches
+/// round by round.
 pub(crate) fn paired(records: &[&Record], figure: Figure, cell: Cell, other: Cell) -> Option<f64> {
     let mut ratios = Vec::new();
     for record in records.iter().filter(|record| record.cell == cell) {
@@ -150,7 +154,7 @@ impl Row {
     }
 }
 
-/// A Markdown table, padded for those who read it as text.
+/// Formats a Markdown table, padded so that it is also readable as plain text.
 pub(crate) fn table(head: &[&str], mut rows: Vec<Vec<String>>) -> String {
     rows.insert(0, head.iter().map(ToString::to_string).collect());
     let widths: Vec<usize> = (0..head.len())

@@ -1,4 +1,6 @@
-//! The sides that are compared. A cycle is a lock and its release. Each side but [`Side::Redlock`] has one
+//! The lock implementations and configurations that are compared, called *sides*.
+//!
+//! A *cycle* acquires a lock and releases it. Every side except [`Side::Redlock`] has one
 //! connection per node.
 
 use std::fmt;
@@ -17,10 +19,10 @@ use rslock::LockManager;
 
 use crate::Error;
 
-/// Time to live of every lock, long against all measured times, so that nothing expires.
+/// The TTL of every lock, far longer than any measured time, so that nothing expires.
 const TTL: Duration = Duration::from_secs(10);
 
-/// The permits of each semaphore.
+/// The number of permits of each semaphore.
 const PERMITS: usize = 5;
 
 /// What is compared. All before the floor are this library, and differ from its defaults in one thing.
@@ -53,17 +55,17 @@ pub enum Side {
 }
 
 impl Side {
-    /// Whether this is the library of this repository.
+    /// Whether this side is a configuration of redlock-quorum.
     #[must_use]
     pub fn is_ours(self) -> bool {
         self < Self::Floor
     }
 
-    /// Connects to the nodes. `builder` is for this library.
+    /// Connects this side to the nodes. Only the redlock-quorum sides use `builder`.
     ///
     /// # Errors
     ///
-    /// Why a node cannot be used.
+    /// Fails if a node cannot be used.
     pub async fn connect(self, urls: &[String], builder: RedlockBuilder) -> Result<Locker, Error> {
         let builder = match self {
             Self::Floor => return Ok(Locker::Floor(Floor::connect(urls).await?)),
@@ -113,25 +115,25 @@ impl fmt::Display for Side {
     }
 }
 
-/// A connected side.
+/// A connected client of one side, ready to run lock-and-release cycles.
 #[derive(Clone)]
 pub enum Locker {
-    /// This library.
+    /// A redlock-quorum client, and the side that it was configured for.
     Ours(Redlock, Side),
-    /// The bare exchange.
+    /// The minimal baseline on redis-rs.
     Floor(Floor),
-    /// The crate rslock.
+    /// A client of the `rslock` crate.
     Rslock(LockManager),
-    /// The crate redlock.
+    /// A client of the `redlock` crate.
     Redlock(Arc<redlock::RedLock>),
 }
 
 impl Locker {
-    /// Locks `name`, which nobody else wants, and releases it.
+    /// Acquires and releases the uncontended lock `name`.
     ///
     /// # Errors
     ///
-    /// Why the lock was not acquired.
+    /// Fails if the lock cannot be acquired or released.
     pub async fn cycle(&self, name: &str) -> Result<(), Error> {
         match self {
             Self::Ours(redlock, side) => ours(redlock, *side, name).await,
@@ -172,15 +174,17 @@ async fn ours(redlock: &Redlock, side: Side, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The simplest correct exchange on redis-rs alone: `SET NX PX` with a fresh token to all nodes at once,
-/// await the q-th success; compare-and-delete to all, await the q-th success. There are no time limits,
-/// deadlines, reasons or reconnects.
+/// The baseline: the simplest correct Redlock exchange on redis-rs alone.
 ///
-/// A task of its own awaits the answers that are still missing then. These futures cannot be dropped, because
-/// redis-rs does not send a queued command whose caller has gone. A release that is not sent would leave its
-/// key behind, and the floor would look faster than any correct exchange can be. One set of futures serves
-/// both steps, so that a late SET continues while the releases are awaited, and always before its own
-/// release.
+/// A cycle sends `SET NX PX` with a fresh token to all nodes at once and awaits a quorum of
+/// successes. It then does the same with a compare-and-delete. There are no timeouts, deadlines,
+/// error reasons or reconnects.
+///
+/// A spawned task awaits the replies that are still outstanding after that. Their futures cannot be
+/// dropped, because redis-rs does not send a queued command whose caller has gone. An unsent
+/// release would leave its key behind, and the baseline would seem faster than any correct exchange
+/// can be. Both steps share one set of futures, so that a late `SET` makes progress while the
+/// releases are awaited, and is always sent before its own release.
 #[derive(Clone)]
 pub struct Floor {
     connections: Arc<[MultiplexedConnection]>,
@@ -194,8 +198,9 @@ impl Floor {
     /// Connects to the nodes, and loads the release script.
     async fn connect(urls: &[String]) -> Result<Self, Error> {
         let script = Script::new(Self::RELEASE);
-        // The default queue of redis-rs holds 50 commands, and would be full with 64 tasks. A SET that waits
-        // for room can then be overtaken by its own release, which leaves the key behind.
+        // The default queue of redis-rs holds 50 commands, which 64 tasks would fill. A `SET` that
+        // waits for queue capacity can be overtaken by its own release, which leaves the key
+        // behind.
         let config = AsyncConnectionConfig::new()
             .set_response_timeout(None)
             .set_pipeline_buffer_size(1 << 20);
@@ -240,7 +245,7 @@ impl Floor {
             let mut successes = 0;
             while successes < quorum {
                 let answer = answers.next().await.ok_or("the floor missed a quorum")?;
-                // A late answer to the SET is none to the release.
+                // A late reply to the `SET` must not count as a successful release.
                 successes += usize::from(answer.is_ok_and(|answer| answer == success));
             }
         }
@@ -258,14 +263,15 @@ async fn send(
     connection.send_packed_command(&command).await
 }
 
-/// A client without Nagle's delay, like this library's. redis-rs has the delay on by default.
+/// Creates a redis-rs client with Nagle's algorithm disabled, as in this library. redis-rs leaves
+/// it enabled by default.
 fn client(url: &str) -> Result<Client, Error> {
     let info = url.into_connection_info()?;
     let settings = TcpSettings::default().set_nodelay(true);
     Ok(Client::open(info.set_tcp_settings(settings))?)
 }
 
-/// A token about as long as this library's, which contains the owner.
+/// Returns a random token about as long as this library's tokens, which include an owner label.
 fn token() -> Result<String, Error> {
     let mut bytes = [0; 16];
     SysRng.try_fill_bytes(&mut bytes)?;

@@ -1,4 +1,5 @@
-//! The bars: ratios, each with the bound that it has to meet.
+//! The performance targets ("bars" in the report): measured ratios, each with a bound that it has
+//! to meet.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::report::{CPU, Figure, P50, P99, RATE, of_section, paired};
 
 pub(crate) struct Bar {
     name: String,
-    /// None if the section was not measured.
+    /// The measured ratio, or `None` if its section was not measured.
     ratio: Option<f64>,
     bound: Bound,
 }

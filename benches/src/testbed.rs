@@ -1,4 +1,4 @@
-//! The nodes of one condition, and the connections of all sides to them.
+//! The testbed: the nodes for one condition, and the connections of all sides to these nodes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,8 +13,8 @@ use tokio::runtime::{Builder, Handle};
 use crate::batch::{self, Sample};
 use crate::plan::{Broken, Cell, Condition, Runtime};
 
-/// The handles of both runtimes of tokio: the multi-thread one is the program's own, the other has a thread of its
-/// own.
+/// Handles to the two tokio runtimes under test. The multi-thread runtime is the program's main
+/// runtime. The current-thread runtime runs on a separate thread.
 #[derive(Clone)]
 pub(crate) struct Runtimes {
     multi: Handle,
@@ -22,7 +22,7 @@ pub(crate) struct Runtimes {
 }
 
 impl Runtimes {
-    /// Must be called within the multi-thread runtime.
+    /// Starts the current-thread runtime. Must be called from within the multi-thread runtime.
     pub(crate) fn start() -> Result<Self, Error> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let current = runtime.handle().clone();
@@ -41,7 +41,8 @@ impl Runtimes {
     }
 }
 
-/// One set of nodes, and the connections to it: one for each runtime and side that a section needs.
+/// A testbed: one set of nodes, with a connected client for each runtime and side that a section
+/// uses.
 pub(crate) struct Bed {
     nodes: Linked<LocalCluster>,
     pub(crate) condition: Condition,
@@ -50,7 +51,7 @@ pub(crate) struct Bed {
 }
 
 impl Bed {
-    /// Starts the nodes of a condition. The fault comes later.
+    /// Starts the nodes for a condition. The condition's fault is applied later, by `break_nodes`.
     pub(crate) fn start(condition: Condition, runtimes: &Runtimes) -> Result<Self, Error> {
         let cluster = LocalCluster::builder()
             .nodes(condition.nodes)
@@ -72,7 +73,8 @@ impl Bed {
         })
     }
 
-    /// Runs a batch with distinct names of equal length. The first of a side connects it.
+    /// Runs one batch, in which the tasks lock distinct names of equal length. A side is connected
+    /// on its first batch.
     pub(crate) async fn run(&mut self, cell: Cell, length: Duration) -> Result<Sample, Error> {
         let Cell { condition, side } = cell;
         let runtime = self.runtimes.of(condition.runtime);
@@ -96,7 +98,7 @@ impl Bed {
         runtime.spawn(batch).await?
     }
 
-    /// Makes the fault happen, to the last nodes.
+    /// Applies the condition's fault to the last nodes of the testbed.
     pub(crate) fn break_nodes(&self) -> Result<(), Error> {
         for node in self.broken() {
             match self.condition.fault.kind {
@@ -107,7 +109,7 @@ impl Bed {
         Ok(())
     }
 
-    /// Whether every client of this library has stopped sending to the broken nodes.
+    /// Whether every redlock-quorum client has stopped sending to the faulty nodes.
     pub(crate) fn has_given_up(&self) -> bool {
         let has_given_up = |locker: &Locker| match locker {
             Locker::Ours(redlock, _) => {
@@ -124,7 +126,8 @@ impl Bed {
         nodes - self.condition.fault.nodes..nodes
     }
 
-    /// Checks that no key is left on any node: a side that leaves keys behind has an unfair advantage.
+    /// Checks that no key remains on any node. A side that leaves keys behind would have an unfair
+    /// advantage.
     pub(crate) fn check_empty(&self) -> Result<(), Error> {
         for node in 0..self.condition.nodes {
             let keys = self.cluster().keys(node)?;
@@ -135,7 +138,7 @@ impl Bed {
         Ok(())
     }
 
-    /// Name and version of the servers.
+    /// Returns the product name and version of the servers.
     pub(crate) fn server(&self) -> Result<String, Error> {
         let reply = self.cluster().command(0, &["INFO", "server"])?;
         let info = reply.text().unwrap_or_default();

@@ -1,15 +1,17 @@
-//! Counts instructions and allocations of the client for each cycle of lock and release, on five local
+//! Counts the client's instructions and allocations per lock-and-release cycle, on five local
 //! masters.
 //!
-//! `make counts` compares the counts with those in `counts.json`, and exits with 1 when one is more than 5 %
-//! higher. `make counts ARGS=--record` writes that file anew. Allocations hardly depend on the machine and on
-//! its load. Instructions do, by some 5 %, because the system's library copies and allocates by other code on
-//! other processors; so those of a side are compared as a share of the floor's in the same run.
+//! `make counts` compares the counts with those in `counts.json`, and exits with 1 if any is more
+//! than 5 % higher. `make counts ARGS=--record` rewrites that file. Allocations hardly depend on
+//! the machine or its load. Instructions vary by about 5 %, because the C library uses different
+//! code for copying and allocating on different processors. The instructions of each side (lock
+//! variant) are therefore compared relative to those of the floor, the minimal redis-rs baseline,
+//! in the same run.
 //!
-//! The program runs itself as the client, with one task on a current-thread runtime. A counting allocator
-//! counts allocations. Callgrind counts instructions; the servers run natively meanwhile. Callgrind's profile
-//! of each side is left in `target/counts/`, for `callgrind_annotate`. Where valgrind is not installed, no
-//! instructions are counted.
+//! The program re-executes itself as the client, with one task on a current-thread runtime. A
+//! counting allocator counts allocations. Callgrind counts instructions, while the servers run
+//! natively. Callgrind's profile of each side is left in `target/counts/`, for
+//! `callgrind_annotate`. If valgrind is not installed, instructions are not counted.
 
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 
@@ -41,27 +43,30 @@ const SIDES: [(&str, Side); 6] = [
     ("permit", Side::Permit),
     (FLOOR, Side::Floor),
 ];
-/// Time limits that outlast a slow machine and valgrind, below half of the TTL.
+/// The connect timeout and node timeout: long enough for valgrind on a slow machine, and less than
+/// half of the TTL.
 const PATIENCE: Duration = Duration::from_secs(4);
 const INSTRUCTIONS: &str = "instructions";
-/// Cycles that are not counted. They fill the client's buffers.
+/// The number of uncounted warm-up cycles, which let the client's buffers grow to their final size.
 const WARM_UP: usize = 50;
-/// Cycles that are counted. Some observations of the nodes fall among them, and cost less than 1 % of all.
+/// The number of counted cycles. A few node observations happen during these cycles, and add less
+/// than 1 % to the counts.
 const CYCLES: usize = 1000;
-/// Runs of each side. The smallest count of all runs counts, because load on the machine only adds to it.
+/// The number of runs per side. The smallest count is used, because load on the machine can only
+/// increase a count.
 const RUNS: usize = 5;
-/// How much higher than the recorded count a count may be.
+/// The maximum ratio of a measured count to the recorded count.
 const BAR: f64 = 1.05;
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/counts.json");
 const PROFILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/counts");
 
-/// The counts of one side by their names, for each cycle.
+/// The per-cycle counts of one side, by name.
 type Counts = BTreeMap<String, f64>;
 
 fn main() -> Result<ExitCode, Error> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     match &arguments[..] {
-        // The program starts itself as the client that is measured.
+        // The program re-executes itself as the client that is measured.
         [word, side, urls @ ..] if word == "client" => client(side, urls),
         [] => compare(&measure()?),
         [word] if word == "--record" => record(&measure()?),
@@ -153,7 +158,8 @@ fn client(name: &str, urls: &[String]) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Callgrind counts while this function runs. The function must keep its name and may not be inlined.
+/// Runs the counted cycles. Callgrind counts only inside this function, so the function must keep
+/// its name and must not be inlined.
 #[inline(never)]
 fn measured_cycles(runtime: &Runtime, side: &Locker) -> Result<(), Error> {
     runtime.block_on(cycles(side, CYCLES))

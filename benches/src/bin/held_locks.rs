@@ -2,16 +2,19 @@
 //!
 //! `cargo run --release -p redlock-bench --bin held_locks -- --locks 100000 --ttl 30s --seconds 60`
 //!
-//! Takes a hundredth, a tenth and all of `--locks` (1,000, 10,000 and 100,000), each number in a process of
-//! its own, to show the growth. Each process holds its locks for `--seconds` while their leases are renewed.
-//! Exits with 1 if any lock was lost. The table shows:
+//! To show how the cost scales, the program acquires a hundredth, a tenth and all of `--locks`
+//! (1,000, 10,000 and 100,000), each in a separate process. Each process holds its locks for
+//! `--seconds` while their leases are renewed. The program exits with 1 if any lock was lost. The
+//! table shows:
 //!
-//! - `renewals/s`: renewals on each node, and the number of leases in one command
-//! - `CPU`: CPU seconds of the process while it held the locks, and their share of one core
-//! - `peak`: largest resident memory of the process, also while it took the locks; `bytes each`: the growth
-//!   since before the first lock, for each lock; both need the `/proc` of Linux
-//! - `told after`: time from the deadline of a lease until `Guard::lost` reported the loss, for some other
-//!   leases that were not renewed
+//! - `renewals/s`: the renewals per second on each node, and the number of leases per command
+//! - `CPU`: the CPU seconds that the process used while it held the locks, also as a share of one
+//!   core
+//! - `peak`: the peak resident memory of the process, including the time in which it acquired the
+//!   locks (needs Linux's `/proc`)
+//! - `bytes each`: the growth of memory per lock (needs Linux's `/proc`)
+//! - `told after`: the time from a lease's deadline until `Guard::lost` reported the loss, measured
+//!   on a few extra leases that are not renewed
 
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 
@@ -25,11 +28,12 @@ use redlock_quorum::testing::{LocalCluster, RemoteNodes};
 use redlock_quorum::{Guard, Redlock};
 
 const NODES: usize = 5;
-/// Number of tasks that take the locks.
+/// The number of tasks that acquire the locks.
 const TAKERS: usize = 64;
-/// Most lost locks whose reason is shown.
+/// The maximum number of lost locks whose reason is printed.
 const LOST_SHOWN: usize = 5;
-/// Number of leases whose end is watched, one after the other.
+/// The number of leases that are left to expire, one after another, to measure how soon a loss is
+/// reported.
 const WATCHED: usize = 20;
 const WATCHED_TTL: Duration = Duration::from_millis(100);
 
@@ -50,7 +54,7 @@ struct Options {
 fn main() -> Result<ExitCode, Error> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match &arguments[..] {
-        // The program starts itself once more for each number of locks.
+        // The program re-executes itself for each number of locks.
         [word, locks, ttl, seconds, urls @ ..] if word == "hold" => {
             let holding = hold(locks.parse()?, duration(ttl)?, seconds.parse()?, urls);
             tokio::runtime::Runtime::new()?.block_on(holding)
@@ -79,7 +83,8 @@ fn compare(options: &Options) -> Result<ExitCode, Error> {
     Ok(ExitCode::from(u8::from(is_lost)))
 }
 
-/// Holds so many locks for some seconds, and prints a row of the table. Fails if a lock was lost.
+/// Holds `locks` locks for `seconds`, and prints one row of the table. Returns a failing exit code
+/// if a lock was lost.
 async fn hold(
     locks: usize,
     ttl: Duration,
@@ -93,8 +98,8 @@ async fn hold(
         .ttl(ttl)
         .connect()
         .await?;
-    // The memory of an empty client is measured after some locks, because memory that all locks share is
-    // no cost of each.
+    // Acquire and drop some locks before measuring the baseline, so that memory shared by all locks
+    // is not counted as a cost per lock.
     drop(take(&redlock, TAKERS).await?);
     let empty = memory("VmRSS");
     let started = Instant::now();
@@ -111,7 +116,8 @@ async fn hold(
     let seconds = started.elapsed().as_secs_f64();
     let leases = calls(&nodes, &["pexpire"])?.iter().sum::<u64>() - leases;
     let commands = calls(&nodes, &["evalsha"])?.iter().sum::<u64>() - commands;
-    // The watched leases are not renewed, but one command releases each.
+    // Subtract the commands that released the expiring leases, one per lease and node. They are not
+    // renewals.
     let commands = commands.saturating_sub((WATCHED * NODES) as u64).max(1);
 
     let lost: Vec<&Guard> = guards.iter().filter(|guard| !guard.is_valid()).collect();
@@ -154,7 +160,8 @@ async fn take(redlock: &Redlock, locks: usize) -> Result<Vec<Guard>, Error> {
     Ok(guards)
 }
 
-/// Times from the deadline until the loss is reported, in milliseconds, the shortest first.
+/// Lets leases expire, and returns the delay from each deadline until the loss was reported, in
+/// milliseconds and in ascending order.
 async fn watch_losses(redlock: &Redlock) -> Result<Vec<f64>, Error> {
     let mutex = redlock.mutex("watched")?.ttl(WATCHED_TTL).keep_alive(false);
     let mut late = Vec::new();

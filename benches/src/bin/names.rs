@@ -1,11 +1,17 @@
-//! Measures what is left on a node of names that are locked once.
+//! Measures the memory that a node retains for resources that are locked only once.
 //!
 //! `cargo run --release -p redlock-bench --bin names -- --names 1000000`
 //!
-//! Locks each name once, waits for the ten minutes for which nodes keep a fencing token, and then for as long as the
-//! locks took. Meanwhile it locks a few names again and again, unless `--idle` is given; before that it does so for ten
-//! seconds, to compare. The report shows for each phase the locks a second, how much more memory the first of three nodes
-//! uses than in the beginning, its slowest step that removed old tokens, and the memory of this client.
+//! The program has three phases:
+//!
+//! 1. It locks each name once.
+//! 2. For comparison, it locks a few names repeatedly for ten seconds. It then sleeps for the rest
+//!    of the ten minutes for which nodes retain a fencing token.
+//! 3. It locks a few names repeatedly for as long as the first phase took, or stays idle for that
+//!    time if `--idle` is given.
+//!
+//! For each phase, the report shows the locks per second, the memory growth of the first of the
+//! three nodes, that node's slowest garbage collection step, and the memory of this client.
 
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 
@@ -20,7 +26,7 @@ use redlock_quorum::{Redlock, RedlockBuilder};
 use tokio::task::JoinSet;
 
 const TASKS: usize = 64;
-/// For how long nodes keep a token.
+/// How long nodes retain a fencing token.
 const RETENTION: Duration = Duration::from_secs(10 * 60);
 const COMPARED: Duration = Duration::from_secs(10);
 
@@ -49,7 +55,7 @@ async fn main() -> Result<(), Error> {
     let redlock = connect(&cluster, Redlock::builder()).await?;
     let before = used_by(&cluster)?;
     let report = |phase: &str, locks: usize, took: Duration| -> Result<(), Error> {
-        // First, because the log takes memory as well.
+        // Read and reset the slow log first, because it also uses memory on the node.
         let slowest = slowest_step(&cluster)?;
         let left = used_by(&cluster)?.saturating_sub(before);
         println!(
@@ -89,14 +95,15 @@ async fn connect(cluster: &LocalCluster, builder: RedlockBuilder) -> Result<Redl
     Ok(builder.nodes(cluster.urls()).connect().await?)
 }
 
-/// Locks a few names again and again, for so long. Returns how many locks it took.
+/// Locks a few names repeatedly for `length`. Returns the number of locks acquired.
 async fn lock_again(redlock: &Redlock, length: Duration) -> Result<usize, Error> {
     let end = Instant::now() + length;
     let name = move |number| (Instant::now() < end).then(|| format!("again:{}", number % TASKS));
     lock(redlock, name).await
 }
 
-/// Locks the name of each number until there is none. Returns how many there were.
+/// Locks and releases `name(0)`, `name(1)` and so on from many tasks, until `name` returns `None`.
+/// Returns the number of locks acquired.
 async fn lock(
     redlock: &Redlock,
     name: impl Fn(usize) -> Option<String> + Clone + Send + 'static,
@@ -131,7 +138,8 @@ fn used_by(cluster: &LocalCluster) -> Result<usize, Error> {
         .parse()?)
 }
 
-/// The slowest removal since the last report, in microseconds.
+/// Returns the duration of the slowest garbage collection of fencing tokens since the last call, in
+/// microseconds.
 fn slowest_step(cluster: &LocalCluster) -> Result<i64, Error> {
     let log = cluster.command(0, &["SLOWLOG", "GET", "-1"])?;
     cluster.command(0, &["SLOWLOG", "RESET"])?;

@@ -1,4 +1,4 @@
-//! One section under the lock, and its recording.
+//! The critical section that the contenders run, and its record for the history checker.
 
 use std::time::Duration;
 
@@ -10,20 +10,21 @@ use rustix::time::{ClockId, clock_gettime};
 pub(crate) const RESOURCE: &str = "the one that all want";
 const SECTION: Duration = Duration::from_millis(1);
 
-/// Nanoseconds of a clock that all processes of this machine share.
+/// Returns the time in nanoseconds on a clock that all processes of this machine share.
 pub(crate) fn clock() -> u64 {
     let time = clock_gettime(ClockId::Boottime);
     u64::try_from(time.tv_sec).unwrap_or(0) * 1_000_000_000
         + u64::try_from(time.tv_nsec).unwrap_or(0)
 }
 
-/// Locks, works for a millisecond, releases.
+/// Acquires the lock, works for a millisecond, releases the lock, and returns the record of the
+/// section.
 pub(crate) async fn run(client: &str, mutex: &Mutex) -> Result<Section, Error> {
     let requested_at = clock();
     let guard = mutex.lock().await?;
     let mut section = begun(client, requested_at, &guard);
-    // A thread sleeps, because tokio's timer has steps of a millisecond, and a section would take two of
-    // them.
+    // Sleep on a thread, because tokio's timer has a resolution of one millisecond and would make
+    // the section take two.
     tokio::task::spawn_blocking(|| std::thread::sleep(SECTION)).await?;
     end(&guard, &mut section);
     guard.release().await?;
@@ -49,7 +50,7 @@ pub(crate) fn end(guard: &Guard, section: &mut Section) {
     section.ended_at = Some(now);
 }
 
-/// The section as a line of text, for another process.
+/// Serializes a section as one line of text, for the parent process.
 pub(crate) fn to_line(section: &Section) -> String {
     let Section {
         requested_at,

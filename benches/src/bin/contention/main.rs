@@ -1,10 +1,12 @@
-//! Measures the cost of waiting, compared with the ideal, on five local masters.
+//! The contention benchmark: measures the cost of waiting for a lock on five local masters, and
+//! compares it with the ideal.
 //!
 //! `cargo run --release -p redlock-bench --bin contention`
 //!
-//! The ideal rate of one lock is `1 / (section + quorum round trip)`: a client works, and the next client
-//! then needs one round trip to a quorum. Both times are measured in the same run. The history checker judges
-//! every run, and at the end of a run no key may be left on any node. Exits with 1 when a bar is missed.
+//! The ideal throughput of one lock is `1 / (section + quorum round trip)`: a client works, and the
+//! next client then needs one round trip to a quorum. Both times are measured in the same run. The
+//! history checker verifies every run, and no key may remain on any node afterwards. The program
+//! exits with 1 if a performance target is missed.
 
 mod critical_section;
 mod many_clients;
@@ -21,7 +23,7 @@ async fn main() -> Result<ExitCode, Error> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let run = async move {
         match arguments.as_slice() {
-            // The program starts itself again, as a contending process.
+            // The program re-executes itself for each contending process.
             [word, name, ttl, urls @ ..] if word == workers::WORKER => {
                 workers::work(name, ttl, urls).await
             }
@@ -31,6 +33,7 @@ async fn main() -> Result<ExitCode, Error> {
             only => scenarios::play(only).await,
         }
     };
-    // As in a service: each wake-up of what `main` itself runs would cross to this thread.
+    // Spawn the work as a service would. If it ran in `main` itself, every wake-up would have to
+    // cross to the main thread.
     tokio::spawn(run).await?
 }

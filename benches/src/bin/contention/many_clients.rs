@@ -1,4 +1,5 @@
-//! What many waiting clients, each as it would be in a process of its own, cost the queue node.
+//! Measures the load that many waiting clients put on the queue node. Each client has its own
+//! connections, as if it were a separate process.
 
 use std::time::Duration;
 
@@ -11,10 +12,10 @@ use tokio::task::JoinSet;
 use crate::critical_section::{RESOURCE, clock};
 
 const CLIENTS: usize = 1000;
-/// Each client looks within five minutes.
+/// How long the load is measured. Every client polls at least once within these five minutes.
 const WATCHED: Duration = Duration::from_secs(300);
-/// The commands of waiting clients, and those that their scripts run. Renewals and observations of nodes use
-/// others.
+/// The commands that waiting clients send, and the commands that their scripts call. Renewals and
+/// node observations use other commands.
 const COMMANDS: [&str; 8] = [
     "evalsha",
     "zadd",
@@ -26,7 +27,8 @@ const COMMANDS: [&str; 8] = [
     "zrevrange",
 ];
 
-/// All clients wait for a lock that another implementation holds, and that vanishes at the end.
+/// Lets all clients wait for a lock held by another Redlock implementation, and measures the
+/// command rate. Then deletes the lock's key, and measures how soon a client acquires the lock.
 pub(crate) async fn wait(report: &mut Report) -> Result<(), Error> {
     Report::heading(&format!(
         "{CLIENTS} clients wait for another implementation, watched for {WATCHED:?}"

@@ -1,4 +1,5 @@
-//! What a crowd of tasks costs that all want one lock, and whether ten times as many cost ten times as much.
+//! Measures the cost of many tasks that wait for one lock, and checks that the total cost grows
+//! linearly with their number.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +15,14 @@ use crate::critical_section::{RESOURCE, clock};
 
 const NODES: usize = 3;
 const SIZES: [usize; 2] = [1000, 10_000];
-/// Longer than the whole run.
+/// The `max_wait` of the tasks, which is longer than the whole run.
 const PATIENCE: Duration = Duration::from_secs(600);
-/// How many times as much a task may cost in the larger crowd: no more than what varies from run to run.
+/// The factor by which the cost per task may grow from the smaller to the larger number of tasks.
+/// It allows only for the variation between runs.
 const GROWTH: f64 = 2.0;
 
-/// All wait while somebody writes; then each has the lock, one after the other, or all together as readers.
+/// Runs the benchmark. All tasks queue behind a writer, and then acquire the lock: one after
+/// another as writers, or all at once as readers.
 pub(crate) async fn gather(report: &mut Report) -> Result<(), Error> {
     for are_readers in [false, true] {
         let mut costs = Vec::new();
@@ -45,7 +48,7 @@ pub(crate) async fn gather(report: &mut Report) -> Result<(), Error> {
     Ok(())
 }
 
-/// What a task costs, in microseconds.
+/// The cost per task, in microseconds: CPU time of the busiest node, and elapsed time.
 struct Cost {
     node: f64,
     time: f64,
@@ -53,7 +56,7 @@ struct Cost {
 
 async fn crowd(size: usize, are_readers: bool) -> Result<Cost, Error> {
     let cluster = LocalCluster::start(NODES)?;
-    // Ten thousand releases at once may take longer than the usual time for an answer.
+    // Ten thousand simultaneous releases may take longer than the default node timeout.
     let builder = Redlock::builder()
         .nodes(cluster.urls())
         .node_timeout(Duration::from_secs(5));

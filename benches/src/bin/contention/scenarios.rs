@@ -1,4 +1,4 @@
-//! The runs.
+//! The scenarios of the contention benchmark.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -18,22 +18,22 @@ const NODES: usize = 5;
 const CONTENDERS: usize = 16;
 const SECTIONS: usize = 2000;
 const WAITERS: usize = 1000;
-/// TTL of the locks, far longer than all measured times. Only where a holder is killed, the TTL is
-/// [`KILLED_TTL`].
+/// The TTL of the locks, far longer than any measured time. The scenario that kills a holder uses
+/// [`KILLED_TTL`] instead.
 const TTL: Duration = Duration::from_secs(10);
 const KILLED_TTL: Duration = Duration::from_millis(500);
 const KILLS: u32 = 5;
-/// Time for which the waiters are watched while nothing happens.
+/// How long the load of idle waiters is measured.
 const QUIET: Duration = Duration::from_secs(5);
-/// Time within which all keys are removed from the nodes, far earlier than they would expire.
+/// The time within which all keys must be gone from the nodes, far shorter than their TTL.
 const SETTLED_WITHIN: Duration = Duration::from_secs(2);
-/// The same for queues on nodes that were paused until clients closed their connections: these queues have to
-/// expire.
+/// The time within which wait queues must be gone from nodes that were paused until the clients
+/// closed their connections. These queues are removed only by expiry.
 const QUEUES_EXPIRE_WITHIN: Duration = Duration::from_secs(11);
-/// Time within which clients reach a node again that was paused.
+/// The time within which clients reconnect to a node after it has been resumed.
 const RECONNECTED_WITHIN: Duration = Duration::from_secs(3);
 
-/// Plays all runs, or only the named ones.
+/// Runs the scenarios named in `only`, or all scenarios if `only` is empty.
 pub(crate) async fn play(only: &[String]) -> Result<ExitCode, Error> {
     let cluster = LocalCluster::start(NODES)?;
     let mut stage = Stage {
@@ -126,7 +126,8 @@ impl Stage {
         round_trips.extend(self::round_trips(&redlock).await?);
         self.rate(&sections[..measured], median(round_trips), 0.5);
         self.shares(&sections[..measured]);
-        // To each node `SET`, `ZADD`, `ZSCORE` and the release; the rest is the queue's.
+        // Each node gets `SET`, `ZADD`, `ZSCORE` and the release. Five more commands are allowed
+        // for the wait queue.
         let bar = 4.0 * NODES as f64 + 5.0;
         self.report
             .figure("commands a section", commands, "", Bound::AtMost(bar));
@@ -140,12 +141,12 @@ impl Stage {
         let mut crew = Crew::start(CONTENDERS, TTL, &self.cluster.urls()).await?;
         let mut sections = crew.sections(SECTIONS / 2).await?;
         let healthy = rate(&sections);
-        // The node that keeps the queue, and the next node.
+        // Pause the queue node and the node after it.
         let queue = self.queue_node()?.unwrap_or(0);
         for node in [queue, (queue + 1) % NODES] {
             self.cluster.pause(node)?;
         }
-        // Some of these sections ended before the pause.
+        // Discard the sections that were acquired before the pause.
         let paused_at = clock();
         let mut later = crew.sections(SECTIONS).await?;
         later.retain(|section| section.acquired_at > paused_at);
@@ -170,7 +171,9 @@ impl Stage {
             &format!("{:.0} ms", longest * 1000.0),
         );
         sections.extend(later);
-        // A process that ends before it reaches the nodes again leaves what they carried out late to the TTL.
+        // Keep working until the clients have reconnected. A process that exited earlier could not
+        // release the keys that the resumed nodes set late, and these would remain until their TTL
+        // expires.
         let resumed_at = clock();
         while seconds(resumed_at, clock()) < RECONNECTED_WITHIN.as_secs_f64() {
             sections.extend(crew.sections(SECTIONS / 10).await?);
@@ -201,7 +204,7 @@ impl Stage {
                 .ok_or("the holder tells what it has")?;
             let mutex = redlock.mutex(RESOURCE)?.ttl(TTL);
             let waiter = tokio::spawn(async move { critical_section::run("waiter", &mutex).await });
-            // Each kill comes at another moment between two renewals.
+            // Vary the time of the kill within the renewal interval.
             tokio::time::sleep(KILLED_TTL / 2 + KILLED_TTL / 16 * kill).await;
             holder.kill().await?;
             let killed_at = clock();
@@ -264,7 +267,7 @@ impl Stage {
             "kB",
             Bound::AtMost(256.0),
         );
-        // All waiters are cancelled at the same time, each in its place of the queue.
+        // Cancel all waiters at once, each at a different position in the queue.
         waiters.abort_all();
         while waiters.join_next().await.is_some() {}
         guard.release().await?;
@@ -377,15 +380,18 @@ impl Stage {
         Ok(self.commands_of_nodes()?.iter().sum())
     }
 
-    /// The number of commands that clients have sent to each node. INFO also counts calls inside of scripts,
-    /// so only commands that scripts never call are added up. Each SET is sent with a ZADD and a ZSCORE.
+    /// Returns the number of commands that clients have sent to each node.
+    ///
+    /// `INFO` also counts calls made by scripts, so only commands that scripts never call are
+    /// summed. Each `SET` is sent with a `ZADD` and a `ZSCORE`, so `set` is listed twice to stand
+    /// in for the `ZADD`.
     fn commands_of_nodes(&self) -> Result<Vec<u64>, Error> {
         calls(&self.cluster, &["set", "set", "zscore", "evalsha", "eval"])
     }
 }
 
-/// Times to acquire a lock that nobody else wants. They are measured before and after each run, because the
-/// load of the machine may change meanwhile.
+/// Measures the latencies of acquiring uncontended locks, in seconds. Called before and after a
+/// run, because the load on the machine may change in between.
 async fn round_trips(redlock: &Redlock) -> Result<Vec<f64>, Error> {
     let mut times = Vec::new();
     for i in 0..200 {
@@ -407,7 +413,8 @@ fn per_section(commands: u64, sections: &[Section]) -> f64 {
     commands as f64 / sections.len() as f64
 }
 
-/// Sections a second, from the first to the last.
+/// Returns the throughput in sections per second, from the first acquisition to the end of the last
+/// section.
 fn rate(sections: &[Section]) -> f64 {
     let first = sections
         .iter()

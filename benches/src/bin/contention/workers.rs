@@ -1,4 +1,5 @@
-//! The contending processes. Each runs this program again, with a role given by its arguments and its input.
+//! The contending child processes. Each re-executes this program with its role in the arguments,
+//! and is controlled through stdin.
 
 use std::env;
 use std::io::{BufRead as _, Write as _};
@@ -17,7 +18,8 @@ use crate::critical_section::{self, RESOURCE};
 pub(crate) const WORKER: &str = "worker";
 pub(crate) const HOLDER: &str = "holder";
 
-/// Runs one section after another, from the word `begin` on the input until the input ends.
+/// The entry point of a worker process. Waits for the line `begin` on stdin, then runs critical
+/// sections until stdin is closed.
 pub(crate) async fn work(name: &str, ttl: &str, urls: &[String]) -> Result<ExitCode, Error> {
     let (redlock, mutex) = connect(ttl, urls).await?;
     println!("ready");
@@ -34,7 +36,7 @@ pub(crate) async fn work(name: &str, ttl: &str, urls: &[String]) -> Result<ExitC
     Ok(ExitCode::SUCCESS)
 }
 
-/// Holds the lock until the process is killed.
+/// The entry point of a holder process. Holds the lock until the process is killed.
 pub(crate) async fn hold(name: &str, ttl: &str, urls: &[String]) -> Result<ExitCode, Error> {
     let (_redlock, mutex) = connect(ttl, urls).await?;
     let requested_at = critical_section::clock();
@@ -43,7 +45,7 @@ pub(crate) async fn hold(name: &str, ttl: &str, urls: &[String]) -> Result<ExitC
     critical_section::end(&guard, &mut section);
     println!("ready");
     println!("{}", critical_section::to_line(&section));
-    // The lease is renewed meanwhile.
+    // The lease is renewed in the background.
     std::future::pending::<()>().await;
     Ok(ExitCode::SUCCESS)
 }
@@ -56,7 +58,7 @@ async fn connect(ttl: &str, urls: &[String]) -> Result<(Redlock, Mutex), Error> 
     Ok((redlock, mutex))
 }
 
-/// A process that is ready. Drop kills the process.
+/// A child process that has reported that it is ready. Dropping this value kills the process.
 pub(crate) struct Member {
     pub(crate) name: String,
     process: Child,
@@ -105,14 +107,14 @@ impl Member {
     }
 }
 
-/// The working processes.
+/// A group of worker processes that contend for the lock.
 pub(crate) struct Crew {
     inputs: Vec<ChildStdin>,
     sections: mpsc::UnboundedReceiver<Result<Section, Error>>,
 }
 
 impl Crew {
-    /// Starts the processes, which begin to work at the same time.
+    /// Starts `size` worker processes, and lets them begin together once all are ready.
     pub(crate) async fn start(size: usize, ttl: Duration, urls: &[String]) -> Result<Self, Error> {
         let mut members = Vec::new();
         for i in 0..size {
@@ -133,14 +135,14 @@ impl Crew {
                         Err(error) => drop(tell.send(Err(error))),
                     }
                 }
-                // The output has ended, so the process ends by itself.
+                // The process has closed its stdout, so it is about to exit.
                 let _ = member.process.wait().await;
             });
         }
         Ok(Self { inputs, sections })
     }
 
-    /// The next `count` sections.
+    /// Waits for the next `count` sections that the workers complete.
     pub(crate) async fn sections(&mut self, count: usize) -> Result<Vec<Section>, Error> {
         let mut sections = Vec::with_capacity(count);
         while sections.len() < count {
@@ -154,7 +156,7 @@ impl Crew {
         Ok(sections)
     }
 
-    /// Stops all processes, and returns the sections that were still under way.
+    /// Stops all worker processes, and returns the sections that have not been collected yet.
     pub(crate) async fn stop(mut self) -> Result<Vec<Section>, Error> {
         self.inputs.clear();
         let mut sections = Vec::new();
