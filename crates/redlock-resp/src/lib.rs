@@ -1,5 +1,6 @@
-//! Redis' protocol, RESP2 and RESP3, for simple servers and clients: requests and replies as values, and as
-//! bytes. Does no IO but that of the reader that it is given.
+//! A codec for the Redis protocol, RESP2 and RESP3, for simple servers and clients. Converts
+//! requests and replies between values and bytes. Performs no IO except through a reader that the
+//! caller passes in.
 
 #[cfg(feature = "lua")]
 pub mod lua;

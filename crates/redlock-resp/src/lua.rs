@@ -1,13 +1,15 @@
-//! What passes between replies and Lua scripts. Scripts speak RESP2, whatever their client speaks.
+//! Conversion between replies and Lua values. Scripts always see RESP2, whichever protocol their
+//! client uses.
 
 use mlua::{Lua, MultiValue, Table, Value};
 
 use crate::Reply;
 
-/// How deep the lists in the answer of a script may be.
+/// The maximum nesting depth of the tables that a script returns.
 const DEPTH_MAX: usize = 8;
 
-/// The arguments of `redis.call`, which are strings and numbers; `None` where there is anything else.
+/// Converts the arguments of `redis.call` to bytes. Returns `None` if an argument is neither a
+/// string nor a number.
 #[must_use]
 pub fn arguments(values: MultiValue) -> Option<Vec<Vec<u8>>> {
     #[expect(
@@ -23,11 +25,12 @@ pub fn arguments(values: MultiValue) -> Option<Vec<Vec<u8>>> {
     values.into_iter().map(argument).collect()
 }
 
-/// A reply as a script sees it: nil is `false`, scores are strings, maps are lists.
+/// Converts a reply to the Lua value that a script sees: nil becomes `false`, doubles become
+/// strings, and maps become flat lists.
 ///
 /// # Errors
 ///
-/// Lua has no memory left.
+/// Lua is out of memory.
 pub fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
     let string = |bytes: &[u8]| lua.create_string(bytes).map(Value::String);
     let table = |name, text: &str| lua.create_table_from([(name, text)]).map(Value::Table);
@@ -48,11 +51,12 @@ pub fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
     }
 }
 
-/// What a script returns, as its client sees it: numbers lose their fraction, a list ends at the first nil.
+/// Converts a script's return value to the reply that its client sees: numbers are truncated to
+/// integers, and a list ends at its first nil.
 ///
 /// # Errors
 ///
-/// Lua has no memory left.
+/// Lua is out of memory.
 pub fn from_lua(value: &Value) -> mlua::Result<Reply> {
     from_value(value, DEPTH_MAX)
 }

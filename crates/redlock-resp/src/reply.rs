@@ -1,80 +1,83 @@
-//! Replies, written and read.
+//! The reply type, with its encoder and decoder.
 
 use std::io::{self, BufRead, Read as _};
 
 use crate::request::number;
 
-/// The longest line and string that are read, as in Redis itself (`proto-max-bulk-len`).
+/// The maximum length of a line or string that the decoder accepts, as in Redis
+/// (`proto-max-bulk-len`).
 const BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// The deepest nesting of lists that is read. Only the table of a script nests deeper in Redis.
+/// The maximum nesting depth that the decoder accepts. In Redis, only a table returned by a script
+/// nests deeper.
 const DEPTH_MAX: usize = 16;
 
-/// What a command answers.
+/// A server's reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// A status such as `OK`.
     Status(String),
-    /// With its code: `WRONGTYPE Operation against…`.
+    /// An error, beginning with its code: `WRONGTYPE Operation against…`.
     Error(String),
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// A number as its server shows it.
+    /// A floating-point number, as the server formatted it.
     Double(String),
-    /// A string, mostly a value.
+    /// A binary string, usually the value of a key.
     Bulk(Vec<u8>),
-    /// Text to be read by people; RESP3 says so.
+    /// Human-readable text: a verbatim string in RESP3, and a bulk string in RESP2.
     Verbatim(String),
-    /// Nothing.
+    /// The null reply.
     Nil,
-    /// Nothing in place of a list, which RESP2 writes in another way.
+    /// A null array, which RESP2 encodes differently from a null string.
     NilArray,
-    /// Several replies.
+    /// An array of replies.
     Array(Vec<Reply>),
-    /// Names and values.
+    /// A map of names to values. RESP2 encodes it as a flat array.
     Map(Vec<(Reply, Reply)>),
-    /// Pairs in order: lists of two in RESP3, and all in turn in RESP2.
+    /// An ordered list of pairs: an array of two-element arrays in RESP3, and a flat array in
+    /// RESP2.
     Pairs(Vec<(Reply, Reply)>),
-    /// What the server says of itself.
+    /// A push message, which the server sends out of band.
     Push(Vec<Reply>),
-    /// Several replies to one command, as `SUBSCRIBE` has them.
+    /// Several consecutive replies to one command, as `SUBSCRIBE` sends them.
     Several(Vec<Reply>),
 }
 
-/// The protocol that a client has asked for.
+/// The protocol version that a client has selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// The older one, in which every connection begins.
+    /// RESP2, with which every connection starts.
     Resp2,
-    /// The one with maps and messages.
+    /// RESP3, which adds maps and push messages.
     Resp3,
 }
 
 impl Reply {
-    /// The status `OK`.
+    /// Creates the status reply `OK`.
     #[must_use]
     pub fn ok() -> Self {
         Self::Status("OK".into())
     }
 
-    /// A string.
+    /// Creates a bulk string reply from text.
     #[must_use]
     pub fn text(text: &str) -> Self {
         Self::Bulk(text.as_bytes().to_vec())
     }
 
-    /// How many there are.
+    /// Creates an integer reply from a count.
     #[must_use]
     pub fn count(count: usize) -> Self {
         Self::Int(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    /// The value, or nil.
+    /// Creates a bulk string reply from a value, or nil from `None`.
     #[must_use]
     pub fn of(value: Option<&impl AsRef<[u8]>>) -> Self {
         value.map_or(Self::Nil, |value| Self::Bulk(value.as_ref().to_vec()))
     }
 
-    /// The bytes of a string.
+    /// Returns the bytes of a bulk string; `None` for any other reply.
     #[must_use]
     pub fn bulk(&self) -> Option<&[u8]> {
         if let Self::Bulk(bytes) = self {
@@ -84,7 +87,8 @@ impl Reply {
         }
     }
 
-    /// The replies in a list; names and values in turn.
+    /// Returns the elements of an aggregate reply, with the names and values of a map alternating.
+    /// Empty for a scalar reply.
     #[must_use]
     pub fn items(&self) -> Vec<&Self> {
         match self {
@@ -103,7 +107,7 @@ impl Reply {
         }
     }
 
-    /// Writes the reply behind `out`.
+    /// Encodes the reply, and appends it to `out`.
     pub fn write(&self, protocol: Protocol, out: &mut Vec<u8>) {
         let is_resp3 = protocol == Protocol::Resp3;
         let items = self.items();
@@ -139,11 +143,12 @@ impl Reply {
         }
     }
 
-    /// Reads one reply.
+    /// Reads and decodes one reply.
     ///
     /// # Errors
     ///
-    /// `InvalidData` for what is no reply or exceeds a limit; `UnexpectedEof`; or that of the reader.
+    /// `InvalidData` if the input is malformed or exceeds a limit, `UnexpectedEof` if it is
+    /// truncated, or the reader's own error.
     pub fn read(from: &mut impl BufRead) -> io::Result<Self> {
         read(from, DEPTH_MAX)
     }
@@ -208,8 +213,8 @@ fn read_line(from: &mut impl BufRead) -> io::Result<String> {
     }
 }
 
-fn read_string(from: &mut impl BufRead, told: &str) -> io::Result<Vec<u8>> {
-    let length = length(told)?.unwrap_or(0);
+fn read_string(from: &mut impl BufRead, header: &str) -> io::Result<Vec<u8>> {
+    let length = length(header)?.unwrap_or(0);
     let mut bytes = Vec::new();
     from.take(length + 2).read_to_end(&mut bytes)?;
     match bytes.strip_suffix(b"\r\n") {
@@ -218,7 +223,7 @@ fn read_string(from: &mut impl BufRead, told: &str) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The length of a string or list; `None` for -1, which is nil.
+/// Parses the length of a string or array. Returns `None` for -1, which means nil.
 fn length(text: &str) -> io::Result<Option<u64>> {
     let length = int(text)?;
     if length == -1 {

@@ -1,31 +1,32 @@
-//! Requests, read as their bytes arrive.
+//! The request type, with an incremental parser and an encoder.
 
 /// A command and its arguments.
 pub type Request = Vec<Vec<u8>>;
 
-/// The bounds of a request.
+/// The size limits of a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// The most arguments, the command among them.
+    /// The maximum number of arguments, including the command's name.
     pub arguments: usize,
-    /// The longest argument.
+    /// The maximum length of one argument, in bytes.
     pub bytes: usize,
 }
 
 impl Limits {
-    /// Those of Redis itself.
+    /// The limits that Redis itself applies.
     pub const REDIS: Self = Self {
         arguments: 1024 * 1024,
         bytes: 512 * 1024 * 1024,
     };
 }
 
-/// Reads one request from the beginning of `bytes`, and says how many bytes it has taken; `None` if more have to
-/// come. A request without arguments is nothing to answer.
+/// Parses one request from the start of `bytes`, and returns it with the number of bytes consumed.
+/// Returns `None` if the request is incomplete. An empty request needs no reply.
 ///
 /// # Errors
 ///
-/// The bytes are no request, or exceed a limit. The text begins with what Redis says behind `Protocol error: `.
+/// The request is malformed or exceeds a limit. The error text begins with the words that Redis
+/// puts after `Protocol error: `.
 pub fn read_request(bytes: &[u8], limits: Limits) -> Result<Option<(Request, usize)>, String> {
     let Some((count, mut at)) = length(bytes, 0, b'*')? else {
         return Ok(None);
@@ -60,8 +61,8 @@ pub fn read_request(bytes: &[u8], limits: Limits) -> Result<Option<(Request, usi
     Ok(Some((request, at)))
 }
 
-/// A line with a length: the length, `None` if it is no number, and where the next line begins. `None` if the
-/// line is not complete.
+/// Parses the length header at offset `at`. Returns the length (`None` if it is not a number) and
+/// the offset of the next line, or `None` if the header is incomplete.
 fn length(bytes: &[u8], at: usize, kind: u8) -> Result<Option<(Option<i64>, usize)>, String> {
     let Some(first) = bytes.get(at) else {
         return Ok(None);
@@ -77,7 +78,8 @@ fn length(bytes: &[u8], at: usize, kind: u8) -> Result<Option<(Option<i64>, usiz
     Ok(end.map(|end| (number(&bytes[at + 1..at + end]), at + end + 2)))
 }
 
-/// Reads a line of words, as somebody types it, and says how many bytes it has taken. Quotes are not understood.
+/// Parses an inline command, which is a line of words as a person types it, and returns it with the
+/// number of bytes consumed. Quoting is not supported.
 #[must_use]
 pub fn read_inline(bytes: &[u8]) -> Option<(Request, usize)> {
     let end = bytes.iter().position(|byte| *byte == b'\n')?;
@@ -86,7 +88,7 @@ pub fn read_inline(bytes: &[u8]) -> Option<(Request, usize)> {
     Some((words.map(<[u8]>::to_vec).collect(), end + 1))
 }
 
-/// A whole number as Redis reads it: no plus, no leading zeros, no blanks.
+/// Parses an integer as strictly as Redis does: no plus sign, no leading zeros and no whitespace.
 #[must_use]
 pub fn number(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
@@ -98,7 +100,7 @@ pub fn number(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// The bytes of a request with these words.
+/// Encodes a command and its arguments as a RESP request.
 #[must_use]
 pub fn encode<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();

@@ -1,5 +1,5 @@
-//! What a lock with its release costs through the server, beside one Redis and beside the library, in one
-//! run:
+//! A benchmark of one lock and release through the server, compared in the same run with a single
+//! Redis and with the library:
 //!
 //!     cargo run --release -p redlock-serve --example cost
 #![allow(clippy::disallowed_methods, reason = "measures real servers")]
@@ -22,7 +22,7 @@ const ROUND: Duration = Duration::from_millis(300);
 const RELEASE: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 
-/// One of the three ways to a lock.
+/// How a benchmark client locks: with Redis commands over a connection, or through the library.
 enum Side {
     Commands(TcpStream),
     Library(Redlock),
@@ -41,7 +41,7 @@ async fn main() -> Result<(), Error> {
         pending(),
     ));
     let redis = one.url(0).trim_start_matches("redis://").to_owned();
-    // Several tasks share a connection, whose requests go out together.
+    // The tasks of one connection pipeline their requests.
     for (connections, tasks) in [(1, 1), (1, 32), (32, 1), (200, 1)] {
         let mut sides = Vec::new();
         for (name, address) in [
@@ -64,7 +64,7 @@ async fn main() -> Result<(), Error> {
             }
             sides.push((name, clients, Vec::new()));
         }
-        // In turn, so that all sides meet the same machine.
+        // Interleave the sides, so that all of them see the same machine load.
         for _ in 0..ROUNDS {
             for (_, clients, times) in &mut sides {
                 let until = Instant::now() + ROUND;
@@ -86,7 +86,8 @@ async fn main() -> Result<(), Error> {
     Ok(())
 }
 
-/// Locks and releases all names together, again and again. Returns how long each lock took.
+/// Repeatedly locks and releases all names concurrently, until `until`. Returns the latency of each
+/// lock with its release.
 async fn lock_until(
     until: Instant,
     names: &[String],
@@ -121,7 +122,7 @@ async fn lock_once(redlock: &Redlock, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Sends requests together, and expects the same reply to each.
+/// Sends the requests as one pipeline, and checks that each gets the `expected` reply.
 async fn ask(stream: &mut TcpStream, requests: Vec<Vec<u8>>, expected: &[u8]) -> Result<(), Error> {
     stream.write_all(&requests.concat()).await?;
     let expected = expected.repeat(requests.len());

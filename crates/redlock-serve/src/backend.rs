@@ -1,4 +1,4 @@
-//! What commands do on the quorum.
+//! Execution of lock commands on the quorum of nodes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,30 +17,34 @@ use crate::transaction::{Change, Draft, Held, OnlyIf, Owner, SetOptions, split, 
 use crate::unconfirmed::Left;
 use redlock_resp::{Reply, Request};
 
-/// How often a command begins again because somebody else has changed the lock meanwhile.
+/// How often a command is tried when other clients keep changing the lock between its read and its
+/// write.
 const TRIES_MAX: usize = 16;
 
-/// The shortest time of a lock on the nodes. Clients that keep a lock for a rest of its time may ask for less.
+/// The minimum TTL of a lock on the nodes. A client that keeps a lock for the remainder of a period
+/// may request less.
 const SHORTEST: Duration = Duration::from_millis(10);
 
-/// Values that are no plain text are stored in this way. The sign itself is, too, so that each value has its
-/// own text.
+/// The bytes that are percent-encoded when a value is stored, in addition to non-ASCII bytes. `%`
+/// is included so that different values never have the same encoding.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
-/// The locks of all connections.
+/// The lock backend that all connections share: the quorum client, and the server's own state about
+/// locks.
 #[derive(Debug)]
 pub(crate) struct Locks {
     redlock: Redlock,
-    /// The longest time that a client may ask for, and that of a lock for which it gives none.
+    /// The longest TTL that a client may request. A lock that is requested without a TTL gets this
+    /// one.
     longest: Duration,
-    /// How long nodes may take to answer.
+    /// Timeout for an operation on the nodes.
     patience: Duration,
     last: LastLocks,
     turns: Arc<Turns>,
     pub(crate) left: Left,
 }
 
-/// One lock, for one command of a connection.
+/// A handle to one lock, for the duration of one command.
 pub(crate) struct Lock {
     client: Client,
     name: String,
@@ -62,9 +66,11 @@ impl Locks {
 }
 
 impl Lock {
+    /// Creates the handle through which a command of `client` acts on the lock `name`.
+    ///
     /// # Errors
     ///
-    /// No lock can have this name.
+    /// `name` is not a valid lock name.
     pub(crate) fn new(client: &Client, name: &[u8]) -> Result<Self, Refusal> {
         let name = std::str::from_utf8(name)
             .map_err(|_| Refusal::Lock("the name of a lock must be UTF-8 here".to_owned()))?;
@@ -82,7 +88,7 @@ impl Lock {
         &self.client.server.locks
     }
 
-    /// The last lock of this name that the connection took or read.
+    /// The last lock of this name that the connection acquired or read.
     fn last(&self) -> Option<LastLock> {
         let whose = Whose::Connection(self.client.connection);
         self.locks().last.get(whose, &self.name)
@@ -98,7 +104,8 @@ impl Lock {
         self.locks().last.forget(whose, &self.name);
     }
 
-    /// Whether a client on the same host has taken the lock through this server.
+    /// Whether a client on this connection's host acquired the lock with `token` through this
+    /// server.
     fn is_of_this_host(&self, token: &str) -> bool {
         self.last_of_host().is_some_and(|last| last.token == token)
     }
@@ -112,8 +119,9 @@ impl Lock {
         Draft::new(self.name.as_bytes(), found, self.locks().longest)
     }
 
-    /// Runs a command that is on its own. One that ends a lock, or sets its time, may have been meant for an
-    /// earlier lock than the one that is held; [`last`](crate::last) has the rule.
+    /// Runs a single command outside a script or transaction. A command that deletes the lock or
+    /// sets its TTL may have been meant for an earlier lock than the current one;
+    /// [`stale_delete`](crate::stale_delete) describes the rule for that case.
     ///
     /// # Errors
     ///
@@ -121,9 +129,9 @@ impl Lock {
     pub(crate) async fn run(&self, request: &Request) -> Result<Reply, Refusal> {
         let (command, arguments) = split(request);
         let longest = self.locks().longest;
-        // Whether it is so is tried first.
+        // A guess at the lock's state, which is tried before the state is read.
         let mut likely = None;
-        // The answer to a command that was meant for an earlier lock.
+        // The reply if the command turns out to be meant for an earlier lock.
         let mut no = None;
         match command {
             "GET" | "MGET" | "GETRANGE" => {
@@ -175,7 +183,8 @@ impl Lock {
                     );
                     seldom("late", line);
                 }
-                // Once, and on that lock alone: the next holder may come after the look.
+                // Try once, and only on the lock that was read: a new holder may acquire it after
+                // the read.
                 let changed = self.try_change(own, now(), |draft| draft.call(request));
                 let changed = changed.await?;
                 if is_delete {
@@ -183,7 +192,7 @@ impl Lock {
                 }
                 return Ok(changed.unwrap_or(no));
             }
-            // Others may have extended it, so that its time is not known.
+            // Other connections may have extended the lock, so its remaining TTL is unknown.
             likely = Some(if is_delete {
                 held_by(&token, Some(left))
             } else {
@@ -193,11 +202,11 @@ impl Lock {
         self.change(&[likely], |draft| draft.call(request)).await
     }
 
-    /// Whether a command could be carried out if the lock were free.
+    /// Validates a command by running it against a free lock, without contacting the nodes.
     ///
     /// # Errors
     ///
-    /// Why not.
+    /// The reason why the command would be refused.
     pub(crate) fn check(&self, request: &Request) -> Result<(), Refusal> {
         let mut draft = self.draft(None);
         draft.call(request)?;
@@ -207,12 +216,14 @@ impl Lock {
         }
     }
 
-    /// Runs commands, and then carries out their change on the nodes, if the lock is as the commands have
-    /// seen it. Tries first whether it is as is `likely`, which saves a question to the nodes.
+    /// Runs commands on a draft of the lock, and then applies their change on the nodes, provided
+    /// that the lock is still in the state that the commands saw. The guessed states in `likely`
+    /// are tried first, which saves a read from the nodes if a guess is right.
     ///
     /// # Errors
     ///
-    /// That of a command, or too few nodes answered. Nothing was changed, except that a release may go on.
+    /// A command was refused, or too few nodes replied. Nothing was changed, except that a release
+    /// may continue in the background.
     pub(crate) async fn change(
         &self,
         likely: &[Option<Held>],
@@ -243,7 +254,8 @@ impl Lock {
         ))
     }
 
-    /// As [`change`](Self::change), once. `None` if the lock is not as it was `found` after `asked`.
+    /// Makes one try of [`change`](Self::change), with the state `found` that was read after
+    /// `asked`. Returns `None` if the lock is no longer in that state.
     async fn try_change(
         &self,
         found: Option<&Held>,
@@ -258,7 +270,8 @@ impl Lock {
         Ok(is_done.then_some(reply))
     }
 
-    /// Runs the commands of a transaction: nothing if the lock differs from what was `watched`.
+    /// Runs the commands of a `MULTI` block. If the lock differs from its `watched` state, changes
+    /// nothing and returns a nil array.
     ///
     /// # Errors
     ///
@@ -280,7 +293,7 @@ impl Lock {
         let reply = run(&mut draft);
         let change = draft.into_change()?;
         let is_same = if change == Change::Nothing {
-            // Its time may have changed.
+            // Compare only the owner and the value, because the TTL may have changed.
             let found = self.read().await?;
             let who = |held: &Held| (held.owner.clone(), held.value.clone());
             found.as_ref().map(who) == watched.map(who)
@@ -290,7 +303,8 @@ impl Lock {
         if is_same { reply } else { Ok(Reply::NilArray) }
     }
 
-    /// Whether the lock was as it was found, or supposed to be, after `since`.
+    /// Applies a change on the nodes. Returns `false` if, at some time after `since`, the lock was
+    /// not in the state `found`, which was read or guessed.
     async fn carry_out(
         &self,
         change: Change,
@@ -336,7 +350,8 @@ impl Lock {
         }
     }
 
-    /// If this connection has taken or read the lock, a `DEL` of it is late when `ttl` is over.
+    /// Updates the expiry of the connection's last lock, if that is the lock that was extended. A
+    /// `DEL` then counts as stale only after the new `ttl`.
     fn handle_extended(&self, held: &Held, ttl: Duration) {
         if let Some(LastLock { token, .. }) = self.last()
             && value_of(&token) == held.value
@@ -350,14 +365,15 @@ impl Lock {
         if held.owner == Owner::Other {
             return Ok(false);
         }
-        // Before the release, after which another thread of the host may take the next lock.
+        // Read this before the release: afterwards, another thread of the host may acquire the next
+        // lock.
         let of_host = self.last_of_host();
         let releasing = release(self.lock.clone(), held.clone(), self.last());
         let mut releasing = Box::pin(releasing);
         let released = match self.in_time(&mut releasing).await {
             Ok(released) => released.map_err(|error| Refusal::Outage(error.to_string())),
             Err(outage) => {
-                // It goes on until the nodes have answered.
+                // The release continues in the background until the nodes have replied.
                 tokio::spawn(releasing);
                 Err(outage)
             }
@@ -376,12 +392,12 @@ impl Lock {
         Ok(is_released)
     }
 
-    /// Whether the connection has taken or read the lock, and not released it.
+    /// Whether the connection has acquired or read the lock, and has not released it since.
     pub(crate) fn is_remembered(&self) -> bool {
         self.last().is_some()
     }
 
-    /// The answer of the nodes, if it comes in time.
+    /// Awaits an operation on the nodes, and turns a timeout into an outage error.
     async fn in_time<T>(&self, asking: impl Future<Output = T>) -> Result<T, Refusal> {
         let patience = self.locks().patience;
         let answer = tokio::time::timeout(patience, asking).await;
@@ -393,7 +409,9 @@ impl Lock {
         })
     }
 
-    /// Whether the lock was free. If somebody had it after `since`, it was not.
+    /// Tries to acquire the lock, and returns whether that succeeded. If another attempt has found
+    /// the lock held after `since`, and it was not released here since, returns `false` without
+    /// contacting the nodes.
     async fn take(&self, value: &[u8], ttl: Duration, since: Instant) -> Result<bool, Refusal> {
         let ttl = self.checked(ttl)?;
         let attempts = &self.turn.attempts;
@@ -433,16 +451,16 @@ impl Lock {
             Err(outage) => outage,
         };
         *finding = found(now(), Err(outage.clone()));
-        // A node that hangs may yet take it.
+        // A hung node may still set the key.
         self.locks().left.add(&self.name, now());
         Err(outage)
     }
 
-    /// Who holds the lock.
+    /// Reads the lock's current holder from the nodes; `None` if the lock is free.
     ///
     /// # Errors
     ///
-    /// That depends on nodes that do not answer.
+    /// The result depends on nodes that do not reply.
     pub(crate) async fn read(&self) -> Result<Option<Held>, Refusal> {
         match self.in_time(self.lock.holder()).await? {
             LockState::NotHeld => Ok(None),
@@ -462,7 +480,8 @@ impl Lock {
             return held_by(stored, left);
         }
         Held {
-            // With the random part, which no client of ours takes for its own.
+            // The value includes the random part, so no client of this server mistakes it for its
+            // own.
             value: stored.as_bytes().to_vec(),
             left,
             owner: Owner::Other,
@@ -481,7 +500,8 @@ impl Lock {
         }
     }
 
-    /// The time for which the nodes keep a lock that is asked for this time.
+    /// Validates a requested TTL against the maximum, and raises it to the minimum if it is
+    /// shorter.
     fn checked(&self, ttl: Duration) -> Result<Duration, Refusal> {
         let longest = self.locks().longest;
         if ttl <= longest {
@@ -494,8 +514,9 @@ impl Lock {
     }
 }
 
-/// Releases the lock by its token if the connection has taken it. That is one command, which goes on until
-/// each node has answered; by the value, a second one has to follow.
+/// Releases a lock, by its token if the token is known or the connection acquired the lock, and
+/// otherwise by its value. A release by token is a single command, which is retried until every
+/// node has replied. A release by value needs a second command.
 async fn release(
     lock: TokenLock,
     held: Held,
@@ -513,7 +534,7 @@ async fn release(
     lock.release_of_value(&stored(&held.value)).await
 }
 
-/// A lock that was taken through a server such as this one.
+/// The state of a lock that was acquired through `redlock serve` with this token.
 fn held_by(token: &str, left: Option<Duration>) -> Held {
     Held {
         value: value_of(token),
@@ -526,7 +547,7 @@ fn stored(value: &[u8]) -> String {
     percent_encode(value, ESCAPED).to_string()
 }
 
-/// What the client gave that took the lock.
+/// Extracts from a token the value that the client sent when it acquired the lock.
 fn value_of(token: &str) -> Vec<u8> {
     percent_decode_str(token.rsplit_once(':').map_or(token, |(value, _)| value)).collect()
 }

@@ -1,6 +1,8 @@
-//! Attempts at one lock take turns. Whoever has come before a moment at which somebody certainly had the lock
-//! is answered "no" without a question to the nodes, so that many clients that want one lock are neither in
-//! each other's way nor a load.
+//! Coalescing of concurrent attempts to acquire the same lock.
+//!
+//! The attempts on one lock run one at a time. If the lock is known to have been held at some
+//! moment after a request arrived, that request is denied without contacting the nodes. Many
+//! clients that compete for one lock therefore neither split the votes nor load the nodes.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,16 +10,16 @@ use std::time::Instant;
 
 use crate::refusal::Refusal;
 
-/// The locks for which somebody attempts or waits.
+/// The attempt queues, by lock name, of all locks that have a command in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Turns(Mutex<HashMap<String, Arc<Attempts>>>);
 
-/// The attempts at one lock, one at a time.
+/// The attempt queue of one lock, which lets one attempt run at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Attempts {
-    /// What the last one has found out.
+    /// The outcome of the latest attempt. An attempt holds this mutex while it runs.
     pub(crate) last: tokio::sync::Mutex<Option<Finding>>,
-    /// When a client of this server has last released the lock.
+    /// When a client of this server last released the lock.
     released: Mutex<Option<Instant>>,
 }
 
@@ -26,7 +28,7 @@ impl Attempts {
         *self.released() = Some(now);
     }
 
-    /// Whether a finding of this time is outdated.
+    /// Whether the lock was released after `at`, which makes an outcome from that time obsolete.
     pub(crate) fn is_released_since(&self, at: Instant) -> bool {
         self.released().is_some_and(|released| at < released)
     }
@@ -36,15 +38,15 @@ impl Attempts {
     }
 }
 
-/// What an attempt has found out for those who had come before a moment.
+/// The outcome of an attempt. It also applies to all requests that arrived no later than `at`.
 #[derive(Clone, Debug)]
 pub(crate) struct Finding {
     pub(crate) at: Instant,
-    /// Somebody had the lock, or too few nodes answered.
+    /// `Ok` if the lock was held; an error if too few nodes replied.
     pub(crate) is_held: Result<(), Refusal>,
 }
 
-/// A client that may want a lock.
+/// One command's reference to the attempt queue of its lock, with the command's arrival time.
 #[derive(Debug)]
 pub(crate) struct Turn {
     turns: Arc<Turns>,
@@ -72,7 +74,7 @@ impl Turns {
 impl Drop for Turn {
     fn drop(&mut self) {
         let mut names = self.turns.lock();
-        // Ours, and that of the map.
+        // Only this reference and the map's are left.
         if Arc::strong_count(&self.attempts) == 2 {
             names.remove(&self.name);
         }

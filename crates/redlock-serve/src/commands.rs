@@ -1,4 +1,5 @@
-//! The commands about locks. They need no state of their connection, so that any number can run at a time.
+//! Dispatch of the lock commands. These commands do not depend on the state of their session, so
+//! any number of them can run concurrently.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,18 +10,19 @@ use crate::transaction::{Draft, Held, names, number, split, word};
 use crate::{Shared, lua};
 use redlock_resp::{Reply, Request};
 
-/// The longest value of a lock, and how many arguments of a script may be one.
+/// A script argument is tried as the lock's current value only if it has at most this many bytes.
+/// At most `VALUES_MAX` arguments are tried.
 const VALUE_BYTES_MAX: usize = 512;
 const VALUES_MAX: usize = 3;
 
-/// How many locks a command may name. They are asked for one after the other.
+/// The maximum number of locks that one command may name. The locks are processed sequentially.
 const NAMES_MAX: usize = 1024;
 
-/// Who sends commands about locks.
+/// The sender of lock commands: one client connection, with a handle to the server's shared state.
 #[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) server: Arc<Shared>,
-    /// The number of the connection.
+    /// The connection's serial number.
     pub(crate) connection: u64,
     pub(crate) host: IpAddr,
 }
@@ -30,7 +32,8 @@ impl Client {
         Lock::new(self, name)
     }
 
-    /// The locks that a command is about, from the moment at which it came.
+    /// Returns a handle for each lock that a command names. The handles record the current time as
+    /// the command's arrival time.
     pub(crate) fn locks(&self, request: &Request) -> Result<Vec<Lock>, Refusal> {
         let names = names(request);
         if names.len() > NAMES_MAX {
@@ -42,11 +45,11 @@ impl Client {
         names.into_iter().map(|name| self.lock(name)).collect()
     }
 
-    /// Runs a command about these locks.
+    /// Runs a command on the locks that it names.
     ///
     /// # Errors
     ///
-    /// It is not served, or it is not known who holds the lock.
+    /// The command is not supported, or too few nodes replied to determine the lock's state.
     pub(crate) async fn run(&self, request: &Request, locks: &[Lock]) -> Result<Reply, Refusal> {
         let (command, arguments) = split(request);
         match (command, locks) {
@@ -65,7 +68,7 @@ impl Client {
                 Ok(Reply::count(done.count()))
             }
             (_, [lock]) => lock.run(request).await,
-            // Says what is wrong.
+            // The command names no lock, or several. An empty draft produces the matching error.
             _ => Draft::new(b"", None, std::time::Duration::ZERO).call(request),
         }
     }
@@ -95,12 +98,13 @@ impl Client {
         };
         let run = |draft: &mut Draft<'_>| lua::run(&text, keys, arguments, draft);
         let Some(lock) = locks.first() else {
-            // It has no lock, and may compute something.
+            // A script without keys touches no lock, but may still compute a result.
             let mut draft = Draft::new(b"", None, std::time::Duration::ZERO);
             let reply = run(&mut draft);
             return draft.into_change().and(reply);
         };
-        // Most scripts take a free lock, or compare the value with an argument.
+        // Most scripts acquire a free lock, or compare the lock's value with an argument. Guessing
+        // these states saves a read from the nodes.
         let values = arguments
             .iter()
             .filter(|value| value.len() <= VALUE_BYTES_MAX);
@@ -115,7 +119,7 @@ impl Client {
         lock.change(&likely, run).await
     }
 
-    /// `SCRIPT`.
+    /// Handles `SCRIPT LOAD`, `SCRIPT EXISTS` and `SCRIPT FLUSH`.
     pub(crate) fn manage_scripts(&self, arguments: &[Vec<u8>]) -> Result<Reply, Refusal> {
         let scripts = &self.server.scripts;
         let Some((subcommand, texts)) = arguments.split_first() else {
@@ -127,7 +131,7 @@ impl Client {
                 let is_known = |hash: &Vec<u8>| Reply::Int(scripts.find(hash).is_some().into());
                 Ok(Reply::Array(hashes.iter().map(is_known).collect()))
             }
-            // Each script is sent again where it is not known.
+            // Nothing needs to be flushed: clients resend any script that the server does not know.
             ("FLUSH", _) => Ok(Reply::ok()),
             (other, _) => Err(Refusal::subcommand("SCRIPT", other)),
         }

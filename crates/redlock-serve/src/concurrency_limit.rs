@@ -1,18 +1,19 @@
-//! Few commands run at a time. If thousands began at once, each would take so long that its nodes seem to be
-//! silent, although they are not.
+//! A server-wide limit on concurrent commands. If thousands of commands started at once, each would
+//! take so long that healthy nodes would appear unresponsive.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-/// How many commands run at a time, for all connections together.
+/// The maximum number of concurrent commands, over all connections.
 const COMMANDS_MAX: usize = 64;
 
-/// A command that takes longer waits for its nodes, and not for this machine. Then the next one may begin.
+/// Time after which a running command gives up its permit. A command this slow is waiting for its
+/// nodes, not for this machine, so the next command may start.
 const SLOW_AFTER: Duration = Duration::from_millis(50);
 
-/// Lets the commands of all connections begin in their order.
+/// Limits the number of concurrent commands, and admits waiting commands in FIFO order.
 #[derive(Debug)]
 pub(crate) struct Pace(Semaphore);
 

@@ -1,5 +1,6 @@
-//! Moves the bytes of one connection: requests in, and replies out in the order of the requests. Every command
-//! starts at once, unless an earlier one has the same lock in hand.
+//! The IO loop of one client connection: reads requests, and writes the replies in request order.
+//! Each command starts at once, unless an earlier command of the connection is still running on the
+//! same lock.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,16 +21,17 @@ use crate::requests::{REQUEST_BYTES_MAX, next_request};
 use crate::session::{Begun, Session};
 use redlock_resp::{Protocol, Reply};
 
-/// How many commands of a connection may run at a time. Further ones are left in the network.
+/// The maximum number of concurrent commands on one connection. At this limit, the server stops
+/// reading from the socket.
 const RUNNING_MAX: usize = 64;
 
-/// How long a client may take for the handshake of TLS, and to give its password.
+/// Timeout for the TLS handshake, and likewise for authentication.
 const ADMITTED_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long a client may take to read what TLS says at the end.
+/// Timeout for shutting down the stream, which with TLS sends a closing message to the client.
 const CLOSED_WITHIN: Duration = Duration::from_secs(1);
 
-/// Answers a connection to its end, or until the sender of `is_stopping` is gone.
+/// Serves a connection until it closes, or until the sender of `is_stopping` is dropped.
 pub(crate) async fn begin(
     client: Client,
     stream: TcpStream,
@@ -60,7 +62,8 @@ async fn talk(
     let mut output = Vec::new();
     let mut running = Running::default();
     let mut is_flushed = true;
-    // The client sends no more, or nobody reads it. What has begun is answered.
+    // Set when the client has stopped sending, or the server has stopped reading. Commands that
+    // have started still get their replies.
     let mut is_over = false;
     let mut patience = pin!(tokio::time::sleep(ADMITTED_WITHIN));
     loop {
@@ -70,12 +73,13 @@ async fn talk(
             break;
         }
         let has_room = running.replies.len() < RUNNING_MAX && output.len() < REQUEST_BYTES_MAX;
-        // No branch waits within its body: a command that somebody else waits for may run here.
+        // No branch may await in its body: this loop polls commands that other connections may be
+        // waiting for.
         tokio::select! {
             biased;
             Some(reply) = running.replies.next() => {
                 output.extend(reply);
-                // Replies that are there go out together.
+                // All replies that are ready go out in one write.
                 while let Some(Some(reply)) = running.replies.next().now_or_never() {
                     output.extend(reply);
                 }
@@ -101,14 +105,14 @@ async fn talk(
             }
         }
     }
-    // A command that has begun is carried out, whether or not its client is still there.
+    // A command that has started runs to completion, even if its client has disconnected.
     let ended = async { while running.replies.next().await.is_some() {} };
     let closed = tokio::time::timeout(CLOSED_WITHIN, writer.shutdown());
     let _ = futures::future::join(ended, closed).await;
 }
 
-/// Sends the beginning of the output, and returns how much. If there is none, sees to it that TLS keeps nothing
-/// back. Cancel safe.
+/// Writes a prefix of `output`, and returns the number of bytes written. If `output` is empty,
+/// flushes the writer instead, so that TLS keeps nothing buffered. Cancel safe.
 async fn send(writer: &mut (impl AsyncWrite + Unpin), output: &[u8]) -> io::Result<usize> {
     if output.is_empty() {
         return writer.flush().await.map(|()| 0);
@@ -119,7 +123,8 @@ async fn send(writer: &mut (impl AsyncWrite + Unpin), output: &[u8]) -> io::Resu
     }
 }
 
-/// Begins the commands that have come.
+/// Starts the complete requests in `input`, up to the connection's limit, and removes them from the
+/// buffer.
 fn begin_requests(session: &mut Session, input: &mut Vec<u8>, running: &mut Running) {
     let mut rest = &input[..];
     while !session.is_done && running.replies.len() < RUNNING_MAX {
@@ -143,12 +148,13 @@ fn begin_requests(session: &mut Session, input: &mut Vec<u8>, running: &mut Runn
     input.drain(..begun);
 }
 
-/// The commands that run, in the order in which they came.
+/// The running commands of a connection, in order of arrival.
 #[derive(Default)]
 struct Running {
-    /// Each in the protocol that the client had asked for.
+    /// The pending replies. Each is encoded in the protocol that was in effect for its command.
     replies: FuturesOrdered<BoxFuture<'static, Vec<u8>>>,
-    /// The end of the last command about each lock.
+    /// For each lock name, a receiver that completes when the latest command on that lock has
+    /// finished.
     in_hand: HashMap<Vec<u8>, oneshot::Receiver<()>>,
 }
 
@@ -172,7 +178,7 @@ impl Running {
         }
         let answer = async move {
             for ended in earlier {
-                // Its sender is dropped at the end.
+                // The earlier command drops the sender when it finishes.
                 let _ = ended.await;
             }
             let mut bytes = Vec::new();

@@ -1,4 +1,5 @@
-//! What clients say when they connect, and to see whether the connection lives.
+//! The connection and server commands that clients send during their handshake and as health
+//! checks: `HELLO`, `AUTH`, `PING`, `CLIENT`, `INFO` and others.
 
 use crate::log_limit::seldom;
 use crate::refusal::Refusal;
@@ -6,21 +7,22 @@ use crate::session::Session;
 use crate::transaction::{number, word};
 use redlock_resp::{Protocol, Reply};
 
-/// The version of Redis whose commands clients may expect.
+/// The Redis version that this server reports, and whose commands clients may expect.
 const VERSION: &str = "7.2.0";
 
-/// The channels on which StackExchange.Redis hears of another configuration, and any client of keys that it has asked to
-/// track. There is no news on them.
+/// The channels that clients may subscribe to. StackExchange.Redis listens on the first for
+/// configuration changes, and clients with key tracking listen on the second for invalidations.
+/// Nothing is ever published on them.
 const CHANGES: [&[u8]; 2] = [b"__Booksleeve_MasterChanged", b"__redis__:invalidate"];
 
-/// Answers a command that is about the connection or the server; `None` for others.
+/// Handles a connection or server command. Returns `None` for any other command.
 pub(crate) fn answer(
     session: &mut Session,
     command: &str,
     arguments: &[Vec<u8>],
 ) -> Option<Result<Reply, Refusal>> {
     Some(match (command, arguments) {
-        // A subscriber in RESP2 is answered in the form of messages.
+        // In RESP2, a subscribed client gets the reply in the form of a message.
         ("PING", _) if session.channels > 0 && session.protocol == Protocol::Resp2 => {
             Ok(Reply::Array(vec![
                 Reply::text("pong"),
@@ -51,8 +53,8 @@ pub(crate) fn answer(
                 Ok(Reply::ok())
             }
             ("SETINFO" | "NO-EVICT" | "NO-TOUCH", _) => Ok(Reply::ok()),
-            // Nothing is tracked before `CLIENT CACHING`, which is not served. Without OPTIN, a client would believe
-            // what it has read for ever.
+            // With OPTIN, no key is tracked before `CLIENT CACHING`, which is not supported.
+            // Without OPTIN, a client would cache what it has read forever.
             ("TRACKING", options)
                 if options
                     .iter()
@@ -65,7 +67,7 @@ pub(crate) fn answer(
         ("SCRIPT", _) => session.client.manage_scripts(arguments),
         ("INFO", _) => Ok(Reply::text(&info())),
         ("CONFIG", [subcommand, names @ ..]) if word(subcommand) == "GET" => Ok(config(names)),
-        // Tools ask for the list of commands, and do without.
+        // Tools request the command list, but work with an empty one.
         ("COMMAND", [count]) if word(count) == "COUNT" => Ok(Reply::Int(0)),
         ("COMMAND", _) => Ok(Reply::Array(Vec::new())),
         ("ROLE", []) => Ok(Reply::Array(vec![
@@ -76,11 +78,12 @@ pub(crate) fn answer(
         ("CLUSTER", _) => Err(Refusal::redis(
             "ERR This instance has cluster support disabled",
         )),
-        // Who waits for a message about a lock would wait for ever.
+        // A client that waits for a message about a lock would wait forever.
         ("SUBSCRIBE" | "PSUBSCRIBE", [channel]) if !CHANGES.contains(&&channel[..]) => {
             Err(nobody_is_notified())
         }
-        // PHP's extension leaves the error unread, and would take it for the answer to its next command.
+        // Close the connection: phpredis leaves this error unread, and would mistake it for the
+        // reply to its next command.
         ("SCAN" | "HSCAN" | "SSCAN" | "ZSCAN", _) => {
             session.is_done = true;
             Err(Refusal::unknown(command))
@@ -112,7 +115,7 @@ fn nobody_is_notified() -> Refusal {
     Refusal::Lock("nobody is notified here: ask for the lock again and again".to_owned())
 }
 
-/// Without a password on the server, its user `default` may give any.
+/// Checks a client's password. If the server has no password, the user `default` may send any.
 fn authenticate(
     session: &mut Session,
     user: Option<&[u8]>,
@@ -130,7 +133,7 @@ fn authenticate(
             )),
         };
     };
-    // Takes as long for any password of the right length.
+    // The comparison takes the same time for every password of the right length.
     let differ = expected
         .bytes()
         .zip(password)
@@ -206,7 +209,8 @@ fn info() -> String {
     )
 }
 
-/// The settings that clients ask for, as those of a server that never closes idle connections.
+/// Replies to `CONFIG GET` for the settings that clients query. The values are those of a server
+/// that never closes idle connections.
 fn config(names: &[Vec<u8>]) -> Reply {
     let known = [
         ("timeout", "0"),

@@ -1,5 +1,5 @@
-//! Lines of the log that anybody who can connect may cause: each kind once a minute, with the number of those that were
-//! left out.
+//! Rate limit for warnings that any client can trigger. Each kind of warning is logged at most once
+//! a minute, with the number of warnings that were suppressed.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use crate::backend::now;
 
 const EVERY: Duration = Duration::from_secs(60);
 
-/// Writes a warning, unless there was one of this kind within the last minute.
+/// Logs a warning, unless a warning of the same kind was logged within the last minute.
 pub(crate) fn seldom(kind: &'static str, line: fmt::Arguments<'_>) {
     static LINES: LazyLock<Mutex<Lines>> = LazyLock::new(Mutex::default);
     let due = LINES
@@ -24,12 +24,13 @@ pub(crate) fn seldom(kind: &'static str, line: fmt::Arguments<'_>) {
     }
 }
 
-/// When a line of each kind was last written, and how many were left out since.
+/// For each kind of warning: when it was last logged, and how many have been suppressed since.
 #[derive(Default)]
 struct Lines(HashMap<&'static str, (Instant, u64)>);
 
 impl Lines {
-    /// How many lines were left out before this one; `None` if it is left out as well.
+    /// Decides whether to log a warning. Returns the number of warnings that were suppressed before
+    /// it, or `None` if this warning is suppressed too.
     fn handle(&mut self, kind: &'static str, now: Instant) -> Option<u64> {
         let Some((written, left_out)) = self.0.get_mut(kind) else {
             self.0.insert(kind, (now, 0));

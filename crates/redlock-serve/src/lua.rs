@@ -1,4 +1,5 @@
-//! Runs the scripts of clients in Lua 5.1, the language of Redis, on a [`Draft`] of their lock.
+//! A sandbox that runs the scripts of clients on a [`Draft`] of their lock. Uses Lua 5.1, as Redis
+//! does.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -12,15 +13,18 @@ use crate::refusal::Refusal;
 use crate::transaction::Draft;
 use redlock_resp::{Reply, lua as values};
 
-/// How many instructions a script may take: a hundred times what a lock needs.
+/// The maximum number of instructions in one run of a script: a hundred times what a lock script
+/// needs.
 const STEPS_MAX: u32 = 10_000;
-/// How much memory Lua may take for a script, itself included. With it, no single instruction takes long.
+/// The memory limit of a script, including the interpreter's own memory. This limit also keeps any
+/// single instruction from taking long.
 const MEMORY_MAX: usize = 1024 * 1024;
-/// How many scripts each thread keeps compiled. With one more, all are dropped.
+/// The number of compiled scripts that each thread caches. Adding one more clears the cache.
 const COMPILED_MAX: usize = 32;
 
-/// What could read files, go on after an error, or take long within one instruction; and what Redis adds. As
-/// there, a script has no global variables.
+/// Lua code that sets up the sandbox. It removes the functions that could read files, catch errors
+/// or spend a long time in one instruction, and adds the helpers that Redis provides. As in Redis,
+/// a script cannot create global variables.
 const BEGINNING: &str = "
     for _, name in ipairs {'dofile', 'loadfile', 'load', 'loadstring', 'print', 'pcall', 'xpcall', 'coroutine', 'module',
                            'require', 'collectgarbage', 'newproxy'} do
@@ -40,7 +44,8 @@ const BEGINNING: &str = "
     })";
 
 thread_local! {
-    /// Each script has a Lua of its own, so that none can change what another one finds.
+    /// This thread's compiled scripts, by source text. Each script has its own Lua state, so that
+    /// no script can affect another.
     static COMPILED: RefCell<HashMap<Box<[u8]>, Compiled>> = RefCell::default();
 }
 
@@ -50,12 +55,12 @@ struct Compiled {
     script: Function,
 }
 
-/// Runs a script. Its only effect is that on the draft, which also knows of commands that the script may not
-/// use.
+/// Runs a script. The script's only effect is on `draft`, which also records any command that was
+/// refused.
 ///
 /// # Errors
 ///
-/// The mistake of the script.
+/// The script does not compile, or fails at run time.
 pub(crate) fn run(
     script: &[u8],
     keys: &[Vec<u8>],
@@ -67,7 +72,8 @@ pub(crate) fn run(
         .map_or_else(|| Compiled::new(script), Ok)
         .and_then(|compiled| {
             let reply = compiled.run(keys, arguments, draft)?;
-            // One that has failed may have left anything behind.
+            // Cache the script only after a successful run: a failed run may leave its Lua state
+            // corrupted.
             COMPILED.with_borrow_mut(|all| {
                 if all.len() == COMPILED_MAX {
                     all.clear();
@@ -79,7 +85,7 @@ pub(crate) fn run(
     ran.map_err(|error| {
         let text = error.to_string();
         let first = text.lines().next().unwrap_or_default();
-        // It may be right on one Redis, which has more functions.
+        // Not an `ERR`: the script may be valid on a single Redis, which offers more functions.
         Refusal::Lock(format!("Error running script: {first}"))
     })
 }
@@ -123,7 +129,7 @@ impl Compiled {
                 "it took more than {STEPS_MAX} steps"
             )))
         };
-        // Counts from here on.
+        // The instruction count starts here.
         lua.set_hook(HookTriggers::new().every_nth_instruction(STEPS_MAX), stop)?;
         let draft = RefCell::new(draft);
         let command = |words: MultiValue| {
@@ -151,7 +157,7 @@ impl Compiled {
     }
 }
 
-/// Since Redis 7, a script may begin with the name of its language.
+/// Strips the `#!lua` line with which a script may begin since Redis 7.
 fn without_shebang(script: &[u8]) -> &[u8] {
     if !script.starts_with(b"#!lua") {
         return script;

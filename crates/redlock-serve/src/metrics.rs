@@ -1,4 +1,5 @@
-//! Numbers for Prometheus: those of the server, and those of the library's client.
+//! Prometheus metrics of the server and of the library's client, and the HTTP endpoint that exposes
+//! them.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -20,20 +21,22 @@ const BUCKETS: [f64; 12] = [
     0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
 ];
 
-/// How often measurements are put together where nobody asks for them.
+/// Interval of the recorder's upkeep, which aggregates samples even if the metrics are never
+/// scraped.
 const UPKEEP: Duration = Duration::from_secs(5);
-/// How long a request for the page may take.
+/// Timeout for one HTTP request for the metrics page.
 const ASKED_WITHIN: Duration = Duration::from_secs(5);
 
-/// The page that Prometheus reads.
+/// The metrics page that Prometheus scrapes.
 pub struct Page(PrometheusHandle);
 
 impl Page {
-    /// Collects the metrics of this process from now on. Call before the nodes are connected.
+    /// Installs the global metrics recorder of this process. Call this before connecting to the
+    /// nodes.
     ///
     /// # Errors
     ///
-    /// Something else collects them.
+    /// Another recorder is already installed.
     pub fn install() -> Result<Self, BuildError> {
         let builder = PrometheusBuilder::new()
             .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &BUCKETS)?;
@@ -48,14 +51,14 @@ impl Page {
         Ok(page)
     }
 
-    /// Answers every request with the page.
+    /// Serves the metrics page in response to every HTTP request, whatever its path.
     pub async fn serve(self, listener: TcpListener) -> Infallible {
         let mut upkeep = tokio::time::interval(UPKEEP);
         loop {
             tokio::select! {
                 _ = upkeep.tick() => self.0.run_upkeep(),
                 accepted = listener.accept() => if let Ok((stream, _)) = accepted {
-                    // One after the other: Prometheus asks every few seconds.
+                    // Requests are served sequentially: Prometheus scrapes only every few seconds.
                     let _ = tokio::time::timeout(ASKED_WITHIN, answer(stream, self.0.render())).await;
                 },
             }
@@ -77,7 +80,7 @@ async fn answer(mut stream: TcpStream, page: String) -> std::io::Result<()> {
     stream.shutdown().await
 }
 
-/// Several servers of one process count together.
+/// Counts a new client connection. All servers in one process share the gauge.
 pub(crate) fn connected() {
     gauge!(CONNECTIONS).increment(1);
 }
@@ -90,7 +93,7 @@ pub(crate) fn refused(kind: &'static str) {
     counter!(REFUSED, "kind" => kind).increment(1);
 }
 
-/// Counts a command about locks, and how long its client has waited.
+/// Records the outcome and the latency of a lock command.
 pub(crate) fn handled(command: &str, began: Instant, answer: &Result<Reply, Refusal>) {
     let command = command.to_lowercase();
     let outcome = match answer {

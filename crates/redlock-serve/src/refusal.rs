@@ -1,21 +1,22 @@
-//! Why a command is not carried out, and the words by which clients know what to do.
+//! The error replies of the server, with the prefixes and wording that clients react to.
 
 use crate::log_limit::seldom;
 use crate::metrics;
 
-/// Why a command is not carried out.
+/// The reason why a command is not executed.
 ///
-/// PHP's extension answers `false` for an error that begins with `ERR`, and throws the others. `false` also means "somebody
-/// has the lock" and "the key was new". So only what one Redis of our version would say as well begins with `ERR`.
+/// phpredis returns `false` for an error that begins with `ERR`, and throws all other errors. But
+/// `false` also means "the lock is held" and "the key was new". So an error begins with `ERR` only
+/// if a single Redis of the version that we report would return an error too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// What one Redis would say as well, with its code.
+    /// An error that a single Redis would return too. The text includes the error code.
     Redis(String),
-    /// One Redis would do it, and it has nothing to do with locks.
+    /// A command that a single Redis would execute, but that has nothing to do with locks.
     NotServed(String),
-    /// One Redis would do it, and a quorum cannot, or should not.
+    /// A lock command that a single Redis would execute, but that a quorum cannot or should not.
     Lock(String),
-    /// Too few nodes have answered.
+    /// Too few nodes replied.
     Outage(String),
 }
 
@@ -24,19 +25,21 @@ impl Refusal {
         Self::Redis(text.to_owned())
     }
 
-    /// That of a command, in capitals.
+    /// The refusal of an unknown command. `command` is in upper case.
     pub(crate) fn unknown(command: &str) -> Self {
         Self::NotServed(format!("unknown command '{command}': {FOR_LOCKS}"))
     }
 
-    /// Clients ask for subcommands of any version, and do without.
+    /// The refusal of an unknown subcommand. Clients try subcommands of any Redis version, and
+    /// carry on without them.
     pub(crate) fn subcommand(command: &str, subcommand: &str) -> Self {
         Self::Redis(format!(
             "ERR unknown subcommand '{subcommand}' of '{command}': {FOR_LOCKS}"
         ))
     }
 
-    /// That of arguments. Clients look for the words, and go on to a script.
+    /// The refusal of invalid arguments. Clients match the words "syntax error", and fall back to a
+    /// script.
     pub(crate) fn syntax(what: &str) -> Self {
         Self::Redis(format!("ERR syntax error: {what}"))
     }
@@ -56,13 +59,15 @@ impl Refusal {
         }
     }
 
-    /// As an answer to a command of a transaction. PHP's extension would throw other errors, and stay within the
-    /// transaction, where it returns an object for each command, which programs take for "yes".
+    /// Converts the refusal into an `ERR` reply to a command that is being queued in a transaction.
+    /// phpredis would throw any other error and stay inside the transaction. There it returns an
+    /// object for every command, which programs mistake for success.
     pub(crate) fn of_queued(&self) -> Self {
         Self::Redis(format!("ERR not in a transaction: {}", self.text()))
     }
 
-    /// As an answer to `EXEC`. Clients take any list for "done", also one of errors, and some know this error alone.
+    /// The error text for a refused `EXEC`. Clients treat any array as success, even an array of
+    /// errors, and some recognize only `EXECABORT`.
     pub(crate) fn text_of_transaction(&self) -> String {
         format!("EXECABORT Transaction discarded: {}", self.text())
     }

@@ -1,25 +1,26 @@
-//! Takes the requests of a client out of the bytes that it has sent.
+//! Parsing of requests from a client's input buffer.
 
 use redlock_resp::{Limits, Request, read_inline, read_request};
 
-/// The longest request: a script with its arguments.
+/// The maximum size of a request, which has to fit a script with its arguments.
 pub(crate) const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
 const LIMITS: Limits = Limits {
-    // As many as fit: one takes at least six bytes.
+    // As many arguments as fit into a request: each takes at least six bytes.
     arguments: REQUEST_BYTES_MAX / 6,
     bytes: REQUEST_BYTES_MAX,
 };
 
-/// Takes the next request from the beginning of `bytes`; `None` if more bytes have to come.
+/// Consumes the next request from the start of `bytes`. Returns `None` if the request is
+/// incomplete.
 ///
 /// # Errors
 ///
-/// The bytes are no request, or one that is too long. Nothing after them can be understood.
+/// The request is malformed or too long. The rest of the stream cannot be parsed after that.
 pub(crate) fn next_request(bytes: &mut &[u8]) -> Result<Option<Request>, String> {
     let is_typed = bytes.first() != Some(&b'*');
     let read = if is_typed {
-        // As people and health checks send them.
+        // An inline command, as typed by a person or sent by a health check.
         read_inline(bytes)
     } else {
         read_request(bytes, LIMITS)?
@@ -39,7 +40,8 @@ pub(crate) fn next_request(bytes: &mut &[u8]) -> Result<Option<Request>, String>
     Ok(Some(request))
 }
 
-/// Whether this is the first line of a request by HTTP. A web page can make a browser send it, with commands behind it.
+/// Whether `request` is the first line of an HTTP request. A web page can make a browser send such
+/// a request with Redis commands in its body.
 fn is_http(request: &Request) -> bool {
     request.len() == 3 && request[2].starts_with(b"HTTP/")
 }

@@ -1,4 +1,5 @@
-//! The state of one connection: what it has said of itself, and its transaction.
+//! The state of one client connection: its handshake settings, its open transaction and its watched
+//! locks.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -13,47 +14,48 @@ use crate::refusal::Refusal;
 use crate::transaction::{Held, names, split};
 use redlock_resp::{Protocol, Reply, Request};
 
-/// The most commands of a transaction.
+/// The maximum number of commands in a transaction.
 const QUEUED_MAX: usize = 64;
-/// The most locks that a connection may watch.
+/// The maximum number of locks that a connection may watch.
 const WATCHED_MAX: usize = 64;
 
-/// The state of a connection.
+/// The state of one client connection.
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) address: SocketAddr,
     pub(crate) protocol: Protocol,
     pub(crate) name: Vec<u8>,
-    /// Whether the client has given the password, or needs none.
+    /// Whether the client has authenticated, or needs no password.
     pub(crate) is_admitted: bool,
-    /// Whether the client has asked for another database than the only one. Many clients go on although that
-    /// was refused.
+    /// Whether the client tried to select a database other than 0. Many clients ignore the error
+    /// and carry on, so their lock commands are refused.
     pub(crate) is_lost: bool,
     /// The number of channels to which the client has subscribed.
     pub(crate) channels: i64,
-    /// Whether the client has said that it is done.
+    /// Whether the server takes no further requests from this connection, for example after `QUIT`.
     pub(crate) is_done: bool,
     transaction: Option<Transaction>,
     watched: Vec<Watched>,
 }
 
-/// The commands between `MULTI` and `EXEC`.
+/// The commands queued between `MULTI` and `EXEC`.
 #[derive(Default)]
 struct Transaction {
     requests: Vec<Request>,
     is_refused: bool,
 }
 
-/// A lock that is watched, as it was found.
+/// A lock named in `WATCH`, with the state that `WATCH` read.
 #[derive(Clone)]
 struct Watched {
     name: Vec<u8>,
     found: Arc<OnceLock<Option<Held>>>,
 }
 
-/// A command that has begun.
+/// A command that has been started, with its future reply.
 pub(crate) struct Begun {
-    /// The locks that it has in hand. Commands about the same ones follow each other.
+    /// The names of the locks that the command acts on. Commands of one connection on the same lock
+    /// run sequentially.
     pub(crate) names: Vec<Vec<u8>>,
     pub(crate) reply: BoxFuture<'static, Reply>,
 }
@@ -74,7 +76,7 @@ impl Session {
         }
     }
 
-    /// As if the client had just connected, and given its password.
+    /// Resets the session to that of a new connection, but keeps its authentication.
     pub(crate) fn reset(&mut self) {
         *self = Self {
             is_admitted: self.is_admitted,
@@ -82,7 +84,8 @@ impl Session {
         };
     }
 
-    /// Begins a command. What changes the state of the connection is done at once.
+    /// Starts a command. Changes to the session's state take effect immediately; work on the nodes
+    /// happens in the returned future.
     pub(crate) fn begin(&mut self, mut request: Request) -> Begun {
         if let Some(command) = request.first_mut() {
             command.make_ascii_uppercase();
@@ -258,7 +261,8 @@ impl Begun {
 }
 
 impl Transaction {
-    /// Keeps a command until `EXEC`. If it cannot be carried out, it is refused at once, and so is the `EXEC`.
+    /// Queues a command until `EXEC`. A command that cannot be executed is refused immediately, and
+    /// makes the `EXEC` fail too.
     fn queue(
         &mut self,
         request: Request,

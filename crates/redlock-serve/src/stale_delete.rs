@@ -1,41 +1,44 @@
-//! The last lock of each name that a connection took or read, so that a `DEL` that comes late does not end the
-//! next holder's lock.
+//! Protection against stale deletes. Remembers, for each name, the last lock that a connection
+//! acquired or read, so that a late `DEL` does not remove the next holder's lock.
 //!
-//! A program reads a key, finds its own value, and deletes the key. If the lock expires in between and
-//! somebody else takes it, the program deletes the other's lock. So a `DEL` removes what is there, except once
-//! after the last lock of that name that its connection took or read has expired unreleased. Threads that share a pool
-//! delete by any connection: what their host has taken is theirs all the same.
+//! A typical program reads a key, finds its own value, and deletes the key. If the lock expires
+//! between these steps and another client acquires it, the program deletes the other client's lock.
+//! Normally a `DEL` removes whichever lock is there. The exception is the first `DEL` after the
+//! connection's last lock of that name has expired unreleased: this `DEL` leaves another holder's
+//! lock alone. Threads that share a connection pool may delete over any connection, so a lock that
+//! was acquired from the same host still counts as their own.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// How many entries are kept at least; twice as many at most, which is some 20 MB. A lock has one for its connection
-/// and one for its host, until it is released. A late `DEL` for an older lock ends the next holder's lock, as on one
+/// Number of entries in one generation. The last two generations are kept, which takes about 20 MB
+/// at most. Until it is released, a lock has one entry for its connection and one for its host. A
+/// late `DEL` for a lock whose entry was evicted removes the next holder's lock, as on a single
 /// Redis.
 const REMEMBERED: usize = 50_000;
 
-/// A lock that a connection took or read.
+/// The last lock of one name that a connection or a host acquired or read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LastLock {
     pub(crate) token: String,
-    /// Until when the lock lasts unless somebody releases it.
+    /// When the lock expires, unless it is released earlier.
     pub(crate) until: Instant,
 }
 
-/// Whose last lock it is.
+/// The connection or host for which a last lock is remembered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Whose {
-    /// By its number.
+    /// A connection, identified by its number.
     Connection(u64),
     Host(IpAddr),
 }
 
-/// With the name of a lock.
+/// The key of an entry: a connection or host, and the name of a lock.
 type Place = (Whose, String);
 
-/// The last locks of all connections.
+/// The last locks of all connections and hosts, in a bounded cache of two generations.
 #[derive(Debug, Default)]
 pub(crate) struct LastLocks(Mutex<Generations>);
 
@@ -68,7 +71,7 @@ impl LastLocks {
         locks.old.remove(&place);
     }
 
-    /// Forgets a lock, unless a later one has taken its place.
+    /// Removes the entry of a lock that has ended, unless a later lock has replaced that entry.
     pub(crate) fn forget_ended(&self, whose: Whose, name: &str, ended: &LastLock) {
         let Generations { young, old } = &mut *self.lock();
         let place = (whose, name.to_owned());

@@ -1,4 +1,4 @@
-//! The server's side of TLS.
+//! TLS for client connections.
 
 use std::io;
 use std::path::Path;
@@ -12,16 +12,17 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::server::TlsStream;
 
-/// The certificate of a server, with its key.
+/// The TLS configuration of a server: its certificate and private key.
 #[derive(Clone)]
 pub struct Tls(TlsAcceptor);
 
 impl Tls {
-    /// Reads a chain of certificates, that of the server first, and its key. Both files are in PEM.
+    /// Reads a certificate chain, which begins with the server's own certificate, and its private
+    /// key. Both files are in PEM format.
     ///
     /// # Errors
     ///
-    /// A file cannot be read, has other contents, or the key is another certificate's.
+    /// A file cannot be read or has invalid contents, or the key does not match the certificate.
     pub fn from_files(certificates: &Path, key: &Path) -> io::Result<Self> {
         let wrong =
             |file: &Path, error: String| io::Error::other(format!("{}: {error}", file.display()));

@@ -1,5 +1,6 @@
-//! One lock as the commands of a script or a transaction see it, and the change that they make to it. The
-//! change is carried out on the nodes afterwards, if the lock is still as it was.
+//! An optimistic transaction on one lock. A command, a script or a `MULTI` block runs against a
+//! local draft of the lock, which records the resulting change. The change is then applied on the
+//! nodes, provided that the lock's state is still the same.
 
 use std::time::Duration;
 
@@ -7,27 +8,29 @@ use crate::refusal::Refusal;
 use crate::wakeups::Signals;
 use redlock_resp::Reply;
 
-/// A lock that somebody holds, as clients see it, or as it may be held: then the nodes change nothing if it is not.
+/// A held lock as clients see it. The state was either read from the nodes or guessed; if a guess
+/// is wrong, the nodes change nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Held {
     pub(crate) value: Vec<u8>,
-    /// For how long its holder may count on it; `None` for a key that does not expire.
+    /// The remaining time that the holder may rely on; `None` for a key without expiry, or in a
+    /// guess.
     pub(crate) left: Option<Duration>,
     pub(crate) owner: Owner,
 }
 
-/// How the nodes recognize a lock that is to be changed.
+/// How the nodes identify the lock that is to be changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// It was not taken through a server such as this one. Clients of ours leave it alone.
+    /// The lock was not acquired through `redlock serve`. Clients of this server cannot change it.
     Other,
     Token(String),
-    /// Whoever has taken the lock with its value.
+    /// The lock is identified by the value with which it was acquired, whatever its token.
     OfValue,
 }
 
 impl Held {
-    /// A lock that was taken with this value.
+    /// A lock that is assumed to have been acquired with this value.
     pub(crate) fn of_value(value: &[u8]) -> Self {
         Self {
             value: value.to_vec(),
@@ -41,34 +44,35 @@ impl Held {
     }
 }
 
-/// What becomes of a lock.
+/// The net effect of a transaction on its lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Nothing,
-    /// It was free.
+    /// Acquire the lock, which was free.
     Take {
         value: Vec<u8>,
         ttl: Duration,
     },
-    /// It lasts for this time from now on.
+    /// Set the lock's TTL to this duration, counted from now.
     Last(Duration),
     Delete,
 }
 
-/// A lock while commands run on it.
+/// The local copy of one lock on which commands run. It records their net change.
 #[derive(Debug)]
 pub(crate) struct Draft<'a> {
     name: &'a [u8],
     found: Option<&'a Held>,
-    /// The time of a lock for which the client gives none.
+    /// The TTL of a lock for which the client specifies none.
     longest: Duration,
     change: Change,
-    /// Whether a command was told how much time is left.
+    /// Whether the result of a command depended on the lock's remaining TTL.
     has_told_time: bool,
-    /// Whether a command was to delete the lock.
+    /// Whether a command tried to delete the lock.
     is_released: bool,
     signals: Signals,
-    /// Why nothing may come of it all, whatever a script makes of the error.
+    /// The first refusal of a command. It aborts the whole transaction, even if a script catches
+    /// the error.
     refusal: Option<Refusal>,
 }
 
@@ -86,7 +90,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// What the commands have changed.
+    /// Returns the net change that the commands have made.
     ///
     /// # Errors
     ///
@@ -105,16 +109,16 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Whether the commands have told somebody how much time is left.
+    /// Whether the result of any command depended on the lock's remaining TTL.
     pub(crate) fn has_told_time(&self) -> bool {
         self.has_told_time
     }
 
-    /// Runs one command, which is in capitals.
+    /// Runs one command on the draft. The command's name must be in upper case.
     ///
     /// # Errors
     ///
-    /// It is none that can be carried out on a quorum. Then nothing is.
+    /// The command cannot be executed on a quorum. This aborts the whole transaction.
     pub(crate) fn call(&mut self, request: &[Vec<u8>]) -> Result<Reply, Refusal> {
         let reply = self.answer(request);
         if let Err(refusal) = &reply {
@@ -123,7 +127,8 @@ impl<'a> Draft<'a> {
         reply
     }
 
-    /// As [`call`](Self::call), for a script, which may also tell others that it releases the lock.
+    /// Runs one command of a script. Works like [`call`](Self::call), but also accepts the commands
+    /// with which a release script wakes waiters.
     pub(crate) fn call_of_script(&mut self, request: &[Vec<u8>]) -> Result<Reply, Refusal> {
         match self.signals.answer(request, self.name) {
             Some(reply) => Ok(reply),
@@ -136,7 +141,7 @@ impl<'a> Draft<'a> {
         if let Some(other) = names(request).iter().find(|name| **name != self.name) {
             return Err(names_another(command, other));
         }
-        // Of those without a name, none is complete.
+        // Every supported command needs at least the name of a lock.
         let (command, rest) = match arguments {
             [_, rest @ ..] => (command, rest),
             [] if COMMANDS.contains(&command) => return Err(Refusal::arguments(command)),
@@ -160,7 +165,7 @@ impl<'a> Draft<'a> {
             ("PEXPIRE", [time, conditions @ ..]) => self.expire("PX", time, conditions),
             ("EXPIREAT", [time, conditions @ ..]) => self.expire("EXAT", time, conditions),
             ("PEXPIREAT", [time, conditions @ ..]) => self.expire("PXAT", time, conditions),
-            // No lock lasts for ever here.
+            // Every lock expires on this server, so `PERSIST` sets the longest TTL.
             ("PERSIST", []) => {
                 let is_ours = self.held().is_some_and(|held| held.is_ours());
                 if is_ours {
@@ -185,7 +190,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The lock after the commands so far.
+    /// The state of the lock after the commands so far; `None` if it is free.
     fn held(&self) -> Option<Held> {
         match &self.change {
             Change::Nothing => self.found.cloned(),
@@ -259,12 +264,12 @@ impl<'a> Draft<'a> {
         Ok(Reply::Int(is_ours.into()))
     }
 
-    /// Whether the lock may get this time by a condition of `EXPIRE`.
+    /// Whether a condition of `EXPIRE` (`XX`, `GT`, `LT`) allows the lock to get this TTL.
     fn is_met(&mut self, condition: &str, ttl: Duration) -> Result<bool, Refusal> {
         self.has_told_time = true;
         let left = self.held().and_then(|held| held.left);
         match condition {
-            // Each lock has a time.
+            // Every lock has a TTL.
             "XX" => Ok(true),
             "GT" => Ok(left.is_some_and(|left| left < ttl)),
             "LT" => Ok(left.is_none_or(|left| ttl < left)),
@@ -276,7 +281,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The lock is held, and lasts for this time.
+    /// Sets the TTL of the lock, which must be held.
     fn last(&mut self, time: Duration) {
         match &mut self.change {
             Change::Take { ttl, .. } => *ttl = time,
@@ -321,7 +326,7 @@ impl<'a> Draft<'a> {
                     ));
                 }
             }
-            // The value stays the one with which the lock was taken.
+            // Only the TTL changes. The lock keeps the value with which it was acquired.
             Some(held)
                 if held.is_ours()
                     && (held.value == value || options.only_if == Some(OnlyIf::Present)) =>
@@ -345,7 +350,7 @@ fn names_another(command: &str, name: &[u8]) -> Refusal {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct SetOptions {
     pub(crate) ttl: Option<Duration>,
-    /// `KEEPTTL`: a lock that is held keeps its time.
+    /// `KEEPTTL`: a held lock keeps its TTL.
     pub(crate) keeps_time: bool,
     pub(crate) only_if: Option<OnlyIf>,
 }
@@ -353,11 +358,11 @@ pub(crate) struct SetOptions {
 /// The condition of `SET`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum OnlyIf {
-    /// `NX`.
+    /// `NX`: only if the lock is free.
     Free,
-    /// `XX`: the holder sets the time.
+    /// `XX`: only if the lock is held. A holder uses this to set the TTL.
     Present,
-    /// `IFEQ`, with the value.
+    /// `IFEQ`: only if the lock has this value.
     Is(Vec<u8>),
 }
 
@@ -366,9 +371,11 @@ pub(crate) fn takes_away() -> Refusal {
 }
 
 impl SetOptions {
+    /// Parses the arguments of `SET` that follow the value.
+    ///
     /// # Errors
     ///
-    /// There is an option that has no meaning for a lock, or a wrong time.
+    /// An option makes no sense for a lock, or the expiry time is invalid.
     pub(crate) fn parse(options: &[Vec<u8>]) -> Result<Self, Refusal> {
         let mut parsed = Self::default();
         let mut rest = options.iter();
@@ -398,7 +405,7 @@ impl SetOptions {
                     parsed.keeps_time = true;
                     continue;
                 }
-                // PHP's extension takes an `ERR` for the answer that the lock was free.
+                // Not an `ERR`: phpredis would mistake that for the reply that the lock was free.
                 "GET" => return Err(Refusal::Lock("'SET' with GET is not served".to_owned())),
                 other => return Err(Refusal::syntax(&format!("'SET' with {other} is no lock"))),
             };
@@ -410,7 +417,8 @@ impl SetOptions {
     }
 }
 
-/// The commands about locks. All but the last two begin with the name of the lock.
+/// The supported lock commands. The first argument is the lock's name, except for `EVAL` and
+/// `EVALSHA`.
 const COMMANDS: [&str; 24] = [
     "GET",
     "MGET",
@@ -438,7 +446,7 @@ const COMMANDS: [&str; 24] = [
     "EVALSHA",
 ];
 
-/// The names of the locks that a command is about; none for other commands.
+/// Returns the names of the locks that a command acts on. Empty if it is not a lock command.
 pub(crate) fn names(request: &[Vec<u8>]) -> Vec<&[u8]> {
     let (command, arguments) = split(request);
     let names = match (command, arguments) {
@@ -456,7 +464,8 @@ pub(crate) fn names(request: &[Vec<u8>]) -> Vec<&[u8]> {
     names.iter().map(Vec::as_slice).collect()
 }
 
-/// The command, which is in capitals, and its arguments.
+/// Splits a request into the command's name and its arguments. The name must already be in upper
+/// case.
 pub(crate) fn split(request: &[Vec<u8>]) -> (&str, &[Vec<u8>]) {
     let Some((command, arguments)) = request.split_first() else {
         return ("", &[]);
@@ -467,12 +476,13 @@ pub(crate) fn split(request: &[Vec<u8>]) -> (&str, &[Vec<u8>]) {
     )
 }
 
-/// In capitals.
+/// Converts a keyword, such as a subcommand or an option, to upper case.
 pub(crate) fn word(bytes: &[u8]) -> String {
     String::from_utf8_lossy(known_part(bytes)).to_uppercase()
 }
 
-/// What of a word is shown and compared: all known ones are shorter.
+/// Truncates a keyword to the 32 bytes that are compared and shown in errors. All known keywords
+/// are shorter.
 fn known_part(word: &[u8]) -> &[u8] {
     &word[..word.len().min(32)]
 }
@@ -482,13 +492,15 @@ pub(crate) fn number(text: &[u8]) -> Result<i64, Refusal> {
         .ok_or_else(|| Refusal::redis("ERR value is not an integer or out of range"))
 }
 
-/// As `GETRANGE`: both ends belong to the range, and negative ones count from the end.
+/// Returns a substring as `GETRANGE` does: both ends are inclusive, and negative indexes count from
+/// the end.
 fn range(value: &[u8], start: i64, end: i64) -> Vec<u8> {
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
     let place = |at: i64| if at < 0 { (length + at).max(0) } else { at };
     let first = place(start);
     let behind = place(end).saturating_add(1).min(length);
-    // An end that is before the first byte is the first byte, except beside a start that comes later.
+    // An end before the first byte is clamped to the first byte, unless both indexes are negative
+    // and the start is after the end.
     if first >= behind || start < 0 && end < 0 && start > end {
         return Vec::new();
     }
@@ -497,7 +509,8 @@ fn range(value: &[u8], start: i64, end: i64) -> Vec<u8> {
     value.get(first..behind).unwrap_or_default().to_vec()
 }
 
-/// The time from now on; none if it has passed.
+/// Parses an expiry argument (`EX`, `PX`, `EXAT` or `PXAT`) into a TTL from now. Returns zero if
+/// the time has passed.
 fn duration(unit: &str, text: &[u8]) -> Result<Duration, Refusal> {
     let number = u64::try_from(number(text)?).unwrap_or(0);
     Ok(match unit {

@@ -1,5 +1,6 @@
-//! Locks that nodes may keep although nobody has them: too few nodes have answered when somebody asked for the lock, or
-//! released it. The library repeats the release until they do, as long as the process lives.
+//! Tracking of unconfirmed releases. If too few nodes reply to an acquisition or a release, some
+//! nodes may keep a lock that has no holder. The library retries the release until they reply, for
+//! as long as the process lives.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,17 +10,19 @@ use redlock_quorum::Redlock;
 
 use crate::backend::now;
 
-/// How many names are kept. They are for the log.
+/// The maximum number of lock names that are kept. The names are only used for logging.
 const NAMES_MAX: usize = 10_000;
 
-/// After this time with a quorum, all are released. A node that has hung first takes what it had yet to read, and then
-/// releases that are repeated, with a second between the first two.
+/// How long a quorum must be back before all unconfirmed releases count as done. A node that hung
+/// first works through its unread input, and then gets the retried releases, of which the first two
+/// are a second apart.
 const RELEASED_AFTER: Duration = Duration::from_secs(4);
 
-/// Between two looks whether the nodes are back.
+/// Interval between two checks of whether the nodes are connected again.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Returns when a quorum of nodes has been back for so long that they have released all that nobody has.
+/// Waits until a quorum of nodes has been connected for long enough to have released every lock
+/// that has no holder.
 pub async fn released(redlock: &Redlock) {
     let mut since = now();
     while now() < since + RELEASED_AFTER {
@@ -32,7 +35,7 @@ pub async fn released(redlock: &Redlock) {
     }
 }
 
-/// The names of such locks.
+/// The names of the locks whose release is unconfirmed.
 #[derive(Debug, Default)]
 pub(crate) struct Left(Mutex<Names>);
 
@@ -51,7 +54,8 @@ impl Left {
         }
     }
 
-    /// A quorum has answered.
+    /// Records that a quorum has replied. Clears the names if none was added within
+    /// `RELEASED_AFTER`.
     pub(crate) fn handle_answer(&self, now: Instant) {
         let mut left = self.lock();
         if left

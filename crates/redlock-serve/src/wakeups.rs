@@ -1,21 +1,24 @@
-//! How the release script of a library wakes those who wait for the lock: it sends a message, or puts a 1 into a list.
-//! Waiting in this way is refused here, so that nothing has to come of it.
+//! Handling of the wake-up commands in the release scripts of lock libraries. Such a script wakes
+//! its waiters by publishing a message, or by pushing a 1 onto a list. This server refuses to let
+//! clients wait that way, so it can accept these commands and ignore them.
 
 use crate::transaction::split;
 use redlock_resp::{Reply, Request};
 
-/// The signals of one run of a script.
+/// The wake-up commands that one run of a script has issued.
 #[derive(Debug, Default)]
 pub(crate) struct Signals {
-    /// The first command that was one.
+    /// The script's first wake-up command.
     pub(crate) first: Option<Request>,
     lists: Vec<Vec<u8>>,
-    /// Commands that delete a list, or set its time; or another lock.
+    /// Commands that delete or expire a key other than the lock. That key may be a wake-up list, or
+    /// another lock.
     others: Vec<Request>,
 }
 
 impl Signals {
-    /// Answers a command if it may be part of a signal, and not about `lock`.
+    /// Returns a stand-in reply if `request` may be part of a wake-up and does not act on `lock`.
+    /// Returns `None` for any other command.
     pub(crate) fn answer(&mut self, request: &[Vec<u8>], lock: &[u8]) -> Option<Reply> {
         let (command, arguments) = split(request);
         let reply = match (command, arguments) {
@@ -35,7 +38,8 @@ impl Signals {
         Some(reply)
     }
 
-    /// A command about a key that is none of the lists.
+    /// Returns the first recorded command whose key is not a wake-up list, and so may be another
+    /// lock.
     pub(crate) fn other(&self) -> Option<&Request> {
         let is_other = |request: &&Request| !self.lists.contains(&request[1]);
         self.others.iter().find(is_other)
