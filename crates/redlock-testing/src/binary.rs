@@ -1,4 +1,4 @@
-//! Finds the server program.
+//! Lookup of the Redis server executable.
 
 use std::env;
 use std::ffi::OsStr;
@@ -7,14 +7,15 @@ use std::path::{Path, PathBuf};
 
 use super::error::ClusterError;
 
-/// The environment variable that names the server program, and takes precedence over `PATH`.
+/// The environment variable that names the server executable. It takes precedence over the search
+/// on `PATH`.
 const VARIABLE: &str = "REDIS_SERVER";
 
-/// The programs that are searched on the `PATH`, in this order.
+/// The executables that are searched for on `PATH`, in this order.
 const NAMES: [&str; 2] = ["redis-server", "valkey-server"];
 
-/// Finds the server: `REDIS_SERVER` if it is set, else the first of `redis-server` and `valkey-server` on
-/// `PATH`.
+/// Finds the server executable: `REDIS_SERVER` if it is set, and otherwise `redis-server` or else
+/// `valkey-server` on `PATH`.
 pub(super) fn find() -> Result<PathBuf, ClusterError> {
     let path = env::var_os("PATH").unwrap_or_default();
     let wanted = env::var_os(VARIABLE).filter(|value| !value.is_empty());
@@ -35,13 +36,14 @@ pub(super) fn find() -> Result<PathBuf, ClusterError> {
     })
 }
 
-/// Finds the program that the caller named, by path or by a name on `PATH`.
+/// Finds the executable that the caller specified, as a path or as a name on `PATH`.
 pub(super) fn named(program: &Path) -> Result<PathBuf, ClusterError> {
     resolve(program, &env::var_os("PATH").unwrap_or_default())
         .ok_or_else(|| not_found(format!("{} is no program", program.display())))
 }
 
-/// The absolute path of a program, because servers are started in another directory.
+/// Resolves an executable to its absolute path, which is needed because servers start in another
+/// directory.
 fn resolve(program: &Path, path: &OsStr) -> Option<PathBuf> {
     let candidates: Vec<PathBuf> = if program.components().count() > 1 {
         vec![program.to_path_buf()]

@@ -1,4 +1,4 @@
-//! The options of a local cluster, and its start.
+//! The builder that configures and starts a local cluster.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -15,22 +15,22 @@ use super::error::{ClusterError, system};
 use super::port::Further;
 use super::server::{Durability, Setup};
 
-/// The smallest cluster that tolerates the failure of a node.
+/// The default number of nodes: the smallest cluster that tolerates the failure of a node.
 const NODES: usize = 3;
 
-/// Default time limit of a command: far longer than a server needs, but short enough for tests of a paused
-/// node.
+/// Default timeout of a command: far longer than a server needs, but short enough for tests with a
+/// paused node.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Directory in memory, where `appendfsync always` takes no time and wears no disk.
+/// A memory-backed directory, where `appendfsync always` costs no time and does not wear the disk.
 const MEMORY: &str = "/dev/shm";
 
-/// Space for the files of one node: an AOF is rewritten from 64 MB on, and there are two AOFs during the
-/// rewrite. A smaller memory-backed directory (containers often get 64 MB) is not used, because a server
-/// exits when it cannot write its AOF.
+/// Free space required for the files of one node. An AOF is rewritten once it reaches 64 MB, and
+/// two AOFs exist during the rewrite. A smaller memory-backed directory (containers often get 64
+/// MB) is not used, because a server exits if it cannot write its AOF.
 const ROOM_PER_NODE: u64 = 160 * 1024 * 1024;
 
-/// The options of a [`LocalCluster`]; [`LocalCluster::builder`] makes one.
+/// The options of a [`LocalCluster`]. Created by [`LocalCluster::builder`].
 #[derive(Debug, Clone)]
 #[must_use = "nothing runs before start()"]
 pub struct LocalClusterBuilder {
@@ -41,7 +41,7 @@ pub struct LocalClusterBuilder {
     server: Option<PathBuf>,
     tls: Option<TlsFiles>,
     command_timeout: Duration,
-    /// Whether the nodes are declared new: nobody can hold a lock on them.
+    /// Whether the nodes are declared new, which asserts that no client can hold a lock on them.
     are_declared: bool,
     /// Whether each server has a clock of its own, instead of the machine's.
     have_clocks: bool,
@@ -64,89 +64,93 @@ impl LocalClusterBuilder {
         }
     }
 
-    /// The number of nodes, 1 to [`MAX_NODES`]; 3 by default.
+    /// Sets the number of nodes, from 1 to [`MAX_NODES`]. The default is 3.
     pub fn nodes(mut self, nodes: usize) -> Self {
         self.nodes = nodes;
         self
     }
 
-    /// The ports of the nodes, one for each, for programs that have them in their settings. By default the
-    /// cluster takes any that are free, so that tests can run at the same time.
+    /// Sets fixed ports, one per node, for programs whose configuration names the ports. By default
+    /// the cluster takes any free ports, so that tests can run concurrently.
     pub fn ports(mut self, ports: impl IntoIterator<Item = u16>) -> Self {
         self.ports = ports.into_iter().collect();
         self.nodes = self.ports.len();
         self
     }
 
-    /// The writes that survive the death of a node; all of them by default.
+    /// Sets which writes survive when a node is killed. By default, all of them do.
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = durability;
         self
     }
 
-    /// Adds a line `key value` to redis.conf of every node. Of several lines with one key, the last counts.
-    /// The value is taken as it is, so a value that contains blanks must be quoted. With `port`, `bind` or
-    /// `dir` the cluster does not start.
+    /// Adds the line `key value` to the redis.conf of every node. If several lines have the same
+    /// key, the last one wins. The value is written verbatim, so a value that contains spaces must
+    /// be quoted. The cluster does not start if `port`, `bind` or `dir` is overridden.
     pub fn directive(mut self, key: impl Into<String>, value: impl fmt::Display) -> Self {
         self.directives.push((key.into(), value.to_string()));
         self
     }
 
-    /// The server program, as a path or a name on `PATH`, instead of the default.
+    /// Sets the server executable, as a path or a name on `PATH`, instead of the default.
     pub fn server(mut self, program: impl Into<PathBuf>) -> Self {
         self.server = Some(program.into());
         self
     }
 
-    /// TLS on the nodes' ports, with these files; the URLs are then `rediss://127.0.0.1:PORT`. The nodes
-    /// require a client certificate signed by the same CA, which is Redis's default, unless the directive
-    /// `tls-auth-clients no` is given. [`LocalCluster::command`] uses another port, without TLS.
+    /// Enables TLS on the nodes' ports, with these files. The URLs are then
+    /// `rediss://127.0.0.1:PORT`. As by default in Redis, the nodes require a client certificate
+    /// signed by the same CA, unless the directive `tls-auth-clients no` is given.
+    /// [`LocalCluster::command`] uses a separate port without TLS.
     pub fn tls(mut self, files: TlsFiles) -> Self {
         self.tls = Some(files);
         self
     }
 
-    /// How long [`LocalCluster::command`] waits for the connection, and for each part of an answer; 5 s by default.
+    /// Sets how long [`LocalCluster::command`] waits for the connection, and for each part of a
+    /// reply. The default is 5 s.
     pub fn command_timeout(mut self, limit: Duration) -> Self {
         self.command_timeout = limit;
         self
     }
 
     /// Gives each server its own wall clock, for [`LocalCluster::step_clock`] and
-    /// [`LocalCluster::set_clock_rate`]. A small library is compiled (by `CC`, or `cc`) and preloaded into
-    /// the server. Linux only. By default the servers read the machine's clock.
+    /// [`LocalCluster::set_clock_rate`]. A small library is compiled (with `CC`, or `cc`) and
+    /// preloaded into the server. Linux only. By default the servers read the machine's clock.
     pub fn adjustable_clocks(mut self) -> Self {
         self.have_clocks = true;
         self
     }
 
-    /// Makes the servers members of a Redis Cluster (`cluster-enabled yes`), or of one each. Takes 2 s more
-    /// to start, because a member takes no writes before.
+    /// Runs the servers in cluster mode (`cluster-enabled yes`), as one Redis Cluster or as one
+    /// Redis Cluster each. Startup takes 2 s longer, because a new member accepts no writes for
+    /// that time.
     pub fn cluster_mode(mut self, mode: ClusterMode) -> Self {
         self.mode = Some(mode);
         self.directive("cluster-enabled", "yes")
     }
 
-    /// Does not declare the nodes new, which `redlock init` does for other nodes. The nodes are then in
-    /// quarantine until they have run for longer than any lock lasts.
+    /// Skips declaring the nodes new, the step that `redlock init` performs for other nodes. The
+    /// nodes are then in quarantine until they have been up for longer than any lock lasts.
     pub fn undeclared(mut self) -> Self {
         self.are_declared = false;
         self
     }
 
-    /// Starts the servers, waits until each answers, and declares them new.
+    /// Starts the servers, waits until each responds, and declares them new.
     ///
     /// # Errors
     ///
-    /// [`ClusterError::ServerNotFound`], [`ClusterError::NodeCount`], [`ClusterError::InvalidDirective`],
-    /// [`ClusterError::ClocksNotAdjustable`], [`ClusterError::NoFreePort`], [`ClusterError::StartFailed`]
-    /// with the end of the server's log, [`ClusterError::System`]. After an error no server is left running.
+    /// [`ClusterError::ServerNotFound`], [`ClusterError::NodeCount`],
+    /// [`ClusterError::InvalidDirective`], [`ClusterError::ClocksNotAdjustable`],
+    /// [`ClusterError::NoFreePort`], [`ClusterError::StartFailed`] with the end of the server's
+    /// log, [`ClusterError::System`]. After an error no server is left running.
     pub fn start(mut self) -> Result<LocalCluster, ClusterError> {
         let count = self.nodes;
         if !(1..=MAX_NODES).contains(&count) {
             return Err(ClusterError::NodeCount { asked: count });
         }
-        // Those of `nodes`, if it was called last.
+        // If `nodes` was called after `ports`, its count wins.
         self.ports.truncate(count);
         let binary = match &self.server {
             Some(program) => binary::named(program)?,
@@ -188,7 +192,7 @@ impl LocalClusterBuilder {
         Ok(cluster)
     }
 
-    /// The lines of redis.conf that all nodes have.
+    /// Builds the lines of redis.conf that are common to all nodes.
     fn configuration(&self) -> Result<String, ClusterError> {
         let mut lines = String::from(
             "bind 127.0.0.1\ndaemonize no\ndir data\nlogfile \"\"\nsave \"\"\nmaxmemory-policy noeviction\n",
@@ -216,11 +220,11 @@ impl LocalClusterBuilder {
     }
 }
 
-/// PEM files of a TLS server. The paths are made absolute, because each server is started in its own
-/// directory.
+/// The PEM files of a TLS server. The paths are made absolute, because each server is started in
+/// its own directory.
 #[derive(Debug, Clone)]
 pub struct TlsFiles {
-    /// The server's certificate, and the certificates between it and the CA.
+    /// The server's certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
     /// The certificate's private key.
     pub key: PathBuf,
@@ -233,7 +237,8 @@ fn quoted(path: &Path) -> String {
     format!("{:?}", path.display().to_string())
 }
 
-/// A directory in memory if that is writable and has enough room, else in the system's temporary directory.
+/// Creates the cluster's directory: in `/dev/shm` if that is writable and has enough space, and
+/// otherwise in the system's temporary directory.
 fn temporary_directory(nodes: usize) -> Result<TempDir, ClusterError> {
     let mut options = tempfile::Builder::new();
     options.prefix("redlock-cluster-");

@@ -1,4 +1,5 @@
-//! Cleans up after a test process that ended without running its destructors.
+//! A helper process that cleans up after a test process that exited without running its
+//! destructors.
 
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -8,9 +9,10 @@ use std::sync::{Mutex, PoisonError};
 
 use super::error::{ClusterError, system};
 
-/// Reads which process groups start and end, until the pipe closes, which happens however the writer ends.
-/// Then kills the groups that are left and removes the directory. The second `rm` is for files that a killed
-/// process had open.
+/// The shell script of the cleanup process. It tracks which process groups start and end, until its
+/// input pipe closes, which happens however the test process exits. It then kills the remaining
+/// groups and removes the directory. The second `rm` is for files that a killed process still had
+/// open.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
 groups=
@@ -28,8 +30,9 @@ for one in $groups; do kill -9 "-$one"; done
 rm -rf -- "$1" || { sleep 1; rm -rf -- "$1"; }
 "#;
 
-/// A small shell process. When this process is killed, aborted or interrupted, the shell outlives it, ends
-/// the servers and removes their directory. In all other cases, `Drop` of the cluster does the same.
+/// A small shell process that cleans up a cluster. If the test process is killed, aborted or
+/// interrupted, the shell outlives it, kills the servers and removes their directory. In all other
+/// cases, the cluster's `Drop` does that.
 #[derive(Debug)]
 pub(super) struct Reaper {
     shell: Child,
@@ -52,12 +55,12 @@ impl Reaper {
         Ok(Self { shell, pipe })
     }
 
-    /// Tells of a process group that has `started` or `ended`.
+    /// Notifies the shell that a process group has `started` or `ended`.
     pub(super) fn tell(&self, event: &str, group: u32) {
         let mut pipe = self.pipe.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(pipe) = pipe.as_mut() {
-            // An error is ignored: a test must not fail because the reaper has ended, and `Drop` still cleans
-            // up.
+            // Ignore errors: a test must not fail because the reaper has exited, and `Drop` still
+            // cleans up.
             let _ = writeln!(pipe, "{event} {group}");
         }
     }

@@ -1,4 +1,4 @@
-//! A cluster of independent masters on this machine.
+//! A cluster of independent Redis masters that run as processes on this machine.
 
 use std::io;
 use std::path::Path;
@@ -15,51 +15,56 @@ use super::port::Further;
 use super::resp::{self, Reply};
 use super::server::{Data, NodeState, Server, Setup, address};
 
-/// The most nodes of a cluster. Each node is a process of about 10 MB; more than this tests the machine, not
-/// the lock.
+/// The maximum number of nodes in a cluster. Each node is a process of about 10 MB, so a larger
+/// cluster would test the machine rather than the lock.
 pub const MAX_NODES: usize = 64;
 
-/// Most other ports that a node tries when another program takes its port between reservation and start.
+/// How many other ports a node tries if another program takes its port between reservation and
+/// startup.
 const OTHER_PORTS: u32 = 5;
 
-/// Time after which a server has read its changed clock. Valkey 9 reads the clock once a millisecond, and
-/// advances by the processor's counter in between. Nothing shows whether the server has read the clock.
+/// How long to wait for a server to notice a change of its clock. Valkey 9 reads the clock once a
+/// millisecond, and extrapolates from the processor's counter in between. There is no way to tell
+/// whether the server has read the clock.
 const CLOCK_KEPT: Duration = Duration::from_millis(2);
 
-/// Beginning of the library's internal keys.
+/// Prefix of the library's internal keys.
 const INTERNAL_PREFIX: &str = "redlock-quorum:";
 
-/// Beginning of the keys of a semaphore's slots, which are locks.
+/// Prefix of the keys of semaphore slots, which count as locks.
 const SLOT_PREFIX: &str = "redlock-quorum:slot:";
 
-/// Key of the node's record; see `src/node/commands/scripts/write_record.lua`.
+/// Key of the node's record; see the library's script `write_record.lua`.
 const RECORD: &str = "redlock-quorum:node";
 
-/// What all names on a Redis Cluster begin with.
+/// The hash tag with which all keys on a Redis Cluster begin.
 const TAG: &str = "{redlock-quorum}";
 
-/// Real `redis-server` (or `valkey-server`) processes on ports of 127.0.0.1. Each is an independent master
-/// with its own files in one temporary directory, which is in memory where there is room.
+/// Real `redis-server` (or `valkey-server`) processes on ports of 127.0.0.1. Each is an independent
+/// master with its own files in one temporary directory, which is memory-backed if there is enough
+/// space.
 ///
-/// The nodes are numbered from 0. All methods take `&self` and may be called by several threads; changes of
-/// one node run one after the other. The methods block: most for a few milliseconds,
-/// [`restart`](Self::restart) for tens of milliseconds, and [`command`](Self::command) for up to its time
-/// limit when a node is paused. A node keeps its port, and so its URL, for the life of the cluster.
+/// The nodes are numbered from 0. All methods take `&self` and may be called from several threads;
+/// changes to the same node are serialized. The methods block: most for a few milliseconds,
+/// [`restart`](Self::restart) for tens of milliseconds, and [`command`](Self::command) for up to
+/// its timeout if the node is paused. A node keeps its port, and so its URL, for the life of the
+/// cluster.
 ///
-/// Drop kills all processes and removes the directory. When this process ends without unwinding (killed,
-/// aborted, interrupted), a small helper process does so.
+/// Dropping the cluster kills all processes and removes the directory. If this process ends without
+/// unwinding (killed, aborted, interrupted), a small helper process cleans up instead.
 ///
 /// # Defaults
 ///
-/// - every answered write survives a kill ([`Durability::Always`](super::Durability::Always))
-/// - the nodes are declared new, so that their votes count at once; not with
+/// - every acknowledged write survives a kill ([`Durability::Always`](super::Durability::Always))
+/// - the nodes are declared new, so that their votes count at once, unless the cluster is
 ///   [`undeclared`](LocalClusterBuilder::undeclared). After [`Data::Lost`] a node is in quarantine
 /// - `maxmemory-policy noeviction`, no snapshots (`save ""`)
-/// - the server: `REDIS_SERVER` (a path or a name on `PATH`), else `redis-server`, else `valkey-server`
+/// - the server: `REDIS_SERVER` (a path or a name on `PATH`), else `redis-server`, else
+///   `valkey-server`
 ///
 /// # Panics
 ///
-/// Methods that take the number of a node panic, as indexing does, when there is no such node.
+/// Methods that take a node index panic if the index is out of range.
 #[derive(Debug)]
 #[must_use = "the servers end when the cluster is dropped"]
 pub struct LocalCluster {
@@ -68,14 +73,14 @@ pub struct LocalCluster {
     control_ports: Vec<u16>,
     command_timeout: Duration,
     pub(super) memory: Memory,
-    // The directory is dropped before `setup`, and after the processes, so that the helper finds nothing left
-    // to do.
+    // Field order matters: the directory is dropped after the processes and before `setup`, so that
+    // the cleanup process finds nothing left to do.
     directory: TempDir,
     setup: Setup,
 }
 
 impl LocalCluster {
-    /// Starts `nodes` servers with the defaults and waits until each answers.
+    /// Starts `nodes` servers with the default options, and waits until each responds.
     ///
     /// # Errors
     ///
@@ -84,7 +89,7 @@ impl LocalCluster {
         Self::builder().nodes(nodes).start()
     }
 
-    /// The options of a cluster, at first 3 nodes with the defaults.
+    /// Returns a builder for a cluster, preset to 3 nodes and the default options.
     pub fn builder() -> LocalClusterBuilder {
         LocalClusterBuilder::new()
     }
@@ -104,8 +109,8 @@ impl LocalCluster {
             setup,
             command_timeout,
         };
-        // All servers are started before any is waited for. After an error, Drop of the cluster ends those
-        // that run.
+        // Start all servers before waiting for any. After an error, dropping the cluster kills the
+        // servers that already run.
         for node in 0..nodes {
             let mut server = Server::new(node, cluster.directory.path(), &cluster.setup)?;
             server.launch(&cluster.setup)?;
@@ -127,7 +132,7 @@ impl LocalCluster {
     pub(super) fn declare(&self) -> Result<(), ClusterError> {
         let record = match self.setup.further {
             Further::None => RECORD.to_owned(),
-            // Only the master of the slot takes it.
+            // Only the master that owns the slot accepts this key.
             Further::Bus => format!("{TAG}{RECORD}"),
         };
         for node in 0..self.len() {
@@ -136,8 +141,8 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// The URLs of all nodes, in their order: `redis://127.0.0.1:PORT`, or `rediss://` with TLS. A URL has no
-    /// password, even if a directive sets one.
+    /// The URLs of all nodes, in node order: `redis://127.0.0.1:PORT`, or `rediss://` with TLS. A
+    /// URL contains no password, even if a directive sets one.
     pub fn urls(&self) -> Vec<String> {
         (0..self.len()).map(|node| self.url(node)).collect()
     }
@@ -172,19 +177,19 @@ impl LocalCluster {
         }
     }
 
-    /// The directory with the files of all nodes: `node-0/redis.conf`, `node-0/server.log`, `node-0/data` and
-    /// so on.
+    /// The directory with the files of all nodes: `node-0/redis.conf`, `node-0/server.log`,
+    /// `node-0/data` and so on.
     pub fn directory(&self) -> &Path {
         self.directory.path()
     }
 
-    /// The state of a node's process. A process that ended by itself is [`NodeState::Stopped`].
+    /// The state of a node's process. A process that exited by itself is [`NodeState::Stopped`].
     pub fn state(&self, node: usize) -> NodeState {
         self.server(node).state(&self.setup)
     }
 
-    /// Kills a node (SIGKILL), running or paused, and waits until its process is gone: its connections are
-    /// then closed and new ones are refused. Does nothing when the node is stopped.
+    /// Kills a running or paused node (SIGKILL), and waits until its process is gone. Its
+    /// connections are then closed, and new ones are refused. Does nothing if the node is stopped.
     ///
     /// # Errors
     ///
@@ -193,8 +198,8 @@ impl LocalCluster {
         self.server(node).kill(&self.setup)
     }
 
-    /// Starts a node again on its port and waits until it answers. A node that is not stopped is killed
-    /// first.
+    /// Restarts a node on the same port, and waits until it responds. A running or paused node is
+    /// killed first.
     ///
     /// # Errors
     ///
@@ -211,9 +216,9 @@ impl LocalCluster {
         server.await_answer(&self.setup, 0)
     }
 
-    /// Pauses a node (SIGSTOP), as if its machine hung. Commands that arrive meanwhile are executed after
-    /// [`resume`](Self::resume). Returns once the process has stopped. Does nothing when the node is already
-    /// paused.
+    /// Pauses a node (SIGSTOP), as if its machine hung. Commands that arrive meanwhile are executed
+    /// after [`resume`](Self::resume). Returns once the process is suspended. Does nothing if the
+    /// node is already paused.
     ///
     /// # Errors
     ///
@@ -231,8 +236,8 @@ impl LocalCluster {
         self.server(node).resume(&self.setup)
     }
 
-    /// Steps a node's wall clock. Other nodes and the machine keep their time. Returns when the node has read
-    /// the new time.
+    /// Steps a node's wall clock. The clocks of the other nodes and of the machine are unaffected.
+    /// Returns when the node has read the new time.
     ///
     /// # Errors
     ///
@@ -242,8 +247,8 @@ impl LocalCluster {
         self.change_clock(node, |clock| clock.step(step))
     }
 
-    /// Makes a node's wall clock run fast by `ppm` parts per million, or slow for a negative number; 0
-    /// restores the right rate. The time that the clock has gained or lost remains.
+    /// Makes a node's wall clock run fast by `ppm` parts per million, or slow if `ppm` is negative;
+    /// 0 restores the correct rate. The offset that the clock has accumulated so far remains.
     ///
     /// # Errors
     ///
@@ -266,8 +271,8 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Checks that the servers have loaded the clock library. A statically linked server ignores the preload
-    /// silently.
+    /// Checks that the servers have loaded the clock library. A statically linked server silently
+    /// ignores the preload.
     pub(super) fn check_clocks(&self) -> Result<(), ClusterError> {
         let Some(library) = &self.setup.clock_library else {
             return Ok(());
@@ -284,12 +289,13 @@ impl LocalCluster {
         self.setup.clock_library.is_some()
     }
 
-    /// Sends one command to a node over a new connection and returns the answer, which may be an error of the
-    /// server. A password set by the directive `requirepass` is used.
+    /// Sends one command to a node over a new connection and returns the reply, which may be an
+    /// error reply. Authenticates with the password of the `requirepass` directive, if there is
+    /// one.
     ///
     /// # Errors
     ///
-    /// [`ClusterError::NoAnswer`] after the time limit (5 s unless the builder sets another),
+    /// [`ClusterError::NoAnswer`] after the timeout (5 s unless the builder sets another),
     /// [`ClusterError::Unreachable`] when the node is stopped, [`ClusterError::BadReply`].
     pub fn command(&self, node: usize, arguments: &[&str]) -> Result<Reply, ClusterError> {
         let address = address(self.control_ports[node]);
@@ -303,13 +309,13 @@ impl LocalCluster {
         )
     }
 
-    /// The keys on a node in alphabetical order, without the library's internal keys (`redlock-quorum:…`).
-    /// Slots of semaphores are locks, and are among them. Those of a Redis Cluster are without their hash
-    /// tag.
+    /// The keys on a node in alphabetical order, without the library's internal keys
+    /// (`redlock-quorum:…`). Semaphore slots count as locks, and are included. On a Redis Cluster,
+    /// the keys are returned without their hash tag.
     ///
     /// # Errors
     ///
-    /// As [`command`](Self::command); [`ClusterError::BadReply`] also when the server refuses `KEYS`.
+    /// As [`command`](Self::command); [`ClusterError::BadReply`] also if the server refuses `KEYS`.
     pub fn keys(&self, node: usize) -> Result<Vec<String>, ClusterError> {
         let reply = self.command(node, &["KEYS", "*"])?;
         let Reply::Array(keys) = reply else {
@@ -334,8 +340,8 @@ impl LocalCluster {
         Ok(keys)
     }
 
-    /// Locks a node. Poison is ignored, because a thread that panicked left nothing half done: each change is
-    /// one value.
+    /// Locks the mutex of a node's server. Poisoning is ignored: each change sets a single value,
+    /// so a panic cannot leave the state inconsistent.
     fn server(&self, node: usize) -> MutexGuard<'_, Server> {
         self.nodes[node]
             .lock()
@@ -346,7 +352,7 @@ impl LocalCluster {
 impl Drop for LocalCluster {
     fn drop(&mut self) {
         for node in &mut self.nodes {
-            // Drop cannot return an error; the helper process tries again.
+            // `drop` cannot return an error; the cleanup process retries the kill.
             let _ = node
                 .get_mut()
                 .unwrap_or_else(PoisonError::into_inner)

@@ -1,4 +1,4 @@
-//! Redis Clusters: servers that share the slots of all keys.
+//! Setup of local servers as a Redis Cluster, whose members divide the hash slots among themselves.
 
 use std::thread;
 use std::time::Duration;
@@ -9,24 +9,24 @@ use super::resp::Reply;
 use super::server::address;
 use super::wait::poll;
 
-/// The number of slots of a Redis Cluster.
+/// The number of hash slots in a Redis Cluster.
 const SLOTS: usize = 16_384;
 
-/// Time limit for the members to know each other, and for replicas to have their masters' data. Takes 2 to 5
-/// s.
+/// Timeout for the members to discover each other, and for replicas to sync with their masters.
+/// This usually takes 2 to 5 s.
 const FORM_LIMIT: Duration = Duration::from_secs(60);
 
-/// Pause between two questions to a member.
+/// Interval between two polls of a member.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Which servers of a [`LocalCluster`] are one Redis Cluster.
+/// How the servers of a [`LocalCluster`] are grouped into Redis Clusters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClusterMode {
-    /// Each server has all slots, and knows no other.
+    /// Each server is a Redis Cluster of its own, and owns all slots.
     Alone,
-    /// All servers are one Redis Cluster. The first of them are masters, with equal shares of the slots; the
-    /// others are their replicas, one for each master in turn.
+    /// All servers form one Redis Cluster. The first `masters` servers are masters, with equal
+    /// shares of the slots. The others are replicas, assigned to the masters round-robin.
     Joined {
         /// The number of masters.
         masters: usize,
@@ -34,7 +34,7 @@ pub enum ClusterMode {
 }
 
 impl ClusterMode {
-    /// Gives the servers their slots, and waits until they take writes.
+    /// Assigns the slots and replicas, and waits until the servers accept writes.
     pub(super) fn form(self, cluster: &LocalCluster) -> Result<(), ClusterError> {
         let nodes = cluster.len();
         match self {
@@ -101,16 +101,16 @@ fn add_slots(
     cluster.command(node, &command).map(drop)
 }
 
-/// Asks until the answer is as wanted.
+/// Repeats a command until its reply satisfies `is_wanted`, for at most `FORM_LIMIT`.
 fn until(
     cluster: &LocalCluster,
     node: usize,
-    question: &[&str],
+    command: &[&str],
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<(), ClusterError> {
     let mut last = String::new();
     let wanted = poll(FORM_LIMIT, || {
-        let reply = cluster.command(node, question)?;
+        let reply = cluster.command(node, command)?;
         last = if let Reply::Error(text) = reply {
             text
         } else {
@@ -119,7 +119,7 @@ fn until(
         if is_wanted(&last) {
             return Ok(Some(()));
         }
-        // Members tell each other news once a second.
+        // Members gossip once a second.
         thread::sleep(PAUSE);
         Ok(None)
     })?;

@@ -1,21 +1,21 @@
-//! Names that items had before their present ones, for programs that use them.
+//! Deprecated aliases, kept for programs that use the old names.
 
 use crate::builder::LocalClusterBuilder;
 use crate::history::LossNotice;
 use crate::nemesis::{ClockStep, FaultDuration};
 
-/// [`LocalClusterBuilder`].
+/// Deprecated alias of [`LocalClusterBuilder`].
 #[deprecated(note = "is `LocalClusterBuilder`")]
 pub type Builder = LocalClusterBuilder;
 
-/// [`FaultDuration`].
+/// Deprecated alias of [`FaultDuration`].
 #[deprecated(note = "is `FaultDuration`")]
 pub type Span = FaultDuration;
 
-/// [`ClockStep`].
+/// Deprecated alias of [`ClockStep`].
 #[deprecated(note = "is `ClockStep`")]
 pub type Step = ClockStep;
 
-/// [`LossNotice`].
+/// Deprecated alias of [`LossNotice`].
 #[deprecated(note = "is `LossNotice`")]
 pub type Loss = LossNotice;

@@ -1,4 +1,4 @@
-//! Errors of the clusters.
+//! The error type of test clusters.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,28 +7,28 @@ use std::time::Duration;
 use super::cluster::MAX_NODES;
 use super::server::NodeState;
 
-/// Why a [`LocalCluster`](super::LocalCluster) could not be started, changed or asked.
+/// Why a [`LocalCluster`](super::LocalCluster) could not be started, changed or queried.
 ///
 /// No variant says anything about the code under test, except [`NoAnswer`](Self::NoAnswer) and
 /// [`Unreachable`](Self::Unreachable), which are the expected symptoms of a fault.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {
-    /// No server program was found. Install one, or set `REDIS_SERVER`.
+    /// No server executable was found. Install one, or set `REDIS_SERVER`.
     #[error(
         "no Redis server found: {looked_for}. Install one with `apt-get install redis-server` (Debian, Ubuntu), \
          `dnf install redis` or `dnf install valkey` (Fedora), `brew install redis` (macOS), or `make setup` in a \
          checkout of redlock-quorum; or set REDIS_SERVER to the path of a redis-server or valkey-server"
     )]
     ServerNotFound {
-        /// Where the program was searched.
+        /// A description of where the executable was searched for.
         looked_for: String,
     },
 
-    /// The number of nodes is zero or more than [`MAX_NODES`]. Ask for another number.
+    /// The number of nodes is zero or exceeds [`MAX_NODES`]. Choose a number within that range.
     #[error("a local cluster has 1 to {MAX_NODES} nodes, not {asked}")]
     NodeCount {
-        /// The number that was asked for.
+        /// The requested number of nodes.
         asked: usize,
     },
 
@@ -41,7 +41,8 @@ pub enum ClusterError {
         key: String,
     },
 
-    /// Every port that the cluster may use is taken, or the one that was chosen. End what listens there.
+    /// The chosen port, or every port that the cluster may use, is taken. Stop the program that
+    /// listens there.
     #[error("no free port on 127.0.0.1 between {first} and {last}: stop what listens there")]
     NoFreePort {
         /// First port of the range.
@@ -50,115 +51,117 @@ pub enum ClusterError {
         last: u16,
     },
 
-    /// The servers did not become members of a Redis Cluster in time.
+    /// The servers did not form a Redis Cluster in time.
     #[error(
         "the servers formed no Redis Cluster within {limit:?}; the last answer of node {node}: {answer}"
     )]
     NotFormed {
         /// The first node that is not ready.
         node: usize,
-        /// What the node said of the cluster.
+        /// The node's last reply about the state of the cluster.
         answer: String,
-        /// The time limit.
+        /// The timeout that expired.
         limit: Duration,
     },
 
-    /// A server ended, or did not answer, while it was started. The end of its log says why; most often a
-    /// directive is wrong or unknown to this version.
+    /// A server exited, or did not respond, during startup. The end of its log shows why; most
+    /// often a directive is wrong or unknown to this server version.
     #[error("node {node} did not start on port {port}: {reason}; the end of its log:\n{log}")]
     StartFailed {
-        /// Number of the node.
+        /// Index of the node.
         node: usize,
         /// The node's port.
         port: u16,
-        /// How the start failed.
+        /// How the startup failed.
         reason: String,
         /// The last lines of the server's log.
         log: String,
     },
 
-    /// A node accepted the connection but did not answer in time, because it is paused or hangs.
+    /// A node accepted the connection but did not reply in time, because it is paused or hung.
     #[error(
         "node {node} on port {port} did not answer within {limit:?}: resume it if it is paused"
     )]
     NoAnswer {
-        /// Number of the node.
+        /// Index of the node.
         node: usize,
         /// The node's port.
         port: u16,
-        /// The time limit that has passed.
+        /// The timeout that expired.
         limit: Duration,
     },
 
     /// A node refused or closed the connection, because it is stopped or was stopped meanwhile.
     #[error("node {node} on port {port} cannot be reached: {source}; restart it if it is stopped")]
     Unreachable {
-        /// Number of the node.
+        /// Index of the node.
         node: usize,
         /// The node's port.
         port: u16,
-        /// The error of the connection.
+        /// The connection's IO error.
         source: io::Error,
     },
 
-    /// A node's answer is not a reply of the Redis protocol, or exceeds a limit of this small parser.
+    /// A node's reply is not valid in the Redis protocol, or exceeds a limit of this crate's small
+    /// parser.
     #[error(
         "node {node} on port {port} answered something unreadable: {source}; use a Redis client for this command"
     )]
     BadReply {
-        /// Number of the node.
+        /// Index of the node.
         node: usize,
         /// The node's port.
         port: u16,
-        /// The problem of the answer.
+        /// What is wrong with the reply.
         source: io::Error,
     },
 
     /// The node's state does not allow the action. Restart the node first.
     #[error("node {node} is {state}, so it cannot be {action}: restart it first")]
     WrongState {
-        /// Number of the node.
+        /// Index of the node.
         node: usize,
         /// The node's state.
         state: NodeState,
-        /// The action that was asked for.
+        /// The requested action.
         action: &'static str,
     },
 
     /// The server refused a command that a fault needs. Allow the command in the server's ACL.
     #[error("node {node} refused {command}: {text}")]
     Refused {
-        /// Number of the node.
+        /// Index of the node.
         node: usize,
-        /// The command.
+        /// The command that was refused.
         command: String,
         /// The server's error.
         text: String,
     },
 
-    /// A URL or host name cannot be used. The URL itself is not shown, because it may contain a password.
+    /// A URL or host name cannot be used. The URL itself is not shown, because it may contain a
+    /// password.
     #[error("the URL of a node cannot be used: {reason}")]
     Address {
-        /// The problem of the URL.
+        /// What is wrong with the URL.
         reason: String,
     },
 
-    /// Clocks cannot be made adjustable. Install a C compiler (`apt-get install gcc libc6-dev`), or do
-    /// without them.
+    /// The servers' clocks cannot be made adjustable. Install a C compiler (`apt-get install gcc
+    /// libc6-dev`), or start the cluster without adjustable clocks.
     #[error(
         "the servers' clocks cannot be made adjustable: {reason}; install a C compiler, or do without"
     )]
     ClocksNotAdjustable {
-        /// The reason.
+        /// Why the clocks cannot be made adjustable.
         reason: String,
     },
 
     /// A docker command failed.
     #[error("`{command}` failed: {detail}")]
     Docker {
-        /// The command.
+        /// The command that failed.
         command: String,
-        /// Docker's message.
+        /// Docker's error message.
         detail: String,
     },
 
@@ -167,14 +170,14 @@ pub enum ClusterError {
     System {
         /// The action that was tried.
         action: &'static str,
-        /// The file, directory or program.
+        /// The file, directory or program that the action was applied to.
         path: PathBuf,
-        /// The system's error.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
-/// Makes an error of the system one of the cluster.
+/// Returns a function for `map_err` that wraps an IO error in [`ClusterError::System`].
 pub(super) fn system(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ClusterError {
     let path = path.to_path_buf();
     move |source| ClusterError::System {

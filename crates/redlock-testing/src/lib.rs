@@ -1,18 +1,19 @@
-//! Clusters of real Redis servers, faults and a history checker, for tests of services that use the lock.
+//! Clusters of real Redis servers, fault injection and a history checker, for testing services that
+//! use the lock.
 //!
 //! - [`LocalCluster`] starts `redis-server` processes.
-//! - A [`Nemesis`] is a fault as a value. It is applied to [`Nodes`], and healed again: to a
+//! - A [`Nemesis`] describes a fault. It can be applied to any [`Nodes`] and healed again: a
 //!   [`LocalCluster`], [`DockerNodes`] or [`RemoteNodes`].
-//! - [`Linked`] puts a proxy between each client and each node, so that each link can be cut or slowed down
-//!   by itself.
+//! - [`Linked`] puts a proxy between each client and each node, so that each link can be cut or
+//!   slowed down individually.
 //! - [`ClientFault`]s are faults of client processes.
-//! - [`history`] judges what the clients of a run recorded: whether two clients ever held the same resource,
-//!   whether fencing tokens grew, whether holders were notified of losses in time.
+//! - [`history`] checks what the clients of a run recorded: whether two clients ever held the same
+//!   resource, whether fencing tokens grew, and whether holders were notified of losses in time.
 //!
-//! The command `redlock chaos` of the tool runs scenarios of all this without a line of code.
+//! The `redlock chaos` command runs scenarios built from these parts, without any code.
 //!
-//! Nothing here depends on the rest of the library, so a test examines the servers independently of the code
-//! that it tests. Unix only, because the faults are signals.
+//! This crate does not depend on the rest of the library, so a test examines the servers
+//! independently of the code under test. Unix only, because faults are injected with signals.
 //!
 //! # Examples
 //!

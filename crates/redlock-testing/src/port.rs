@@ -1,4 +1,4 @@
-//! Ports that stay reserved while a server is down.
+//! Reservation of TCP ports, so that a server keeps its port while it is down.
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::process;
@@ -6,44 +6,47 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::error::ClusterError;
 
-/// The range lies below the ports that Linux gives to outgoing connections (from 32768), so that neither a
-/// client's connection nor a `bind` to port 0 takes the port of a server that is down.
+/// First port of the range that clusters use. The range lies below Linux's ephemeral ports (from
+/// 32768), so that neither a client's connection nor a `bind` to port 0 takes the port of a server
+/// that is down.
 const FIRST: u16 = 20_000;
 const LAST: u16 = 31_999;
 
-/// How much higher the port is on which a member of a Redis Cluster talks to the others.
+/// Offset from a Redis Cluster member's client port to its cluster bus port.
 const BUS: u16 = 10_000;
-/// The last port of a member, so that its second one is below 32768 as well.
+/// The highest client port of a Redis Cluster member, chosen so that its bus port is also below
+/// 32768.
 const LAST_OF_MEMBER: u16 = 22_767;
 
-/// Distance between the first ports that two processes try, so that tests that run at the same time rarely
+/// Distance between the first ports that two processes try, so that concurrent tests rarely
 /// collide.
 const PROCESS_STRIDE: u32 = 97;
 
 /// Number of ports that this process has tried.
 static LOOKED_AT: AtomicU32 = AtomicU32::new(0);
 
-/// A TCP port that no other cluster on this machine takes, even while no server listens on the port.
+/// A TCP port that no other cluster on this machine takes, even while no server listens on the
+/// port.
 ///
-/// A killed server frees its TCP port, and its restart needs the same port. The reservation is a UDP socket
-/// bound to the same number: every cluster binds that first, nobody sends to it, and the system frees it with
-/// the process.
+/// A killed server frees its TCP port, but needs the same port when it restarts. The reservation is
+/// a UDP socket bound to the same port number. Every cluster binds that socket first, nothing is
+/// sent to it, and the system frees it when the process exits.
 #[derive(Debug)]
 pub(super) struct ReservedPort {
     port: u16,
     _reservations: Vec<UdpSocket>,
 }
 
-/// The ports that a server takes with each port that it is given.
+/// The extra ports that a server uses along with each port that it is given.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Further {
     None,
-    /// The port of a Redis Cluster's bus.
+    /// The cluster bus port of a Redis Cluster member.
     Bus,
 }
 
 impl Further {
-    /// How much higher the ports are that a server takes, its own among them.
+    /// The offsets of all ports that a server uses, including 0 for the port that it is given.
     fn distances(self) -> &'static [u16] {
         match self {
             Self::None => &[0],
@@ -53,7 +56,7 @@ impl Further {
 }
 
 impl ReservedPort {
-    /// Takes the next port of the range that is free.
+    /// Reserves the next free port of the range.
     ///
     /// # Errors
     ///
@@ -73,11 +76,11 @@ impl ReservedPort {
             .ok_or(ClusterError::NoFreePort { first: FIRST, last })
     }
 
-    /// Takes a port that the caller has chosen.
+    /// Reserves a port that the caller has chosen.
     ///
     /// # Errors
     ///
-    /// [`ClusterError::NoFreePort`] when it is taken, or no server can have it.
+    /// [`ClusterError::NoFreePort`] if the port is taken, or is not a valid port for a server.
     pub(super) fn take_chosen(port: u16, further: Further) -> Result<Self, ClusterError> {
         Self::try_take(port, further).ok_or(ClusterError::NoFreePort {
             first: port,

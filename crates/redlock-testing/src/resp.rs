@@ -1,5 +1,5 @@
-//! One command over one blocking connection: enough for a test to examine a server without the library that it
-//! tests.
+//! A minimal blocking Redis client that sends one command per connection. It lets a test examine a
+//! server without the library under test.
 
 use std::io::{self, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -8,20 +8,20 @@ use std::time::{Duration, Instant};
 use super::error::ClusterError;
 use super::wait::now;
 
-/// The answer of a server. Bytes that are not UTF-8 are replaced by U+FFFD.
+/// A server's reply. Bytes that are not valid UTF-8 are replaced by U+FFFD.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Reply {
-    /// Nothing: a missing key, a condition that did not hold.
+    /// The null reply, for example for a missing key or a condition that did not hold.
     Nil,
     /// An integer.
     Int(i64),
     /// A status such as `OK` or `PONG`.
     Simple(String),
-    /// A string, mostly a value.
+    /// A bulk string, usually the value of a key.
     Bulk(String),
-    /// Several replies.
+    /// An array of replies.
     Array(Vec<Reply>),
-    /// An error by the server, with its code: `WRONGTYPE Operation against a key …`.
+    /// An error reply, beginning with its code: `WRONGTYPE Operation against a key …`.
     Error(String),
 }
 
@@ -44,7 +44,8 @@ impl Reply {
         }
     }
 
-    /// Not a `From`, which would make a type of `redlock-resp` a part of the public API.
+    /// Converts a decoded reply. This is not a `From` impl, because that would expose a type of
+    /// `redlock-resp` in the public API.
     fn of_wire(reply: redlock_resp::Reply) -> Self {
         use redlock_resp::Reply as Wire;
         match reply {
@@ -62,7 +63,7 @@ impl Reply {
     }
 }
 
-/// As [`call`], with the error of a node.
+/// Sends one command like [`call`], and maps an IO error to the [`ClusterError`] for `node`.
 pub(super) fn ask(
     node: usize,
     address: SocketAddr,
@@ -82,13 +83,13 @@ pub(super) fn ask(
     })
 }
 
-/// Connects, logs in, sends one command and reads its reply. No single wait is longer than `limit`. `login` has the
-/// arguments of `AUTH`: none, a password, or a user and a password.
+/// Connects, authenticates, sends one command and reads its reply. No single wait is longer than
+/// `limit`. `login` holds the arguments of `AUTH`: none, a password, or a user and a password.
 ///
 /// # Errors
 ///
-/// `TimedOut` after `limit`; `InvalidData` when the answer is not RESP2 or exceeds a limit; else the
-/// connection's error.
+/// `TimedOut` after `limit`; `InvalidData` if the reply is malformed or exceeds a limit; otherwise
+/// the connection's error.
 pub(super) fn call(
     address: SocketAddr,
     login: &[&str],
@@ -117,7 +118,7 @@ fn exchange(mut stream: &TcpStream, arguments: &[&str], deadline: Instant) -> io
     reply.map(Reply::of_wire).map_err(timed_out)
 }
 
-/// Turns `WouldBlock` into `TimedOut`, because a socket's time limit shows as `WouldBlock` on Unix.
+/// Turns `WouldBlock` into `TimedOut`, because Unix reports a socket timeout as `WouldBlock`.
 fn timed_out(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::WouldBlock {
         io::ErrorKind::TimedOut.into()

@@ -1,4 +1,4 @@
-//! One server process: its files, its signals, its state.
+//! One Redis server process of a local cluster: its files, signals and state.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -18,16 +18,18 @@ use super::port::{Further, ReservedPort};
 use super::resp::{self, Reply};
 use super::wait::poll;
 
-/// Time limit of a start. A server needs about 20 ms, but more on a busy machine or with a large AOF.
+/// Timeout for a server's startup. A server needs about 20 ms, but more on a busy machine or with a
+/// large AOF.
 const START_LIMIT: Duration = Duration::from_secs(20);
 
-/// Time limit of one question to a server that starts. The question is repeated until [`START_LIMIT`].
+/// Timeout of one readiness check of a starting server. The check is repeated until
+/// [`START_LIMIT`].
 const LOOK_LIMIT: Duration = Duration::from_millis(250);
 
-/// Time limit for a signal to stop a process, which happens at the end of a system call.
+/// Timeout for SIGSTOP to take effect, which happens when the process returns from a system call.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 
-/// Number of last log lines in an error, which contain the reason.
+/// How many lines from the end of a server's log are quoted in an error, to show the cause.
 const LOG_TAIL_LINES: usize = 20;
 
 const CONFIGURATION: &str = "redis.conf";
@@ -37,30 +39,30 @@ const DATA: &str = "data";
 /// Whether a restarted node still has its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Data {
-    /// The node has all that it had written to disk: everything with [`Durability::Always`], nothing with
-    /// [`Durability::Volatile`].
+    /// The node keeps what it had written to disk: everything with [`Durability::Always`], nothing
+    /// with [`Durability::Volatile`].
     Kept,
-    /// The node has nothing, because its files are removed, as if the machine had been replaced.
+    /// The node restarts empty: its files are removed, as if the machine had been replaced.
     Lost,
 }
 
-/// The writes that survive the death of a node.
+/// Which writes survive when a node is killed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Durability {
-    /// All answered writes: `appendonly yes`, `appendfsync always`.
+    /// All acknowledged writes survive: `appendonly yes`, `appendfsync always`.
     #[default]
     Always,
-    /// No write, because no file is written.
+    /// No write survives, because the node persists nothing.
     Volatile,
 }
 
 /// The state of a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeState {
-    /// The process runs and answers.
+    /// The process is running and responds.
     Running,
-    /// The process is stopped by a signal. Its connections stay, the kernel accepts new ones, and nothing is
-    /// answered.
+    /// The process is suspended by a signal. Its connections stay open and the kernel accepts new
+    /// ones, but no request gets a reply.
     Paused,
     /// There is no process; the port refuses connections.
     Stopped,
@@ -80,16 +82,17 @@ impl fmt::Display for NodeState {
 #[derive(Debug)]
 pub(super) struct Setup {
     pub(super) binary: PathBuf,
-    /// Whether each server has a port with TLS, and another one without it for the cluster's own commands.
+    /// Whether each server has a TLS port, plus a plain port for the cluster's own commands.
     pub(super) has_tls: bool,
-    /// The ports of the first nodes; the others take any.
+    /// The ports that the caller chose for the first nodes. The remaining nodes take any free port.
     pub(super) chosen: Vec<u16>,
     pub(super) further: Further,
     /// The lines of redis.conf, except for the ports.
     pub(super) directives: String,
     pub(super) password: Option<String>,
     pub(super) reaper: Reaper,
-    /// The library that gives each server its own clock; `None` for that of the machine.
+    /// The preloaded library that gives each server its own clock; `None` if the servers use the
+    /// machine's clock.
     pub(super) clock_library: Option<PathBuf>,
 }
 
@@ -99,15 +102,15 @@ pub(super) struct Server {
     directory: PathBuf,
     port: ReservedPort,
     clock: Clock,
-    /// The port for the cluster's own commands, if that is not `port`.
+    /// The plain port for the cluster's own commands; `None` if they use `port`.
     control: Option<ReservedPort>,
-    /// `None` while it is stopped.
+    /// The server's process; `None` while the server is stopped.
     process: Option<Child>,
     is_paused: bool,
 }
 
 impl Server {
-    /// Reserves a port and creates the directories; starts nothing.
+    /// Reserves the server's ports and creates its directories, without starting the process.
     pub(super) fn new(node: usize, cluster: &Path, setup: &Setup) -> Result<Self, ClusterError> {
         let directory = cluster.join(format!("node-{node}"));
         create(&directory)?;
@@ -137,7 +140,7 @@ impl Server {
         self.port.number()
     }
 
-    /// The port for the cluster's own commands, never with TLS.
+    /// The port for the cluster's own commands, which never uses TLS.
     pub(super) fn control_port(&self) -> u16 {
         self.control
             .as_ref()
@@ -164,7 +167,8 @@ impl Server {
         self.process.as_ref().map(Child::id)
     }
 
-    /// Starts the process and returns at once. [`await_answer`](Self::await_answer) must follow.
+    /// Spawns the process without waiting for it. The caller must call
+    /// [`await_answer`](Self::await_answer) next.
     pub(super) fn launch(&mut self, setup: &Setup) -> Result<(), ClusterError> {
         let configuration = self.directory.join(CONFIGURATION);
         let mut ports = format!("port {}\n", self.control_port());
@@ -183,13 +187,13 @@ impl Server {
         let child = command
             .arg(CONFIGURATION)
             .current_dir(&self.directory)
-            // A server does not start where that names a locale that is not installed.
+            // A server does not start if the environment names a locale that is not installed.
             .env("LC_ALL", "C")
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(errors)
-            // A group of its own, so that an interrupt from the terminal reaches only the tests, which then
-            // clean up.
+            // Use a separate process group, so that Ctrl-C reaches only the tests, which then clean
+            // up.
             .process_group(0)
             .spawn()
             .map_err(system("run", &setup.binary))?;
@@ -199,8 +203,8 @@ impl Server {
         Ok(())
     }
 
-    /// Waits until the server answers. When its port was taken between reservation and start, starts the
-    /// server again on another port, up to `other_ports` times.
+    /// Waits until the server responds. If its port was taken between reservation and startup,
+    /// restarts the server on another port, up to `other_ports` times.
     pub(super) fn await_answer(
         &mut self,
         setup: &Setup,
@@ -234,13 +238,13 @@ impl Server {
         &mut self.clock
     }
 
-    /// Sends SIGKILL and waits for the end of the process. Does nothing when the server is stopped.
+    /// Sends SIGKILL and waits for the process to exit. Does nothing if the server is stopped.
     pub(super) fn kill(&mut self, setup: &Setup) -> Result<(), ClusterError> {
         let Some(mut child) = self.process.take() else {
             return Ok(());
         };
-        // The group includes children that rewrite its files. An error means that the process has ended by
-        // itself.
+        // The group includes the child processes that rewrite the server's files. An error means
+        // that the process has already exited.
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
         child
             .wait()
@@ -278,7 +282,8 @@ impl Server {
         create(&data)
     }
 
-    /// Checks once whether a starting server answers or has ended; `None` while it loads its data.
+    /// Checks once whether a starting server is ready or has exited. Returns `None` if it is not
+    /// ready yet, for example while it loads its data.
     fn look(&mut self, setup: &Setup) -> Result<Option<Start>, ClusterError> {
         let pid = self.running("waited for")?.as_raw_nonzero().get();
         let ended = self.process.as_mut().map(Child::try_wait).transpose();
@@ -299,7 +304,7 @@ impl Server {
         Ok(answered.then_some(Start::Answered))
     }
 
-    /// Opens the log for what the server writes to its two outputs.
+    /// Opens the log file, and returns one handle for the server's stdout and one for its stderr.
     fn open_log(&self) -> io::Result<[File; 2]> {
         let path = self.directory.join(LOG);
         let log = File::options().create(true).append(true).open(path)?;
@@ -313,7 +318,7 @@ impl Server {
         lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
     }
 
-    /// The process for an action that a stopped server does not allow.
+    /// Returns the process id, or an error that names `action` if the server is stopped.
     fn running(&self, action: &'static str) -> Result<Pid, ClusterError> {
         let process = self.process.as_ref().map(Pid::from_child);
         process.ok_or(ClusterError::WrongState {
@@ -324,7 +329,7 @@ impl Server {
     }
 }
 
-/// The outcome of a start.
+/// The outcome of a server's startup.
 enum Start {
     Answered,
     Ended(ExitStatus),
@@ -334,8 +339,9 @@ pub(super) fn address(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
-/// Whether the server that answers is our process, and not another one that has taken the port. A server that
-/// does not show its process id, because the caller's directives forbid INFO, is assumed to be ours.
+/// Whether an `INFO` reply comes from our process, and not from another server that has taken the
+/// port. If the reply has no process id, because the caller's directives forbid `INFO`, the server
+/// is assumed to be ours.
 fn is_by(pid: i32, info: &Reply) -> bool {
     let process = info.text().and_then(|text| {
         text.lines()
@@ -344,7 +350,7 @@ fn is_by(pid: i32, info: &Reply) -> bool {
     process.is_none_or(|process| process == pid.to_string())
 }
 
-/// Stops a process and waits until the kernel says that it has stopped.
+/// Sends SIGSTOP to a process group, and waits until the kernel reports the process as stopped.
 fn stop(pid: Pid) -> io::Result<()> {
     kill_process_group(pid, Signal::STOP)?;
     let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;

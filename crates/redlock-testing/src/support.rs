@@ -1,4 +1,4 @@
-//! What this repository's own tests share: waiting with a bound, and random numbers from a seed.
+//! Helpers for this repository's own tests: polling with a timeout, and seeded random numbers.
 
 use std::fmt::Debug;
 use std::panic::Location;
@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use super::wait::now;
 
-/// Pause between two looks.
+/// Interval between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long a condition of [`eventually_blocking`] may take: longer than a machine stands still.
+/// Timeout of [`eventually_blocking`]. Long enough to outlast a temporary freeze of the machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Looks repeatedly until the condition holds.
+/// Polls a condition until it holds.
 ///
 /// # Panics
 ///
-/// If it does not hold within `limit`.
+/// If the condition does not hold within `limit`.
 #[track_caller]
 pub fn eventually(
     limit: Duration,
@@ -37,7 +37,7 @@ pub fn eventually(
     }
 }
 
-/// As [`eventually`], for tests without a runtime.
+/// Blocking version of [`eventually`], for tests without a runtime.
 ///
 /// # Panics
 ///
@@ -51,18 +51,18 @@ pub fn eventually_blocking(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Random numbers that a seed decides: SplitMix64.
+/// A deterministic, seeded random number generator (SplitMix64).
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// The numbers of this seed.
+    /// Creates a generator from a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// Any number.
+    /// Returns the next random `u64`.
     pub fn roll(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -71,40 +71,40 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number from 0 to below `bound`, which must be above 0.
+    /// Returns a random number in `0..bound`. `bound` must be positive.
     pub fn below(&mut self, bound: u64) -> u64 {
         let scaled = u128::from(self.roll()) * u128::from(bound);
         u64::try_from(scaled >> 64).unwrap_or(0)
     }
 
-    /// An index of a list that is not empty.
+    /// Returns a random index into a non-empty list of this length.
     pub fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).unwrap_or(0)
     }
 
-    /// Whether this is one of `number` cases.
+    /// Returns `true` with a probability of 1 in `number`.
     pub fn one_in(&mut self, number: u64) -> bool {
         self.below(number) == 0
     }
 
-    /// A number from `low` to below `high`.
+    /// Returns a random number in `low..high`.
     pub fn between(&mut self, low: f64, high: f64) -> f64 {
         let share = (self.roll() >> 11) as f64 / (1u64 << 53) as f64;
         low + (high - low) * share
     }
 
-    /// A time in steps of a microsecond.
+    /// Returns a random duration from zero to `longest` inclusive, in whole microseconds.
     pub fn up_to(&mut self, longest: Duration) -> Duration {
         let longest = u64::try_from(longest.as_micros()).unwrap_or(u64::MAX - 1);
         Duration::from_micros(self.below(longest + 1))
     }
 
-    /// One of a list that is not empty.
+    /// Returns a random element of a non-empty slice.
     pub fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.index(of.len())]
     }
 
-    /// The same in another order.
+    /// Returns the items in random order.
     pub fn shuffled<T>(&mut self, mut items: Vec<T>) -> Vec<T> {
         for last in (1..items.len()).rev() {
             items.swap(last, self.index(last + 1));

@@ -1,20 +1,22 @@
-//! Bounded waiting for other processes. Only this file of the cluster reads a clock.
+//! Polling with a timeout, to wait for other processes. The rest of the crate reads the monotonic
+//! clock only through this module.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Pause between two checks of another process. Short against a server's start (about 20 ms), long against a
-/// check.
+/// Interval between two checks of another process. Short compared with a server's startup (about 20
+/// ms), and long compared with one check.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Calls `look`, at least once, until it finds something; `None` when `limit` has passed.
+/// Calls `check`, at least once, until it returns a value or an error. Returns `None` once `limit`
+/// has passed.
 pub(super) fn poll<T, E>(
     limit: Duration,
-    mut look: impl FnMut() -> Result<Option<T>, E>,
+    mut check: impl FnMut() -> Result<Option<T>, E>,
 ) -> Result<Option<T>, E> {
     let began = now();
     loop {
-        if let Some(found) = look()? {
+        if let Some(found) = check()? {
             return Ok(Some(found));
         }
         if began.elapsed() >= limit {

@@ -1,4 +1,5 @@
-//! Wall clocks of local servers that can be stepped and run at a wrong rate, by a small preloaded library.
+//! Adjustable wall clocks for local servers. A small preloaded library lets a test step a server's
+//! clock or change its rate.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -12,14 +13,14 @@ use super::error::{ClusterError, system};
 use super::nemesis::ClockStep;
 
 const SOURCE: &str = include_str!("shim.c");
-/// The environment variable that names the clock file to the preloaded library.
+/// The environment variable that passes the path of the clock file to the preloaded library.
 const VARIABLE: &str = "REDLOCK_CLOCK";
-/// The compiler on every Unix; `CC` may name another one.
+/// The default C compiler, which has this name on every Unix. `CC` overrides it.
 const COMPILER: &str = "cc";
-/// The slowest rate: a clock that runs much slower would go backwards.
+/// The lowest clock rate, in parts per million. A much slower clock would run backwards.
 const PPM_MIN: i32 = -900_000;
 
-/// Compiles the library that gives a server its own clock, into `directory`.
+/// Compiles the library that gives a server its own clock, and returns its path in `directory`.
 ///
 /// # Errors
 ///
@@ -52,18 +53,18 @@ fn compile_by(compiler: &OsStr, directory: &Path) -> Result<PathBuf, ClusterErro
     Ok(library)
 }
 
-/// Whether a running server has loaded the library.
+/// Whether the running server with this process id has loaded the clock library.
 pub(super) fn is_loaded(library: &Path, pid: u32) -> bool {
     let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
     maps.contains(&*library.to_string_lossy())
 }
 
-/// The clock of one server; equal to the machine's until it is changed. The clock advances while the server
-/// is down.
+/// The wall clock of one server. It equals the machine's clock until it is changed, and keeps
+/// advancing while the server is down.
 #[derive(Debug)]
 pub(super) struct Clock {
     path: PathBuf,
-    /// Which of the two records in the file counts.
+    /// Index of the active one of the two records in the clock file.
     place: u64,
     offset_micros: i64,
     ppm: i32,
@@ -83,7 +84,8 @@ impl Clock {
         })
     }
 
-    /// Makes a server that is about to start read this clock, by the library.
+    /// Sets the environment of a server's command so that the server preloads `library` and reads
+    /// this clock.
     pub(super) fn lend(&self, server: &mut Command, library: &Path) {
         server.env("LD_PRELOAD", library).env(VARIABLE, &self.path);
     }
@@ -99,7 +101,7 @@ impl Clock {
         self.write()
     }
 
-    /// Changes the rate. The time that the clock has gained so far remains.
+    /// Changes the clock's rate. The offset that the clock has accumulated so far remains.
     pub(super) fn set_rate(&mut self, ppm: i32) -> Result<(), ClusterError> {
         let now = machine_micros();
         let gained = (now - self.since_micros) / 1000 * i64::from(self.ppm) / 1000;
@@ -109,7 +111,8 @@ impl Clock {
         self.write()
     }
 
-    /// Writes the record that does not count yet, and then that it counts.
+    /// Writes the clock's state to the inactive record of the file, and then makes that record the
+    /// active one.
     fn write(&mut self) -> Result<(), ClusterError> {
         self.place ^= 1;
         let record = [self.offset_micros, i64::from(self.ppm), self.since_micros];

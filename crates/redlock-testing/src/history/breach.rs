@@ -1,46 +1,49 @@
-//! Breaches of the assumptions, and the violations that they excuse.
+//! Breaches of the lock's safety assumptions, and the violations that a breach excuses.
 
 use std::fmt;
 use std::ops::Range;
 
 use super::verdict::{Verdict, Violation};
 
-/// An assumption on which exclusion rests; see docs/safety.md.
+/// An assumption on which mutual exclusion depends; see docs/safety.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Assumption {
-    /// A node keeps a key that it has granted until the key's TTL has passed. A `FLUSHALL` breaks this
-    /// assumption, and so does a restart without the data, unless the restart guard keeps the node in
-    /// quarantine.
+    /// A node keeps a key that it has granted until the key's TTL has passed. A `FLUSHALL` breaks
+    /// this assumption, and so does a restart without the data, unless the restart guard keeps the
+    /// node in quarantine.
     Memory,
-    /// The clocks of nodes and clients run apart by less than the drift during a TTL. A larger step of a
-    /// node's wall clock breaks this assumption.
+    /// During a TTL, the clocks of nodes and clients diverge by less than the configured drift. A
+    /// larger step of a node's wall clock breaks this assumption.
     Clocks,
 }
 
-/// A time in which an assumption did not hold. Violations that it may have caused are set apart.
+/// A period in which a safety assumption did not hold. Violations that the breach may have caused
+/// are reported separately.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Breach {
-    /// The assumption.
+    /// The assumption that did not hold.
     pub assumption: Assumption,
-    /// The beginning, in nanoseconds of the sections' clock.
+    /// The start of the breach, in nanoseconds of the clock that the sections use.
     pub from: u64,
-    /// The end of the breach plus the longest TTL: until then, leases granted before or during the breach may
-    /// live.
+    /// The end of the breach plus the longest TTL. Until then, leases that were granted before or
+    /// during the breach may still be valid.
     pub until: u64,
 }
 
 impl Verdict {
-    /// Sets apart the violations that breaches of the assumptions may cause in a correct lock:
+    /// Moves the violations that `breaches` may cause even in a correct lock to the
+    /// [excused](Self::excused) list:
     ///
-    /// - overlaps that touch the time of a breach
-    /// - tokens out of the order of windows ([`Order::Ended`](super::Order::Ended)) that touch the time of a breach
-    /// - a token that was given twice after nodes had forgotten their scores
+    /// - overlaps that intersect the period of a breach
+    /// - fencing tokens out of window order ([`Order::Ended`](super::Order::Ended)) that intersect
+    ///   the period of a breach
+    /// - a fencing token that was issued twice after nodes had lost their scores
     ///
-    /// The remaining violations break what the lock promises even during a breach: tokens grow in real-time
-    /// order, losses are reported, late writes are refused.
+    /// The remaining violations break guarantees that hold even during a breach: fencing tokens
+    /// grow in real-time order, losses are reported, and late writes are refused.
     pub fn excusing(mut self, breaches: &[Breach]) -> Self {
         let is_excused = |violation: &Violation| {
-            // Only nodes that forget their scores give a token twice.
+            // A fencing token can be issued twice only if nodes lose their scores.
             let is_reuse = matches!(violation, Violation::TokenReused { .. });
             if !is_reuse && !violation.is_of_timing() {
                 return false;

@@ -1,4 +1,4 @@
-//! A section: one client's hold on one resource.
+//! The record of a critical section: the period in which one client held one resource.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,42 +6,45 @@ use std::ops::Range;
 
 use super::verdict::{Times, Violation};
 
-/// A period in which a client believed that it held a resource. All times are nanoseconds of one clock.
+/// A critical section: a period in which a client believed that it held a resource. All times are
+/// nanoseconds of one clock.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Section {
-    /// The holder: any text that tells clients apart.
+    /// The holder's name: any text that is unique to the client.
     pub client: String,
-    /// The resource. For a semaphore, the slot, because the semaphore itself has several holders.
+    /// The resource that was held. For a semaphore, use the slot, because the semaphore itself has
+    /// several holders.
     pub resource: String,
     /// Whether others may hold the resource at the same time.
     pub sharing: Sharing,
     /// Time before the call that acquired the lock.
     pub requested_at: u64,
-    /// Time after that call returned.
+    /// Time after the acquiring call returned.
     pub acquired_at: u64,
     /// The guard's deadline after the last renewal.
     pub deadline: u64,
-    /// Time before the call that released the lock, or when the client knew of its loss. `None` when the
-    /// client did neither: the lock then counts as held until the deadline.
+    /// Time before the call that released the lock, or when the client learned that it had lost the
+    /// lock. `None` if neither happened: the lock then counts as held until the deadline.
     pub ended_at: Option<u64>,
     /// The guard's fencing token, if there is one.
     pub fencing_token: Option<u64>,
 }
 
-/// Whether a hold excludes others.
+/// Whether a section is exclusive or shared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Sharing {
-    /// The hold excludes all others: a mutex, a writer, a leader, one slot of a semaphore.
+    /// The section excludes all other sections: a mutex, a writer, a leader, or one slot of a
+    /// semaphore.
     #[default]
     Exclusive,
-    /// The hold excludes only exclusive ones: a reader.
+    /// The section excludes only exclusive sections: a reader.
     Shared,
 }
 
 impl Section {
-    /// The validity window: from `acquired_at` up to, but without, the earlier of `deadline` and `ended_at`.
-    /// The window is empty when the section was recorded after its deadline. That is no violation: the client
-    /// was paused, and its guard is no longer valid.
+    /// The validity window: from `acquired_at` up to, but excluding, the earlier of `deadline` and
+    /// `ended_at`. The window is empty if the acquisition was recorded after the deadline. That is
+    /// not a violation: the client was paused, and its guard is no longer valid.
     pub fn window(&self) -> Range<u64> {
         let end = self
             .ended_at
@@ -49,7 +52,7 @@ impl Section {
         self.acquired_at..end
     }
 
-    /// A part of a sentence.
+    /// Describes the section as a sentence fragment: its client, window and fencing token.
     pub(super) fn told(&self, times: Times) -> String {
         let Range { start, end } = self.window();
         let token = self.fencing_token;
@@ -64,13 +67,14 @@ impl Section {
 }
 
 impl fmt::Display for Section {
-    /// Prints a part of a sentence: `a from 0.000000010 s to 0.000000020 s`, and the token if there is one.
+    /// Formats the section as a sentence fragment: `a from 0.000000010 s to 0.000000020 s`,
+    /// followed by the fencing token if there is one.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.told(Times::RECORDED))
     }
 }
 
-/// The sections of each resource, in the order of their acquisition.
+/// Groups the sections by resource, and sorts each group by acquisition time.
 pub(super) fn by_resource(sections: &[Section]) -> BTreeMap<&str, Vec<&Section>> {
     let mut resources: BTreeMap<&str, Vec<&Section>> = BTreeMap::new();
     for section in sections {

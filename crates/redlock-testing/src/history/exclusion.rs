@@ -1,10 +1,10 @@
-//! Checks that no two validity windows of one resource overlap.
+//! The mutual exclusion check: no two validity windows of one resource may overlap.
 
 use super::critical_section::{Section, Sharing};
 use super::verdict::Violation;
 
-/// The first overlaps among the sections of one resource, which must be in the order of their acquisition: at most `most`,
-/// because there may be as many as pairs.
+/// Finds overlaps among the sections of one resource, which must be sorted by acquisition time.
+/// Stops after `most` overlaps, because every pair of sections may overlap.
 pub(super) fn check(sections: &[&Section], most: usize) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut exclusive: Vec<&Section> = Vec::new();
@@ -18,7 +18,8 @@ pub(super) fn check(sections: &[&Section], most: usize) -> Vec<Violation> {
         let mut excluded = exclusive.clone();
         match later.sharing {
             Sharing::Exclusive => {
-                // Only here, so that a crowd of readers costs nothing.
+                // Prune the readers only for an exclusive section, so that many concurrent readers
+                // cost nothing.
                 shared.retain(is_held);
                 excluded.extend(&shared);
                 exclusive.push(later);

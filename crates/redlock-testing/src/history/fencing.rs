@@ -1,9 +1,9 @@
-//! Checks that the fencing tokens of one resource are unique and grow.
+//! The fencing check: the fencing tokens of one resource are unique and increase.
 
 use super::critical_section::{Section, Sharing};
 use super::verdict::{Order, Violation};
 
-/// The violations in the tokens of one resource: at most two for each section.
+/// Finds the fencing token violations among the sections of one resource: at most two per section.
 pub(super) fn check(sections: &[&Section]) -> Vec<Violation> {
     let mut sections = sections.to_vec();
     sections.retain(|section| section.fencing_token.is_some());
@@ -25,11 +25,12 @@ pub(super) fn check(sections: &[&Section]) -> Vec<Violation> {
     let exclusive = exclusive.filter(|section| section.sharing == Sharing::Exclusive);
     let acquired = Highest::new(sections.iter().copied(), |section| section.acquired_at);
     let ended = Highest::new(held, |section| section.window().end);
-    // Readers are compared with these alone: a reader may be granted while another reader holds, so the order of two
-    // readers' windows says nothing about the order of their grants.
+    // Readers are compared only with exclusive sections. A reader may be granted while another
+    // reader holds the lock, so the order of two readers' windows says nothing about the order of
+    // their grants.
     let ended_exclusive = Highest::new(exclusive, |section| section.window().end);
     for later in sections {
-        // Strictly before, because of two events at one instant neither is the first.
+        // Strictly before, because two events at the same instant have no order.
         let before = later.requested_at.checked_sub(1);
         let mut earlier = before.and_then(|before| acquired.above(later, before));
         let mut order = Order::Requested;
@@ -51,7 +52,8 @@ pub(super) fn check(sections: &[&Section]) -> Vec<Violation> {
     violations
 }
 
-/// Instants in ascending order, each with the section that has the highest token up to it.
+/// A running maximum of fencing tokens: instants in ascending order, each with the section that has
+/// the highest token up to that instant.
 struct Highest<'a>(Vec<(u64, &'a Section)>);
 
 impl<'a> Highest<'a> {
@@ -68,8 +70,8 @@ impl<'a> Highest<'a> {
         Self(events)
     }
 
-    /// A section up to this instant that has a larger token than `later`. An equal token is reported as reused
-    /// instead.
+    /// Returns the section with the highest token up to `instant`, if that token is larger than the
+    /// token of `later`. An equal token is reported separately, as reuse.
     fn above(&self, later: &Section, instant: u64) -> Option<&'a Section> {
         let count = self.0.partition_point(|(at, _)| *at <= instant);
         let (_, highest) = self.0[..count].last()?;

@@ -1,36 +1,39 @@
-//! Checks that holders are notified of a loss in time, and that a lost lock stays lost.
+//! The loss check: holders are notified of a lost lock in time, and a lost lock stays lost.
 
 use super::verdict::{Verdict, Violation};
 
-/// A notice to a holder that its lease ended. All times are nanoseconds of the sections' clock.
+/// The record of a holder being notified that its lease ended. All times are nanoseconds of the
+/// clock that the sections use.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LossNotice {
-    /// The holder.
+    /// The client that held the lock.
     pub client: String,
-    /// The resource.
+    /// The resource whose lock was lost.
     pub resource: String,
     /// The guard's deadline, as last read.
     pub deadline: u64,
-    /// Time of the notice. For a holder that got none, the time of its release or of the end of the
-    /// recording.
+    /// Time of the notification. For a holder that was never notified, the time of its release or
+    /// the end of the recording.
     pub told_at: u64,
     /// Time when the guard reported the lock as held again, after it had reported the loss.
     pub valid_again_at: Option<u64>,
 }
 
-/// A period in which a client's process was stopped, by a signal or otherwise, and could not be notified.
+/// A process pause: a period in which a client's process was suspended, by a signal or otherwise,
+/// and could not be notified.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Standstill {
-    /// The client.
+    /// The client that was paused.
     pub client: String,
-    /// The beginning.
+    /// The start of the pause.
     pub from: u64,
-    /// The end.
+    /// The end of the pause.
     pub until: u64,
 }
 
-/// Judges notices of loss. Each holder must be notified within `bound` nanoseconds of its deadline, or of the
-/// end of the standstill in which that time falls. A lost lock must stay lost.
+/// Checks the loss notifications. Each holder must be notified within `bound` nanoseconds of its
+/// deadline or, if its process was paused at that time, of the end of that [`Standstill`]. A lost
+/// lock must stay lost.
 pub fn check_losses(losses: &[LossNotice], standstills: &[Standstill], bound: u64) -> Verdict {
     let violations = losses.iter().flat_map(|loss| {
         let due = standstills

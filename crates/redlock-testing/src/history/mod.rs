@@ -1,13 +1,15 @@
-//! Judges what the clients of a run recorded: whether two of them ever held the same resource, whether
-//! fencing tokens grew, whether waiters acquired locks after the faults, whether keys outlived their release.
+//! A checker for the history that the clients of a run recorded: whether two clients ever held the
+//! same resource, whether fencing tokens grew, whether waiters acquired locks after the faults, and
+//! whether keys outlived their release.
 //!
-//! Everything here is a pure function of what the caller recorded. Times are nanoseconds of **one clock for
-//! all clients**: on one machine `CLOCK_BOOTTIME` or `CLOCK_MONOTONIC`, in a simulation the simulation's own
-//! time, but never a wall clock that is stepped, nor the clocks of several machines.
+//! Every check is a pure function of what the caller recorded. Times are nanoseconds of **one clock
+//! for all clients**: `CLOCK_BOOTTIME` or `CLOCK_MONOTONIC` on one machine, or the simulated time
+//! in a simulation. Never use a wall clock that may be stepped, or the clocks of several machines.
 //!
 //! # Recording
 //!
-//! A recorded window must lie inside the real one, so that the recording itself never causes a violation:
+//! A recorded window must lie inside the real one, so that the recording itself never causes a
+//! violation:
 //!
 //! | field | sampled |
 //! |---|---|
@@ -61,18 +63,19 @@ pub use progress::{LeftKey, Waiter, check_left_keys, check_progress, check_progr
 pub use verdict::{OVERLAP_LIMIT, Order, Verdict, Violation};
 pub use writes::{Answer, Write, check_writes};
 
-/// Judges exclusion and fencing tokens.
+/// Checks mutual exclusion and fencing tokens.
 ///
 /// - No two validity windows of a resource overlap, unless both are [`Sharing::Shared`].
 /// - No two sections of a resource have the same fencing token.
-/// - Tokens grow. A section that was requested after another one had been acquired has the larger token
-///   ([`Order::Requested`]). A section whose window began after another window had ended has the larger
-///   token, unless both are shared ([`Order::Ended`]). Sections without a token are ignored.
-/// - No section ended before it was acquired, or was acquired before it was requested. Such a history is
-///   wrong.
+/// - Fencing tokens grow. A section that was requested after another one had been acquired has the
+///   larger token ([`Order::Requested`]). A section whose window began after another window had
+///   ended has the larger token, unless both are shared ([`Order::Ended`]). Sections without a
+///   token are ignored.
+/// - No section ended before it was acquired, or was acquired before it was requested. Such a
+///   history was recorded incorrectly.
 ///
-/// All overlaps are reported, up to [`OVERLAP_LIMIT`] in total. Of several tokens that a section should have
-/// exceeded, only the largest is reported. Takes O(n log n + reported overlaps).
+/// All overlaps are reported, up to [`OVERLAP_LIMIT`] in total. If a section should have exceeded
+/// several tokens, only the largest is reported. Takes O(n log n + reported overlaps).
 pub fn check(sections: &[Section]) -> Verdict {
     let mut overlaps = Vec::new();
     let mut tokens = Vec::new();

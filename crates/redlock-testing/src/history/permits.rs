@@ -1,14 +1,14 @@
-//! Checks that a semaphore never has more holders than permits.
+//! The semaphore check: a semaphore never has more holders than permits.
 
 use super::critical_section::{Section, by_resource, check_form};
 use super::verdict::{OVERLAP_LIMIT, Verdict, Violation};
 
-/// Judges the holders of semaphores with this number of permits. Here a section's resource is the semaphore,
-/// whatever its slot.
+/// Checks the holders of semaphores that have this number of permits. For this check, a section's
+/// resource is the semaphore, not its slot.
 ///
-/// At no instant more than `permits` validity windows of a resource overlap. Reports each section that was
-/// acquired while there were as many holders already, with these holders, up to [`OVERLAP_LIMIT`] in total.
-/// Takes O(n log n + n * permits).
+/// At most `permits` validity windows of a resource may overlap at any instant. Reports each
+/// section that was acquired while all permits were taken, together with their holders, up to
+/// [`OVERLAP_LIMIT`] in total. Takes O(n log n + n * permits).
 pub fn check_permits(sections: &[Section], permits: usize) -> Verdict {
     let mut found = Vec::new();
     for sections in by_resource(sections).values() {

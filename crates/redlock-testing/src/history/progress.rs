@@ -1,4 +1,5 @@
-//! Checks that waiters acquire locks after the faults, and that no key stays behind.
+//! The liveness and cleanup checks: waiters acquire locks after the faults, and no key is left
+//! behind.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -6,14 +7,15 @@ use std::ops::Range;
 use super::critical_section::Section;
 use super::verdict::{Verdict, Violation};
 
-/// A client that asked for a resource and did not get it. Times are nanoseconds of the sections' clock.
+/// A client that requested a resource and did not acquire it. Times are nanoseconds of the same
+/// clock as in [`Section`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Waiter {
-    /// The client.
+    /// The client that waited.
     pub client: String,
-    /// The resource.
+    /// The resource that the client waited for.
     pub resource: String,
-    /// Time before the call that was to acquire the lock.
+    /// Time before the call that tried to acquire the lock.
     pub requested_at: u64,
     /// Time when the client stopped waiting, or when the recording ended.
     pub left_at: u64,
@@ -22,19 +24,20 @@ pub struct Waiter {
 /// A lock's key that was found on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LeftKey {
-    /// The node, by any name.
+    /// Any name that identifies the node.
     pub node: String,
     /// The resource: the key without the configured prefix.
     pub resource: String,
 }
 
-/// Judges liveness: where a client waits, some client acquires the lock within `bound` nanoseconds.
+/// Checks liveness: while a client waits for a lock, some client acquires it within `bound`
+/// nanoseconds.
 ///
-/// Counted are clients that waited for longer than `bound` after `healed_at`: those among `waiters`, and
-/// those among `sections` that acquired late. For each of them, some client must have acquired the resource
-/// within `bound` of the beginning of the wait, or of `healed_at` if that is later. The bound must exceed the
-/// longest hold of a client, plus the TTL where clients crash, plus the longest quarantine where nodes
-/// restart.
+/// The check covers every client that waited for longer than `bound` after `healed_at`: the
+/// `waiters`, and the clients of `sections` that acquired late. For each such wait, some client
+/// must have acquired the resource within `bound` of the start of the wait, or of `healed_at` if
+/// that is later. The bound must exceed the longest time for which a client holds a lock, plus the
+/// TTL if clients crash, plus the longest quarantine if nodes restart.
 pub fn check_progress(
     sections: &[Section],
     waiters: &[Waiter],
@@ -51,8 +54,9 @@ pub fn check_progress(
     check_progress_of(&waiters, sections, healed_at..u64::MAX, bound)
 }
 
-/// As [`check_progress`], but only for the given waits, which may include successful ones. Of each wait, only
-/// the part within `well` counts: the time in which the waiters had no faults.
+/// Like [`check_progress`], but checks only the given waits, which may include successful ones.
+/// Only the part of each wait within `well` counts, which is the period in which the waiters were
+/// free of faults.
 pub fn check_progress_of(
     waiters: &[Waiter],
     sections: &[Section],
@@ -90,11 +94,12 @@ pub fn check_progress_of(
     Verdict::new(sections.len(), stuck)
 }
 
-/// Judges cleanliness: no key outlives its release.
+/// Checks that no key outlives its release.
 ///
-/// `left` are the keys on the nodes, such as those of [`LocalCluster::keys`](crate::LocalCluster::keys). They
-/// must be read after every call of every client has returned, and after all nodes were reachable for long
-/// enough to repeat interrupted releases. A key is allowed only if one of its sections has not ended.
+/// `left` lists the keys on the nodes, for example from
+/// [`LocalCluster::keys`](crate::LocalCluster::keys). Read the keys after every call of every
+/// client has returned, and after all nodes have been reachable for long enough to retry
+/// interrupted releases. A key is allowed only if a section of its resource has not ended.
 pub fn check_left_keys(sections: &[Section], left: &[LeftKey]) -> Verdict {
     let is_held = |key: &&LeftKey| {
         sections

@@ -1,4 +1,4 @@
-//! The violations in a history, as types and as sentences.
+//! The result of a history check: the types of violations, and their text.
 
 use std::fmt;
 use std::ops::Range;
@@ -8,14 +8,14 @@ use super::loss::LossNotice;
 use super::progress::{LeftKey, Waiter};
 use super::writes::Write;
 
-/// The most overlaps that one verdict lists. A broken run has as many overlaps as pairs of sections, and
-/// nobody reads more than the first.
+/// The maximum number of overlaps that one verdict lists. In a broken run every pair of sections
+/// may overlap, and only the first overlaps are of interest.
 pub const OVERLAP_LIMIT: usize = 10_000;
 
-/// The number of violations that the text of a verdict spells out.
+/// The maximum number of violations that a verdict's `Display` output lists.
 const SHOWN: usize = 20;
 
-/// The result of judging a history.
+/// The result of checking a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "a verdict that nobody looks at judges nothing"]
 pub struct Verdict {
@@ -28,28 +28,29 @@ pub struct Verdict {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Violation {
-    /// A section's times are impossible. The recording is wrong, and nothing else in the verdict counts.
+    /// A section's times are in an impossible order. The recording is wrong, so the rest of the
+    /// verdict is meaningless.
     Misrecorded {
-        /// The section.
+        /// The section with the impossible times.
         section: Section,
     },
     /// Two clients held a resource at the same time.
     Overlap {
         /// The section that was acquired first.
         earlier: Section,
-        /// The section that was acquired meanwhile.
+        /// The section that was acquired while `earlier` was still valid.
         later: Section,
     },
     /// A semaphore had more holders than permits.
     TooMany {
         /// The number of permits.
         permits: usize,
-        /// The holders when one more acquired a permit.
+        /// The sections that already held all permits.
         holders: Vec<Section>,
-        /// The section that was acquired meanwhile.
+        /// The section that acquired a permit in addition to `holders`.
         later: Section,
     },
-    /// A fencing token was given twice.
+    /// A fencing token was issued twice.
     TokenReused {
         /// The section that was acquired first.
         first: Section,
@@ -62,35 +63,36 @@ pub enum Violation {
         earlier: Section,
         /// The section with the smaller token.
         later: Section,
-        /// In what sense the one section is earlier than the other.
+        /// The ordering by which `earlier` precedes `later`.
         order: Order,
     },
-    /// A client waited, and no client acquired the lock.
+    /// A client waited, and no client acquired the lock within the bound.
     Stuck {
         /// The client that waited.
         waiter: Waiter,
-        /// The later of the beginning of the wait and the end of the faults, in nanoseconds.
+        /// The start of the wait or the end of the faults, whichever is later, in nanoseconds.
         since: u64,
         /// Nanoseconds within which some client had to acquire the lock.
         bound: u64,
     },
-    /// A key is on a node although nobody holds the lock any more.
+    /// A key remains on a node although the lock has no holder.
     KeyLeft {
         /// The key and its node.
         key: LeftKey,
     },
     /// A holder was not notified in time that it had lost the lock.
     LossLate {
-        /// The notice of the loss.
+        /// The record of the late notification.
         loss: LossNotice,
-        /// The deadline, or the end of the standstill in which the deadline fell, in nanoseconds.
+        /// The deadline, or the end of the process pause in which the deadline fell, in
+        /// nanoseconds.
         due: u64,
         /// Nanoseconds after `due` within which the holder had to be notified.
         bound: u64,
     },
     /// A guard reported its lock as held again after it had reported the loss.
     Revived {
-        /// The notice of the loss.
+        /// The record of the loss that the guard had reported.
         loss: LossNotice,
     },
     /// The store accepted a write after a write with a larger token.
@@ -102,14 +104,15 @@ pub enum Violation {
     },
 }
 
-/// In what sense one section is before another.
+/// The ordering by which one section precedes another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Order {
-    /// The later section was requested after the earlier one had been acquired. Tokens must grow in this
-    /// order, even where pauses, early expiry or clock steps have broken exclusion.
+    /// The later section was requested after the earlier one had been acquired. Fencing tokens must
+    /// grow in this order, even if pauses, early expiry or clock steps have broken mutual
+    /// exclusion.
     Requested,
-    /// The window of the later section began after the window of the earlier one had ended. Tokens grow in
-    /// this order as long as exclusion holds.
+    /// The window of the later section began after the window of the earlier one had ended. Fencing
+    /// tokens grow in this order as long as mutual exclusion holds.
     Ended,
 }
 
@@ -127,7 +130,7 @@ impl Verdict {
         self.violations.is_empty()
     }
 
-    /// The violations: first wrong recordings, then overlaps, then tokens.
+    /// The violations: first recording errors, then overlaps, then fencing token violations.
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
@@ -137,7 +140,7 @@ impl Verdict {
         &self.excused
     }
 
-    /// Joins two verdicts on the same sections.
+    /// Merges two verdicts on the same sections.
     pub fn and(mut self, other: Self) -> Self {
         self.sections = self.sections.max(other.sections);
         self.violations.extend(other.violations);
@@ -145,9 +148,9 @@ impl Verdict {
         self
     }
 
-    /// The verdict without overlaps and [`Order::Ended`], for runs with pauses beyond the TTL, early expiry
-    /// or clock steps, which may cause these in a correct lock. Fencing must prevent the remaining
-    /// violations.
+    /// Removes overlaps and [`Order::Ended`] violations from the verdict. Use this for runs with
+    /// pauses beyond the TTL, early expiry or clock steps, which can cause such violations even in
+    /// a correct lock. Fencing must prevent the remaining violations.
     pub fn regardless_of_timing(mut self) -> Self {
         self.violations
             .retain(|violation| !violation.is_of_timing());
@@ -166,7 +169,8 @@ impl Verdict {
 }
 
 impl fmt::Display for Verdict {
-    /// Prints one line if there is no violation, else one line for each of the first violations.
+    /// Prints one line if there is no violation, and otherwise one line for each of the first
+    /// violations.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let violations = &self.violations;
         let sections = count(self.sections, "section");
@@ -185,7 +189,8 @@ impl fmt::Display for Verdict {
 }
 
 impl Violation {
-    /// Whether a correct lock allows it once a lease expires too early, or a client stands still beyond it.
+    /// Whether even a correct lock can show this violation if a lease expires early, or a client is
+    /// paused beyond its lease.
     pub(super) fn is_of_timing(&self) -> bool {
         match self {
             Self::Overlap { .. } | Self::TooMany { .. } => true,
@@ -200,13 +205,14 @@ impl Violation {
         }
     }
 
-    /// The violation as a sentence without a full stop. Its times count from `origin`, to the microsecond.
+    /// Describes the violation in a sentence without a full stop. Times are relative to `origin`,
+    /// with microsecond precision.
     #[must_use]
     pub fn since(&self, origin: u64) -> String {
         self.told(Times { origin, digits: 6 })
     }
 
-    /// From when until when it lasted; `None` for a key that was left behind.
+    /// The period that the violation covers; `None` for a key that was left behind.
     #[must_use]
     pub fn span(&self) -> Option<Range<u64>> {
         Some(match self {
@@ -228,7 +234,7 @@ impl Violation {
         })
     }
 
-    /// The clients that took part.
+    /// The clients that are involved in the violation.
     #[must_use]
     pub fn clients(&self) -> Vec<&str> {
         match self {
@@ -353,7 +359,7 @@ impl Violation {
 }
 
 impl fmt::Display for Violation {
-    /// Prints a sentence without a full stop.
+    /// Describes the violation in a sentence without a full stop.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.told(Times::RECORDED))
     }
@@ -364,16 +370,16 @@ fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{plural}")
 }
 
-/// How times are written, in seconds.
+/// The format in which times are printed: in seconds since an origin.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Times {
     origin: u64,
-    /// Behind the point.
+    /// Number of digits after the decimal point.
     digits: usize,
 }
 
 impl Times {
-    /// Exactly as recorded.
+    /// The format that prints times exactly as recorded, to the nanosecond.
     pub(super) const RECORDED: Self = Self {
         origin: 0,
         digits: 9,

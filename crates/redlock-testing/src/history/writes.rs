@@ -1,4 +1,4 @@
-//! Checks the writes to a store that refuses old fencing tokens.
+//! The check of the writes to a store that rejects stale fencing tokens.
 
 use std::collections::BTreeMap;
 
@@ -11,26 +11,26 @@ pub struct Write {
     pub client: String,
     /// The resource of the client's lock.
     pub resource: String,
-    /// The token of the write.
+    /// The fencing token that was sent with the write.
     pub fencing_token: u64,
-    /// Time of the store's decision, in nanoseconds of the sections' clock.
+    /// Time of the store's decision, in nanoseconds of the clock that the sections use.
     pub at: u64,
-    /// The store's answer.
+    /// Whether the store accepted the write.
     pub answer: Answer,
 }
 
-/// A store's answer to a write.
+/// A store's decision on a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Answer {
-    /// The store carried out the write.
+    /// The store applied the write.
     Accepted,
-    /// The store refused the write, because it had seen a larger token.
+    /// The store rejected the write, because it had seen a larger fencing token.
     Refused,
 }
 
-/// Judges a store by its writes, which must be in the order of its decisions: no write may be accepted after
-/// a write with a larger token of the same resource. With such a store, late writes of a holder do no harm,
-/// whatever caused the delay.
+/// Checks that a store enforces fencing: it must not accept a write after a write to the same
+/// resource with a larger token. `writes` must be in the order of the store's decisions. With such
+/// a store, a holder's late writes do no harm, whatever delayed them.
 pub fn check_writes(writes: &[Write]) -> Verdict {
     let mut largest: BTreeMap<&str, &Write> = BTreeMap::new();
     let mut violations = Vec::new();

@@ -1,4 +1,5 @@
-//! Links between clients and nodes: a small TCP proxy for each, whose condition can be changed.
+//! Simulated network links between clients and nodes. Each link is a small TCP proxy whose
+//! condition can be changed.
 
 mod proxy;
 mod relay;
@@ -12,19 +13,21 @@ use super::nemesis::{Nemesis, NemesisError, Nodes, Refusal, address_of, through}
 use super::resp::Reply;
 use proxy::Proxies;
 
-/// The most clients with their own links. With 31 nodes that makes two thousand listeners.
+/// The maximum number of clients with their own links. With 31 nodes, that makes about two thousand
+/// listeners.
 pub const MAX_CLIENTS: usize = 64;
 
-/// Nodes with a proxy between each client and each node, so that each link can be cut, slowed down or made
-/// lossy by itself. Clients are numbered from 0 and use [`urls`](Self::urls).
+/// Nodes with a proxy between each client and each node, so that each link can be cut, slowed down
+/// or made lossy individually. Clients are numbered from 0, and connect to their
+/// [`urls`](Self::urls).
 ///
-/// The URLs of a node differ from client to client, and so does its default name. Waiting clients agree by
-/// these names on the node that keeps the wait queue. Give each node the same name for all clients with
-/// `NodeOptions::name`, or a wait ends by a timer instead of a notification.
+/// A node's URL differs from client to client, and so does its default name. Waiting clients use
+/// the node names to agree on which node hosts a wait queue. Give each node the same name in all
+/// clients with `NodeOptions::name`; otherwise a wait ends on a timer instead of a notification.
 ///
-/// The proxies run in one thread, which ends with this value. A proxied connection adds about 50 µs to a
-/// round trip. A node that is down appears slightly different through a proxy: the connection is accepted,
-/// and then reset.
+/// The proxies run on one thread, which stops when this value is dropped. A proxied connection adds
+/// about 50 µs to a round trip. A node that is down looks slightly different through a proxy: the
+/// connection is accepted, and then reset.
 ///
 /// # Examples
 ///
@@ -49,40 +52,40 @@ pub struct Linked<N> {
     urls: Vec<Vec<String>>,
 }
 
-/// A choice of clients.
+/// The clients whose links are affected: all clients, or one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Clients {
     /// Every client.
     All,
-    /// The client with this number.
+    /// The client with this index.
     One(usize),
 }
 
 /// The condition of the link between a client and a node, in both directions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Link {
-    /// The link is as good as the machine's own network.
+    /// The link is healthy: as good as the machine's own network.
     #[default]
     Open,
-    /// Nothing arrives and nothing is refused, as when packets are dropped. Bytes under way arrive when the
-    /// link is open again, unless the connection was closed meanwhile.
+    /// Nothing arrives and nothing is refused, as when packets are dropped. Bytes in flight arrive
+    /// when the link is open again, unless the connection was closed meanwhile.
     Cut,
-    /// Existing and new connections are reset, as by a firewall that rejects.
+    /// Existing and new connections are reset, as by a firewall that rejects packets.
     Reset,
-    /// Everything takes longer.
+    /// The link adds latency to all traffic.
     Slow {
-        /// The delay, one way.
+        /// The one-way delay.
         latency: Duration,
-        /// The largest random addition to the delay.
+        /// The maximum random addition to the delay.
         jitter: Duration,
     },
-    /// Packets are lost, and TCP sends them again. A loss delays the packet and all bytes behind it by 200
-    /// ms, and each further loss of the same packet by twice as long as the loss before.
+    /// Packets are lost, and TCP retransmits them. A loss delays the packet and all bytes behind it
+    /// by 200 ms. Each further loss of the same packet adds twice the delay of the previous loss.
     Lossy {
         /// The share of lost packets in percent, at most 90.
         percent: u8,
     },
-    /// Bandwidth is scarce.
+    /// The link has limited bandwidth.
     Narrow {
         /// The bandwidth in each direction; at least 1.
         bytes_per_second: u32,
@@ -90,11 +93,12 @@ pub enum Link {
 }
 
 impl<N: Nodes> Linked<N> {
-    /// Puts proxies between `clients` clients, 1 to [`MAX_CLIENTS`], and `nodes`.
+    /// Puts proxies between `nodes` and each of `clients` clients, from 1 to [`MAX_CLIENTS`].
     ///
     /// # Errors
     ///
-    /// [`ClusterError::Address`] when a node's URL cannot lead through a proxy; [`ClusterError::System`].
+    /// [`ClusterError::Address`] if a node's URL cannot be routed through a proxy;
+    /// [`ClusterError::System`].
     pub fn new(nodes: N, clients: usize) -> Result<Self, ClusterError> {
         let clients = clients.clamp(1, MAX_CLIENTS);
         let direct: Vec<String> = (0..nodes.count())
@@ -119,11 +123,11 @@ impl<N: Nodes> Linked<N> {
         })
     }
 
-    /// The URLs of all nodes for one client.
+    /// The URLs through which one client reaches all nodes.
     ///
     /// # Panics
     ///
-    /// When there is no such client, as indexing does.
+    /// If the client index is out of range.
     #[must_use]
     pub fn urls(&self, client: usize) -> Vec<String> {
         self.urls[client].clone()
@@ -135,18 +139,19 @@ impl<N: Nodes> Linked<N> {
         &self.nodes
     }
 
-    /// A container may have another address after it was started again.
+    /// Points a node's proxies at its current address. A container's address may change when it
+    /// restarts.
     fn follow(&self, node: usize) {
         self.proxies
             .follow(node, address_of(&self.nodes.node_url(node)).ok());
     }
 
-    /// Changes the links of some clients to a node, also for open connections. `Reset` waits until these are closed, for at
-    /// most 5 s.
+    /// Sets the condition of the links from some clients to a node, including their open
+    /// connections. For `Reset`, waits up to 5 s until those connections are closed.
     ///
     /// # Panics
     ///
-    /// When there is no such node or client, as indexing does.
+    /// If the node index or the client index is out of range.
     pub fn set_link(&self, from: Clients, node: usize, link: Link) {
         let clients = match from {
             Clients::All => 0..self.urls.len(),
@@ -161,7 +166,7 @@ impl<N: Nodes> Nodes for Linked<N> {
         self.nodes.count()
     }
 
-    /// The URL of the node itself, without a proxy.
+    /// The node's direct URL, which bypasses the proxies.
     fn node_url(&self, node: usize) -> String {
         self.nodes.node_url(node)
     }
@@ -175,7 +180,7 @@ impl<N: Nodes> Nodes for Linked<N> {
 
     fn apply(&self, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError> {
         match as_link(nemesis) {
-            // Nodes that can cut their network themselves, such as docker's, do it better than a proxy.
+            // Prefer a real network cut to the proxy's if the nodes support it, as Docker nodes do.
             Some(_) if self.nodes.check(nemesis).is_ok() => self.nodes.apply(node, nemesis),
             Some((from, link)) => {
                 self.set_link(from, node, link);
@@ -215,7 +220,8 @@ impl<N: Nodes> Nodes for Linked<N> {
     }
 }
 
-/// The clients and the condition of their links for a nemesis of links; `None` for any other nemesis.
+/// Returns the affected clients and the link condition of a network nemesis; `None` for any other
+/// nemesis.
 pub(crate) fn as_link(nemesis: &Nemesis) -> Option<(Clients, Link)> {
     if let Nemesis::Link { from, link } = nemesis {
         return Some((*from, *link));
@@ -224,7 +230,7 @@ pub(crate) fn as_link(nemesis: &Nemesis) -> Option<(Clients, Link)> {
 }
 
 impl fmt::Display for Link {
-    /// Prints a part of a sentence: `slow by 20ms`.
+    /// Formats the condition as a sentence fragment: `slow by 20ms`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Open => f.write_str("reachable"),

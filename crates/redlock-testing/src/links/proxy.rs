@@ -1,4 +1,4 @@
-//! The listeners, and the thread that serves them.
+//! The TCP proxies of all links: their listeners, and the thread that serves them.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -15,27 +15,28 @@ use super::super::wait::poll;
 use super::Link;
 use super::relay::carry;
 
-/// Pause after a failed accept, which is mostly caused by a temporary lack of file descriptors.
+/// Delay after a failed accept, whose usual cause is a temporary lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
-/// How long connections may take to be reset.
+/// How long to wait for open connections to be reset.
 const RESET_LIMIT: Duration = Duration::from_secs(5);
 
-/// A listener for each client and node. Drop ends the thread and all connections.
+/// One proxy for each pair of a client and a node. Dropping this value stops the thread and closes
+/// all connections.
 #[derive(Debug)]
 pub(super) struct Proxies {
-    /// For each client, the ways to all nodes.
+    /// The proxy of each link, indexed by client and then by node.
     ways: Vec<Vec<Way>>,
-    /// Where each node is, which may change when it is started again. `None` while the node is down, because another server
-    /// may have its address then.
+    /// The current address of each node, which may change when the node restarts. `None` while the
+    /// node is down, because another server may then have its address.
     nodes: Vec<watch::Sender<Option<SocketAddr>>>,
-    /// The thread ends when this is dropped.
+    /// Dropping this sender stops the thread.
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug)]
 struct Way {
-    /// Where the client connects.
+    /// The address on which the proxy listens for its client.
     address: SocketAddr,
     link: watch::Sender<Link>,
 }
@@ -60,7 +61,7 @@ impl Proxies {
         }
         let (stop, stopped) = oneshot::channel();
         let serve = move || {
-            // An error means the same: the sender is gone.
+            // An error means that the sender was dropped, which is also the signal to stop.
             let _ = runtime.block_on(stopped);
         };
         let thread = thread::Builder::new().name("redlock-links".to_owned());
@@ -76,7 +77,7 @@ impl Proxies {
         self.ways[client][node].address
     }
 
-    /// Leads new connections to another address of the node, or resets them.
+    /// Routes new connections to the node's new address. With `None`, new connections are reset.
     pub(super) fn follow(&self, node: usize, address: Option<SocketAddr>) {
         self.nodes[node].send_replace(address);
     }
@@ -87,7 +88,8 @@ impl Proxies {
             current.send_replace(link);
         });
         if link == Link::Reset {
-            // Connections see the latest link alone, and an `Open` right after would spare them.
+            // Wait until the connections are gone. They see only the latest condition, so an `Open`
+            // right after the `Reset` would let them survive.
             let are_gone = || {
                 Ok::<_, ()>(
                     links
@@ -105,7 +107,7 @@ impl Drop for Proxies {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // A panic of the thread has been printed already.
+            // If the thread panicked, the panic has already been printed.
             let _ = thread.join();
         }
     }
@@ -130,7 +132,7 @@ async fn serve(
     }
 }
 
-/// One connection of one client, until either side ends it.
+/// Proxies one client connection until either side closes it, or the link is reset.
 async fn connection(
     mut client: TcpStream,
     node: watch::Receiver<Option<SocketAddr>>,
@@ -150,7 +152,7 @@ async fn exchange(
     mut link: watch::Receiver<Link>,
     random: Random,
 ) -> io::Result<()> {
-    // The first packet of a connection is subject to the link, too.
+    // A cut link also holds back the packet that opens the connection.
     passable(&mut link).await;
     let address = *node.borrow();
     let address = address.ok_or(io::ErrorKind::ConnectionRefused)?;
@@ -163,19 +165,20 @@ async fn exchange(
         _ = carry(from_client, to_server, link.clone(), random.clone()) => {}
         _ = carry(from_server, to_client, link.clone(), random) => {}
     }
-    // The end of the connection is also a packet.
+    // A cut link also holds back the packet that closes the connection.
     passable(&mut link).await;
     reset(&server);
     Ok(())
 }
 
-/// Returns when packets get through.
+/// Waits until the link is not cut.
 pub(super) async fn passable(link: &mut watch::Receiver<Link>) {
-    // An error means that the proxies are about to end.
+    // An error means that the proxies are shutting down.
     let _ = link.wait_for(|link| *link != Link::Cut).await;
 }
 
-/// Makes the stream end with a reset, because nobody needs the bytes that are still under way.
+/// Makes the stream close with a TCP reset, because the bytes that are still in flight are not
+/// needed.
 fn reset(stream: &TcpStream) {
     // An error means that the stream is closed already.
     let _ = socket2::SockRef::from(stream).set_linger(Some(Duration::ZERO));

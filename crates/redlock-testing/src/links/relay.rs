@@ -1,4 +1,5 @@
-//! Carries the bytes of one direction of a proxied connection.
+//! The relay for one direction of a proxied connection, which delays bytes according to the link's
+//! condition.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -12,20 +13,22 @@ use super::super::wait::now;
 use super::Link;
 use super::proxy::passable;
 
-/// Most bytes of one read; commands are far smaller.
+/// The maximum size of one read. Commands are far smaller.
 const CHUNK_BYTES: usize = 16 * 1024;
-/// Most chunks under way in one direction. Beyond that the sender's own buffer fills, as in a network.
+/// The maximum number of chunks in flight in one direction. Beyond that, the sender's own buffer
+/// fills up, as on a real network.
 const UNDER_WAY: usize = 256;
-/// The earliest time after which Linux sends a lost packet again.
+/// Linux's minimum timeout before it retransmits a lost packet.
 const RETRANSMIT_AFTER: Duration = Duration::from_millis(200);
-/// Most packets lost, in percent. More loss would delay a chunk for longer than any test.
+/// The maximum packet loss, in percent. More loss would delay a chunk for longer than any test
+/// runs.
 const PERCENT_MAX: u8 = 90;
-/// Most losses of one packet. The packet then gets through with a delay of 6 s, which is longer than any
-/// client waits.
+/// The maximum number of times that one packet is lost. The packet then gets through with a delay
+/// of 6 s, which is longer than any client waits.
 const LOST_MAX: u32 = 5;
 
-/// Carries bytes until the sender ends or either side fails. Bytes that were sent before the end still
-/// arrive.
+/// Relays bytes until the sender closes or either side fails. Bytes that were sent before the close
+/// are still delivered.
 pub(super) async fn carry(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,

@@ -1,4 +1,4 @@
-//! Nodes that are docker containers.
+//! Fault injection for nodes that run in Docker containers.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt as _;
@@ -15,26 +15,27 @@ use super::super::wait::poll;
 use super::memory::Memory;
 use super::{COMMAND_TIMEOUT, Nemesis, NemesisError, Nodes, PORT, Refusal, admit, tell};
 
-/// Time limit until a container's server answers. Docker needs a second on a busy machine.
+/// Timeout for a container's server to respond after a start. Docker needs a second on a busy
+/// machine.
 const START_LIMIT: Duration = Duration::from_secs(20);
-/// Time limit of one question to a server that starts.
+/// Timeout of one readiness check of a starting server.
 const LOOK_LIMIT: Duration = Duration::from_millis(250);
-/// Advice when there is no such container.
+/// Advice that is added to the error if a container is missing or not running.
 const HINT: &str = "`make docker-up` in a checkout of redlock-quorum starts five";
-/// Name of the container that empties the volume of a stopped one.
+/// Name prefix of the temporary container that empties the volume of a stopped node.
 const WIPER: &str = "redlock-wiper";
 
-/// Masters in existing containers, each with its own address on one network. `make docker-up` makes five,
-/// with the names [`STANDARD`](Self::STANDARD); [`of_others`](Self::of_others) finds anybody's. Needs the
-/// `docker` command and the right to use it, and a machine that reaches the containers' addresses, as Linux
-/// does.
+/// Redis masters in existing containers, each with its own address on one network. `make docker-up`
+/// creates five, with the names in [`STANDARD`](Self::STANDARD); [`of_others`](Self::of_others)
+/// attaches to any other containers. Requires the `docker` command, permission to use it, and a
+/// host that can reach the containers' addresses, as Linux can.
 ///
 /// The containers are used as they are, and left running.
 #[derive(Debug)]
 pub struct DockerNodes {
     containers: Vec<Container>,
-    /// Whether this project has set them up, so that everything may be done to them. The data and networks of others
-    /// stay as they are.
+    /// Whether this project set up the containers, so that every fault is allowed. The data and
+    /// networks of other containers are never changed.
     are_ours: bool,
     memory: Memory,
 }
@@ -44,13 +45,14 @@ struct Container {
     name: String,
     image: String,
     network: String,
-    /// May change when the container is started again.
+    /// The container's IP address, which may change when the container restarts.
     address: Mutex<IpAddr>,
     port: u16,
-    /// Whether the port speaks TLS, which is then left to the clients.
+    /// Whether the port uses TLS. Only the clients under test send commands to such a port.
     has_tls: bool,
     password: Option<String>,
-    /// Whether docker removes the container with its data when the server ends, as after `docker run --rm`.
+    /// Whether Docker removes the container and its data when the server exits, as with `docker run
+    /// --rm`.
     is_removed: bool,
 }
 
@@ -64,12 +66,12 @@ impl DockerNodes {
         "redlock-node-5",
     ];
 
-    /// Finds running containers by their names.
+    /// Attaches to running containers by name.
     ///
     /// # Errors
     ///
-    /// [`ClusterError::Docker`] with docker's message: there is no docker, no such container, or the
-    /// container is not running in its own network.
+    /// [`ClusterError::Docker`] with Docker's message: Docker is not installed, the container does
+    /// not exist, or the container is not running in its own network.
     pub fn attach<I>(names: I) -> Result<Self, ClusterError>
     where
         I: IntoIterator,
@@ -86,20 +88,20 @@ impl DockerNodes {
         })
     }
 
-    /// Finds containers that somebody else has set up, by their names. The port and the password of a server
-    /// are read from the container's command line and environment; `password` is for servers whose password
-    /// is elsewhere. A container that is paused or stopped, as a killed run may have left it, is started
-    /// first.
+    /// Attaches by name to containers that this project did not set up. A server's port and
+    /// password are read from its container's command line and environment; `password` is for
+    /// servers whose password is configured elsewhere. A container that is paused or stopped, as an
+    /// aborted run may have left it, is started first.
     ///
-    /// A server that speaks TLS alone is never asked anything, and its URL begins with `rediss://127.0.0.1`
-    /// behind a proxy: clients need the name that its certificate is for.
+    /// No command is ever sent to a TLS-only server. Behind a proxy, its URL begins with
+    /// `rediss://127.0.0.1`, so clients must be given the name in its certificate.
     ///
-    /// These containers can be killed, restarted and paused. Their data and networks stay as they are:
-    /// [`Linked`](super::super::Linked) cuts them off.
+    /// These containers can be killed, restarted and paused. Their data and networks are never
+    /// changed; use [`Linked`](super::super::Linked) to cut them off.
     ///
     /// # Errors
     ///
-    /// As [`attach`](Self::attach); and [`ClusterError::Docker`] if a server does not answer.
+    /// As [`attach`](Self::attach); and [`ClusterError::Docker`] if a server does not respond.
     pub fn of_others<I>(names: I, password: Option<&str>) -> Result<Self, ClusterError>
     where
         I: IntoIterator,
@@ -116,11 +118,12 @@ impl DockerNodes {
         Ok(this)
     }
 
-    /// The names of the containers of a Compose project that run a server, in their order.
+    /// Returns the sorted names of a Compose project's containers that run a Redis or Valkey
+    /// server.
     ///
     /// # Errors
     ///
-    /// [`ClusterError::Docker`] with docker's message, or because there are none.
+    /// [`ClusterError::Docker`] if Docker fails, or if the project has no such container.
     pub fn names_in_project(project: &str) -> Result<Vec<String>, ClusterError> {
         let filter = format!("label=com.docker.compose.project={project}");
         let found = docker(&["ps", "--all", "--filter", &filter, "--format", "{{.Names}}"])?;
@@ -146,7 +149,8 @@ impl DockerNodes {
         Ok(names)
     }
 
-    /// Tells at once why a server cannot be used, instead of by clients that get no locks.
+    /// Checks that a server responds, so that an unusable server is reported at once and with its
+    /// cause, rather than through clients that get no locks.
     fn check_answer(&self, node: usize) -> Result<(), ClusterError> {
         let name = &self.containers[node].name;
         let unusable = |detail: String| ClusterError::Docker {
@@ -172,7 +176,7 @@ impl DockerNodes {
         (address, container.port).into()
     }
 
-    /// Starts a stopped container and waits until its server answers.
+    /// Starts a stopped container, and waits until its server responds.
     fn start(&self, node: usize, data: Data) -> Result<(), ClusterError> {
         let container = &self.containers[node];
         match data {
@@ -358,13 +362,13 @@ impl Container {
         })
     }
 
-    /// Empties the volume of a stopped container with a second server on that volume, which nobody can reach.
-    /// The image may have no shell for the task, and the node itself must never be seen empty without a
-    /// restart.
+    /// Empties the volume of a stopped container by running a second, unreachable server on that
+    /// volume. The image may have no shell for this task, and clients must never see the node
+    /// itself empty without a restart.
     fn lose_data(&self) -> Result<(), ClusterError> {
         let wiper = format!("{WIPER}-{}", self.name);
-        // The wiper runs as the node's user, because the node must be able to write the files that the wiper
-        // leaves.
+        // The wiper runs as the node's user, because the node must be able to write the files that
+        // the wiper leaves behind.
         let user = docker(&["inspect", "--format", "{{.Config.User}}", &self.name])?;
         docker(&[
             "run",
@@ -391,7 +395,7 @@ impl Container {
             let flushed = docker(&["exec", &wiper, "redis-cli", "FLUSHALL"]);
             Ok::<_, ClusterError>(flushed.ok().filter(|answer| answer.trim() == "OK"))
         });
-        // The wiper must not stay, whatever happened.
+        // Remove the wiper even if the flush failed.
         let removed = docker(&["rm", "--force", &wiper]);
         wiped?.ok_or_else(|| ClusterError::Docker {
             command: "redis-cli FLUSHALL".to_owned(),
@@ -401,8 +405,8 @@ impl Container {
     }
 }
 
-/// Image, network and address, out of `IMAGE NETWORK ADDRESS`. On the host's network a container has no address of its
-/// own: some versions of docker say "invalid IP", others nothing.
+/// Parses the `docker inspect` output `IMAGE NETWORK ADDRESS`. On the host network, a container has
+/// no address of its own: some Docker versions print "invalid IP", and others nothing.
 fn located(found: &str) -> Option<(&str, &str, IpAddr)> {
     let mut words = found.split_whitespace();
     let image = words.next()?;
@@ -414,7 +418,7 @@ fn located(found: &str) -> Option<(&str, &str, IpAddr)> {
     Some((image, network, address))
 }
 
-/// The words of a container's command line, and its environment.
+/// Returns the words of a container's command line, followed by its environment variables.
 fn told(name: &str) -> Result<Vec<String>, ClusterError> {
     const WANTED: &str =
         "{{.Path}}{{range .Args}}\n{{.}}{{end}}\n=environment={{range .Config.Env}}\n{{.}}{{end}}";
@@ -426,8 +430,9 @@ fn told(name: &str) -> Result<Vec<String>, ClusterError> {
         .collect())
 }
 
-/// The words of a command line that has a line for each argument. An argument with blanks is the value of the
-/// option before it, or what a shell is to run.
+/// Splits a command line, given as one argument per line, into words. An argument that contains
+/// spaces is kept whole if it is the value of the preceding option, and is otherwise split as a
+/// shell command.
 fn words_of(command: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     for argument in command.lines() {
@@ -441,7 +446,8 @@ fn words_of(command: &str) -> Vec<String> {
     words
 }
 
-/// The port of a server, and whether it speaks TLS, which only matters if there is no other port.
+/// Returns a server's port, and whether that port uses TLS. The TLS port is chosen only if the
+/// plain port is disabled.
 fn port_of(words: &[String]) -> (u16, bool) {
     let number = |option, variable| value_of(words, option, variable)?.parse().ok();
     let plain = number("--port", "REDIS_PORT_NUMBER=").unwrap_or(PORT);
@@ -451,8 +457,8 @@ fn port_of(words: &[String]) -> (u16, bool) {
     }
 }
 
-/// What follows an option on the command line, or a variable of the environment; `None` if it is empty or
-/// missing.
+/// Returns the value of a command-line option, or else of an environment variable. Returns `None`
+/// if the value is empty or missing.
 fn value_of(words: &[String], option: &str, variable: &str) -> Option<String> {
     let mut from_option = words.iter().skip_while(|word| *word != option);
     let given = from_option.nth(1).map(String::as_str);
@@ -461,7 +467,7 @@ fn value_of(words: &[String], option: &str, variable: &str) -> Option<String> {
     value.map(str::to_owned)
 }
 
-/// Runs docker to its end and returns what it printed.
+/// Runs a `docker` command to completion, and returns its stdout.
 fn docker(arguments: &[&str]) -> Result<String, ClusterError> {
     run(arguments).map_err(|detail| ClusterError::Docker {
         command: format!("docker {}", arguments.join(" ")),
@@ -469,11 +475,12 @@ fn docker(arguments: &[&str]) -> Result<String, ClusterError> {
     })
 }
 
-/// As [`docker`], but an error is docker's message alone.
+/// Like [`docker`], but the error is only Docker's message.
 fn run(arguments: &[&str]) -> Result<String, String> {
     let output = Command::new("docker")
         .args(arguments)
-        // An interrupt from the terminal would end it, and nobody would know what it has done.
+        // Use a separate process group: Ctrl-C would otherwise kill the command, and leave its
+        // effect unknown.
         .process_group(0)
         .stdin(Stdio::null())
         .output();

@@ -1,4 +1,4 @@
-//! Errors of applying and healing a nemesis.
+//! The errors of applying and healing a nemesis.
 
 use super::super::error::ClusterError;
 
@@ -16,17 +16,17 @@ pub enum Refusal {
     /// Containers read the clock of their host, which must not be changed. Use local nodes.
     #[error("containers share their host's clock; use local nodes")]
     HostClock,
-    /// Somebody else runs the server, so its process, clock and data must not be changed. Use local or docker
-    /// nodes.
+    /// The server is externally managed, so its process, clock and data must not be changed. Use
+    /// local or Docker nodes.
     #[error(
         "these nodes are run by somebody else, whose process, clock and data are not ours to touch"
     )]
     NotOurs,
-    /// A server speaks TLS alone, so that only clients can talk to it.
+    /// The server accepts only TLS connections, so only the clients under test can talk to it.
     #[error("servers that speak TLS alone cannot be asked")]
     TlsAlone,
-    /// Somebody else has set up the containers, so their data must not be changed. Use local nodes or those
-    /// of `make docker-up`.
+    /// The containers are externally managed, so their data must not be changed. Use local nodes,
+    /// or the containers of `make docker-up`.
     #[error("these containers belong to somebody else, whose data is not ours to touch")]
     NotOurData,
 }
@@ -38,14 +38,14 @@ pub enum NemesisError {
     /// These nodes do not support the nemesis.
     #[error("node {node} cannot be subjected to {nemesis:?}: {reason}")]
     Refused {
-        /// Number of the node.
+        /// Index of the node.
         node: usize,
-        /// The nemesis in words.
+        /// A description of the nemesis.
         nemesis: String,
-        /// The reason.
+        /// Why the nemesis is not supported.
         reason: Refusal,
     },
-    /// The nemesis was tried and failed.
+    /// The nemesis is supported, but applying or healing it failed.
     #[error(transparent)]
     Failed(#[from] ClusterError),
 }

@@ -1,4 +1,4 @@
-//! Faults of local server processes.
+//! Fault injection for the server processes of a local cluster.
 
 use super::super::cluster::LocalCluster;
 use super::super::error::ClusterError;

@@ -1,4 +1,4 @@
-//! Takes a server's memory away, and gives it back.
+//! The out-of-memory fault: lowers a server's `maxmemory`, and restores it.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,7 @@ impl Memory {
         if let Reply::Array(pair) = &reply {
             limit = pair.get(1).and_then(Reply::text);
         }
-        // The limit is below what any server uses, so the server refuses every command that may need more
+        // Every server uses more than one byte, so it refuses all commands that may need more
         // memory.
         tell(nodes, node, &["CONFIG", "SET", "maxmemory", "1"])?;
         let limit = limit.unwrap_or(UNLIMITED).to_owned();
@@ -36,7 +36,7 @@ impl Memory {
         Ok(())
     }
 
-    /// Locks the map. Poison is ignored, because a thread that panicked left nothing half done.
+    /// Locks the map. Poisoning is ignored, because a panic cannot leave the map inconsistent.
     fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, String>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

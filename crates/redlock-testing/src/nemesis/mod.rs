@@ -1,4 +1,5 @@
-//! Faults as values: each kind of fault, the kinds of nodes that support it, and how it is healed.
+//! Fault injection: the kinds of faults, the kinds of nodes that support them, and how each fault
+//! is healed.
 
 mod docker_nodes;
 mod error;
@@ -22,13 +23,13 @@ use super::links::{Clients, Link};
 use super::resp::Reply;
 use super::server::Data;
 
-/// The port of a server, unless another one is named.
+/// The default port of a Redis server.
 const PORT: u16 = 6379;
-/// Time limit of one command to nodes that are not on this machine alone.
+/// Timeout of one command to a Docker node or a remote node.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One fault of one node. [`Nodes::apply`] applies it, and [`Nodes::heal`] undoes it unless it is
-/// [momentary](FaultDuration::Momentary).
+/// A fault of one node. [`Nodes::apply`] injects the fault, and [`Nodes::heal`] undoes it unless it
+/// is [momentary](FaultDuration::Momentary).
 ///
 /// | nemesis | local | docker | by URL | undone by |
 /// |---|---|---|---|---|
@@ -43,28 +44,29 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 /// | [`FlushAll`](Self::FlushAll) | yes | yes | | |
 /// | [`ScriptFlush`](Self::ScriptFlush) | yes | yes | | |
 ///
-/// Where a cell of local, docker or by URL is empty, the fault is refused with a [`Refusal`] that says why.
+/// An empty cell under "local", "docker" or "by URL" means that such nodes refuse the fault, with a
+/// [`Refusal`] that says why.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Nemesis {
     /// The node's process is killed.
     Kill {
-        /// The data that the node has when it is started again.
+        /// Whether the node still has its data when it is started again.
         data: Data,
     },
     /// The node's process is killed and started again at once.
     Restart {
-        /// The data that the node has after the restart.
+        /// Whether the node still has its data after the restart.
         data: Data,
     },
-    /// The node's process is stopped. Connections stay, nothing is answered, and pending commands are
-    /// executed afterwards.
+    /// The node's process is suspended. Connections stay open but get no replies, and pending
+    /// commands are executed when the node resumes.
     Pause,
-    /// The node cannot be reached over the network, and does not notice.
+    /// The node is cut off from the network, and does not notice.
     Cut,
-    /// The link between clients and the node is bad.
+    /// The link between some clients and the node is degraded.
     Link {
-        /// The clients.
+        /// The clients whose links are affected.
         from: Clients,
         /// The condition of the link.
         link: Link,
@@ -76,7 +78,8 @@ pub enum Nemesis {
     },
     /// The node's wall clock runs too fast or too slow.
     ClockRate {
-        /// The error in parts per million: 100,000 is a tenth too fast, a negative number too slow.
+        /// The rate error in parts per million: 100,000 is 10 % too fast, and a negative number is
+        /// too slow.
         ppm: i32,
     },
     /// The node refuses every write for lack of memory.
@@ -90,13 +93,13 @@ pub enum Nemesis {
 /// A step of a wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClockStep {
-    /// Forward by this time: keys expire early.
+    /// The clock jumps forward by this duration, so keys expire early.
     Forward(Duration),
-    /// Backward by this time: keys expire late.
+    /// The clock jumps backward by this duration, so keys expire late.
     Backward(Duration),
 }
 
-/// Whether a nemesis lasts.
+/// Whether a nemesis is momentary, or lasts until it is healed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultDuration {
     /// The nemesis is over as soon as it has happened; there is nothing to heal.
@@ -105,28 +108,29 @@ pub enum FaultDuration {
     Lasting,
 }
 
-/// Nodes to which faults can be applied, numbered from 0.
+/// A set of nodes, numbered from 0, into which faults can be injected.
 ///
-/// Each node can have one lasting nemesis at a time. To heal a nemesis that another one has replaced, such as
-/// the pause of a node that was killed, is an error.
+/// Each node can have one lasting nemesis at a time. It is an error to heal a nemesis that another
+/// has replaced, such as the pause of a node that was then killed.
 ///
-/// All methods block, with docker for up to two seconds; call them from a blocking thread where that matters.
+/// All methods block, with Docker for up to two seconds. Call them from a blocking thread where
+/// that matters.
 pub trait Nodes: Send + Sync {
     /// The number of nodes.
     fn count(&self) -> usize;
 
-    /// The URL of one node, for clients.
+    /// The URL with which clients connect to one node.
     ///
     /// # Panics
     ///
-    /// When there is no such node, as indexing does.
+    /// If the node index is out of range.
     fn node_url(&self, node: usize) -> String;
 
-    /// Whether `nemesis` can be applied to these nodes. Sends nothing.
+    /// Checks whether these nodes support `nemesis`, without contacting them.
     ///
     /// # Errors
     ///
-    /// The reason why it cannot.
+    /// The reason why the nemesis cannot be applied.
     fn check(&self, nemesis: &Nemesis) -> Result<(), Refusal>;
 
     /// Applies `nemesis` to a node, and returns when it has taken effect.
@@ -136,14 +140,15 @@ pub trait Nodes: Send + Sync {
     /// [`NemesisError::Refused`] as [`check`](Self::check); [`NemesisError::Failed`].
     fn apply(&self, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError>;
 
-    /// Undoes `nemesis`, and returns when the node works again. Does nothing for a momentary nemesis.
+    /// Undoes `nemesis`, and returns when the node works again. Does nothing for a momentary
+    /// nemesis.
     ///
     /// # Errors
     ///
     /// As [`apply`](Self::apply).
     fn heal(&self, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError>;
 
-    /// Sends one command to a node and returns its answer, which may be an error of the server.
+    /// Sends one command to a node and returns its reply, which may be an error reply.
     ///
     /// # Errors
     ///
@@ -177,7 +182,8 @@ impl<N: Nodes + ?Sized> Nodes for Box<N> {
     }
 }
 
-/// As [`Nodes::check`], with the error of a fault that is to be applied or healed.
+/// Runs [`Nodes::check`] before a fault is applied or healed, and wraps a refusal in a
+/// [`NemesisError`].
 fn admit(nodes: &impl Nodes, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError> {
     nodes
         .check(nemesis)
@@ -188,7 +194,7 @@ fn admit(nodes: &impl Nodes, node: usize, nemesis: &Nemesis) -> Result<(), Nemes
         })
 }
 
-/// Sends a command that must not be refused.
+/// Sends a command to a node, and treats an error reply as a failure.
 fn tell(nodes: &impl Nodes, node: usize, arguments: &[&str]) -> Result<(), ClusterError> {
     if let Reply::Error(text) = nodes.ask(node, arguments)? {
         return Err(ClusterError::Refused {
@@ -201,7 +207,7 @@ fn tell(nodes: &impl Nodes, node: usize, arguments: &[&str]) -> Result<(), Clust
 }
 
 impl Nemesis {
-    /// Whether the nemesis lasts until it is healed.
+    /// Whether the nemesis is momentary, or lasts until it is healed.
     #[must_use]
     pub fn span(&self) -> FaultDuration {
         match self {
@@ -219,7 +225,7 @@ impl Nemesis {
 }
 
 impl fmt::Display for Nemesis {
-    /// Prints the predicate of a sentence about a node: `killed`.
+    /// Formats the nemesis as a phrase that describes the node: `killed`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kill { data: Data::Kept } => f.write_str("killed"),

@@ -1,4 +1,4 @@
-//! Faults of client processes.
+//! Fault injection for client processes.
 
 use std::io;
 use std::process::Child;
@@ -22,25 +22,25 @@ use rustix::process::{Pid, Signal, kill_process};
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ClientFault {
-    /// SIGSTOP: the process is stopped, and does not notice afterwards.
+    /// SIGSTOP: the process is suspended, and gets no notice of that when it resumes.
     Pause,
-    /// SIGKILL: the process cannot release anything. The caller may start another one.
+    /// SIGKILL: the process dies without releasing its locks. The caller may start a replacement.
     Kill,
 }
 
 impl ClientFault {
-    /// Sends the signal, without waiting for its effect.
+    /// Sends the fault's signal to the process, without waiting for it to take effect.
     ///
     /// # Errors
     ///
-    /// The system's error, mostly because the process has ended and was waited for.
+    /// The operating system's error, usually because the process has exited and was reaped.
     pub fn apply(self, client: &Child) -> io::Result<()> {
         self.apply_to(client.id())
     }
 
-    /// As [`apply`](Self::apply), by the number of the process, for a process that was not started by the
-    /// standard library. The process must not have been waited for, because its number might by now belong to
-    /// another process.
+    /// Like [`apply`](Self::apply), but takes a process id, for a process that was not spawned
+    /// through the standard library. The process must not have been reaped, because its id might
+    /// then belong to another process.
     ///
     /// # Errors
     ///
@@ -62,7 +62,7 @@ impl ClientFault {
         self.heal_of(client.id())
     }
 
-    /// As [`heal`](Self::heal), by the number of the process.
+    /// Like [`heal`](Self::heal), but takes a process id.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! Nodes that somebody else runs.
+//! Externally managed nodes, which are known only by their URLs.
 
 use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -10,9 +10,9 @@ use super::super::links::as_link;
 use super::super::resp::{self, Reply};
 use super::{COMMAND_TIMEOUT, Nemesis, NemesisError, Nodes, PORT, Refusal, admit};
 
-/// Nodes known by their URLs, `redis://[user:password@]host[:port]`. Their processes, clocks and data are
-/// never changed. Faults of the network are possible with [`Linked`](super::super::Linked) in front of the
-/// nodes.
+/// Externally managed nodes, given by their URLs: `redis://[user:password@]host[:port]`. Their
+/// processes, clocks and data are never changed. To inject network faults, put
+/// [`Linked`](super::super::Linked) in front of the nodes.
 #[derive(Clone)]
 pub struct RemoteNodes {
     urls: Vec<Url>,
@@ -20,7 +20,7 @@ pub struct RemoteNodes {
     login: Vec<String>,
 }
 
-/// Without passwords.
+/// Shows only hosts and ports, so that no password is printed.
 impl fmt::Debug for RemoteNodes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let servers = self.urls.iter().map(|url| (url.host_str(), url.port()));
@@ -29,11 +29,11 @@ impl fmt::Debug for RemoteNodes {
 }
 
 impl RemoteNodes {
-    /// Nodes with these URLs.
+    /// Creates the set of nodes with these URLs.
     ///
     /// # Errors
     ///
-    /// [`ClusterError::Address`] for the first URL that has another form.
+    /// [`ClusterError::Address`] for the first URL that is not a valid `redis://` URL.
     pub fn new<I>(urls: I) -> Result<Self, ClusterError>
     where
         I: IntoIterator,
@@ -53,7 +53,7 @@ impl RemoteNodes {
         })
     }
 
-    /// Logs in with this password, and as this user if there is one, to the nodes whose URL has no password.
+    /// Sets the password, and optionally the user, for the nodes whose URL contains no password.
     #[must_use]
     pub fn login(self, user: Option<&str>, password: &str) -> Self {
         let login = user.into_iter().chain([password]);
@@ -84,7 +84,7 @@ fn unusable(reason: impl fmt::Display) -> ClusterError {
     }
 }
 
-/// The address of a URL's server.
+/// Resolves the host and port of a URL to a socket address.
 pub(in super::super) fn address_of(url: &str) -> Result<SocketAddr, ClusterError> {
     let url = parse(url)?;
     let host = url.host_str().unwrap_or_default();
@@ -92,13 +92,14 @@ pub(in super::super) fn address_of(url: &str) -> Result<SocketAddr, ClusterError
     let found = (host, url.port().unwrap_or(PORT))
         .to_socket_addrs()
         .map_err(unusable)?;
-    // Servers and containers often listen on 127.0.0.1 alone, where localhost is ::1 first.
+    // Avoid ::1: `localhost` may resolve to it first, but servers and containers often listen only
+    // on 127.0.0.1.
     found
         .min_by_key(|address| address.ip().is_loopback() && address.is_ipv6())
         .ok_or_else(|| unusable(format!("{host} has no address")))
 }
 
-/// The same URL, user, password and database included, with another host and port.
+/// Replaces the host and port of a URL with the proxy's, and keeps the user, password and database.
 pub(in super::super) fn through(url: &str, proxy: SocketAddr) -> Result<String, ClusterError> {
     let mut url = parse(url)?;
     let changed = url
