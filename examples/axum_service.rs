@@ -2,20 +2,20 @@
 //!
 //! `cargo run -p redlock-examples --example axum_service`
 //!
-//! `POST /invoices/{number}/charge` charges an invoice. At most one request at a time charges the same
-//! invoice, in all instances of the service:
+//! `POST /invoices/{number}/charge` charges an invoice. Across all instances of the service, at
+//! most one request at a time charges the same invoice:
 //!
-//! | answer | when |
+//! | status | when |
 //! |---|---|
 //! | 200 | charged, now or by an earlier request |
-//! | 409 | another request is charging this invoice now; `Retry-After` says when to come back |
-//! | 503 | too few nodes answer, or the lock was lost; also with `Retry-After` |
+//! | 409 | another request is charging this invoice now; `Retry-After` says when to retry |
+//! | 503 | too few nodes reply, or the lock was lost; also with `Retry-After` |
 //!
 //! `GET /health` shows the nodes, and `GET /metrics` the metrics for Prometheus.
 //!
-//! Without `REDLOCK_NODES` the example starts three local nodes, sends requests as a client, stops two of the
-//! nodes, and exits with 0 only if the answers were as above. With `REDLOCK_NODES` set to URLs with commas
-//! between them, it serves on port 8080 until Ctrl-C or SIGTERM.
+//! Without `REDLOCK_NODES`, the example starts three local nodes, sends requests as a client, stops
+//! two of the nodes, and exits with 0 only if the responses were as above. With `REDLOCK_NODES` set
+//! to comma-separated URLs, it serves on port 8080 until Ctrl-C or SIGTERM.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -35,20 +35,22 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 
-/// Longest wait of a request for the lock. A quick answer is better for clients that retry.
+/// How long a request waits for the lock. Clients that retry are better served by a quick response.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// Longest wait for a quorum at the start: the quarantine of new nodes, and a little more.
+/// How long the service waits for a quorum at startup: slightly longer than the quarantine of new
+/// nodes.
 const START: Duration = Duration::from_secs(30);
 
-/// Buckets for histograms of durations, in seconds: from a local round trip to the longest wait.
+/// Buckets of the duration histograms, in seconds. They range from a local round trip to the
+/// longest wait.
 const BUCKETS: [f64; 14] = [
     0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0,
 ];
 
 struct Service {
     redlock: Redlock,
-    /// Stands for the database that all instances share.
+    /// A stand-in for the database that all instances share.
     payments: Mutex<Connection>,
     metrics: PrometheusHandle,
 }
@@ -79,14 +81,15 @@ async fn charge(
     Ok(format!("charged invoice {number}\n"))
 }
 
-/// A client that was refused comes back, and the invoice may be paid by then.
+/// Whether the invoice has been charged. A refused client retries, and another request may have
+/// charged the invoice by then.
 fn is_charged(payments: &Connection, invoice: u64) -> anyhow::Result<bool> {
     let sql = "SELECT EXISTS (SELECT 1 FROM payment WHERE invoice = ?1)";
     Ok(payments.query_row(sql, [i64::try_from(invoice)?], |row| row.get(0))?)
 }
 
-/// Stands for work that must not run twice. The number of the invoice is the idempotency key, in case this request dies
-/// before it has written.
+/// A stand-in for work that must not run twice. The invoice number would be the idempotency key, in
+/// case this request dies before it has recorded the payment.
 async fn ask_the_bank() -> anyhow::Result<()> {
     tokio::time::sleep(Duration::from_millis(500)).await;
     Ok(())
@@ -94,7 +97,8 @@ async fn ask_the_bank() -> anyhow::Result<()> {
 
 const TABLE: &str = "CREATE TABLE payment (invoice INTEGER PRIMARY KEY, fence INTEGER NOT NULL)";
 
-/// Refuses a holder that was paused for longer than its lease, after a later one has written.
+/// Records the payment with its fencing token. Rejects a holder that was paused for longer than its
+/// lease, if a later holder has written meanwhile.
 fn write_down(payments: &Connection, invoice: u64, fence: i64) -> anyhow::Result<()> {
     let rows = payments.execute(
         "INSERT INTO payment VALUES (?1, ?2)
@@ -105,7 +109,7 @@ fn write_down(payments: &Connection, invoice: u64, fence: i64) -> anyhow::Result
     Ok(())
 }
 
-/// An answer that is not 200. `?` makes one of whatever goes wrong.
+/// An error response. `?` converts any error in a handler into this type.
 struct Refusal(anyhow::Error);
 
 impl<E: Into<anyhow::Error>> From<E> for Refusal {
@@ -120,12 +124,13 @@ impl IntoResponse for Refusal {
         let of_lock = error.downcast_ref::<redlock_quorum::Error>();
         let status = match of_lock {
             Some(error) if error.is_contended() => StatusCode::CONFLICT,
-            // After a loss the bank may have been asked, so a retry has to be harmless.
+            // After a lost lock, the bank may already have been called, so a retry has to be
+            // idempotent.
             Some(error) if error.is_retryable() => StatusCode::SERVICE_UNAVAILABLE,
             None if error.is::<Loss>() => StatusCode::SERVICE_UNAVAILABLE,
             Some(_) | None => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        // Only our log has the details, because clients need not know the names of the nodes.
+        // The details go only to our log, because clients need not know the names of the nodes.
         println!("service: {} {error:#}", status.as_u16());
         let retry_after = of_lock.and_then(|error| error.retry_after());
         let headers = retry_after.map(|after| [(header::RETRY_AFTER, after.as_secs().to_string())]);
@@ -134,7 +139,8 @@ impl IntoResponse for Refusal {
     }
 }
 
-/// Health for a load balancer: an instance that has no quorum can do no work.
+/// The health check for a load balancer. An instance without a quorum can do no work, and responds
+/// with 503.
 async fn health(State(service): State<Arc<Service>>) -> (StatusCode, String) {
     let status = if service.redlock.has_quorum() {
         StatusCode::OK
@@ -161,19 +167,19 @@ fn routes(service: Arc<Service>) -> Router {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    // The recorder has to be installed before the client is made.
+    // Install the metrics recorder before creating the client.
     let metrics = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &BUCKETS)?
         .install_recorder()?;
     match std::env::var("REDLOCK_NODES") {
         Ok(nodes) => {
             let redlock = Redlock::connect(nodes.split(',')).await?;
-            // An instance that cannot lock tells why before it takes requests.
+            // An instance that cannot lock fails with the reason before it accepts requests.
             redlock.ready(START).await?;
             let listener = TcpListener::bind("127.0.0.1:8080").await?;
             println!("http://{}", listener.local_addr()?);
             let app = routes(Service::new(redlock.clone(), metrics)?);
-            // By SIGTERM, systemd and Kubernetes end a service.
+            // systemd and Kubernetes stop a service with SIGTERM.
             let mut terminate = signal(SignalKind::terminate())?;
             let stop = async move {
                 tokio::select! {
@@ -184,7 +190,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             axum::serve(listener, app)
                 .with_graceful_shutdown(stop)
                 .await?;
-            // Releases the locks of requests that were cut off.
+            // Releases the locks of requests that were interrupted.
             redlock.shutdown().await;
             Ok(())
         }
@@ -192,7 +198,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// Runs the service and its clients in one process.
+/// Runs the demo: the service and its clients in one process.
 async fn tell(metrics: PrometheusHandle) -> Result<(), Box<dyn Error>> {
     let cluster = LocalCluster::start(3)?;
     let redlock = Redlock::connect(cluster.urls()).await?;
@@ -248,7 +254,8 @@ async fn tell(metrics: PrometheusHandle) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// A small HTTP client, which saves a dependency. Returns status and text, and when to come back if the service says so.
+/// A minimal HTTP client, which saves a dependency. Returns the status, the body and any
+/// `Retry-After` header as one string.
 async fn request(port: u16, method: &str, path: &str) -> Result<String, Box<dyn Error>> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
     let head = format!(
@@ -267,7 +274,7 @@ async fn request(port: u16, method: &str, path: &str) -> Result<String, Box<dyn 
     Ok(answer)
 }
 
-/// On nodes within the process, where time does not pass.
+/// Tests against in-process nodes, with tokio's time paused.
 #[cfg(test)]
 mod tests {
     use redlock_quorum::testing::InProcessCluster;

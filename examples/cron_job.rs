@@ -2,17 +2,18 @@
 //!
 //! `cargo run -p redlock-examples --example cron_job`
 //!
-//! The host that gets the lock runs the job; the other hosts do nothing. Two points are easily overlooked:
+//! The host that gets the lock runs the job; the other hosts do nothing. Two points are easily
+//! overlooked:
 //!
-//! - A host whose clock is late comes when a short job has already ended. The lock is therefore left taken
-//!   for longer than clocks differ, however short the job is.
-//! - "Another host runs the job" differs from "nobody knows". Without a quorum the job does not run, and that
-//!   is an error.
+//! - A host whose clock is behind may start after a short job has already finished. The lock is
+//!   therefore kept for longer than the clocks differ, however short the job is.
+//! - "Another host runs the job" is not the same as "the lock's state is unknown". Without a quorum
+//!   the job does not run, and that is an error.
 //!
-//! Without `REDLOCK_NODES` the example starts three local nodes, and plays four hosts with different clocks
-//! for two nights, the second night with a node down. The exit code is 0 only if the job ran once a night.
-//! With `REDLOCK_NODES` set to URLs with commas between them, the example is the program that a crontab
-//! starts on each host.
+//! Without `REDLOCK_NODES`, the example starts three local nodes, and simulates four hosts with
+//! different clocks for two nights, with a node down in the second night. The exit code is 0 only
+//! if the job ran once per night. With `REDLOCK_NODES` set to comma-separated URLs, the example is
+//! the program that a crontab starts on each host.
 
 use std::error::Error;
 use std::time::Duration;
@@ -33,8 +34,8 @@ enum Outcome {
     Lost(Loss),
 }
 
-/// Runs `job` unless another host does. After an error nobody knows of a host that did, and somebody should be
-/// alerted.
+/// Runs `job` unless another host runs it. After an error, no host is known to have run the job, so
+/// the caller should raise an alert.
 async fn once(
     redlock: &Redlock,
     name: &str,
@@ -43,13 +44,14 @@ async fn once(
     let Some(guard) = redlock.try_lock(format!("cron:{name}")).await? else {
         return Ok(Outcome::LeftToAnother);
     };
-    // The lease is renewed while the guard lives. If this host crashes, the lease expires with its TTL.
+    // The lease is renewed while the guard lives. If this host crashes, the lease expires with its
+    // TTL.
     tokio::select! {
         () = job => {}
         loss = guard.lost() => return Ok(Outcome::Lost(loss)),
     }
-    // Late hosts find the lock taken, also when this process has ended. If too few nodes answer now, the lock
-    // stays taken for the rest of its TTL, which is longer.
+    // Keep the lock so that late hosts find it taken, even after this process has exited. If too
+    // few nodes reply now, the lock stays taken for the rest of its TTL, which is longer.
     let _ = guard.leave(CLOCKS).await;
     Ok(Outcome::Ran)
 }
@@ -76,7 +78,7 @@ async fn on_this_host(nodes: &str) -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// Plays four hosts for two nights.
+/// Runs the demo: simulates four hosts for two nights.
 async fn tell() -> Result<(), Box<dyn Error>> {
     let cluster = LocalCluster::start(3)?;
     println!("Three nodes are up. Four hosts start the nightly report at 02:00 by their clocks.\n");
@@ -109,7 +111,8 @@ async fn tell() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Plays one host at 02:00 by its clock, which is `late`. Returns how often the host made the report.
+/// Simulates one host that starts the job at 02:00 by its own clock, which is behind by `late`.
+/// Returns how often the host made the report.
 async fn night_of(host: &str, late: Duration, nodes: &[String]) -> Result<u32, Box<dyn Error>> {
     let redlock = Redlock::connect(nodes).await?;
     tokio::time::sleep(late).await;

@@ -1,12 +1,12 @@
-//! A storage that uses fencing tokens to refuse a holder that writes too late.
+//! A store that uses fencing tokens to reject a holder that writes too late.
 //!
 //! `cargo run -p redlock-examples --example fenced_storage`
 //!
-//! Two processes lock the same account on three local masters. The first process is stopped between its last
-//! check and its write, for longer than its lease lasts. The second process acquires the lock and writes.
-//! Then the first process resumes and also writes, too late. The store has two tables: one checks the token,
-//! and the other does not. The exit code is 0 only if the first table refused the late write and the second
-//! table accepted it.
+//! Two processes lock the same account on three local masters. The first process is paused between
+//! its last validity check and its write, for longer than its lease lasts. The second process
+//! acquires the lock and writes. Then the first process resumes and also writes, too late. The
+//! store has two tables: one checks the fencing token, and the other does not. The exit code is 0
+//! only if the first table refused the late write and the second table accepted it.
 
 use std::env;
 use std::error::Error;
@@ -22,11 +22,13 @@ use rustix::process::{Pid, Signal, kill_process};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// A short TTL makes a short story. A crashed holder would block others for at most a TTL.
+/// The lock's TTL, which is short to keep the demo short. A crashed holder blocks other clients for
+/// at most one TTL.
 const TTL: Duration = Duration::from_secs(1);
 const ACCOUNT: &str = "account:7";
 
-/// Tells the story, and starts this program twice more, as the two holders.
+/// Without arguments, runs the demo, which starts this program twice more as the two holders. With
+/// arguments, acts as a holder.
 fn main() -> Result<()> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let runtime = tokio::runtime::Runtime::new()?;
@@ -84,8 +86,8 @@ fn tell() -> Result<()> {
     Ok(())
 }
 
-/// Does what a service does: lock, check, write with the token. The story stops the process between check
-/// and write.
+/// Acts as a typical service: acquires the lock, checks its validity, and writes with the fencing
+/// token. The demo pauses the process between the check and the write.
 async fn hold(name: &str, store: &Path, nodes: &[String]) -> Result<()> {
     let store = Store::open(store)?;
     let redlock = Redlock::connect(nodes).await?;
@@ -93,7 +95,7 @@ async fn hold(name: &str, store: &Path, nodes: &[String]) -> Result<()> {
     let token = guard.fence();
     if guard.is_valid() {
         println!("{token}");
-        // The story stops the process here; in practice it can happen anywhere.
+        // The demo pauses the process here; in practice a pause can happen anywhere.
         std::io::stdin().read_line(&mut String::new())?;
         println!(
             "{}; {}",
@@ -101,13 +103,13 @@ async fn hold(name: &str, store: &Path, nodes: &[String]) -> Result<()> {
             store.write_unchecked(name)?
         );
     }
-    // A lease that has expired by now is no error.
+    // The lease may have expired by now, which is not an error here.
     let _ = guard.release().await;
     redlock.shutdown().await;
     Ok(())
 }
 
-/// The protected resource.
+/// The resource that the lock protects: an SQLite database.
 struct Store(Connection);
 
 impl Store {
@@ -128,8 +130,9 @@ impl Store {
         Ok(Self(connection))
     }
 
-    /// All of fencing is one statement, so that no other write can come between the check and the write.
-    /// An equal token is accepted, because a holder may write more than once.
+    /// Writes with a fencing check. The check and the write are one statement, so that no other
+    /// write can come between them. An equal token is accepted, because a holder may write more
+    /// than once.
     fn write_checked(&self, name: &str, token: i64) -> Result<&'static str> {
         let sql =
             "UPDATE checked SET written_by = ?1, token = ?2 WHERE account = ?3 AND token <= ?2";
@@ -153,7 +156,8 @@ impl Store {
     }
 }
 
-/// A process that runs [`hold`]. Drop kills the process if it has not ended.
+/// A child process that runs [`hold`]. Dropping this value kills the process if it is still
+/// running.
 struct Holder {
     process: Child,
     input: ChildStdin,
@@ -208,7 +212,7 @@ impl Holder {
 
 impl Drop for Holder {
     fn drop(&mut self) {
-        // The process still runs only when the story went wrong.
+        // The process is still running only if the demo failed.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

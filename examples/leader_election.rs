@@ -1,13 +1,13 @@
-//! One leader among many candidates. A candidate campaigns, leads, and steps down at once when the lease is
-//! lost.
+//! Leader election among many candidates. A candidate campaigns, leads, and steps down as soon as
+//! its lease is lost.
 //!
 //! `cargo run -p redlock-examples --example leader_election`
 //!
-//! Without `REDLOCK_NODES` the example starts three local nodes and three candidates. The first leader
-//! resigns. The second leader loses its lease because two nodes hang, and steps down. After the nodes have
-//! resumed, a candidate leads again. The exit code is 0 only if there was never more than one leader, and
-//! terms grew. With `REDLOCK_NODES` set to URLs with commas between them, the example is one candidate until
-//! Ctrl-C; start several.
+//! Without `REDLOCK_NODES`, the example starts three local nodes and three candidates. The first
+//! leader resigns. The second leader loses its lease because two nodes hang, and steps down. After
+//! the nodes have resumed, a candidate leads again. The exit code is 0 only if there was never more
+//! than one leader, and the terms increased. With `REDLOCK_NODES` set to comma-separated URLs, the
+//! example runs as one candidate until Ctrl-C; start several instances.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -20,14 +20,15 @@ use redlock_quorum::{LockError, Loss, Redlock};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 
-/// Longest time without a leader after a leader has crashed.
+/// The TTL of the leader's lease, which is the longest time without a leader after a leader
+/// crashes.
 const TTL: Duration = Duration::from_secs(2);
 
 /// A change in a candidate's state.
 #[derive(Debug)]
 enum News {
-    /// The candidate leads. The term is the fencing token, which all actions of the leader on other systems
-    /// should carry.
+    /// The candidate has become the leader. The term is the fencing token, which the leader should
+    /// send with every action on another system.
     Leads {
         term: u64,
     },
@@ -44,7 +45,7 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// Campaigns and leads, again and again, until `resign` is notified.
+    /// Campaigns and leads in a loop, until `resign` is notified.
     async fn serve(self) -> Result<(), LockError> {
         let election = self.redlock.election("reports")?.ttl(TTL).value(self.name);
         loop {
@@ -54,12 +55,12 @@ impl Candidate {
                 () = self.resign.notified() => return Ok(()),
             };
             tokio::select! {
-                // First, so that no step of the work is made after the loss.
+                // Check for the loss first, so that no step of the work runs after it.
                 biased;
                 loss = leadership.lost() => self.tell(News::SteppedDown(loss)),
                 () = self.resign.notified() => {
                     self.tell(News::Resigned);
-                    // When this fails, the release goes on in the background.
+                    // If this call fails, the release continues in the background.
                     let _ = leadership.release().await;
                     return Ok(());
                 }
@@ -68,8 +69,8 @@ impl Candidate {
         }
     }
 
-    /// The work of a leader, which has no end. When the leadership is lost, this future is dropped at its
-    /// next await, and the work stops. For work that has an end there is `Election::lead`.
+    /// The leader's work, which never finishes. When the leadership is lost, this future is dropped
+    /// at its next await, and the work stops. For work that finishes, use `Election::lead`.
     async fn lead(&self, term: u64) -> Infallible {
         self.tell(News::Leads { term });
         loop {
@@ -79,7 +80,7 @@ impl Candidate {
     }
 
     fn tell(&self, news: News) {
-        // An error means that nobody listens any more.
+        // An error means that the receiver was dropped.
         let _ = self.news.send((self.name, news));
     }
 }
@@ -104,7 +105,7 @@ async fn one_candidate(nodes: &str) -> Result<(), Box<dyn Error>> {
     };
     let serving = tokio::spawn(candidate.serve());
     println!("I campaign; Ctrl-C ends it.");
-    // By SIGTERM, systemd and Kubernetes end a service.
+    // systemd and Kubernetes stop a service with SIGTERM.
     let mut terminate = signal(SignalKind::terminate())?;
     loop {
         tokio::select! {
@@ -117,12 +118,13 @@ async fn one_candidate(nodes: &str) -> Result<(), Box<dyn Error>> {
         }
     }
     serving.await??;
-    // Without this, a lock whose release is still under way would last until its TTL.
+    // Without the shutdown, a lock whose release is still in flight would stay taken until its TTL
+    // expires.
     redlock.shutdown().await;
     Ok(())
 }
 
-/// Plays three candidates, as if on three machines.
+/// Runs the demo: simulates three candidates, as if on three machines.
 async fn tell() -> Result<(), Box<dyn Error>> {
     let cluster = LocalCluster::start(3)?;
     println!("Three nodes are up. Anna, Bert and Carla want to lead.\n");
@@ -170,7 +172,7 @@ async fn tell() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The current leader, as far as the candidates have reported.
+/// Tracks the current leader and term from the events that the candidates report.
 struct Election {
     heard: mpsc::UnboundedReceiver<(&'static str, News)>,
     leader: Option<&'static str>,

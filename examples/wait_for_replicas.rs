@@ -1,11 +1,12 @@
-//! Why `WAIT` does not make a lock on one master with replicas safe.
+//! A demonstration that `WAIT` does not make a lock on one master with replicas safe.
 //!
 //! `cargo run -p redlock-examples --example wait_for_replicas`
 //!
-//! One master has two replicas. A client locks with `SET NX PX`, and `WAIT` confirms that a replica has the
-//! lock. Then the master dies, the replica with the lock cannot be reached, and the other one is promoted. A
-//! second client asks it in both ways. The exit code is 0 only if `SET NX PX` gave the lock to the second
-//! client as well, and redlock-quorum did not.
+//! One master has two replicas. A client locks with `SET NX PX`, and `WAIT` confirms that a replica
+//! has the lock. Then the master dies, the replica with the lock becomes unreachable, and the other
+//! replica is promoted. A second client tries to lock on the new master, both with redlock-quorum
+//! and with `SET NX PX`. The exit code is 0 only if `SET NX PX` gave the lock to the second client
+//! as well, and redlock-quorum did not.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
@@ -33,7 +34,8 @@ async fn main() -> Result<()> {
     await_replicas(&nodes)?;
     println!("A master has two replicas. One of them hangs for a moment.\n");
     nodes.pause(BEHIND)?;
-    // Or the lock would wait in the replica's socket, and reach it when it wakes up.
+    // Otherwise the `SET` would wait in the paused replica's socket, and be applied when the
+    // replica resumes.
     nodes.command(MASTER, &["CLIENT", "KILL", "TYPE", "replica"])?;
 
     let [set, one, both] = ask(
@@ -55,7 +57,7 @@ async fn main() -> Result<()> {
         "\nThe master's rack loses power, with the replica that has the lock. The other replica is promoted.\n"
     );
 
-    // The order matters: the plain lock would be in the way of the other one.
+    // Try redlock-quorum first: the key of the plain `SET` would block it.
     let redlock = Redlock::connect([nodes.url(BEHIND)]).await?;
     let ours = redlock.try_lock("job").ttl(Duration::from_secs(20)).await;
     let [plain] = ask(&nodes, BEHIND, ["SET job second NX PX 20000"])?;
@@ -69,7 +71,7 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// Sends commands over one connection, because `WAIT` is about the writes of its own.
+/// Sends commands over one connection, because `WAIT` only covers the writes of its own connection.
 fn ask<const N: usize>(
     nodes: &LocalCluster,
     node: usize,
@@ -87,7 +89,7 @@ fn ask<const N: usize>(
     Ok(answers)
 }
 
-/// Waits until both replicas follow the master.
+/// Waits until both replicas acknowledge writes from the master.
 fn await_replicas(nodes: &LocalCluster) -> Result<()> {
     for _ in 0..TRIES {
         let [_, replicas] = ask(nodes, MASTER, ["SET ready yes PX 1000", "WAIT 2 1000"])?;
