@@ -1,13 +1,13 @@
-//! Command lines that were written for commit 931eaf8: their flags, their exit codes, and what `--json`
-//! prints. **A change that needs an edit here or in `tests/released/tool.json` breaks the scripts of that
-//! commit's users.**
+//! Command lines that were written for released versions, from commit 931eaf8 to 41ba6e6b: their
+//! flags, their exit codes, and what `--json` prints. **A change that needs an edit here or in
+//! `tests/released/tool.json` breaks the scripts of their users.**
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::{Ended, Scene, assert_like};
 
-/// What that commit's tool printed: a line, its exit code, and its object, with one element of each list for
+/// What a released tool printed: a line, its exit code, and its object, with one element of each list for
 /// each form that the elements have.
 const PRINTED: &str = include_str!("../../../../tests/released/tool.json");
 
@@ -97,6 +97,17 @@ pub(crate) const LINES: &[(i32, &str)] = &[
         0,
         "redlock man && redlock man config show && mkdir pages && redlock man --directory pages",
     ),
+    // Later than 931eaf8.
+    (
+        3,
+        "redlock run --hold-at-least 1h --release-on-failure job -- sh -c 'exit 3'",
+    ),
+    (0, "redlock list"),
+    (1, "redlock list free"),
+    (0, "redlock list --prometheus"),
+    (0, "redlock locks"),
+    (0, "redlock status --sample 0s"),
+    (0, "redlock unlock --yes free"),
 ];
 
 /// Command lines without a quorum.
