@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use super::job::{Job, Stays};
 use super::locks::Kind;
 use super::nested::{HELD, Held};
-use super::options::{Client, CommonArgs, Events, Waits};
+use super::options::{Client, CommonArgs, Events};
 use super::{help, other_lists, outage};
 use crate::holders::OTHER_DATA;
 
@@ -84,7 +84,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
             }
         }
     };
-    common.connected(Waits::default(), report, work).await
+    common.connected(None, report, work).await
 }
 
 /// Says once that data of an application keeps everybody from the lock. Never returns.

@@ -1,5 +1,7 @@
 //! What `redlock run` locks.
 
+use std::time::Duration;
+
 use redlock_console::Failure;
 use redlock_quorum::{
     Guard, LockError, Multi, Mutex, Permit, Redlock, RwLock, Semaphore, SettingsError,
@@ -33,6 +35,7 @@ impl Kind {
 }
 
 /// The locks of the library.
+#[derive(Clone)]
 pub(super) enum Locks {
     One(Mutex),
     Several(Multi),
@@ -62,12 +65,15 @@ impl Locks {
         }
     }
 
-    pub(super) async fn lock(&self) -> Result<Taken, LockError> {
-        match self {
-            Self::One(mutex) => mutex.lock().await.map(Taken::of),
-            Self::Several(multi) => multi.lock().await.map(Taken::of),
-            Self::Reader(lock) => lock.read().await.map(Taken::of),
-            Self::Slot(semaphore) => semaphore.acquire().await.map(Taken::of_permit),
+    pub(super) async fn lock(&self, max_wait: Duration) -> Result<Taken, LockError> {
+        match self.clone() {
+            Self::One(mutex) => mutex.max_wait(max_wait).lock().await.map(Taken::of),
+            Self::Several(multi) => multi.max_wait(max_wait).lock().await.map(Taken::of),
+            Self::Reader(lock) => lock.max_wait(max_wait).read().await.map(Taken::of),
+            Self::Slot(semaphore) => {
+                let semaphore = semaphore.max_wait(max_wait);
+                semaphore.acquire().await.map(Taken::of_permit)
+            }
         }
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod exec;
 pub(crate) mod guardian;
 mod help;
 mod job;
+mod job_wait;
 mod locks;
 mod nested;
 mod options;
@@ -25,9 +26,10 @@ use redlock_console::settings::{after_help, duration};
 use redlock_console::{Exit, Failure, Report, clock};
 
 use self::job::{Job, Stays};
+use self::job_wait::JobWait;
 use self::locks::{Kind, Locks, Taken};
 use self::nested::{HELD, Held};
-use self::options::{Client, CommonArgs, Events, Waits};
+use self::options::{Client, CommonArgs, Events};
 use self::skipped::Skipping;
 
 /// The environment variable with the number of the slot.
@@ -39,7 +41,8 @@ const SLOT: &str = "REDLOCK_SLOT";
 pub(crate) struct Args {
     #[command(flatten)]
     common: CommonArgs,
-    /// How long to wait for the lock: 250ms, 10s, 1m30s [default: 30s].
+    /// How long to wait for the lock: 250ms, 10s, 1m30s [default: 30s]. With --conflict-exit-code
+    /// 0, at most half of --hold-at-least; while there is no quorum, until a second before its end.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     wait: Option<Duration>,
     /// Try once, and give up if another owner holds the lock.
@@ -91,10 +94,9 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         began: clock::now(),
         config: common.config_option(),
     };
-    let waits = Waits {
-        wanted: wait,
-        longest: skipping.longest_wait(),
-    };
+    let began = descendants::now();
+    // A run that succeeds when it is skipped takes another host's run for its own.
+    let job_hold = hold_at_least.filter(|_| skipping.exit == Exit::SUCCESS);
     let work = async |client: &Client, events: &mut Events| {
         let redlock = &client.redlock;
         let locks = Locks::new(redlock, kind, &keys)?;
@@ -103,8 +105,16 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         let taken = async {
             let taken = if no_wait {
                 locks.try_lock(redlock, &keys).await
+            } else if let Some(hold_at_least) = job_hold {
+                let wait = JobWait {
+                    began,
+                    hold_at_least,
+                    max_wait: client.settings.max_wait(),
+                    node_timeout: client.settings.node_timeout(),
+                };
+                wait.lock(redlock, &locks).await
             } else {
-                locks.lock().await
+                locks.lock(client.settings.max_wait()).await
             };
             let taken = match taken {
                 Ok(taken) => taken,
@@ -132,5 +142,5 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         };
         job.run(&command, &variables, events).await
     };
-    common.connected(waits, report, work).await
+    common.connected(wait, report, work).await
 }

@@ -70,25 +70,16 @@ impl Events {
     }
 }
 
-/// How long to wait for a lock.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Waits {
-    /// Overrides `max_wait`, as the options of [`CommonArgs`] override theirs.
-    pub(super) wanted: Option<Duration>,
-    /// A bound on what is wanted.
-    pub(super) longest: Option<Duration>,
-}
-
 impl CommonArgs {
     /// The option `--config`, for a command line to paste.
     pub(super) fn config_option(&self) -> String {
         self.nodes.config_option()
     }
 
-    /// Connects, does the work, and shuts the client down.
+    /// Connects, does the work, and shuts the client down. `wait` overrides the setting `max_wait`.
     pub(super) async fn connected(
         self,
-        waits: Waits,
+        wait: Option<Duration>,
         report: Report,
         work: impl AsyncFnOnce(&Client, &mut Events) -> Result<Exit, Failure>,
     ) -> Result<Exit, Failure> {
@@ -102,7 +93,7 @@ impl CommonArgs {
         } else {
             OtherLists::Refused
         };
-        let settings = self.settings(waits)?;
+        let settings = self.settings(wait)?;
         let mut events = Events {
             signals: Signals::listen(ALL)?,
             // Started before the client: SIGCHLD may be ignored, and as the first process of a container redlock is the
@@ -132,7 +123,7 @@ impl CommonArgs {
         result
     }
 
-    fn settings(self, waits: Waits) -> Result<Settings, Failure> {
+    fn settings(self, wait: Option<Duration>) -> Result<Settings, Failure> {
         // Nobody else could extend the lock of a command.
         let mut builder = self.nodes.builder().keep_alive(true);
         if let Some(ttl) = self.ttl {
@@ -141,7 +132,7 @@ impl CommonArgs {
         if let Some(max_ttl) = self.max_ttl {
             builder = builder.max_ttl(max_ttl);
         }
-        if let Some(wait) = waits.wanted {
+        if let Some(wait) = wait {
             builder = builder.max_wait(wait);
         }
         // `max_ttl` is never raised silently, because all clients would wait longer for a node that has lost
@@ -152,13 +143,7 @@ impl CommonArgs {
                 SettingsError::OutOfRange { setting: "ttl", .. }
             ) && self.ttl > Some(TTL_MIN)
         };
-        let mut settings = builder.clone().settings();
-        if let (Ok(given), Some(longest)) = (&settings, waits.longest)
-            && given.max_wait() > longest
-        {
-            settings = builder.max_wait(longest).settings();
-        }
-        settings.map_err(|mistakes| {
+        builder.settings().map_err(|mistakes| {
             if mistakes.iter().any(is_too_long) {
                 Failure::TtlTooLong(mistakes)
             } else {

@@ -11,7 +11,7 @@ use crate::holders;
 
 /// Two runs that begin within this part of `--hold-at-least`, which is a little less than the time between two runs, are
 /// the same run on two hosts.
-const SAME_RUN: u32 = 2;
+pub(super) const SAME_RUN: u32 = 2;
 
 /// What a run does that is skipped.
 pub(super) struct Skipping {
@@ -25,13 +25,6 @@ pub(super) struct Skipping {
 }
 
 impl Skipping {
-    /// The longest wait for the lock. Whoever takes another host's run for its own must not outwait the time for which that
-    /// one keeps the lock, and run again.
-    pub(super) fn longest_wait(&self) -> Option<Duration> {
-        let is_done_by_others = self.exit == Exit::SUCCESS;
-        self.same_run().filter(|_| is_done_by_others)
-    }
-
     fn same_run(&self) -> Option<Duration> {
         self.hold_at_least.map(|time| time / SAME_RUN)
     }

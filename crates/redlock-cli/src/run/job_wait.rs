@@ -1,0 +1,140 @@
+//! The wait of a job that many hosts start together, and that only one of them may run.
+//!
+//! A host that outwaits the `--hold-at-least` of another host runs the job a second time. So a host
+//! that is refused by another owner waits for half of that time at most. While there is no quorum,
+//! no host can begin the job, and the wait goes on until just under the whole time.
+
+use std::time::Duration;
+
+use redlock_quorum::{LockError, Redlock};
+use tokio::time::Instant;
+
+use super::descendants::now;
+use super::locks::{Locks, Taken};
+use super::skipped::SAME_RUN;
+
+/// How long before the end of `--hold-at-least` the wait ends at the latest. Another host may have
+/// started this much earlier, and taken the lock just before the quorum was lost.
+const MARGIN: Duration = Duration::from_secs(1);
+/// How long the hosts contend when the quorum is back: long enough for one of them to win although
+/// their first attempts collide.
+const CONTEND_FOR: Duration = Duration::from_secs(1);
+/// With less time left, an attempt would only report that it had too little time.
+const ATTEMPT_MIN: Duration = Duration::from_millis(100);
+
+/// The terms of the wait.
+pub(super) struct JobWait {
+    /// When this run began.
+    pub(super) began: Instant,
+    pub(super) hold_at_least: Duration,
+    /// The wait that the user has asked for.
+    pub(super) max_wait: Duration,
+    pub(super) node_timeout: Duration,
+}
+
+impl JobWait {
+    pub(super) async fn lock(&self, redlock: &Redlock, locks: &Locks) -> Result<Taken, LockError> {
+        let if_contended = self.max_wait.min(self.hold_at_least / SAME_RUN);
+        let longest = self.max_wait.min(self.hold_at_least.saturating_sub(MARGIN));
+        let mut last = match locks.lock(if_contended).await {
+            Err(LockError::Timeout { last, .. })
+                if !last.is_contended() && longest > if_contended =>
+            {
+                last
+            }
+            ended => return ended,
+        };
+        let round = CONTEND_FOR + self.node_timeout;
+        let left = || longest.saturating_sub(now() - self.began);
+        let waited = loop {
+            // If the quorum does not come back, the last round reports why.
+            let _ = redlock.ready(left().saturating_sub(round)).await;
+            if left() < ATTEMPT_MIN {
+                break longest;
+            }
+            last = match locks.lock(left().min(round)).await {
+                Err(LockError::Timeout { last, .. }) => last,
+                ended => return ended,
+            };
+            if last.is_contended() {
+                break Duration::from_secs((now() - self.began).as_secs());
+            }
+        };
+        Err(LockError::Timeout {
+            max_wait: waited,
+            last,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
+
+    use redlock_quorum::testing::InProcessCluster;
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::run::locks::Kind;
+
+    const HOLD: Duration = Duration::from_secs(50);
+
+    /// Waits for the lock `job` while `events` take place. Returns the result and the whole seconds
+    /// that it took. The nodes are cut off at first.
+    async fn wait(
+        max_wait: u64,
+        events: impl AsyncFnOnce(&InProcessCluster),
+    ) -> (Result<(), LockError>, u64) {
+        let cluster = InProcessCluster::new();
+        let redlock = cluster.connect().await;
+        let locks = Locks::new(&redlock, Kind::Exclusive, &["job".to_owned()]).unwrap();
+        cluster.cut_off();
+        let wait = JobWait {
+            began: now(),
+            hold_at_least: HOLD,
+            max_wait: Duration::from_secs(max_wait),
+            node_timeout: Duration::from_millis(50),
+        };
+        let waiting = async {
+            let result = wait.lock(&redlock, &locks).await;
+            (result.map(drop), (now() - wait.began).as_secs())
+        };
+        tokio::join!(waiting, events(&cluster)).0
+    }
+
+    /// The bug: the wait ended after 25 s, and no host ran the job.
+    #[tokio::test(start_paused = true)]
+    async fn a_job_runs_when_the_quorum_is_back_after_half_of_the_hold_time() {
+        let (result, _) = wait(60, async |cluster| {
+            sleep(Duration::from_secs(30)).await;
+            cluster.reconnect();
+        })
+        .await;
+        assert_eq!(result, Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_quorum_the_wait_ends_before_the_hold_time() {
+        for (max_wait, expected) in [(10, 10), (40, 40), (60, 49)] {
+            let (result, waited) = wait(max_wait, async |_| {}).await;
+            let error = result.unwrap_err();
+            let is_outage = matches!(error.reason(), LockError::NoQuorum { .. });
+            assert!(is_outage, "{error}");
+            assert_eq!(waited, expected);
+        }
+    }
+
+    /// Another host started 5 s earlier, and took the lock before the outage.
+    #[tokio::test(start_paused = true)]
+    async fn the_lock_of_another_host_is_not_outwaited_after_an_outage() {
+        let (result, _) = wait(60, async |cluster| {
+            cluster.take("job");
+            sleep(Duration::from_secs(30)).await;
+            cluster.reconnect();
+            sleep(Duration::from_secs(15)).await;
+            cluster.remove("job");
+        })
+        .await;
+        assert!(result.unwrap_err().is_contended());
+    }
+}
