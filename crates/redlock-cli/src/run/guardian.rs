@@ -9,7 +9,7 @@ use std::os::unix::net;
 use std::os::unix::process::CommandExt as _;
 use std::time::Duration;
 
-use redlock_console::signals::{ALL, Signals};
+use redlock_console::signals::{ALL, ENDING, Signals};
 use redlock_console::{Exit, Failure, clock};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::command::Ending;
 use super::descendants::{Descendants, KILLED_BY, SWEEP, now};
 use super::reaper::{Reaped, Reaper};
-use super::system::{OUTSIDE, adopt_orphans, socket_address, this_program};
+use super::system::{OUTSIDE, adopt_orphans, children_of_shell, socket_address, this_program};
 use super::wire::{News, Order, Wire};
 
 /// How long descendants may take to end by themselves after the command: long enough to read the end of a
@@ -255,10 +255,21 @@ impl Guardian {
         }
     }
 
-    /// Passes a signal on to the command alone, as without redlock: it knows what its workers have to finish first.
+    /// Passes a signal on to the command and not to its workers: the command knows what they have
+    /// to finish first. A shell forwards no signal, and runs a trap only after its foreground child
+    /// has ended, so the children of a shell get an ending signal too.
     fn pass_on(&mut self, signal: Signal, now: Instant) {
         if let Some(command) = self.command {
-            let _ = kill_process(command, signal);
+            // Listed before the signal, so that the programs of a trap are spared.
+            let children = if ENDING.contains(&signal) {
+                children_of_shell(command)
+            } else {
+                Vec::new()
+            };
+            // The shell comes first, or it would go on to its next command.
+            for process in [command].into_iter().chain(children) {
+                let _ = kill_process(process, signal);
+            }
         }
         if signal == Signal::TERM && self.charge.ending.limit_passed_on {
             self.kill_by(now + self.charge.ending.kill_after);

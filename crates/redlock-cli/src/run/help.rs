@@ -15,7 +15,8 @@ Several KEYs are locked together: all or none, in any order. With --shared, any 
 time. A command without --shared waits until they have ended, and readers that come later wait behind it. With --slots N, \
 at most N commands hold KEY at the same time.
 
-Signals to redlock go to COMMAND alone, which may let its workers finish. When COMMAND has ended, its descendants have half \
+Signals to redlock go to COMMAND, which may let its workers finish. If COMMAND is a shell or a shell script, its direct \
+children also get HUP, INT, QUIT and TERM. When COMMAND has ended, its descendants have half \
 a second to end by themselves. Then they get SIGTERM, and later SIGKILL. With --leave-running they go on. A second process, \
 the guardian, ends them in the same way if redlock is killed, or stands still until the lock is over. docs/tool.md, \"A command under a lock\", has every signal.
 

@@ -16,6 +16,11 @@ use rustix::process::Pid;
 /// The number of a process group outside of our PID namespace, as below bwrap or firejail.
 pub(super) const OUTSIDE: i32 = 0;
 
+/// The names by which shells are recognized. docs/tool.md lists them.
+const SHELLS: [&str; 10] = [
+    "sh", "ash", "bash", "csh", "dash", "fish", "ksh", "mksh", "tcsh", "zsh",
+];
+
 /// The name of a socket to which the guardian and the command's first program connect.
 pub(super) fn socket_name() -> Result<String, Failure> {
     let random = SysRng.try_next_u32().map_err(io::Error::other);
@@ -116,6 +121,27 @@ pub(super) fn process(pid: i32) -> Option<Process> {
     ))
 }
 
+/// The running children of a process that is a shell. Empty for any other process, and on systems
+/// without `/proc`.
+pub(super) fn children_of_shell(pid: Pid) -> Vec<Pid> {
+    let pid = pid.as_raw_nonzero().get();
+    let command_line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    if !is_shell(&String::from_utf8_lossy(&command_line)) {
+        return Vec::new();
+    }
+    let all = processes().into_iter();
+    let children = all.filter(|process| process.parent == pid && !process.is_zombie);
+    children.map(|process| process.pid).collect()
+}
+
+/// Whether the first word of `/proc/PID/cmdline` names a shell. For a script that word is the
+/// interpreter, whereas the process is named after the script, and may execute `busybox`.
+fn is_shell(command_line: &str) -> bool {
+    let program = command_line.split('\0').next().unwrap_or_default();
+    let name = program.rsplit('/').next().unwrap_or_default();
+    SHELLS.contains(&name)
+}
+
 /// Parses `/proc/PID/stat`. The name stands between the first and the last parenthesis, and may contain any
 /// character.
 fn parse(stat: &str) -> Option<Process> {
@@ -135,6 +161,19 @@ fn parse(stat: &str) -> Option<Process> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shell_is_recognized_by_the_program_and_not_by_its_arguments() {
+        for (command_line, expected) in [
+            ("/bin/sh\0./wrapper\0", true),
+            ("bash\0-c\0sleep 9; true\0", true),
+            ("/usr/bin/python3\0/opt/sh\0", false),
+            ("/usr/bin/ssh\0", false),
+            ("", false),
+        ] {
+            assert_eq!(is_shell(command_line), expected, "{command_line:?}");
+        }
+    }
 
     #[test]
     fn a_name_may_hold_what_separates_the_fields() {

@@ -24,14 +24,20 @@ done
 "#;
 
 /// A command with a child, and with a descendant that has left the process group and the session. A shell
-/// starts both with the keyboard's signals ignored, which `env` reverts.
+/// starts both with the keyboard's signals ignored, which `env` reverts. The command is no shell to
+/// redlock unless it is started under the name `sh`.
 const COMMAND: &str = r#"
 hear='env --default-signal=HUP,INT,QUIT,TERM,USR1,USR2,WINCH,PWR'
-case $1 in stubborn) others=obedient ;; *) others=$1 ;; esac
+ln -s /bin/sh program
+program=./program manners=$1 others=$1
+case $1 in
+    stubborn) others=obedient ;;
+    shell) program=sh manners=obedient others=obedient ;;
+esac
 $hear sh ./member child "$others" &
 $hear setsid sh ./member escaped "$others" &
 until [ -e pid-child ] && [ -e pid-escaped ]; do sleep 0.01; done
-exec $hear sh ./member command "$1"
+exec $hear $program ./member command "$manners"
 "#;
 
 const MEMBERS: [&str; 3] = ["command", "child", "escaped"];
@@ -52,7 +58,7 @@ const KILL_BOTH: &str = "kill -STOP $guardian $tool
     kill -KILL $guardian $tool";
 
 #[rustfmt::skip]
-const WAYS: [Way; 25] = [
+const WAYS: [Way; 27] = [
     ["the command ends by itself", "obedient", "", "touch go"],
     ["the command ends by itself, its descendants ignore TERM", "deaf", KILL_SOON, "touch go"],
     ["the command ends by itself, with `--leave-running`", "obedient", "--leave-running", "touch go"],
@@ -68,6 +74,8 @@ const WAYS: [Way; 25] = [
     ["USR2", "obedient", "", "kill -USR2 $tool"],
     ["WINCH", "obedient", "", "kill -WINCH $tool"],
     ["PWR", "obedient", "", "kill -PWR $tool"],
+    ["HUP, the command is a shell with children", "shell", "", "kill -HUP $tool"],
+    ["USR1, the command is a shell with children", "shell", "", "kill -USR1 $tool"],
     ["the lock is lost", "obedient", "", LOSE],
     ["the lock is lost, all ignore TERM", "deaf", KILL_SOON, LOSE],
     ["KILL", "obedient", "", "kill -KILL $tool"],

@@ -8,6 +8,14 @@ use crate::support::{Scene, assert_like, eventually, program};
 /// The options of a job in a crontab.
 const CRON: &str = "--no-wait --conflict-exit-code=0";
 
+/// A main process that lets its worker finish after a signal. The worker ends when `go` exists.
+const MAIN: &str = "
+    sh -c 'touch works; until [ -e go ]; do sleep 0.02; done; touch done' &
+    worker=$!
+    trap 'touch told' HUP TERM
+    touch ready
+    until wait $worker && [ -e done ]; do :; done";
+
 /// The bug: who repeated the line of the crontab, after its job had failed, saw an exit code of 0 and no word.
 #[test]
 fn who_repeats_a_job_at_a_terminal_learns_how_the_last_run_ended() {
@@ -89,6 +97,16 @@ fn nobody_outwaits_the_time_for_which_a_job_keeps_its_lock() {
     }
 }
 
+/// The bug: the wait ended at half of `--hold-at-least` although no host could have run the job.
+#[test]
+fn without_a_quorum_a_job_waits_until_just_under_its_hold_time() {
+    let scene = Scene::new(3);
+    scene.kill(&[0, 1]);
+    scene
+        .run("run --wait=1m --conflict-exit-code=0 --hold-at-least=4s minutely -- true")
+        .tells(69, "…no quorum for \"minutely\" after waiting 3s:…");
+}
+
 #[test]
 fn a_failed_job_can_leave_its_lock_to_the_next_host() {
     let scene = Scene::new(3);
@@ -105,14 +123,16 @@ fn a_failed_job_can_leave_its_lock_to_the_next_host() {
 #[test]
 fn a_signal_reaches_the_command_and_not_its_workers() {
     let scene = Scene::new(3);
-    let main = "
-        sh -c 'touch works; until [ -e go ]; do sleep 0.02; done; touch done' &
-        worker=$!
-        trap 'touch told' HUP TERM
-        touch ready
-        until wait $worker && [ -e done ]; do :; done";
-    for signal in [Signal::HUP, Signal::TERM] {
-        let tool = scene.script("run k", main);
+    scene.write("main", MAIN);
+    // Under another name, a shell stands in for a program such as Celery.
+    scene.shell("ln -s /bin/sh celery").finish().quietly(0);
+    for (command, signal) in [
+        ("./celery main", Signal::HUP),
+        ("./celery main", Signal::TERM),
+        ("sh -c 'exec ./celery main'", Signal::TERM),
+        ("sh -c 'trap : TERM; ./celery main; exit'", Signal::TERM),
+    ] {
+        let tool = scene.start(&format!("run k -- {command}"));
         scene.appears("ready");
         scene.appears("works");
         tool.signal(signal);
@@ -120,8 +140,29 @@ fn a_signal_reaches_the_command_and_not_its_workers() {
         scene.run("inspect k").ends(0);
         scene.create("go");
         tool.finish().quietly(0);
-        assert!(scene.has("done"), "{signal:?}");
+        assert!(scene.has("done"), "{command}, {signal:?}");
         scene.shell("rm works ready told go done").finish().ends(0);
+    }
+}
+
+/// A shell runs a trap only after its foreground child has ended. The bug: the child got no signal,
+/// so the script did not stop.
+#[test]
+fn a_shell_script_with_a_trap_and_a_foreground_child_stops() {
+    let scene = Scene::new(3);
+    let script = "trap 'exit 42' HUP TERM\nsh -c 'touch ready; exec sleep 600'\ntouch next\n";
+    for (interpreter, subcommand, signal) in [
+        ("/bin/sh", "elect", Signal::TERM),
+        ("/usr/bin/env sh", "run", Signal::HUP),
+    ] {
+        scene.write("wrapper", format!("#!{interpreter}\n{script}"));
+        let tool = scene.shell(&format!(
+            "chmod +x wrapper; exec redlock {subcommand} k -- ./wrapper"
+        ));
+        scene.appears("ready");
+        tool.end(signal, 42);
+        assert!(!scene.has("next"));
+        scene.shell("rm ready wrapper").finish().ends(0);
     }
 }
 
