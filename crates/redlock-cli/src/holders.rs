@@ -170,10 +170,7 @@ fn how_ended(ended: WorkEnd) -> String {
 }
 
 /// The cell ENDED of a table.
-pub(crate) fn ended_cell(holder: &Holder) -> (String, Tone) {
-    let Some(ended) = holder.ended() else {
-        return ("-".to_owned(), Tone::Faint);
-    };
+pub(crate) fn ended_cell(ended: WorkEnd) -> (String, Tone) {
     let time = on_the_clock(ended.at());
     match ended.exit_code() {
         None | Some(0) => plain(&time),

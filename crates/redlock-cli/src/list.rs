@@ -43,6 +43,8 @@ Searches all keys of the nodes, a thousand at a time, so the user needs the perm
 expires, on a quorum of the nodes, counts as a lock: on nodes that applications use as well, give a PREFIX that only locks have. The settings' \
 key_prefix is put before it.
 
+A job that has ended and left its lock taken has a sixth column, ENDED: the time, and the exit code if it failed.
+
 A lock with a * has more than 20 s left. If nobody renews it, only the nodes remember it: restart them by `redis-cli shutdown save`.";
 
 const EXAMPLES: &str = "\
@@ -199,26 +201,27 @@ fn has_data(node: &NodeInspection) -> bool {
 
 impl View for Listed {
     fn as_text(&self, medium: Medium) -> String {
-        let mut table = Table::new(&["LOCK", "OWNER", "HELD FOR", "LEFT", "WAITING", "ENDED"]);
+        let mut header = vec!["LOCK", "OWNER", "HELD FOR", "LEFT", "WAITING"];
+        let mut all = self.held.iter().flat_map(|row| holders::of(&row.lock));
+        if all.any(|holder| holder.ended().is_some()) {
+            header.push("ENDED");
+        }
+        let mut table = Table::new(&header);
         let mut is_any_long = false;
         for row in &self.held {
             for holder in holders::of(&row.lock) {
                 let held = holder.held().map_or_else(|| "-".to_owned(), short);
                 let is_long = holder.remaining() > Some(QUARANTINED_MAX);
-                let ended = holders::ended_cell(&holder);
+                let ended = holder.ended().map(holders::ended_cell);
                 let [owner, mut left] = holders::cells(Some(KeyContent::Lock(holder)));
                 if is_long {
                     left.0 += " *";
                     is_any_long = true;
                 }
-                table.row(vec![
-                    plain(&row.title()),
-                    owner,
-                    plain(&held),
-                    left,
-                    plain(&row.waiting.len()),
-                    ended,
-                ]);
+                let waiting = plain(&row.waiting.len());
+                let mut cells = vec![plain(&row.title()), owner, plain(&held), left, waiting];
+                cells.extend(ended);
+                table.row(cells);
             }
         }
         let mut text = table.render(medium);

@@ -243,9 +243,9 @@ impl Table {
         }
     }
 
-    /// Adds a row with a cell for each column.
+    /// Adds a row with a cell for each column. The last cells may be left out.
     pub fn row(&mut self, cells: Vec<(String, Tone)>) {
-        debug_assert_eq!(cells.len(), self.header.len());
+        debug_assert!(cells.len() <= self.header.len());
         self.rows.push(cells);
     }
 
@@ -281,7 +281,9 @@ impl Table {
             .collect();
         for row in std::iter::once(&header).chain(&self.rows) {
             for (i, column) in columns.iter().enumerate() {
-                let (cell, tone) = &row[*column];
+                let Some((cell, tone)) = row.get(*column) else {
+                    break;
+                };
                 text.push_str(&medium.paint(cell, *tone));
                 if i + 1 < columns.len() {
                     let padding = widths[*column] - cell.chars().count() + GAP;
@@ -293,8 +295,9 @@ impl Table {
     }
 
     fn width(&self, column: usize) -> usize {
-        let cells = self.rows.iter().map(|row| row[column].0.as_str());
+        let cells = self.rows.iter().filter_map(|row| row.get(column));
         cells
+            .map(|(cell, _)| cell.as_str())
             .chain([self.header[column]])
             .map(|cell| cell.chars().count())
             .max()

@@ -3,7 +3,7 @@
 use redlock_testing::Data;
 use serde_json::json;
 
-use crate::support::{Running, Scene, eventually};
+use crate::support::{Running, Scene, assert_like, eventually};
 
 /// Holds a lock until the scene ends.
 fn hold(scene: &Scene, owner: &str, arguments: &str) -> Running {
@@ -59,6 +59,24 @@ fn locks_readers_and_slots_are_listed_by_the_beginning_of_their_names() {
     scene.run("list").ends(0);
     scene.kill(&[1]);
     scene.run("list").prints(69, "…not known: 127.0.0.1:…");
+}
+
+/// The bug: every row had a sixth column, which `read lock owner held left waiting` took for a part
+/// of the fifth.
+#[test]
+fn only_a_job_that_has_ended_has_a_sixth_column() {
+    let scene = Scene::new(3);
+    let columns = || {
+        let listed = scene.run("list");
+        let lines = listed.ends(0).stdout.lines();
+        let counts = lines.map(|line| line.split('\t').count());
+        counts.collect::<Vec<_>>()
+    };
+    let _holder = hold(&scene, "a", "held");
+    assert_eq!(columns(), [5, 5]);
+    scene.run("run --hold-at-least=19s left -- true").ends(0);
+    assert_eq!(columns(), [6, 5, 6]);
+    assert_like(&scene.type_at("list", "", 0), "…ENDED…\nheld …\nleft …");
 }
 
 /// The bug: the exit code was 1, "no lock is held", where `inspect` said that it did not know.
