@@ -455,7 +455,9 @@ impl Redlock {
 
     /// Says who holds a lock, and `None` if nobody does. If several readers hold it, the answer is the one
     /// whose lease lasts longest. For people and tests: the answer may be outdated when it arrives.
-    /// [`inspect`](Redlock::inspect) says more.
+    ///
+    /// Returns as soon as enough nodes have replied. The remaining time and the readers are those
+    /// that these nodes confirm; [`inspect`](Redlock::inspect) awaits all nodes, and says more.
     ///
     /// # Errors
     ///
@@ -467,7 +469,10 @@ impl Redlock {
     /// Cancel safe; nothing is changed.
     pub async fn holder(&self, name: impl AsRef<str>) -> Result<Option<Holder>, LockError> {
         self.coordinator.nodes.observed().await;
-        let seen = self.inspect(name).await?;
+        self.coordinator.settings().check_runtime()?;
+        let claim = self.coordinator.settings().exclusive(name.as_ref())?;
+        let is_known = |seen: &Inspection| seen.state() != LockState::Unknown;
+        let seen = self.coordinator.nodes.inspect_until(claim, is_known).await;
         match seen.state() {
             LockState::Held(holder) => Ok(Some(holder)),
             LockState::HeldByReaders(readers) => {

@@ -179,16 +179,23 @@ impl Election {
         }
     }
 
-    /// Asks the nodes who leads. The answer may be outdated when it arrives, and a candidate that has a
-    /// quorum of keys but has not begun to lead counts as well.
+    /// Asks the nodes who leads. Returns as soon as enough nodes have replied, so a slow node is
+    /// awaited only if the answer depends on it. The answer may be outdated when it arrives, and a
+    /// candidate that has a quorum of keys but has not begun to lead counts as well.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe; nothing is changed.
     pub async fn leader(&self) -> LeaderState {
         let nodes = &self.locking.coordinator.nodes;
-        let seen = nodes.inspect(self.locking.claim.clone()).await;
-        LeaderState::of(seen.holders(), seen.silent(), seen.values())
+        let claim = self.locking.claim.clone();
+        let mut state = LeaderState::Unknown;
+        let reading = nodes.inspect_until(claim, |seen| {
+            state = LeaderState::of(seen.holders(), seen.silent(), seen.values());
+            state != LeaderState::Unknown
+        });
+        reading.await;
+        state
     }
 
     /// Whether the client can ask nobody any more, because its runtime has ended.

@@ -40,16 +40,55 @@ pub enum Removal {
 impl Nodes {
     /// Asks each node what it holds under the key of a claim.
     pub(crate) async fn inspect(&self, claim: Claim) -> Inspection {
+        self.inspect_until(claim, |_| false).await
+    }
+
+    /// As [`inspect`](Self::inspect), but returns as soon as the replies decide the caller's
+    /// question, which is asked after every reply. Nodes that have not replied by then count as
+    /// silent: they may have any key.
+    pub(crate) async fn inspect_until(
+        &self,
+        claim: Claim,
+        mut is_decided: impl FnMut(&Inspection) -> bool,
+    ) -> Inspection {
         self.refresh().await;
-        let seen = self
-            .of_each(|link| self.ask_one(link, inspect_key(&claim)))
-            .await;
-        let seen = self
+        let ask = |link| self.ask_one(link, inspect_key(&claim));
+        let mut pending: FuturesUnordered<_> = self
             .ids()
-            .zip(seen)
-            .map(|(node, seen)| self.seen(node, seen.result))
+            .map(|node| async move { (node, self.of_one(node, ask).await) })
             .collect();
-        Inspection::new(claim, self.settings.quorum, self.roster.holders(), seen)
+        let after = Duration::ZERO;
+        let mut replies = vec![Err(NodeFailure::NoAnswer { after }); pending.len()];
+        let reading = async {
+            loop {
+                if let Some((node, reply)) = pending.next().await {
+                    replies[node.0] = reply.result;
+                }
+                // Built again each time, because a node that connects meanwhile can change which
+                // lists are known and which nodes vote.
+                let inspection = self.inspection(&claim, &replies);
+                if is_decided(&inspection) || pending.is_empty() {
+                    return inspection;
+                }
+            }
+        };
+        self.with_timers(reading).await
+    }
+
+    fn inspection(
+        &self,
+        claim: &Claim,
+        replies: &[Result<KeySnapshot, NodeFailure>],
+    ) -> Inspection {
+        let replies = self.ids().zip(replies);
+        let nodes = replies.map(|(node, reply)| self.seen(node, reply.clone()));
+        let holders = self.roster.holders();
+        Inspection::new(
+            claim.clone(),
+            self.settings.quorum,
+            holders,
+            nodes.collect(),
+        )
     }
 
     fn seen(&self, node: NodeId, mut seen: Result<KeySnapshot, NodeFailure>) -> NodeInspection {

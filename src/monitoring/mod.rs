@@ -14,6 +14,7 @@ use futures::future::join_all;
 use crate::error::{NodeFailure, NodeVote};
 use crate::node::{Command, Link};
 use crate::nodes::Nodes;
+use crate::types::NodeId;
 
 pub use crate::node::{Certificate, Declared, NodeFacts};
 pub use crate::protocol::ChangeProgress;
@@ -50,18 +51,24 @@ impl Nodes {
         &self,
         ask: impl Fn(Arc<Link>) -> F,
     ) -> Vec<NodeResult<T>> {
-        let ask = &ask;
-        let all = join_all(self.ids().map(|node| async move {
-            let node = self.node(node);
-            node.tried().await;
-            NodeResult {
-                name: Arc::clone(node.name()),
-                result: match node.link() {
-                    Ok(link) => ask(link).await,
-                    Err(failure) => Err(failure),
-                },
-            }
-        }));
+        let all = join_all(self.ids().map(|node| self.of_one(node, &ask)));
         self.with_timers(all).await
+    }
+
+    /// One node's part of [`of_each`](Self::of_each).
+    async fn of_one<T, F: Future<Output = Result<T, NodeFailure>>>(
+        &self,
+        node: NodeId,
+        ask: impl FnOnce(Arc<Link>) -> F,
+    ) -> NodeResult<T> {
+        let node = self.node(node);
+        node.tried().await;
+        NodeResult {
+            name: Arc::clone(node.name()),
+            result: match node.link() {
+                Ok(link) => ask(link).await,
+                Err(failure) => Err(failure),
+            },
+        }
     }
 }

@@ -122,6 +122,37 @@ async fn observers_count_by_the_quorum_of_those_who_lock() {
     assert_eq!(one, (unknown.clone(), unknown));
 }
 
+/// The bug: `leader` and `holder` waited for the slowest node although the others were a quorum.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_node_is_awaited_only_if_its_reply_decides() {
+    let cluster = servers(3);
+    let patient = builder(&cluster).connect_timeout(LONG);
+    let redlock = patient.node_timeout(SLACK).connect().await.unwrap();
+    let [led, vacant] = ["led", "vacant"].map(|name| redlock.election(name).unwrap());
+    let leadership = led.campaign().await.unwrap();
+    // Awaits every node, so that all have the key.
+    redlock.inspect("led").await.unwrap();
+    cluster.pause(2).unwrap();
+    let asking = async {
+        assert!(matches!(led.leader().await, LeaderState::Leads(_)));
+        assert_eq!(vacant.leader().await, LeaderState::Vacant);
+        let holder = redlock.holder("led").await.unwrap().unwrap();
+        assert_eq!(holder.token(), Some(leadership.token()));
+        assert_eq!(redlock.holder("vacant").await, Ok(None));
+    };
+    timeout(SLACK, asking).await.expect("a quorum is enough");
+
+    // The two fast nodes disagree.
+    run(&cluster, 0, &["DEL", "led"]);
+    let resuming = async {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        cluster.resume(2).unwrap();
+    };
+    let (leader, holder, ()) = tokio::join!(led.leader(), redlock.holder("led"), resuming);
+    assert!(matches!(leader, LeaderState::Leads(_)), "{leader}");
+    assert_eq!(holder.unwrap().unwrap().token(), Some(leadership.token()));
+}
+
 /// After a change of the nodes, whoever still had the former list was told that nobody led.
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_leads_is_not_said_by_a_list_that_is_given_up() {
