@@ -13,8 +13,8 @@ use redlock_quorum::{
 use tokio::runtime::Runtime;
 
 use crate::support::{
-    LONG, NODE_TIMEOUT, SLACK, builder, client, eventually, give_back, no_keys, now, on_one_thread,
-    runtime, servers, try_lock,
+    LONG, NODE_TIMEOUT, SLACK, builder, client, eventually, everywhere, give_back, no_keys, now,
+    on_one_thread, runtime, servers, try_lock,
 };
 use crate::waiting::{KEY, queued};
 
@@ -281,6 +281,37 @@ fn end_with_locks(
 fn locks_are_free_when_their_runtime_has_ended() {
     let cluster = servers(3);
     end_with_locks(&cluster, &[on_one_thread, runtime], || builder(&cluster));
+}
+
+/// A program ends without `shutdown`, so the replies to its releases are not read. The bug: the
+/// releases named a script that the servers lacked, and the locks stayed until their TTL.
+#[test]
+fn locks_are_free_when_their_runtime_has_ended_whatever_scripts_are_cached() {
+    let cluster = servers(3);
+    for number in 0..20 {
+        everywhere(&cluster, &["SCRIPT", "LOAD", &format!("return {number}")]);
+    }
+    for is_flushed in [false, true] {
+        let home = on_one_thread();
+        home.block_on(async {
+            let redlock = client(&cluster).await;
+            if is_flushed {
+                give_back(redlock.lock(KEY).await.unwrap()).await;
+            }
+            let _guards = [
+                redlock.lock(KEY).await.unwrap(),
+                redlock.lock_all(["one", "other"]).await.unwrap(),
+                redlock.lock_shared("read").await.unwrap(),
+            ];
+            // Awaits every node, so that no earlier reply meets the closed connection.
+            redlock.inspect(KEY).await.unwrap();
+            if is_flushed {
+                everywhere(&cluster, &["SCRIPT", "FLUSH"]);
+            }
+        });
+        drop(home);
+        runtime().block_on(no_keys(&cluster));
+    }
 }
 
 /// On one thread only. The workers of other runtimes write each release by itself, and a server reads one TLS

@@ -93,6 +93,12 @@ async fn a_missing_permission_is_named() {
     for (name, rule) in [("scripted", "-pttl"), (KEY, "-evalsha")] {
         set_user(&cluster, &[]);
         let redlock = as_user(&cluster).connect().await.unwrap();
+        // The first call of a script is an `EVAL`, and later ones are `EVALSHA`.
+        let first = redlock.lock(name).await.unwrap();
+        first.extend(LONG * 2).await.unwrap();
+        first.release().await.unwrap();
+        // Awaits every node, so that none gets the rule before these calls.
+        redlock.inspect(name).await.unwrap();
         set_user(&cluster, &[rule]);
         let guard = redlock.lock(name).ttl(ttl).await.unwrap();
         let error = guard.extend(LONG).await.unwrap_err();

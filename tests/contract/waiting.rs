@@ -155,7 +155,7 @@ async fn many_that_wait_ask_for_nothing() {
 /// The commands by which locks are taken, released and waited for.
 fn asked(cluster: &LocalCluster) -> u64 {
     (0..cluster.len())
-        .map(|node| calls(cluster, node, "set") + calls(cluster, node, "evalsha"))
+        .flat_map(|node| ["set", "eval", "evalsha"].map(|command| calls(cluster, node, command)))
         .sum()
 }
 

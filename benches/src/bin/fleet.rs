@@ -266,7 +266,7 @@ async fn waiters(clients: usize, report: &mut Report) -> Result<(), Error> {
         .map(|redlock| take_turn(redlock.clone(), Arc::clone(&holders)));
     let turns: JoinSet<_> = turns.collect();
     sleep(Duration::from_secs(10)).await;
-    let registrations = calls(&cluster, &["evalsha"])?;
+    let registrations = calls(&cluster, &["eval", "evalsha"])?;
     let queue_node = (0..NODES).max_by_key(|node| registrations[*node]);
     cluster.kill(queue_node.unwrap_or_default())?;
     let began = Instant::now();

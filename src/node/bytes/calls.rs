@@ -104,11 +104,6 @@ impl<T> Calls<T> {
         None
     }
 
-    /// Empties the queue, because the connection has ended. Returns the calls that were in it.
-    pub(crate) fn unqueue(&mut self) -> impl Iterator<Item = &T> {
-        self.queue.drain(..).map(|slot| &self.slots[slot].call)
-    }
-
     /// The slots that are in use.
     pub(crate) fn slots(&self) -> Vec<usize> {
         self.slots.iter().map(|(slot, _)| slot).collect()

@@ -7,6 +7,7 @@ use redis::{FromRedisValue, RedisResult, Value};
 
 use super::ABSENT_KEY;
 use super::part::{Part, push_call};
+use super::scripts::Uncached;
 use crate::error::NodeFailure;
 use crate::node::bytes::{
     Argument as _, Pipeline, Question, Shape, answer, closed, failure, parse,
@@ -91,9 +92,10 @@ impl Packed {
     }
 
     /// Appends a release as it goes out by itself.
-    pub(crate) fn write_alone(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write_alone(&self, out: &mut Vec<u8>, uncached: &mut Uncached) {
         if let Self::Delete { part, .. } = self {
-            push_call(out, [&**part].into_iter(), part.script(1).by_hash());
+            let by = uncached.next_call(part.script(1));
+            push_call(out, [&**part].into_iter(), by);
         }
     }
 

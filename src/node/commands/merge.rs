@@ -7,7 +7,7 @@
 //! one `TIME`. So each fencing token is raised after its lock is set, the floor is read after the token was raised, and
 //! the clock is read after all of them.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::vec;
 
@@ -16,7 +16,7 @@ use redis::{RedisError, ServerErrorKind, Value};
 use super::command::{CompareAndDelete, Packed, Replies, SetKeys};
 use super::fencing::{FENCES, STEP, make_skip_list, read_floor, score};
 use super::part::{Part, push_call};
-use super::scripts::Lua;
+use super::scripts::{Lua, Uncached};
 use crate::error::NodeFailure;
 use crate::node::bytes::{
     Argument, Pipeline, Shape, answer, malformed, misplaced, start, wall_micros,
@@ -65,8 +65,7 @@ pub(crate) struct Merger {
     fences_unmerged: usize,
     /// The same for calls of scripts.
     scripts_unmerged: usize,
-    /// The hashes of the scripts that the node has forgotten.
-    forgotten: BTreeSet<&'static str>,
+    pub(crate) uncached: Uncached,
 }
 
 /// A reply that is awaited.
@@ -128,11 +127,8 @@ impl Merger {
                 self.add_plain(&make_skip_list(), None);
             }
             if let Some(step) = step() {
-                push_call(
-                    &mut self.bytes,
-                    [&step].into_iter(),
-                    step.script(1).by_hash(),
-                );
+                let by = self.uncached.next_call(step.script(1));
+                push_call(&mut self.bytes, [&step].into_iter(), by);
                 // Nobody awaits the answer.
                 self.expect(Kind::Plain, Shape::Number(0, i64::MAX), []);
             }
@@ -266,12 +262,7 @@ impl Merger {
         };
         let callers = parts.clone().count();
         let script = first.script(callers);
-        // The text of a script that the node has forgotten goes out once, which loads the script again.
-        let by = if self.forgotten.remove(script.hash()) {
-            script.by_text()
-        } else {
-            script.by_hash()
-        };
+        let by = self.uncached.next_call(script);
         push_call(&mut self.bytes, parts.clone().map(|(_, part)| part), by);
         let answer = script.answer(callers, parts.clone().map(|(_, part)| part.keys()).sum());
         self.expect(
@@ -380,7 +371,7 @@ impl Merger {
     ) -> Answers {
         match (reply, shape) {
             (Value::ServerError(error), _) if error.kind() == Some(ServerErrorKind::NoScript) => {
-                self.forgotten.insert(script.hash());
+                self.uncached.handle_missing(script);
                 Answers::Missing
             }
             (Value::Array(each), Shape::OneOrEach(_)) => Answers::Each(each.into_iter()),

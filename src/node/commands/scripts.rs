@@ -1,6 +1,7 @@
 //! The Lua scripts, and how they are called. Each is in a file whose head comment documents its arguments and
 //! its answer.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use redis::Script;
@@ -16,7 +17,7 @@ pub(crate) struct Lua {
 }
 
 impl Lua {
-    /// Leaves out the comments, more than half of the text, which each connection loads.
+    /// Leaves out the comments, more than half of the text, which goes out once on each connection.
     fn new(text: &str, answer: fn(usize, usize) -> Shape) -> Self {
         let code = text
             .lines()
@@ -42,8 +43,7 @@ impl Lua {
         ["EVALSHA", self.hash()]
     }
 
-    /// The same for a node that has forgotten the script, after SCRIPT FLUSH or after a restart behind a
-    /// proxy. EVAL loads the script again as well.
+    /// The same for a node that may lack the script. `EVAL` also puts the script into the cache.
     pub(crate) fn by_text(&self) -> [&str; 2] {
         ["EVAL", self.text()]
     }
@@ -54,19 +54,50 @@ impl Lua {
     }
 }
 
-/// Loads every script that is called by its hash, so that no later command meets an unknown script. Where a server
-/// has `cached` as many already, they are ours: other clients have loaded them since it started. If they are somebody
-/// else's, each of ours goes out as a text once.
-///
-/// One is loaded in any case: a user who may not do that is to learn it now, and not when the server has restarted and
-/// lacks all of them.
-pub(crate) fn load_missing(cached: Option<u64>) -> Pipeline {
-    let has_all = cached.is_some_and(|cached| cached >= ALL.len() as u64);
-    let mut pipeline = Pipeline::default();
-    for (_, lua) in if has_all { &ALL[..1] } else { ALL } {
-        let load = Question::new("SCRIPT", Shape::Text).arg("LOAD");
-        pipeline.ask(&load.arg(&lua.text));
+/// The scripts that a connection sends as text with their next call, because the server may lack
+/// them. A new connection assumes nothing about the server's script cache, so it sends each script
+/// that it uses once, and none that it does not use.
+pub(crate) struct Uncached(BTreeSet<&'static str>);
+
+impl Default for Uncached {
+    /// All scripts but the one of the handshake. That one goes by hash first, so that a user who
+    /// may not run `EVALSHA` is refused before taking a lock.
+    fn default() -> Self {
+        let mut hashes: BTreeSet<_> = ALL.iter().map(|(_, lua)| lua.hash()).collect();
+        hashes.remove(WRITE_RECORD.hash());
+        Self(hashes)
     }
+}
+
+impl Uncached {
+    /// For a server that has all scripts.
+    #[cfg(test)]
+    pub(crate) fn none() -> Self {
+        Self(BTreeSet::new())
+    }
+
+    /// The command for the next call of a script, and its first argument.
+    pub(crate) fn next_call(&mut self, script: &'static Lua) -> [&'static str; 2] {
+        if self.0.remove(script.hash()) {
+            script.by_text()
+        } else {
+            script.by_hash()
+        }
+    }
+
+    /// The server has replied `NOSCRIPT`: its cache was flushed, or has evicted the script.
+    pub(crate) fn handle_missing(&mut self, script: &'static Lua) {
+        self.0.insert(script.hash());
+    }
+}
+
+/// Loads the script that writes the record, even if this client has had nothing to write. Together
+/// with [`PERMISSIONS`] the server then has two scripts, by which the restart guard recognizes a
+/// server that has been used as a node.
+pub(crate) fn mark_as_used() -> Pipeline {
+    let load = Question::new("SCRIPT", Shape::Text).arg("LOAD");
+    let mut pipeline = Pipeline::default();
+    pipeline.ask(&load.arg(WRITE_RECORD.text()));
     pipeline
 }
 
@@ -116,12 +147,12 @@ scripts! {
 pub(crate) static PERMISSIONS: LazyLock<Lua> =
     LazyLock::new(|| Lua::new(include_str!("scripts/permissions.lua"), |_, _| Shape::Text));
 
-/// Whether this is the hash of a script that acquires locks.
+/// Whether this is the hash or the text of a script that acquires locks.
 #[cfg(test)]
-pub(crate) fn is_acquire(hash: &str) -> bool {
+pub(crate) fn is_acquire(script: &str) -> bool {
     [&ACQUIRE_MANY, &ACQUIRE_SHARED, &ACQUIRE_SLOT]
         .iter()
-        .any(|lua| lua.hash() == hash)
+        .any(|lua| lua.hash() == script || lua.text() == script)
 }
 
 #[cfg(all(test, unix))]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::{FutureExt, JoinAll, join, join_all};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
-use super::tests::{Still, connected, connected_by};
+use super::tests::{Still, connected, connected_by, wired};
 use super::{Client as _, Command, CompareAndDelete, Pending, Wire};
 use crate::error::NodeFailure;
 use crate::node::commands::lock::{
@@ -22,8 +22,11 @@ struct Node {
 }
 
 impl Node {
+    /// A node to which the connection has sent all scripts.
     fn new() -> Self {
-        let (wire, peer) = connected();
+        let (wire, mut driver, peer) = wired(Arc::default());
+        driver.assume_cached_scripts();
+        tokio::spawn(driver);
         Self { wire, peer }
     }
 
@@ -262,7 +265,7 @@ async fn a_step_that_removes_old_tokens_goes_out_with_every_fiftieth_token() {
         };
         let (taken, sent) = node.play(calls, &[&*format!("+OK :1 _ {rest}")]).await;
         assert_eq!(taken, [answered(Raise::Raised)]);
-        assert_eq!(sent.contains("EVALSHA"), is_due, "{write}: {sent}");
+        assert_eq!(sent.contains("EVAL"), is_due, "{write}: {sent}");
     }
 }
 
@@ -293,6 +296,19 @@ async fn tokens_of_readers_that_overtook_each_other_go_out_in_order() {
     let length = node.peer.read(&mut received).await.unwrap();
     let sent = String::from_utf8_lossy(&received[..length]);
     assert!(sent.find("5555").unwrap() < sent.find("6666").unwrap());
+}
+
+/// The bug: a server with 16 scripts of other programs was assumed to have ours.
+#[tokio::test]
+async fn a_connection_sends_a_script_as_text_with_its_first_call() {
+    let (wire, peer) = connected();
+    let mut node = Node { wire, peer };
+    for command in ["EVAL", "EVALSHA"] {
+        let call = node.remove(mutexes("a"));
+        let (removed, sent) = node.play(call, &[":1"]).await;
+        assert_eq!(sent, command);
+        assert_eq!(were_ours(removed), [true]);
+    }
 }
 
 #[tokio::test]

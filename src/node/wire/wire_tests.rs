@@ -220,9 +220,33 @@ async fn a_driver_that_is_dropped_lets_releases_out_and_nothing_else() {
     drop((awaited, wire));
     let mut sent = String::new();
     peer.read_to_string(&mut sent).await.unwrap();
-    let times = |text| sent.matches(text).count();
+    let times = |text| sent.split("\r\n").filter(|word| *word == text).count();
     assert_eq!(["kept", "gone", "late"].map(times), [1; 3], "{sent}");
     assert_eq!(["awaited", "SET"].map(times), [0; 2], "{sent}");
+}
+
+/// The reply to a release may be `NOSCRIPT`, and is not read after the driver was dropped. So the
+/// release is repeated with the text of its script, which later releases can then call by hash.
+#[tokio::test]
+async fn a_driver_that_is_dropped_repeats_unanswered_releases_with_their_script() {
+    let (wire, mut driver, mut peer) = wired(Arc::default());
+    let mut written = vec![0; PIPE];
+    let answered = wire.call(release("answered"), None);
+    assert!((&mut driver).now_or_never().is_none());
+    assert!(peer.read(&mut written).await.unwrap() > 0);
+    peer.write_all(b":1\r\n").await.unwrap();
+    drop(wire.call(release("unanswered"), None));
+    assert!((&mut driver).now_or_never().is_none());
+    assert!(peer.read(&mut written).await.unwrap() > 0);
+    drop(driver);
+    drop(wire.call(release("late"), None));
+    drop((answered, wire));
+    let mut sent = String::new();
+    peer.read_to_string(&mut sent).await.unwrap();
+    let wanted = ["EVAL", "EVALSHA", "answered", "unanswered", "late"];
+    let words = sent.split("\r\n").filter(|word| wanted.contains(word));
+    let words: Vec<_> = words.collect();
+    assert_eq!(words, ["EVAL", "unanswered", "EVALSHA", "late"]);
 }
 
 /// What follows half of a command would be taken for its other half.

@@ -77,7 +77,7 @@ pub(super) fn acquired_by(bytes: &[u8]) -> Vec<String> {
     for line in text.split("\r\n") {
         if line.starts_with('*') {
             acquires = false;
-        } else if line == "SET" || line == "EVAL" || is_acquire(line) {
+        } else if line == "SET" || is_acquire(line) {
             acquires = true;
         } else if acquires
             && line
