@@ -283,6 +283,7 @@ async fn a_forbidden_config_get_is_sent_once_per_connection() {
     let cluster = servers(1);
     set_user(&cluster, &["-config"]);
     let observed_often = as_user(&cluster).ttl(SHORT).max_ttl(SHORT);
+    let observed_often = observed_often.node_timeout(SHORT / 2);
     let _redlock = observed_often.connect().await.unwrap();
     let observations = calls(&cluster, 0, "hgetall") + 3;
     let is_observed = || calls(&cluster, 0, "hgetall") >= observations;

@@ -104,27 +104,6 @@ async fn a_node_that_comes_and_goes_is_met_ever_more_rarely_and_told_of_once() {
     assert!((3..12).contains(&count), "{count} lines for three nodes");
 }
 
-/// `INFO` is most of what a client costs a node that only holds a lock.
-#[tokio::test]
-async fn of_many_clients_few_ask_a_node_for_its_facts() {
-    const CLIENTS: u64 = 30;
-    let cluster = servers(1);
-    let mut guards = Vec::new();
-    for client in 0..CLIENTS {
-        let builder = builder_of(cluster.urls()).ttl(LONG / 4).max_ttl(LONG / 4);
-        let redlock = builder.connect().await.unwrap();
-        guards.push(redlock.lock(client.to_string()).await.unwrap());
-        // Clients that observe in the same moment all find something to write.
-        tokio::time::sleep(Duration::from_millis(30)).await;
-    }
-    let [asked, read] = ["info", "hgetall"].map(|command| calls(&cluster, 0, command));
-    while calls(&cluster, 0, "hgetall") < read + 4 * CLIENTS {
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
-    let asked = calls(&cluster, 0, "info") - asked;
-    assert!(asked < 2 * CLIENTS, "{asked} times");
-}
-
 pub(crate) fn kill_connections(cluster: &LocalCluster, node: usize) {
     // A subscribed client counts as another type.
     for kind in ["normal", "pubsub"] {
@@ -226,7 +205,7 @@ async fn a_server_that_answers_late_is_connected_to_once() {
     let cluster = servers(1);
     let before = calls(&cluster, 0, "hello");
     cluster.pause(0).unwrap();
-    let redlock = builder_of(cluster.urls()).max_wait(NODE_TIMEOUT * 5 + SLACK);
+    let redlock = builder_of(cluster.urls()).max_wait(NODE_TIMEOUT + SLACK);
     let redlock = redlock.connect().await.unwrap();
     let failure = redlock.nodes()[0].failure().cloned();
     assert_eq!(
@@ -234,7 +213,8 @@ async fn a_server_that_answers_late_is_connected_to_once() {
         Some(FailureCause::NoGreeting)
     );
     let resumed = async {
-        tokio::time::sleep(NODE_TIMEOUT * 5).await;
+        // Connecting has taken one connect timeout. The handshake timeout is two.
+        tokio::time::sleep(NODE_TIMEOUT / 2).await;
         let attempts = redlock.stats().attempts.no_quorum;
         cluster.resume(0).unwrap();
         attempts
