@@ -36,7 +36,7 @@ pub(crate) use votes::{
 };
 pub use waiting::backoff::Retry;
 pub(crate) use waiting::backoff::{LOOK_AGAIN, Pause, Strategy};
-pub(crate) use waiting::looks::{CROWDS, kept_for};
+pub(crate) use waiting::looks::{QUEUE_TTL, SLOW_QUEUE_TTL, SLOW_RANK};
 pub(crate) use waiting::queue_node::{Health, nodes_to_notify, queue_rank};
 pub(crate) use waiting::wait::{
     Attempt, Failure, Manner, QueueAnswer, Registration, Step, Wait, WaitTerms,

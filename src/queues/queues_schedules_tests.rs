@@ -102,7 +102,6 @@ impl Place {
             ahead: None,
             holder: None,
             is_read: false,
-            waiting: 0,
         };
         waiter.handle_answer(QueueAnswer::Registered(registered, Subscription::Active));
         if turn == QueueReply::Free {

@@ -143,6 +143,7 @@ impl<'a> Waiter<'a> {
             resource,
             for_whom,
             &queues.nodes.notifications.channel,
+            link.subscription(),
             ticket.as_ref(),
             notifies,
             node_timeout,

@@ -82,14 +82,12 @@ pub(crate) struct Registered {
     pub(crate) ticket: Ticket,
     /// Of a semaphore a slot that is free, or is the first to expire.
     pub(crate) slot: Option<usize>,
-    /// How many clients wait before this one for a lock that others hold; `None` if the lock is free.
+    /// The client's rank: how many clients wait before it, up to 30; `None` if the lock is free.
     pub(crate) ahead: Option<usize>,
     /// Who holds the lock; `None` if nobody does, and for a semaphore.
     pub(crate) holder: Option<FoundValue>,
     /// Whether that is a reader.
     pub(crate) is_read: bool,
-    /// Which of the crowds of `looks.rs` is exceeded by those who wait; 0 if none is.
-    pub(crate) waiting: u64,
 }
 
 /// Whether this client receives notifications on a connection.

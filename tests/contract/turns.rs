@@ -375,7 +375,7 @@ async fn crowd(cluster: &InProcessCluster, size: usize) -> Vec<Redlock> {
 
 /// A host dies with the first hundred that wait, and the nodes take its connections for alive.
 #[tokio::test(start_paused = true)]
-async fn a_free_lock_is_found_within_seconds_when_the_first_hundred_have_died() {
+async fn a_free_lock_is_found_by_the_next_poll_when_the_first_hundred_have_died() {
     let cluster = InProcessCluster::new();
     let clients = crowd(&cluster, 110).await;
     let (dead, alive) = clients.split_at(100);
@@ -396,7 +396,7 @@ async fn a_free_lock_is_found_within_seconds_when_the_first_hundred_have_died() 
     let (freed, next) = tokio::join!(freed, next);
     let ((_guard, taken), _others) = next.unwrap();
     let took = taken - freed;
-    assert!(took < Duration::from_secs(9), "{took:?}");
+    assert!(took < Duration::from_secs(16), "{took:?}");
 }
 
 /// Who waits behind many looks rarely. The bug that this would be: the last of them slept on when the others had

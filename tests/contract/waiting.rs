@@ -194,9 +194,8 @@ async fn a_free_lock_is_taken_soon_when_the_holder_and_the_next_clients_have_die
     for dead in ["1", "2", "3", "4", "5", "6", "7", "8"] {
         run(&cluster, node, &["ZADD", &queue, dead, dead]);
     }
-    // Longer than a queue lives that nobody keeps.
-    tokio::time::sleep(LOOK_AGAIN * 12).await;
-    queued(&cluster, KEY, 9).await;
+    // The waiter has removed them, although the lock is held.
+    queued(&cluster, KEY, 1).await;
     everywhere(&cluster, &["DEL", KEY]);
     let next = timeout(3 * LOOK_AGAIN + SLACK, waiting).await;
     next.expect("the last one looks").unwrap();

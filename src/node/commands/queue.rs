@@ -10,10 +10,10 @@ use super::part::Part;
 use super::scripts::{INTEND, LEAVE, Lua, REGISTER};
 use crate::error::NodeFailure;
 use crate::node::bytes::{Question, Shape, failure};
-use crate::protocol::{CROWDS, kept_for};
+use crate::protocol::{QUEUE_TTL, SLOW_QUEUE_TTL, SLOW_RANK};
 use crate::types::{
     Channel, ForWhom, FoundValue, INTERNAL_PREFIX, Notifies, QueueReply, Registered, Resource,
-    Ticket, Token, millis, slot_of,
+    Subscription, Ticket, Token, millis, slot_of,
 };
 
 /// A call of a script with the keys of a lock.
@@ -33,6 +33,7 @@ pub(crate) fn register(
     resource: &Resource,
     for_whom: ForWhom,
     channel: &Channel,
+    subscription: Subscription,
     ticket: Option<&Ticket>,
     notifies: Notifies,
     grace: Duration,
@@ -48,14 +49,18 @@ pub(crate) fn register(
         ForWhom::Owner => String::new(),
         ForWhom::Reader => intent_key(resource),
     };
+    let subscribed = match subscription {
+        Subscription::Active => "subscribed",
+        Subscription::Absent => "",
+    };
     let part = part
         .arg(notifies)
         .arg(millis(grace))
         .arg(&intent)
-        .arg(millis(kept_for(0)));
-    let part = CROWDS.into_iter().fold(part, |part, waiting| {
-        part.arg(waiting).arg(millis(kept_for(waiting)))
-    });
+        .arg(millis(QUEUE_TTL))
+        .arg(SLOW_RANK)
+        .arg(millis(SLOW_QUEUE_TTL))
+        .arg(subscribed);
     Command::new(part, registered)
 }
 
@@ -69,7 +74,6 @@ fn registered(mut replies: Replies) -> Result<Registered, NodeFailure> {
             Value::Int(ahead),
             Value::BulkString(holder),
             Value::Int(readers),
-            Value::Int(waiting),
         ] = parts.as_slice()
         && let Ok(ticket) = std::str::from_utf8(ticket)
     {
@@ -83,7 +87,6 @@ fn registered(mut replies: Replies) -> Result<Registered, NodeFailure> {
             ahead: usize::try_from(*ahead).ok(),
             holder: is_held.then(|| FoundValue::new(holder)),
             is_read: *readers == 1,
-            waiting: u64::try_from(*waiting).unwrap_or(0),
         });
     }
     Err(failure::of_reply("EVALSHA", &reply))

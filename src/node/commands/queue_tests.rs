@@ -46,12 +46,18 @@ impl Server {
 
     /// For how long a client has to wait, and how many wait before it.
     fn answer(&self, registration: &str) -> [i64; 2] {
+        self.poll(registration, "''")
+    }
+
+    /// The rank of a client that is subscribed, and so removes clients that are gone.
+    fn rank(&self, client: &str) -> i64 {
+        self.poll(&format!("{client} eager {GRACE}"), "subscribed")[1]
+    }
+
+    fn poll(&self, registration: &str, subscribed: &str) -> [i64; 2] {
         let keys = format!("job {QUEUE}");
-        let reply = self.eval(
-            REGISTER.text(),
-            &keys,
-            format!("{registration} '' 10000 3 20000"),
-        );
+        let arguments = format!("{registration} '' 10000 3 20000 {subscribed}");
+        let reply = self.eval(REGISTER.text(), &keys, arguments);
         let Reply::Array(parts) = &reply else {
             panic!("{reply:?}")
         };
@@ -118,6 +124,27 @@ fn a_client_that_is_gone_is_dropped_and_the_next_called() {
     let _here = server.subscribe("here");
     assert_eq!(server.release("me"), 3);
     assert_eq!(server.queue(), "called here");
+}
+
+#[test]
+fn polls_remove_clients_that_are_gone_while_the_lock_is_held() {
+    let server = Server::start();
+    let mut clients = server.subscribe("a b");
+    server.lock("me");
+    for client in ["u 1", "v 2", "a 3", "w 4", "x 5", "b 6", "y 7"] {
+        server.register(client);
+    }
+    let all = "u, v, a, w, x, b, y";
+    assert_eq!(server.queue(), all, "callers without a subscription");
+    assert_eq!(server.rank("b 6"), 3);
+    assert_eq!(server.queue(), "a, w, x, b");
+    clients.hears("a", "\njob");
+    assert_eq!(server.rank("a 3"), 0);
+    assert_eq!(server.queue(), "a, b");
+    server.run("ACL SETUSER default -publish");
+    server.register("z 8");
+    assert_eq!(server.rank("b 6"), 1);
+    assert_eq!(server.queue(), "a, b, z", "a refused probe proves nothing");
 }
 
 #[test]

@@ -131,7 +131,7 @@ scripts! {
     RELEASE = "release" "notify" "release_notify" => |_, _| Shape::Number(0, 3);
     RELEASE_MANY = "release_many" "notify" "release_many_notify" => |_, keys| Shape::OneOrDigits(keys);
     RELEASE_SHARED = "release_shared" "notify" "release_many_notify" => |_, keys| Shape::OneOrDigits(keys);
-    REGISTER = "notify" "register" => |_, _| Shape::ListOf(7);
+    REGISTER = "notify" "register" => |_, _| Shape::ListOf(6);
     LEAVE = "notify" "leave" => |_, _| Shape::Number(0, 1);
     LEAVE_TAKEN = "leave_taken" => |_, keys| Shape::Digits(keys);
     OF_VALUE = "of_value" => |callers, _| Shape::OneOrEach(callers);

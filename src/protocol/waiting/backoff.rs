@@ -50,9 +50,11 @@ impl Retry {
     /// The order is not guaranteed: a client that tries for the first time may be faster than the waiters,
     /// and a failure may lose the order.
     ///
-    /// In any case the first in line checks again once a second, and when the holder's TTL has passed. The
-    /// others check as well, more rarely where more than 50 clients wait. Where no node permits the client to subscribe and publish on channels that begin with
-    /// `redlock-quorum:wake:`, the first in the queue checks every few milliseconds, and the others in turn.
+    /// In any case the first in line polls once a second, and when the holder's TTL has passed. The
+    /// others poll less often the further back they are, and at least every 15 s. Where no node
+    /// permits the client to subscribe and publish on channels that begin with
+    /// `redlock-quorum:wake:`, the first in the queue polls every few milliseconds, and the others in
+    /// turn.
     /// While there is no quorum, a waiter retries as with [`Retry::exponential`], with pauses from 5 ms to
     /// 200 ms; while too few nodes are connected, only when a connection was made or has failed.
     #[must_use]

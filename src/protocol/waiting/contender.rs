@@ -21,9 +21,9 @@ const QUARANTINED_MAX: Duration = Duration::from_secs(1);
 /// be gone.
 const LOOK_FIRST: usize = 3;
 
-/// A queue node counts no further how many clients are before one. When the queue moves to another node, this many
-/// register there at once. The others, who may be thousands, do so within a second.
-const AHEAD_MAX: usize = 10;
+/// When the queue moves to another node, this many clients register there at once. The others, who
+/// may be thousands, do so within a second.
+const REGISTER_FIRST: usize = 10;
 
 /// How soon a client looks again that no node can notify, for itself and for each client before it. The lock
 /// has then mostly moved on by one of them.
@@ -286,7 +286,7 @@ impl Contender {
     pub(super) fn handle_queue_lost(&mut self, now: Moment, random: u64) {
         // After a while, the first in line attempts next, and waits there all the same.
         if matches!(self.next, Plan::Register(_)) || self.ahead.is_some() {
-            let sleeps_until = if self.ahead.is_some_and(|ahead| ahead >= AHEAD_MAX) {
+            let sleeps_until = if self.ahead.is_some_and(|ahead| ahead >= REGISTER_FIRST) {
                 now + share(LOOK_AGAIN, random)
             } else {
                 Moment::default()

@@ -80,23 +80,23 @@ fn it_looks_again_once_a_second_whatever_it_was_told() {
     }
 }
 
-/// Who waits behind hundreds sleeps for minutes, and has to keep readers out once nobody is before it. The answer to
-/// its last look may come after the notice, and is older.
+/// A client far back in the queue polls rarely, and has to keep readers out once it is the first.
+/// The reply to its last poll may arrive after the message, and is older.
 #[test]
 fn whoever_becomes_the_first_looks_within_a_second() {
-    const LONG: Duration = Duration::from_secs(300);
+    const LONG: Duration = Duration::from_secs(15);
     let asleep = |contender: &mut Contender, now| {
         contender.handle_registered(others(60_000), Ticket::new("1"), LONG, at(now), ALL);
     };
     let mut contender = Contender::new(true);
     asleep(&mut contender, 0);
-    assert!(contender.wakes_at(0) > 200_000);
+    assert!(contender.wakes_at(0) > 14_000);
     contender.handle_first(at(5000), ALL);
     assert!((5500..=6000).contains(&contender.wakes_at(5000)));
     asleep(&mut contender, 6000);
     assert!(contender.wakes_at(6000) <= 7000);
     asleep(&mut contender, 7000);
-    assert!(contender.wakes_at(7000) > 200_000, "it counts once");
+    assert!(contender.wakes_at(7000) > 21_000, "it counts once");
 }
 
 /// The queue node alone may have a key that nobody releases.
@@ -208,7 +208,7 @@ fn an_outage_is_waited_out_with_growing_pauses() {
     contender.handle_queue_lost(at(2_000), ALL);
     assert_eq!(contender.plan(at(2_000)), Plan::Register(Notifies::Next));
     // Thousands would be too many at once.
-    contender.handle_place(AHEAD_MAX, at(2_000));
+    contender.handle_place(REGISTER_FIRST, at(2_000));
     contender.handle_queue_lost(at(2_000), ALL);
     assert!((2_999..=3_000).contains(&contender.wakes_at(2_000)));
 }

@@ -1,81 +1,56 @@
-//! How often a client looks at a lock that it waits for.
+//! The poll interval: how often a waiter checks a lock without being notified.
 //!
-//! A release notifies the next client, so that mostly nobody has to look. A look finds a lock whose holder has
-//! notified nobody: it has died, it is of another implementation, or the client that it has notified has died.
-//! One client that looks is enough for all: the queue node then notifies the first in line.
+//! A release notifies the next client, so most waits end without a poll. A poll finds a free lock
+//! of which no live client was notified: the holder has died or belongs to another implementation,
+//! or the notified client has died. One poll is enough for all, because the queue node then
+//! notifies the first in line.
 //!
-//! So the first in line looks once a second. The others look because it may have died, and others with it. All
-//! together are to look often enough: the more they are, the less often each of them does.
+//! So the first waiters poll once a second. The others poll because the waiters before them may
+//! have died, which is the less likely the more of them there are.
 
 use std::time::Duration;
 
 use super::backoff::LOOK_AGAIN;
 
-/// The queue node says which of these numbers of clients is exceeded.
-pub(crate) const CROWDS: [u64; 2] = [50, 400];
+/// The longest poll interval. It bounds how long a lock stays free beside a live waiter.
+const POLL_MAX: Duration = Duration::from_secs(15);
 
-/// How long a client sleeps at most before it looks again, if `ahead` clients come before it, and more than
-/// `waiting` wait in all.
-///
-/// A thousand clients look some six times a second together, and fifteen thousand no more than 70 times. If the
-/// first hundred die at once, the others find the lock free within seconds. A client that alone is left of many
-/// needs up to five minutes.
-pub(crate) fn look_again(ahead: usize, waiting: u64) -> Duration {
-    let seconds = match (ahead, waiting) {
-        (0, _) | (_, ..50) => 1,
-        (_, ..400) => 8,
-        (_, 400..) => 300,
-    };
-    LOOK_AGAIN * seconds
-}
+/// The rank from which the poll interval is [`POLL_MAX`]. `register.lua` counts no further.
+pub(super) const RANK_MAX: usize = 30;
 
-/// For how long the queue node keeps the queue, if more than `waiting` clients wait. Who looks in the second half of
-/// this time prolongs it. So all clients look before their queue ends, and only the entries of dead clients last so
-/// long.
-pub(crate) fn kept_for(waiting: u64) -> Duration {
-    (look_again(1, waiting) + LOOK_AGAIN * 4) * 2
+/// The rank from which the poll interval is longer than a second.
+pub(crate) const SLOW_RANK: u64 = 4;
+
+/// How long the queue node keeps a queue whose clients all poll once a second. A poll in the second
+/// half of this time prolongs it.
+pub(crate) const QUEUE_TTL: Duration = Duration::from_secs(10);
+
+/// The same for a client from [`SLOW_RANK`] on. More than [`QUEUE_TTL`] is left for as long as such
+/// a client sleeps, which tells `tell_first` in `notify.lua` that its message is needed.
+pub(crate) const SLOW_QUEUE_TTL: Duration = POLL_MAX.saturating_add(QUEUE_TTL).saturating_mul(2);
+
+/// The longest time between two polls of a waiter that has `rank` others before it.
+pub(super) fn poll_interval(rank: usize) -> Duration {
+    let seconds = u32::try_from(rank / 2).unwrap_or(u32::MAX);
+    (LOOK_AGAIN * seconds).clamp(LOOK_AGAIN, POLL_MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// What the queue node says of so many clients.
-    fn exceeded(clients: u64) -> u64 {
-        let exceeded = CROWDS.into_iter().filter(|crowd| *crowd < clients);
-        exceeded.max().unwrap_or(0)
-    }
-
-    /// How many times a second so many clients look that others come before: each sleeps for between half of the
-    /// longest time and all of it.
-    fn looks(clients: u64, of: u64) -> f64 {
-        let longest = look_again(1, exceeded(of)).as_secs_f64();
-        clients as f64 / (longest * 0.75)
-    }
-
     #[test]
-    fn more_clients_are_no_more_work_for_the_node() {
-        assert!(looks(999, 1000) < 5.0);
-        for clients in 1..15_000 {
-            assert!(looks(clients, clients) < 70.0, "{clients}");
-        }
-    }
-
-    #[test]
-    fn if_the_first_hundred_die_others_look_within_seconds() {
-        for clients in 101..12_000 {
-            let left = clients - 100;
-            let longest = look_again(1, exceeded(clients));
-            let is_soon = longest <= Duration::from_secs(8) || looks(left, clients) > 1.0;
-            assert!(is_soon, "{left} of {clients}");
-        }
-    }
-
-    #[test]
-    fn a_queue_outlives_the_sleep_of_its_clients() {
-        for waiting in [0].into_iter().chain(CROWDS) {
-            assert_eq!(look_again(0, waiting), LOOK_AGAIN);
-            assert!(kept_for(waiting) / 2 > look_again(1, waiting) + LOOK_AGAIN * 2);
+    fn the_poll_interval_grows_with_the_rank_up_to_its_limit() {
+        let slow = usize::try_from(SLOW_RANK).unwrap();
+        for (rank, seconds) in [
+            (0, 1),
+            (slow - 1, 1),
+            (slow, 2),
+            (RANK_MAX - 1, 14),
+            (RANK_MAX, 15),
+            (usize::MAX, 15),
+        ] {
+            assert_eq!(poll_interval(rank), Duration::from_secs(seconds), "{rank}");
         }
     }
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use super::backoff::{LOOK_AGAIN, Pause, Retry};
 use super::contender::Plan;
-use super::looks::look_again;
+use super::looks::poll_interval;
 use super::wait_queue::Company;
 use super::wait_queues::{Message, WaitQueues};
 use crate::types::{
@@ -456,7 +456,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         }
         let soonest = self.terms.retry.look_again;
         let look_again = match subscription {
-            Subscription::Active => look_again(ahead.unwrap_or(0), registered.waiting).max(soonest),
+            Subscription::Active => poll_interval(ahead.unwrap_or(0)).max(soonest),
             Subscription::Absent => contender.look_alone(now),
         };
         contender.handle_registered(reply, registered.ticket, look_again, now, random);

@@ -80,7 +80,6 @@ fn ours() -> Registered {
         ahead: None,
         holder: None,
         is_read: false,
-        waiting: 0,
     }
 }
 

@@ -291,16 +291,21 @@ fn register(redis: &mut Redis<'_>) -> Reply {
     let [lock, queue, ..] = redis.keys else {
         return Reply::Nil;
     };
-    let [me, ticket, manner, grace, intent, keep, crowds @ ..] = redis.arguments else {
+    let [
+        me,
+        ticket,
+        manner,
+        grace,
+        intent,
+        keep,
+        slow_rank,
+        slow_keep,
+        subscribed,
+    ] = redis.arguments
+    else {
         return Reply::Nil;
     };
-    let (mut waiting, mut keep) = (0, number(keep));
-    for crowd in crowds.chunks(2) {
-        if texts(redis, &[b"ZREVRANGE", queue, &crowd[0], &crowd[0]]).is_empty() {
-            break;
-        }
-        (waiting, keep) = (number(&crowd[0]), number(&crowd[1]));
-    }
+    let keep = number(keep);
     let kept = pttl(redis, queue);
     let is_new = ticket.is_empty();
     let ticket = if is_new {
@@ -320,12 +325,13 @@ fn register(redis: &mut Redis<'_>) -> Reply {
     let mut readers = 0;
     if !is_free {
         wait = if ttl == 0 { 1 } else { ttl };
-        let until = [b"(", &ticket[..]].concat();
-        let before = texts(
-            redis,
-            &[b"ZRANGEBYSCORE", queue, b"0", &until, b"LIMIT", b"0", b"10"],
-        );
-        ahead = i64::try_from(before.len()).unwrap_or(i64::MAX);
+        if !subscribed.is_empty() {
+            remove_gone(redis, &key, me, &ticket);
+        }
+        ahead = i64::try_from(clients_ahead(redis, &ticket).len()).unwrap_or(i64::MAX);
+        if ahead >= number(slow_rank) && kept <= number(slow_keep) / 2 {
+            pexpire(redis, queue, number(slow_keep));
+        }
         (owner, readers) = holder(redis, lock);
     } else if manner == b"patient" {
         wait = -2;
@@ -339,8 +345,27 @@ fn register(redis: &mut Redis<'_>) -> Reply {
         Reply::Int(ahead),
         Reply::Bulk(owner),
         Reply::Int(readers),
-        Reply::Int(waiting),
     ])
+}
+
+fn clients_ahead(redis: &mut Redis<'_>, ticket: &[u8]) -> Vec<Vec<u8>> {
+    let queue = &redis.keys[1];
+    let until = [b"(", ticket].concat();
+    texts(
+        redis,
+        &[b"ZRANGEBYSCORE", queue, b"0", &until, b"LIMIT", b"0", b"30"],
+    )
+}
+
+/// Removes the clients that are gone at the front of the queue, and directly behind the caller.
+fn remove_gone(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, ticket: &Vec<u8>) {
+    let queue = &redis.keys[1];
+    publish_to_first(redis, queue, b"", Some(me), Some(ticket));
+    if let Some(first) = clients_ahead(redis, ticket).first()
+        && count(redis, &[b"PUBLISH", first, b""]) == 0
+    {
+        publish_to_first(redis, queue, &[b"\n", key].concat(), Some(me), None);
+    }
 }
 
 /// Whether a reader may join those who read. Others give no intent.
@@ -578,8 +603,21 @@ fn notify_next(
     me: Option<&Vec<u8>>,
     behind: Option<&Vec<u8>>,
 ) -> Option<Vec<u8>> {
-    let from = behind.map_or(b"0".to_vec(), |ticket| [b"(", &ticket[..]].concat());
     redis.call(&[b"ZREMRANGEBYSCORE", queue, b"-inf", b"(0"]);
+    let channel = publish_to_first(redis, queue, resource, me, behind)?;
+    mark_notified(redis, queue, &channel);
+    tell_first(redis, queue, resource);
+    Some(channel)
+}
+
+fn publish_to_first(
+    redis: &mut Redis<'_>,
+    queue: &[u8],
+    message: &[u8],
+    me: Option<&Vec<u8>>,
+    behind: Option<&Vec<u8>>,
+) -> Option<Vec<u8>> {
+    let from = behind.map_or(b"0".to_vec(), |ticket| [b"(", &ticket[..]].concat());
     for _ in 0..GONE_MAX {
         let next = texts(
             redis,
@@ -594,9 +632,7 @@ fn notify_next(
             ],
         );
         let channel = next.into_iter().next()?;
-        if me == Some(&channel) || count(redis, &[b"PUBLISH", &channel, resource]) > 0 {
-            mark_notified(redis, queue, &channel);
-            tell_first(redis, queue, resource);
+        if me == Some(&channel) || count(redis, &[b"PUBLISH", &channel, message]) > 0 {
             return Some(channel);
         }
         redis.call(&[b"ZREM", queue, &channel]);

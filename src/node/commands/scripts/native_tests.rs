@@ -51,7 +51,7 @@ static CALLS: [(&LazyLock<Lua>, &str, &str); 17] = [
     (
         &REGISTER,
         "L queue:L",
-        "one|two|three ''|5|1800000000000000 eager|patient 20 ''|intent 500 1 20000",
+        "one|two|three ''|5|1800000000000000 eager|patient 20 ''|intent 500 1 20000 ''|subscribed",
     ),
     (&LEAVE, "L queue:L", "''|one|two|three 20 ''|intent"),
     (
@@ -184,7 +184,7 @@ fn readers_that_leave_together_notify_one_client() {
         let [read, _] = scene.eval(&ACQUIRE_SHARED, "lock lock", &readers);
         assert_eq!(read, ":1\r\n");
         for waiter in ["writer", "reader"] {
-            let waiter = format!("{waiter} '' eager 250 '' 10000");
+            let waiter = format!("{waiter} '' eager 250 '' 10000 4 50000 ''");
             scene.eval(&REGISTER, "lock queue", &waiter);
         }
         let readers = format!("250 {X} queue {Y} queue");
@@ -200,10 +200,10 @@ fn each_is_notified_in_its_turn() {
     let mut scene = Scene::new(false, "one two writer late");
     scene.run("SET lock token");
     for waiter in [
-        "one '' eager 250 intent 10000",
-        "two '' eager 250 intent 10000",
-        "writer '' eager 250 '' 10000",
-        "late '' eager 250 intent 10000",
+        "one '' eager 250 intent 10000 4 50000 ''",
+        "two '' eager 250 intent 10000 4 50000 ''",
+        "writer '' eager 250 '' 10000 4 50000 ''",
+        "late '' eager 250 intent 10000 4 50000 ''",
     ] {
         scene.eval(&REGISTER, "lock queue", waiter);
     }

@@ -5,9 +5,9 @@
 -- of the notification, until the client registers again, leaves, or the lock is released. Every command is a pcall, so
 -- that an error here never changes what happens to a lock.
 
--- How many clients that are gone one script removes at most.
+-- How many clients that are gone one search removes at most, so that a script blocks the server only briefly.
 local GONE_MAX = 100
--- For how long a queue is kept at most whose clients all look every second, in milliseconds.
+-- For how long a queue is kept at most whose clients all poll every second, in milliseconds.
 local ALL_LOOK = 10000
 -- Above 2^53, in the year 2255, a score cannot distinguish one microsecond from the next.
 local LAST_TICKET = 9007199254740991
@@ -70,7 +70,8 @@ local function mark_notified(queue, channel)
   redis.pcall('ZADD', queue, 'XX', string.format('-%.0f', math.max(micros(), 1)), channel)
 end
 
--- Tells the first in line that it is the first, if it may sleep for long. The newline is in no name of a lock.
+-- Tells the first in line that it is the first, if it may sleep for long: up to 15 s, and up to 300 s
+-- in earlier versions, which share the queue. The newline is in no name of a lock.
 local function tell_first(queue, resource)
   local kept = redis.pcall('PTTL', queue)
   if type(kept) == 'number' and kept > ALL_LOOK then
@@ -81,26 +82,30 @@ local function tell_first(queue, resource)
   end
 end
 
--- Notifies the first client that is subscribed, `me` without a message, and removes clients that are not subscribed. With
--- `behind`, a ticket, only clients that came later are notified. Returns the notified client's channel; nil if no client can
--- be notified.
-local function notify_next(queue, resource, me, behind)
-  redis.pcall('ZREMRANGEBYSCORE', queue, '-inf', '(0')
+-- Publishes a message to the first client that is subscribed, and removes the clients before it, which
+-- are gone. `me` counts as subscribed and gets no message. With `behind`, a ticket, the search begins
+-- after that ticket. Returns the client's channel; nil if there is none.
+local function publish_to_first(queue, message, me, behind)
   for _ = 1, GONE_MAX do
     local first = redis.pcall('ZRANGEBYSCORE', queue, behind and '(' .. behind or '0', '+inf', 'LIMIT', '0', '1')
     local channel = first[1]
-    if not channel then
-      return nil
-    end
-    local heard = channel == me and 1 or redis.pcall('PUBLISH', channel, resource)
-    -- Where PUBLISH is not permitted, clients look by themselves, and the first one soon.
-    if type(heard) ~= 'number' or heard > 0 then
-      mark_notified(queue, channel)
-      tell_first(queue, resource)
+    -- Where PUBLISH is not permitted, every client counts as subscribed, and polls.
+    if not channel or channel == me or redis.pcall('PUBLISH', channel, message) ~= 0 then
       return channel
     end
     redis.pcall('ZREM', queue, channel)
   end
   return nil
+end
+
+-- Notifies the client that `publish_to_first` finds, and returns its channel; nil if there is none.
+local function notify_next(queue, resource, me, behind)
+  redis.pcall('ZREMRANGEBYSCORE', queue, '-inf', '(0')
+  local channel = publish_to_first(queue, resource, me, behind)
+  if channel then
+    mark_notified(queue, channel)
+    tell_first(queue, resource)
+  end
+  return channel
 end
 

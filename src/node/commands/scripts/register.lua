@@ -1,6 +1,6 @@
 -- Registers a client in the queue of a lock, or keeps its entry there, and checks the lock in the same step, so that no
 -- release is missed. If the lock is free, it is the turn of the first client in the queue: the caller learns this from
--- the reply, another client is notified.
+-- the reply, another client is notified. If the lock is held, removes entries of clients that are gone.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  its queue
@@ -11,13 +11,13 @@
 -- ARGV[4]  for how long a notified client is expected, in milliseconds
 -- ARGV[5]  for a reader, the key that exists while a writer keeps new readers out: otherwise the lock is free for it while
 --          others read. Empty for others
--- ARGV[6]  for how long the queue is kept, in milliseconds; after half of this time a look prolongs it
--- ARGV[7]  a number of clients, and ARGV[8] for how long the queue is kept if more wait; and so on, each with a higher number
--- Returns  {wait, ticket, key, ahead, holder, readers, waiting}. key is the lock; of a semaphore a free slot, or the one that
---          expires first. ahead is how many wait before the caller, up to 10, and -1 if the lock is free. holder is the
---          value of the lock, or the reader that stays longest, and readers is 1 if it is a reader, 2 if the key is no lock;
---          of that, a semaphore and a free lock, holder is empty. waiting is the highest of the given numbers that is exceeded,
---          and 0 if none is. wait is
+-- ARGV[6]  for how long the queue is kept, in milliseconds; after half of this time a poll prolongs it
+-- ARGV[7]  a rank, and ARGV[8] for how long the queue is kept for a caller with at least this rank
+-- ARGV[9]  not empty if the caller is subscribed to its channel
+-- Returns  {wait, ticket, key, ahead, holder, readers}. key is the lock; of a semaphore a free slot, or the one that
+--          expires first. ahead is the caller's rank: how many wait before it, up to 30, and -1 if the lock is free. holder
+--          is the value of the lock, or the reader that stays longest, and readers is 1 if it is a reader, 2 if the key is
+--          no lock; of that, a semaphore and a free lock, holder is empty. wait is
 --          0   if it is the caller's turn
 --          -1  if the lock is held and does not expire
 --          -2  if the lock is free, but the caller is patient
@@ -38,14 +38,31 @@ local function holder()
   return reader or '', reader and 1 or value and string.find(value.err, 'WRONGTYPE', 1, true) and 2 or 0
 end
 
-local waiting, keep = 0, ARGV[6]
-for i = 7, #ARGV, 2 do
-  -- By rank, because a user need not be permitted to run ZCARD.
-  if not redis.pcall('ZREVRANGE', queue, ARGV[i], ARGV[i])[1] then
-    break
-  end
-  waiting, keep = tonumber(ARGV[i]), ARGV[i + 1]
+-- Returns the clients before the caller; a user need not be permitted to run ZRANK. Clients that were
+-- notified are not among them: they are about to take the lock, and leave the queue then.
+local function clients_ahead()
+  return redis.pcall('ZRANGEBYSCORE', queue, '0', '(' .. ticket, 'LIMIT', '0', '30')
 end
+
+-- Returns the caller's rank, after removing the clients that are gone at the front of the queue and
+-- directly behind the caller. So the polls of all live clients together clean the whole queue. The
+-- probe is an empty message, which clients ignore. A caller that is not subscribed removes nothing,
+-- because the other clients are probably not subscribed either.
+local function rank(key)
+  local ahead = clients_ahead()
+  if ARGV[9] == '' then
+    return #ahead
+  end
+  publish_to_first(queue, '', me, ticket)
+  if ahead[1] and redis.pcall('PUBLISH', ahead[1], '') == 0 then
+    -- As `tell_first`: another client is the first now.
+    publish_to_first(queue, '\n' .. key, me)
+    ahead = clients_ahead()
+  end
+  return #ahead
+end
+
+local keep = ARGV[6]
 local kept = redis.call('PTTL', queue)
 if ticket ~= '' and kept > tonumber(keep) / 2 then
   -- Mostly the caller is in the queue, and this writes nothing to the disk.
@@ -67,10 +84,12 @@ end
 local ttl, key = held_for(KEYS[1])
 local is_free = ttl == -2 or ARGV[5] ~= '' and last_reader(KEYS[1]) and redis.pcall('EXISTS', ARGV[5]) ~= 1
 if not is_free then
-  -- Clients that were notified are not before the caller: they are about to take the lock, and leave the queue then.
-  local ahead = #redis.pcall('ZRANGEBYSCORE', queue, '0', '(' .. ticket, 'LIMIT', '0', '10')
+  local ahead = rank(key)
+  if ahead >= tonumber(ARGV[7]) and kept <= tonumber(ARGV[8]) / 2 then
+    redis.call('PEXPIRE', queue, ARGV[8])
+  end
   local owner, readers = holder()
-  return { ttl == 0 and 1 or ttl, ticket, key, ahead, owner, readers, waiting }
+  return { ttl == 0 and 1 or ttl, ticket, key, ahead, owner, readers }
 end
 local wait = 0
 if ARGV[3] == 'patient' then
@@ -89,4 +108,4 @@ elseif ttl == -2 then
     wait = called and called ~= me and grace or 0
   end
 end
-return { wait, ticket, key, -1, '', 0, waiting }
+return { wait, ticket, key, -1, '', 0 }
