@@ -107,7 +107,7 @@ async fn wait(
                 }
             },
             Step::Register(registration) => waiter.register(registration).await,
-            Step::Sleep(until, queue_node) => waiter.sleep(until, queue_node).await,
+            Step::Sleep(until, watch) => waiter.sleep(until, watch).await,
             Step::Pause(pause) => tokio::time::sleep(pause).await,
             Step::GiveUp if is_once => return Err(reason(coordinator, request.claim, &waiter)),
             Step::GiveUp => {

@@ -254,9 +254,10 @@ macro_rules! lock_methods {
             /// # Cancel safety
             ///
             /// Cancel safe. When the future is dropped, every node that may have set the key is asked to
-            /// remove it, and the next waiter continues at once. A future that is neither polled nor dropped
-            /// blocks the waiters behind it in this process; an example is a future that a `select!` in a
-            /// loop keeps but does not poll.
+            /// remove it, and the next waiter continues at once. A future that is kept but not
+            /// polled, as by a `select!` in a loop, loses its place one `node_timeout` after it was
+            /// woken, and waits at the end of the queue when it is polled again. If it stops in the
+            /// middle of an attempt, its keys stay until it is polled or dropped, or their TTL ends.
             pub async fn lock(&self) -> Result<crate::Guard, crate::LockError> {
                 self.locking.lock().await
             }

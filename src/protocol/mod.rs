@@ -39,6 +39,6 @@ pub(crate) use waiting::backoff::{LOOK_AGAIN, Pause, Strategy};
 pub(crate) use waiting::looks::{QUEUE_TTL, SLOW_QUEUE_TTL, SLOW_RANK};
 pub(crate) use waiting::queue_node::{Health, nodes_to_notify, queue_rank};
 pub(crate) use waiting::wait::{
-    Attempt, Failure, Manner, QueueAnswer, Registration, Step, Wait, WaitTerms,
+    Attempt, Failure, Manner, QueueAnswer, Registration, Step, Wait, WaitTerms, Watch,
 };
 pub(crate) use waiting::wait_queues::{Message, WaitQueues};

@@ -8,7 +8,7 @@ use super::*;
 use crate::lease::Coordinator;
 use crate::proof::planted::Fault;
 use crate::proof::schedules::{ALL_WAIT, Clock, explore, finds_planted, with_client};
-use crate::protocol::{Failure, Manner, QueueAnswer, Retry, Step, WaitTerms};
+use crate::protocol::{Failure, Manner, QueueAnswer, Retry, Step, WaitTerms, Watch};
 use crate::types::{Notifies, QueueReply, Registered, Ticket};
 
 /// A lock as its nodes have it, and what the queue node knows of this client.
@@ -60,7 +60,7 @@ impl Place {
             match waiter.next(nodes.now()) {
                 Step::Closed => return Waited::Closed,
                 Step::Pause(_) | Step::GiveUp => unreachable!("the wait has no end"),
-                Step::Sleep(..) => waiter.sleep(Moment::NEVER, None).await,
+                Step::Sleep(..) => waiter.sleep(Moment::NEVER, Watch::Nothing).await,
                 Step::Register(registration) => {
                     let turn = self.turn(registration.notifies);
                     future::yield_now().await;

@@ -1,6 +1,5 @@
 //! One waiter: hands answers and time to its [`Wait`], asks the queue node, and sleeps.
 
-use std::future::pending;
 use std::sync::Arc;
 
 use futures::future::join;
@@ -9,9 +8,9 @@ use tokio::time::{sleep, timeout};
 use super::Queues;
 use crate::error::{LockError, NodeFailure};
 use crate::node::register;
-use crate::protocol::{Attempt, Failure, QueueAnswer, Registration, Step, Wait, WaitTerms};
+use crate::protocol::{Attempt, Failure, QueueAnswer, Registration, Step, Wait, WaitTerms, Watch};
 use crate::types::sync::Notify;
-use crate::types::{Claim, Epoch, ForWhom, FoundValue, Moment, NodeId, Resource};
+use crate::types::{Claim, ForWhom, FoundValue, Moment, Resource};
 
 /// A waiter that is dropped leaves its wait queue at once: the next waiter becomes head, or, if none is left, other
 /// clients are notified.
@@ -20,7 +19,6 @@ pub(crate) struct Waiter<'a> {
     claim: &'a Claim,
     wait: Wait<'a, Arc<Notify>, LockError>,
     woken: Arc<Notify>,
-    give_up: Moment,
 }
 
 impl<'a> Waiter<'a> {
@@ -29,7 +27,6 @@ impl<'a> Waiter<'a> {
         Self {
             queues,
             claim,
-            give_up: terms.give_up,
             wait: Wait::new(claim, terms, Arc::clone(&woken)),
             woken,
         }
@@ -77,36 +74,44 @@ impl<'a> Waiter<'a> {
     }
 
     /// Does a [`Step::Sleep`]. Cancel safe.
-    pub(crate) async fn sleep(&mut self, until: Moment, queue_node: Option<(NodeId, Epoch)>) {
-        let nodes = &self.queues.nodes;
-        let began = nodes.now();
-        let gone = async {
-            match queue_node {
-                Some((node, epoch)) => nodes.node(node).left(epoch).await,
-                None => pending().await,
-            }
-        };
-        // A pause after an outage. Thousands of attempts that ask no node delay the connections that they wait for.
-        let is_paused = queue_node.is_none() && until < self.give_up;
-        let worth_trying = async {
-            if is_paused {
-                let limit = began.until(self.give_up);
-                let _ = Box::pin(timeout(limit, nodes.worth_trying())).await;
-            }
-        };
-        let is_lost = tokio::select! {
+    pub(crate) async fn sleep(&mut self, until: Moment, watch: Watch) {
+        let began = self.queues.nodes.now();
+        let answer = tokio::select! {
             biased;
-            () = self.woken.notified() => false,
-            // Releases notify on the node that is the best by now.
-            _ = join(sleep(began.until(until)), worth_trying) => queue_node.is_some_and(|(node, _)| {
-                self.queues.queue_node(self.resource()).is_some_and(|(best, _)| best != node)
-            }),
-            () = gone => true,
+            () = self.woken.notified() => None,
+            answer = self.watch(began, until, watch) => answer,
         };
-        if is_lost {
-            self.handle_answer(QueueAnswer::Lost);
+        if let Some(answer) = answer {
+            self.handle_answer(answer);
         }
-        tracing::trace!(elapsed = ?began.until(nodes.now()), "woken");
+        tracing::trace!(elapsed = ?began.until(self.queues.nodes.now()), "woken");
+    }
+
+    /// Sleeps, and returns what has become of the queue node meanwhile.
+    async fn watch(&self, began: Moment, until: Moment, watch: Watch) -> Option<QueueAnswer> {
+        let nodes = &self.queues.nodes;
+        let timer = sleep(began.until(until));
+        match watch {
+            Watch::Nothing => {
+                timer.await;
+                None
+            }
+            Watch::QueueNode(node, epoch) => tokio::select! {
+                biased;
+                () = timer => {
+                    // Releases notify on the node that is the best by now.
+                    let (best, _) = self.queues.queue_node(self.resource())?;
+                    (best != node).then_some(QueueAnswer::Lost)
+                }
+                () = nodes.node(node).left(epoch) => Some(QueueAnswer::Lost),
+            },
+            // Thousands of attempts that ask no node delay the connections that they wait for.
+            Watch::Connections(limit) => {
+                let worth_trying = Box::pin(timeout(began.until(limit), nodes.worth_trying()));
+                let ((), worth_trying) = join(timer, worth_trying).await;
+                worth_trying.err().map(|_| QueueAnswer::NoNode)
+            }
+        }
     }
 
     /// Does a [`Step::Register`].

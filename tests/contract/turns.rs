@@ -8,7 +8,7 @@ use futures::future::{join_all, select_ok};
 use redlock_quorum::testing::InProcessCluster;
 use redlock_quorum::{Guard, Redlock};
 
-use crate::support::{give_back, try_lock};
+use crate::support::{NODE_TIMEOUT, give_back, try_lock};
 
 const PROCESSES: usize = 3;
 /// How many tasks want the lock all the time.
@@ -365,6 +365,74 @@ async fn whoever_only_tries_comes_after_those_who_wait() {
     );
     // Nobody waits any more.
     give_back(try_lock(&processes[3], "job").await.unwrap()).await;
+}
+
+/// Futures wait for a held lock, and are then kept without being polled, as by `buffer_unordered`.
+/// The bug: the first of them kept the free lock from its whole process, also after its `max_wait`.
+#[tokio::test(start_paused = true)]
+async fn futures_that_are_not_polled_keep_no_free_lock_from_their_process() {
+    for (unpolled, tries) in [(1, false), (1, true), (100, false), (100, true)] {
+        let processes = processes(2).await;
+        let guard = Kind::Mutex.lock(&processes[0]).await;
+        let service = &processes[1];
+        let locks = (0..unpolled).map(|_| async { drop(Kind::Mutex.lock(service).await) });
+        let mut batch = Box::pin(join_all(locks));
+        assert!(tokio::time::timeout(HOLD, &mut batch).await.is_err());
+        give_back(guard).await;
+        tokio::time::sleep(Duration::from_secs(16)).await;
+        let guard = if tries {
+            try_lock(service, "job").await
+        } else {
+            service.lock("job").max_wait(HOLD).await
+        };
+        give_back(guard.unwrap()).await;
+        // They are served when they are polled again.
+        batch.await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_waiter_takes_over_a_node_timeout_after_the_release() {
+    for kind in Kind::ALL {
+        let processes = processes(2).await;
+        let holder = if kind == Kind::Reader {
+            Kind::Writer
+        } else {
+            kind
+        };
+        let guard = holder.lock(&processes[0]).await;
+        let mut unpolled = Box::pin(kind.lock(&processes[1]));
+        assert!(tokio::time::timeout(HOLD, &mut unpolled).await.is_err());
+        let release = async {
+            tokio::time::sleep(HOLD).await;
+            give_back(guard).await;
+            paused_now()
+        };
+        let (_guard, released) = tokio::join!(kind.lock(&processes[1]), release);
+        let took = released.elapsed();
+        assert!(took < NODE_TIMEOUT + HOLD, "{kind:?}: {took:?}");
+    }
+}
+
+/// A head that waits for connections is not stalled, however long the outage lasts.
+#[tokio::test(start_paused = true)]
+async fn the_waiters_of_a_process_keep_their_order_in_an_outage() {
+    let cluster = InProcessCluster::new();
+    let redlock = cluster.connect().await;
+    cluster.cut_off();
+    let served = RefCell::new(Vec::new());
+    let waits = join_all((0..5).map(async |i| {
+        tokio::time::sleep(Duration::from_millis(700) * i).await;
+        let guard = Kind::Mutex.lock(&redlock).await;
+        served.borrow_mut().push(i);
+        give_back(guard).await;
+    }));
+    let outage = async {
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        cluster.reconnect();
+    };
+    tokio::join!(waits, outage);
+    assert_eq!(*served.borrow(), [0, 1, 2, 3, 4]);
 }
 
 /// Clients in processes of their own that wait in line for the lock `job`, which another implementation holds.

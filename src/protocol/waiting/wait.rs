@@ -6,6 +6,7 @@
 //! | has no time left | gives up | |
 //! | does not wait in a queue, or is a reader or a single attempt that nobody is known to be before | attempts | `backoff.rs` |
 //! | is behind the head of its process | sleeps | `wait_queue.rs`: whose turn it is |
+//! | ... and the head was woken, and not polled within a node timeout | removes the head, which joins at the end when it is polled | |
 //! | ... and it is its turn, for a lock that several may have | attempts once beside the head | |
 //! | is head, and others want the lock or have refused an attempt | asks the queue node | |
 //! | is head, and the queue node says that others come first | sleeps, and asks again | `looks.rs`: how often; `contender.rs` |
@@ -21,7 +22,7 @@ use std::time::Duration;
 use super::backoff::{LOOK_AGAIN, Pause, Retry};
 use super::contender::Plan;
 use super::looks::poll_interval;
-use super::wait_queue::Company;
+use super::wait_queue::{Company, Head};
 use super::wait_queues::{Message, WaitQueues};
 use crate::types::{
     Claim, Epoch, ForWhom, FoundValue, KeySet, Moment, NodeId, Notifies, Precedence, QueueReply,
@@ -92,14 +93,25 @@ pub(crate) enum Step {
     Attempt(Attempt),
     /// Ask the queue node: [`Wait::handle_queue_node`], and then [`Wait::handle_answer`].
     Register(Registration),
-    /// Sleep until then, unless woken. A head watches its queue node meanwhile: [`QueueAnswer::Lost`].
-    Sleep(Moment, Option<(NodeId, Epoch)>),
+    /// Sleep until then, unless woken.
+    Sleep(Moment, Watch),
     /// Sleep, whatever happens.
     Pause(Duration),
     /// [`Wait::reason`] says why.
     GiveUp,
     /// The client is shut down.
     Closed,
+}
+
+/// What a waiter watches while it sleeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Watch {
+    Nothing,
+    /// The head's connection to its queue node: [`QueueAnswer::Lost`] if it ends.
+    QueueNode(NodeId, Epoch),
+    /// The connections, after an outage. The head sleeps on until an attempt is worth making, or
+    /// until this time: [`QueueAnswer::NoNode`].
+    Connections(Moment),
 }
 
 /// An attempt on all nodes.
@@ -205,6 +217,33 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     // The next step
 
     pub(crate) fn next(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> Step {
+        self.check_place(queues);
+        let step = self.choose(queues, now);
+        let due = match step {
+            Step::Sleep(until, Watch::Nothing | Watch::QueueNode(..)) => until,
+            Step::Sleep(until, Watch::Connections(limit)) => until.max(limit),
+            Step::Attempt(Attempt { limit, .. }) | Step::Register(Registration { limit, .. }) => {
+                now + limit
+            }
+            Step::Pause(_) | Step::GiveUp | Step::Closed => return step,
+        };
+        if let Some(number) = self.number
+            && let Some(queue) = queues.of(self.resource())
+        {
+            queue.handle_step(number, due);
+        }
+        step
+    }
+
+    /// Forgets our number if others have removed us from the wait queue as a stalled head.
+    fn check_place(&mut self, queues: &mut WaitQueues<W, E>) {
+        let queue = queues.of(self.resource());
+        self.number = self
+            .number
+            .filter(|number| queue.is_some_and(|queue| queue.contains(*number)));
+    }
+
+    fn choose(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> Step {
         let left = now.until(self.terms.give_up);
         if left.is_zero() && self.terms.manner != Manner::Once {
             return Step::GiveUp;
@@ -223,7 +262,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         let Some(number) = self.number.or_else(|| self.begin(queues)) else {
             return Step::Attempt(attempt);
         };
-        let Some(queue) = queues.of(self.resource()) else {
+        let head = queues.remove_stalled(self.resource(), number, self.terms.node_timeout, now);
+        let (Some(head), Some(queue)) = (head, queues.of(self.resource())) else {
             return Step::Closed;
         };
         if let Some(slot) = queue.take_attempt(number) {
@@ -234,17 +274,23 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
                 ..attempt
             });
         }
-        if !queue.is_head(number) {
+        if head.number != number {
+            let until = self.next_check(head, queue.rank(number), now);
             // The head may be a reader, and would wait for us.
             self.intend_no_more(queues);
-            return self.sleep(Moment::NEVER, None);
+            return self.sleep(until, Watch::Nothing);
         }
         match queue.contender.plan(now) {
-            Plan::Sleep(until) => match queue.queue_node {
-                // The queue may move to another node, which nobody tells us.
-                Some(node) => self.sleep(until.min(now + LOOK_AGAIN), Some(node)),
-                None => self.sleep(until, None),
-            },
+            Plan::Sleep(until) => {
+                let soon = self.terms.give_up.min(now + LOOK_AGAIN);
+                match queue.queue_node {
+                    // The queue may move to another node, which nobody tells us.
+                    Some((node, epoch)) => {
+                        self.sleep(until.min(soon), Watch::QueueNode(node, epoch))
+                    }
+                    None => self.sleep(until, Watch::Connections(soon)),
+                }
+            }
             Plan::Register(notifies) => Step::Register(Registration {
                 ticket: queue.contender.ticket().cloned(),
                 notifies,
@@ -253,7 +299,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             }),
             Plan::Attempt => match self.take_turn(queues, attempt, now) {
                 Some(attempt) => Step::Attempt(attempt),
-                None => self.next(queues, now),
+                None => self.choose(queues, now),
             },
         }
     }
@@ -283,12 +329,23 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         self.number
     }
 
-    fn sleep(&self, until: Moment, queue_node: Option<(NodeId, Epoch)>) -> Step {
+    /// When a waiter behind the head checks it again. The second waiter does so as soon as the head
+    /// could be stalled. The others check as well, because the second may not be polled either.
+    fn next_check(&self, head: Head, rank: usize, now: Moment) -> Moment {
+        let by_rank = now + poll_interval(rank).max(self.terms.retry.look_again);
+        if rank == 1 || head.is_woken {
+            by_rank.min(head.due + self.terms.node_timeout)
+        } else {
+            by_rank
+        }
+    }
+
+    fn sleep(&self, until: Moment, watch: Watch) -> Step {
         if self.terms.manner == Manner::Once {
             return Step::GiveUp;
         }
         let kept_until = self.kept.as_ref().map_or(Moment::NEVER, |kept| kept.until);
-        Step::Sleep(until.min(kept_until).min(self.terms.give_up), queue_node)
+        Step::Sleep(until.min(kept_until).min(self.terms.give_up), watch)
     }
 
     /// It is the head's turn. Returns its attempt; `None` if something else comes first.
@@ -399,7 +456,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         now: Moment,
         random: u64,
     ) {
-        let Some(queue) = queues.of(self.resource()) else {
+        self.check_place(queues);
+        let Some(queue) = self.number.and_then(|_| queues.of(self.resource())) else {
             return;
         };
         let contender = &mut queue.contender;
@@ -513,6 +571,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         now: Moment,
         random: u64,
     ) -> Result<(), E> {
+        self.check_place(queues);
         let taken = match failure {
             Failure::Contended { taken, .. } => Some(taken.unwrap_or(self.at)),
             Failure::Outage(_) | Failure::CutShort => None,

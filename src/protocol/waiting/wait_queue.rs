@@ -7,11 +7,15 @@
 //!
 //! Where others may have the lock as well, readers and the owners of permits, those whose turn it is attempt
 //! at the same time, beside the head.
+//!
+//! A caller may keep its future without polling it. A head that is not polled within a node timeout
+//! after it was woken is stalled, and the waiters behind it remove it from the queue.
 
 use std::collections::BTreeMap;
 
 use super::contender::Contender;
-use crate::types::{Claim, Epoch, FoundValue, NodeId, Notifies};
+use super::looks::RANK_MAX;
+use crate::types::{Claim, Epoch, FoundValue, Moment, NodeId, Notifies};
 
 /// How many waiters follow one that has found a permit free: more may be, and are found within a few round
 /// trips.
@@ -49,6 +53,19 @@ struct Waiting<W> {
     waker: W,
     company: Company,
     beside: Beside,
+    /// When its present step ends, so that a timer or a reply wakes it.
+    due: Moment,
+    /// Whether it was woken as head since that step began.
+    is_woken: bool,
+}
+
+/// What the other waiters know of the head's progress.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Head {
+    pub(super) number: u64,
+    /// When it was woken, or will be at the latest.
+    pub(super) due: Moment,
+    pub(super) is_woken: bool,
 }
 
 /// Who else may have the lock at the same time as a waiter.
@@ -100,12 +117,51 @@ impl<W: Clone, E> WaitQueue<W, E> {
             waker,
             company,
             beside: Beside::Waits,
+            due: Moment::NEVER,
+            is_woken: false,
         };
         self.waiters.insert(number, waiting);
     }
 
     pub(super) fn is_head(&self, number: u64) -> bool {
         self.waiters.keys().next() == Some(&number)
+    }
+
+    pub(super) fn contains(&self, number: u64) -> bool {
+        self.waiters.contains_key(&number)
+    }
+
+    /// How many waiters come before this one, up to [`RANK_MAX`].
+    pub(super) fn rank(&self, number: u64) -> usize {
+        self.waiters.range(..number).take(RANK_MAX).count()
+    }
+
+    /// A waiter was polled, and begins a step that ends at `due` at the latest.
+    pub(super) fn handle_step(&mut self, number: u64, due: Moment) {
+        if let Some(waiting) = self.waiters.get_mut(&number) {
+            waiting.due = due;
+            waiting.is_woken = false;
+        }
+    }
+
+    /// The head is woken before its step has ended. Returns the second waiter, which has to be woken
+    /// too, so that it checks the head.
+    pub(super) fn handle_head_woken(&mut self) -> Option<W> {
+        self.waiters.values_mut().next()?.is_woken = true;
+        self.wakers().nth(1).cloned()
+    }
+
+    /// Returns the head's progress. The first check after a wake-up records the time of it.
+    pub(super) fn check_head(&mut self, now: Moment) -> Option<Head> {
+        let (number, head) = self.waiters.iter_mut().next()?;
+        if head.is_woken {
+            head.due = head.due.min(now);
+        }
+        Some(Head {
+            number: *number,
+            due: head.due,
+            is_woken: head.is_woken,
+        })
     }
 
     /// The means to wake the head; `None` if nobody waits.
@@ -277,7 +333,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
 mod tests {
     use super::*;
     use crate::protocol::waiting::contender::Plan;
-    use crate::types::{Moment, QueueReply, Ticket};
+    use crate::types::{QueueReply, Ticket};
     use std::time::Duration;
 
     fn at(ms: u64) -> Moment {

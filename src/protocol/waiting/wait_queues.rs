@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use super::wait_queue::{AfterLeaving, Company, WaitQueue};
+use super::wait_queue::{AfterLeaving, Company, Head, WaitQueue};
 use crate::types::{Claim, ForWhom, KeySet, Moment, NodeId, Notifies, Resource, Ticket};
 
 /// How many wanted locks are remembered. Forgetting one costs one failed attempt.
@@ -76,10 +76,12 @@ impl<W: Clone, E> WaitQueues<W, E> {
     /// Hands a released lock over to a waiter of this process, which attempts at once. If nobody waits, other
     /// clients are notified. The queued release itself notified nobody.
     pub(crate) fn hand_over(&mut self, resource: &Resource, slot: Option<usize>) {
-        let queue = self.queues.get_mut(resource);
-        match queue.and_then(|queue| queue.handle_handed_over(slot)) {
-            Some(waiter) => self.woken.push(waiter),
-            None => self.tell(resource, Message::NotifyNext(ForWhom::Owner)),
+        let Some(queue) = self.queues.get_mut(resource) else {
+            return self.tell(resource, Message::NotifyNext(ForWhom::Owner));
+        };
+        self.woken.extend(queue.handle_handed_over(slot));
+        if queue.contender.is_notified() {
+            self.woken.extend(queue.handle_head_woken());
         }
     }
 
@@ -101,6 +103,8 @@ impl<W: Clone, E> WaitQueues<W, E> {
         if let Some(queue) = self.wake_head(resource, node) {
             queue.contender.handle_notified();
             queue.free_slot = slot;
+            let second = queue.handle_head_woken();
+            self.woken.extend(second);
         }
     }
 
@@ -197,7 +201,10 @@ impl<W: Clone, E> WaitQueues<W, E> {
         let unused = queue.take_attempt(number).flatten();
         match queue.handle_left(number) {
             AfterLeaving::SameHead => {}
-            AfterLeaving::NewHead(head) => self.woken.push(head),
+            AfterLeaving::NewHead(head) => {
+                self.woken.push(head);
+                self.woken.extend(queue.handle_head_woken());
+            }
             AfterLeaving::Empty => {
                 self.queues.remove(resource);
                 return self.tell(resource, Message::LeaveAll);
@@ -205,6 +212,27 @@ impl<W: Clone, E> WaitQueues<W, E> {
         }
         if unused.is_some() {
             self.hand_over(resource, unused);
+        }
+    }
+
+    /// Removes the heads before this waiter that were not polled within `node_timeout` after they
+    /// were woken. Each is woken again, and joins at the end if it is ever polled. Returns the head
+    /// that is left.
+    pub(super) fn remove_stalled(
+        &mut self,
+        resource: &Resource,
+        number: u64,
+        node_timeout: Duration,
+        now: Moment,
+    ) -> Option<Head> {
+        loop {
+            let queue = self.queues.get_mut(resource)?;
+            let head = queue.check_head(now)?;
+            if head.number == number || now < head.due + node_timeout {
+                return Some(head);
+            }
+            self.woken.extend(queue.head());
+            self.leave(resource, head.number);
         }
     }
 
@@ -227,6 +255,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
             // processes need not wait for ours.
             AfterLeaving::NewHead(head) => {
                 self.woken.push(head);
+                self.woken.extend(queue.handle_head_woken());
                 queue.queue_node.take_if(|_| claim.is_shared())
             }
             // Our release takes a client out of the queue only if it was notified, and only where it finds the key. The

@@ -49,6 +49,15 @@ impl Caller<'_> {
         attempt
     }
 
+    /// Sleeps behind the head. Returns until when.
+    fn waits_behind(&mut self, queues: &mut Queues, ms: u64) -> Moment {
+        let step = self.next(queues, at(ms));
+        let Step::Sleep(until, Watch::Nothing) = step else {
+            panic!("{step:?}")
+        };
+        until
+    }
+
     fn fails(&mut self, queues: &mut Queues, failure: Failure, error: &'static str) {
         let attempt = self.attempts(queues, 1);
         self.handle_failed(queues, attempt, (failure, error), at(1), 0)
@@ -113,10 +122,10 @@ fn a_head_that_is_refused_asks_the_queue_node_and_sleeps_until_it_is_notified() 
     head.is_told(&mut queues, behind(2));
     assert!(matches!(
         head.next(&mut queues, at(2)),
-        Step::Sleep(_, Some((NODE, _)))
+        Step::Sleep(_, Watch::QueueNode(NODE, _))
     ));
     let mut next = caller(&claim, Manner::InQueue, 'b');
-    assert_eq!(next.next(&mut queues, at(2)), Step::Sleep(at(30_000), None));
+    next.waits_behind(&mut queues, 2);
     assert_eq!(
         next.reason(&mut queues).0,
         Some("taken"),
@@ -125,11 +134,50 @@ fn a_head_that_is_refused_asks_the_queue_node_and_sleeps_until_it_is_notified() 
     queues.handle_notified(claim.first(), NODE, None);
     assert_eq!(head.attempts(&mut queues, 3).precedence, Precedence::Due);
     head.leave(&mut queues);
-    assert_eq!(queues.woken, ['a', 'b']);
+    assert_eq!(queues.woken, ['a', 'b', 'b']);
     next.attempts(&mut queues, 4);
     assert_eq!(next.next(&mut queues, at(30_000)), Step::GiveUp);
     next.leave(&mut queues);
     assert_eq!(messages(&mut queues), [Message::LeaveAll]);
+}
+
+#[test]
+fn the_next_waiter_takes_over_from_a_head_that_was_woken_and_not_polled() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let [mut head, mut next] = ['a', 'b'].map(|name| caller(&claim, Manner::InQueue, name));
+    head.fails(&mut queues, TAKEN, "taken");
+    head.is_told(&mut queues, behind(0));
+    head.next(&mut queues, at(1));
+    assert_eq!(next.waits_behind(&mut queues, 1), at(501) + NODE_TIMEOUT);
+    queues.handle_notified(claim.first(), NODE, None);
+    assert_eq!(queues.woken, ['a', 'b']);
+    assert_eq!(next.waits_behind(&mut queues, 10), at(260));
+    assert_eq!(next.waits_behind(&mut queues, 259), at(260));
+    assert_eq!(next.attempts(&mut queues, 260).precedence, Precedence::Due);
+    head.waits_behind(&mut queues, 261);
+    assert_eq!(messages(&mut queues), [], "the client keeps its place");
+}
+
+#[test]
+fn late_results_of_a_stalled_head_do_not_affect_its_successor() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let [mut first, mut second, mut third] =
+        ['a', 'b', 'c'].map(|name| caller(&claim, Manner::InQueue, name));
+    first.fails(&mut queues, TAKEN, "taken");
+    assert!(matches!(first.next(&mut queues, at(1)), Step::Register(_)));
+    queues.handle_notified(claim.first(), NODE, None);
+    let attempt = second.attempts(&mut queues, 501);
+    third.attempts(&mut queues, 1001);
+    let answer = QueueAnswer::Registered(behind(3), Subscription::Active);
+    first.handle_answer(&mut queues, answer, at(1002), 0);
+    second
+        .handle_failed(&mut queues, attempt, (TAKEN, "taken"), at(1002), 0)
+        .unwrap();
+    third.attempts(&mut queues, 1002);
+    first.waits_behind(&mut queues, 1002);
+    second.waits_behind(&mut queues, 1002);
 }
 
 #[test]
@@ -187,10 +235,7 @@ fn who_allows_the_nodes_too_little_time_goes_to_the_end() {
         .unwrap();
     patient.attempts(&mut queues, 1);
     assert!(matches!(hasty.next(&mut queues, at(1)), Step::Pause(_)));
-    assert_eq!(
-        hasty.next(&mut queues, at(99)),
-        Step::Sleep(at(30_000), None)
-    );
+    hasty.waits_behind(&mut queues, 99);
     assert_eq!(hasty.reason(&mut queues).0, Some("late"));
 }
 
@@ -281,10 +326,7 @@ fn a_reader_waits_only_behind_somebody_who_waits() {
         ['a', 'b', 'c'].map(|name| caller(&claim, Manner::InQueue, name));
     first.attempts(&mut queues, 0);
     second.fails(&mut queues, TAKEN, "a writer");
-    assert_eq!(
-        third.next(&mut queues, at(1)),
-        Step::Sleep(at(30_000), None)
-    );
+    third.waits_behind(&mut queues, 1);
     second.is_told(&mut queues, ours());
     second.attempts(&mut queues, 2);
     second.handle_acquired(&mut queues);
