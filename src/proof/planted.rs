@@ -54,6 +54,9 @@ pub(crate) enum Fault {
     LostWakeUp,
     /// A head that is dropped in its attempt takes its notification along.
     LostNotification,
+    /// Queue entries of clients that are gone stay while the lock is held, and a waiter behind many
+    /// of them sleeps for minutes.
+    DeadEntriesCount,
 }
 
 #[cfg(all(redlock_planted, not(debug_assertions)))]
@@ -89,7 +92,7 @@ pub(crate) fn plant(fault: Option<Fault>) {
 
 #[cfg(test)]
 impl Fault {
-    pub(crate) const ALL: [Self; 23] = [
+    pub(crate) const ALL: [Self; 24] = [
         Self::ReusedToken,
         Self::PlainDel,
         Self::NoDrift,
@@ -113,5 +116,6 @@ impl Fault {
         Self::NewListVotesAtOnce,
         Self::LostWakeUp,
         Self::LostNotification,
+        Self::DeadEntriesCount,
     ];
 }

@@ -11,11 +11,12 @@ use super::clock::{ClientAmbient, Rate};
 use super::locks::KEYS;
 use super::members::{Members, Naming};
 use super::network::Internet;
+use super::obstacles::Obstacle;
 use super::oracle::{Oracle, Process};
 use super::quarantines;
 use super::sockets::Sockets;
 use super::storms::Storms;
-use super::work::{Kinds, Session, calm, crowd, heal, work};
+use super::work::{Kinds, Session, calm, crowd, heal, obstructed, work};
 use crate::Redlock;
 use crate::config::RedlockBuilder;
 use crate::lease::Coordinator;
@@ -47,6 +48,8 @@ pub(super) struct World {
     pub(super) kinds: Kinds,
     /// Whether there is a calm phase.
     pub(super) ends_calmly: bool,
+    /// What is in the way of waiters after the calm phase.
+    pub(super) obstacle: Option<Obstacle>,
     pub(super) all: Gathering,
     pub(super) members: Members,
     /// Whether all nodes are addresses of this machine.
@@ -336,6 +339,10 @@ impl Client {
                 if world.kinds.are_mixed() {
                     world.all.wait().await;
                     crowd(&session, random).await;
+                }
+                if let Some(obstacle) = world.obstacle {
+                    world.all.wait().await;
+                    obstructed(&session, obstacle, world.all.wait(), random).await;
                 }
             }
             world.all.wait().await;

@@ -6,7 +6,7 @@
 //!
 //! A run has two phases, and half of the runs have a third. First come faults. Then all is healed, and every
 //! client must get each lock. Then, while nothing is in the way, the clients contend for one lock, and a free
-//! lock must be taken at once. Times are true times; the clocks of clients and servers run at rates of their
+//! lock must be taken at once; with an obstacle (`obstacles.rs`), within a bound. Times are true times; the clocks of clients and servers run at rates of their
 //! own, within the drift that the library allows.
 
 mod balancer;
@@ -22,6 +22,7 @@ mod locks;
 mod members;
 mod names;
 mod network;
+mod obstacles;
 mod oracle;
 mod outcome;
 mod play;
@@ -54,6 +55,7 @@ use clock::{ClientAmbient, Rate, TrueTime};
 use faults::{Faults, Size};
 use members::{Members, Operation, Operator};
 use network::{Internet, WireState};
+use obstacles::Obstacle;
 use oracle::Oracle;
 use outcome::Outcome;
 use play::Stage;
@@ -76,8 +78,8 @@ const LONG_FAULTS_END: Range<Duration> = Duration::from_secs(10)..Duration::from
 const LONGEST: Duration = Duration::from_secs(3600);
 /// After a shutdown no lock is left for longer.
 const LAST_RELEASES: Duration = Duration::from_secs(1);
-/// After a shutdown nothing is left for longer: a wait queue lives for ten seconds.
-const LEFTOVERS: Duration = Duration::from_secs(15);
+/// After a shutdown nothing is left for longer: a long wait queue lives for 50 s.
+const LEFTOVERS: Duration = Duration::from_secs(55);
 /// How often the nodes of a seed are declared new, so that they have a vote from the beginning.
 const DECLARED_SHARE: f64 = 0.85;
 /// How often the nodes are addresses of one machine, and new.
@@ -215,6 +217,7 @@ async fn simulate(plan: &Plan) -> Outcome {
         faults_end: size.faults_end,
         kinds: Kinds::draw(&mut random),
         ends_calmly: random.random_bool(CALM_SHARE),
+        obstacle: Obstacle::draw(&mut random_of(plan.seed, 12)),
         all: Gathering::new(size.clients),
         members,
         are_here,

@@ -8,7 +8,7 @@ use super::clock::{ClientAmbient, Standstill, TrueTime};
 use super::locks::{KEYS, Kind, Locked};
 use super::network::{Internet, SimServer};
 use super::outcome::Outcome;
-use super::waits::{FREE_MAX, Waits};
+use super::waits::Waits;
 use crate::lease::HeldLease;
 use crate::lock::Guard;
 use crate::protocol::ORDINARY_TTL;
@@ -131,6 +131,11 @@ impl Oracle {
     /// From now on nothing is in the way, and a free lock has to be taken at once.
     pub(super) fn begin_calm(&self) {
         self.seen.lock().unwrap().waits.begin_calm(self.time.now());
+    }
+
+    /// From now on a lock may be free for this long beside a waiter.
+    pub(super) fn allow_free(&self, free_max: Duration) {
+        self.seen.lock().unwrap().waits.allow(free_max);
     }
 
     /// Somebody waits for a lock until the value is dropped.
@@ -362,7 +367,7 @@ impl Seen {
     /// What is wanted was free for so long while somebody waited.
     fn judge_wait(&mut self, wants: &[String], free: Duration, now: Duration) {
         self.outcome.longest_free = self.outcome.longest_free.max(free);
-        if free > FREE_MAX {
+        if free > self.waits.free_max() {
             let wants = wants.join(", ");
             let text = format!("{wants} was free for {free:?} although somebody waited");
             self.violation(now, &text);

@@ -1,4 +1,5 @@
-//! Whether a free lock is taken at once by whoever waits for it, while nothing is in the way.
+//! The liveness oracle for waiters: with healthy nodes, a free lock that has a live waiter is taken
+//! at once, and within a bound if an obstacle is in the way.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,9 +10,15 @@ use std::time::Duration;
 /// woken sleeps for half a second at least.
 pub(super) const FREE_MAX: Duration = Duration::from_millis(400);
 
+/// The bound of docs/architecture.md: the longest poll interval, and a second for the node timeouts
+/// and round trips after it.
+pub(super) const POLLED_WITHIN: Duration = Duration::from_secs(16);
+
 #[derive(Default)]
 pub(super) struct Waits {
     calm_since: Option<Duration>,
+    /// The bound in place of [`FREE_MAX`], while an obstacle is in the way.
+    allowed: Option<Duration>,
     resources: BTreeMap<String, Resource>,
     waiters: BTreeMap<u64, Waiter>,
     numbers: u64,
@@ -34,6 +41,15 @@ struct Waiter {
 impl Waits {
     pub(super) fn begin_calm(&mut self, now: Duration) {
         self.calm_since = Some(now);
+    }
+
+    pub(super) fn allow(&mut self, free_max: Duration) {
+        self.allowed = Some(free_max);
+    }
+
+    /// For how long a lock may be free beside a waiter.
+    pub(super) fn free_max(&self) -> Duration {
+        self.allowed.unwrap_or(FREE_MAX)
     }
 
     pub(super) fn start(&mut self, wants: Vec<String>, served: usize, now: Duration) -> u64 {

@@ -11,6 +11,7 @@ use super::clients::World;
 use super::left;
 use super::locks::{self, Kind, Terms};
 use super::members::Naming;
+use super::obstacles::{self, Obstacle};
 use super::oracle::{Holding, Process};
 use crate::Redlock;
 use crate::error::LockError;
@@ -24,6 +25,13 @@ const HOLDS_ON: Duration = Duration::from_millis(500);
 const LATE_SHARE: f64 = 0.3;
 /// How many locks each worker takes in the calm phase.
 const CALM_LOCKS: usize = 2;
+
+/// How often a lock future is not polled for a while during the faults, and for how long at most,
+/// in milliseconds.
+const GAP_SHARE: f64 = 0.1;
+const GAP_MAX: u64 = 2000;
+/// Longer than the oracle lets a lock be free beside a waiter.
+const CALM_WAIT: Duration = Duration::from_secs(40);
 
 /// For how long a crowd contends.
 const CROWD_LASTS: Duration = Duration::from_secs(6);
@@ -139,17 +147,73 @@ pub(super) async fn calm(session: &Session<'_>, random: &mut StdRng) {
     .await;
 }
 
+/// Contends as in the calm phase, while the first client puts an obstacle in the way. `all_done`
+/// returns when all clients have had their locks.
+pub(super) async fn obstructed(
+    session: &Session<'_>,
+    obstacle: Obstacle,
+    all_done: impl Future,
+    random: &mut StdRng,
+) {
+    let World { oracle, scale, .. } = session.world;
+    oracle.allow_free(obstacle.free_max(Duration::from_millis(scale.shortest_ttl)));
+    let mut own = StdRng::seed_from_u64(random.random());
+    let mut kept = Vec::new();
+    let obstruct = async {
+        if session.process.client > 0 {
+            return;
+        }
+        session.note(&format!("is in the way: {obstacle:?}"));
+        match obstacle {
+            Obstacle::CrashLoop => {
+                let left = obstacles::crash_loop(&session.world.internet, &mut own).await;
+                oracle.with_outcome(|outcome| outcome.count("dead queue entries", left));
+            }
+            Obstacle::Unpolled(futures) => {
+                for _ in 0..futures {
+                    kept.extend(unpolled(session, &mut own).await);
+                }
+            }
+        }
+    };
+    join(calm(session, random), obstruct).await;
+    all_done.await;
+}
+
+/// Starts to wait for the lock of the calm phase, and returns the future unless it ends at once.
+/// The oracle does not count it as a live waiter.
+async fn unpolled<'a>(
+    session: &'a Session<'_>,
+    random: &mut StdRng,
+) -> Option<impl Sized + use<'a>> {
+    let World { oracle, scale, .. } = session.world;
+    let kind = one_of(&session.world.kinds.calm, random);
+    let terms = Terms {
+        max_wait: CALM_WAIT,
+        ..session.terms(scale.shortest_ttl)
+    };
+    let mut lock = Box::pin(locks::lock(session.redlock, kind, RESOURCES[0], terms));
+    if obstacles::poll_briefly(lock.as_mut(), random)
+        .await
+        .is_some()
+    {
+        return None;
+    }
+    oracle.with_outcome(|outcome| outcome.count("lock futures that are not polled", 1));
+    Some(lock)
+}
+
 async fn calm_section(session: &Session<'_>, random: &mut StdRng) {
     let world = session.world;
     let kind = one_of(&world.kinds.calm, random);
     let terms = Terms {
-        max_wait: Duration::from_secs(10),
+        max_wait: CALM_WAIT,
         ..session.terms(world.scale.shortest_max_ttl())
     };
     let limit = if random.random_bool(0.4) {
         millis(random, 60)
     } else {
-        Duration::from_secs(20)
+        CALM_WAIT * 2
     };
     let lock = session.lock(kind, RESOURCES[0], terms);
     match tokio::time::timeout(limit, lock).await {
@@ -222,6 +286,8 @@ async fn section(session: &Session<'_>, random: &mut StdRng) {
             Ok(locked) => locked,
             Err(_) => return session.note("gives up"),
         }
+    } else if random.random_bool(GAP_SHARE) {
+        obstacles::with_gap(lock, millis(random, GAP_MAX), random).await
     } else {
         lock.await
     };
