@@ -144,7 +144,8 @@ impl Queues {
         notifying: &Notifying,
     ) {
         for resource in claim.of(handed_over) {
-            self.change(|local| local.hand_over(resource, claim.as_slot().map(|slot| slot.number)));
+            let slot = claim.as_slot().map(|slot| slot.number);
+            self.change(|local| local.handle_released(resource, slot, self.nodes.now()));
         }
         for node in self.nodes.ids() {
             for resource in claim.of(notifying.on(node)) {

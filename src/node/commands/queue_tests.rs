@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::node::commands::scripts::{LEAVE, REGISTER, RELEASE};
-use crate::proof::servers::{Server, Subscriber};
+use crate::proof::servers::{Server, Subscriber, calls};
 use crate::testing::{ClockStep, LocalCluster, Reply};
 
 const QUEUE: &str = "redlock-quorum:queue:job";
@@ -145,6 +145,20 @@ fn polls_remove_clients_that_are_gone_while_the_lock_is_held() {
     server.register("z 8");
     assert_eq!(server.rank("b 6"), 1);
     assert_eq!(server.queue(), "a, b, z", "a refused probe proves nothing");
+}
+
+/// The load of a queue in docs/nodes.md is this number times the rate of polls.
+#[test]
+fn a_poll_is_nine_commands() {
+    let (server, _clients) = Server::start().with_waiting("a b c");
+    let commands = || {
+        let mut calls = calls(&server.0, 0);
+        calls.remove("info");
+        calls.values().sum::<usize>()
+    };
+    let before = commands();
+    assert_eq!(server.rank("b 2"), 1);
+    assert_eq!(commands() - before, 9);
 }
 
 #[test]

@@ -56,6 +56,8 @@ pub(crate) struct Wait<'a, W, E> {
     /// The first of them, and our place on its queue node. We come back to it when it has been our turn in all.
     place: Option<(usize, Option<Ticket>)>,
     kept: Option<Kept>,
+    /// When our last step was to end.
+    due: Moment,
 }
 
 /// We stay in the queue of the last of several resources while we come back to the first. It stays free for us, because
@@ -206,6 +208,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             had_turn: KeySet::EMPTY,
             place: None,
             kept: None,
+            due: Moment::default(),
         }
     }
 
@@ -219,7 +222,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     pub(crate) fn next(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> Step {
         self.check_place(queues);
         let step = self.choose(queues, now);
-        let due = match step {
+        self.due = match step {
             Step::Sleep(until, Watch::Nothing | Watch::QueueNode(..)) => until,
             Step::Sleep(until, Watch::Connections(limit)) => until.max(limit),
             Step::Attempt(Attempt { limit, .. }) | Step::Register(Registration { limit, .. }) => {
@@ -230,7 +233,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         if let Some(number) = self.number
             && let Some(queue) = queues.of(self.resource())
         {
-            queue.handle_step(number, due);
+            queue.handle_step(number, self.due);
         }
         step
     }
@@ -262,8 +265,13 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         let Some(number) = self.number.or_else(|| self.begin(queues)) else {
             return Step::Attempt(attempt);
         };
-        let head = queues.remove_stalled(self.resource(), number, self.terms.node_timeout, now);
-        let (Some(head), Some(queue)) = (head, queues.of(self.resource())) else {
+        // If we are late or new, the whole runtime may have been blocked, and the head gets another
+        // node timeout, unless our wait ends before that.
+        let node_timeout = self.terms.node_timeout;
+        if now < self.due + node_timeout || left <= node_timeout {
+            queues.remove_stalled(self.resource(), number, node_timeout, now);
+        }
+        let Some(queue) = queues.of(self.resource()) else {
             return Step::Closed;
         };
         if let Some(slot) = queue.take_attempt(number) {
@@ -274,7 +282,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
                 ..attempt
             });
         }
-        if head.number != number {
+        if let Some(head) = queue.check_head(number, now) {
             let until = self.next_check(head, queue.rank(number), now);
             // The head may be a reader, and would wait for us.
             self.intend_no_more(queues);
@@ -333,8 +341,11 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     /// could be stalled. The others check as well, because the second may not be polled either.
     fn next_check(&self, head: Head, rank: usize, now: Moment) -> Moment {
         let by_rank = now + poll_interval(rank).max(self.terms.retry.look_again);
-        if rank == 1 || head.is_woken {
-            by_rank.min(head.due + self.terms.node_timeout)
+        let stalled_at = head.due + self.terms.node_timeout;
+        if stalled_at <= now {
+            now + self.terms.node_timeout
+        } else if rank == 1 || head.is_woken {
+            by_rank.min(stalled_at)
         } else {
             by_rank
         }

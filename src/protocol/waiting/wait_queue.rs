@@ -151,9 +151,17 @@ impl<W: Clone, E> WaitQueue<W, E> {
         self.wakers().nth(1).cloned()
     }
 
-    /// Returns the head's progress. The first check after a wake-up records the time of it.
-    pub(super) fn check_head(&mut self, now: Moment) -> Option<Head> {
-        let (number, head) = self.waiters.iter_mut().next()?;
+    /// The head's time to be polled begins again.
+    pub(super) fn restart_head(&mut self, now: Moment) {
+        if let Some(head) = self.waiters.values_mut().next() {
+            head.due = now;
+        }
+    }
+
+    /// Returns the progress of the head, if that is another waiter than `checker`. The first check
+    /// after a wake-up records the time of it.
+    pub(super) fn check_head(&mut self, checker: u64, now: Moment) -> Option<Head> {
+        let (number, head) = self.waiters.range_mut(..checker).next()?;
         if head.is_woken {
             head.due = head.due.min(now);
         }

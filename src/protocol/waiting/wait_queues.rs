@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use super::wait_queue::{AfterLeaving, Company, Head, WaitQueue};
+use super::wait_queue::{AfterLeaving, Company, WaitQueue};
 use crate::types::{Claim, ForWhom, KeySet, Moment, NodeId, Notifies, Resource, Ticket};
 
 /// How many wanted locks are remembered. Forgetting one costs one failed attempt.
@@ -59,7 +59,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
     // Releases and notifications
 
     /// Promises keys of a claim to waiters of this process, and returns them. Called just before the release;
-    /// [`hand_over`](Self::hand_over) redeems the promise.
+    /// [`handle_released`](Self::handle_released) redeems the promise.
     pub(crate) fn promise(&mut self, claim: &Claim) -> KeySet {
         // Other readers may go on reading.
         if claim.is_shared() {
@@ -73,9 +73,25 @@ impl<W: Clone, E> WaitQueues<W, E> {
         for_us.map(|(i, _)| i).collect()
     }
 
+    /// Redeems a promise. The holder may have blocked the runtime until now, so a head that was due
+    /// before is not stalled.
+    pub(crate) fn handle_released(
+        &mut self,
+        resource: &Resource,
+        slot: Option<usize>,
+        now: Moment,
+    ) {
+        self.hand_over(resource, slot);
+        if let Some(queue) = self.queues.get_mut(resource)
+            && queue.contender.is_notified()
+        {
+            queue.restart_head(now);
+        }
+    }
+
     /// Hands a released lock over to a waiter of this process, which attempts at once. If nobody waits, other
     /// clients are notified. The queued release itself notified nobody.
-    pub(crate) fn hand_over(&mut self, resource: &Resource, slot: Option<usize>) {
+    pub(super) fn hand_over(&mut self, resource: &Resource, slot: Option<usize>) {
         let Some(queue) = self.queues.get_mut(resource) else {
             return self.tell(resource, Message::NotifyNext(ForWhom::Owner));
         };
@@ -216,21 +232,18 @@ impl<W: Clone, E> WaitQueues<W, E> {
     }
 
     /// Removes the heads before this waiter that were not polled within `node_timeout` after they
-    /// were woken. Each is woken again, and joins at the end if it is ever polled. Returns the head
-    /// that is left.
+    /// were woken. Each is woken again, and joins at the end if it is ever polled.
     pub(super) fn remove_stalled(
         &mut self,
         resource: &Resource,
         number: u64,
         node_timeout: Duration,
         now: Moment,
-    ) -> Option<Head> {
-        loop {
-            let queue = self.queues.get_mut(resource)?;
-            let head = queue.check_head(now)?;
-            if head.number == number || now < head.due + node_timeout {
-                return Some(head);
-            }
+    ) {
+        while let Some(queue) = self.queues.get_mut(resource)
+            && let Some(head) = queue.check_head(number, now)
+            && head.due + node_timeout <= now
+        {
             self.woken.extend(queue.head());
             self.leave(resource, head.number);
         }

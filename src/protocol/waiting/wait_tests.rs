@@ -159,6 +159,26 @@ fn the_next_waiter_takes_over_from_a_head_that_was_woken_and_not_polled() {
     assert_eq!(messages(&mut queues), [], "the client keeps its place");
 }
 
+/// A holder works for five seconds without yielding, releases, and wants the lock again at once.
+#[test]
+fn a_blocked_runtime_costs_no_waiter_its_place() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let [mut head, mut next, mut new] =
+        ['a', 'b', 'c'].map(|name| caller(&claim, Manner::InQueue, name));
+    head.fails(&mut queues, TAKEN, "taken");
+    head.is_told(&mut queues, behind(0));
+    head.next(&mut queues, at(1));
+    next.waits_behind(&mut queues, 1);
+    assert_eq!(next.waits_behind(&mut queues, 5000), at(5250));
+    assert_eq!(new.waits_behind(&mut queues, 5000), at(5250));
+    queues.handle_released(claim.first(), None, at(5000));
+    let mut once = caller(&claim, Manner::Once, 'd');
+    once.terms.give_up = at(5250);
+    assert_eq!(once.next(&mut queues, at(5000)), Step::GiveUp);
+    head.attempts(&mut queues, 5001);
+}
+
 #[test]
 fn late_results_of_a_stalled_head_do_not_affect_its_successor() {
     let claim = Claim::mutex("job");
@@ -168,7 +188,9 @@ fn late_results_of_a_stalled_head_do_not_affect_its_successor() {
     first.fails(&mut queues, TAKEN, "taken");
     assert!(matches!(first.next(&mut queues, at(1)), Step::Register(_)));
     queues.handle_notified(claim.first(), NODE, None);
-    let attempt = second.attempts(&mut queues, 501);
+    second.waits_behind(&mut queues, 1);
+    let attempt = second.attempts(&mut queues, 251);
+    third.waits_behind(&mut queues, 751);
     third.attempts(&mut queues, 1001);
     let answer = QueueAnswer::Registered(behind(3), Subscription::Active);
     first.handle_answer(&mut queues, answer, at(1002), 0);
