@@ -14,7 +14,7 @@ use super::waits::{FREE_MAX, POLLED_WITHIN};
 /// How often a run with a calm phase has each obstacle afterwards.
 const SHARE: f64 = 0.2;
 /// How many entries a crash loop leaves at a time. A script removes 100 at most.
-const DEAD_ENTRIES: [usize; 4] = [1, 5, 40, 150];
+const DEAD_ENTRIES: [usize; 4] = [1, 10, 150, 400];
 /// How often a crash loop leaves entries, and the pause before each time, in milliseconds.
 const CRASH_ROUNDS: usize = 3;
 const CRASH_PAUSE: u64 = 40;
