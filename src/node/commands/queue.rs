@@ -165,8 +165,10 @@ pub(crate) fn intend(key: &Resource, wait: &Token, lasts: Option<Duration>) -> C
         let withdraw = Question::new("HDEL", Shape::Number(0, 1));
         return Command::new(&withdraw.arg(key).arg(wait.as_str()), is_done);
     };
-    let part = Part::new(&INTEND, 256).key(&key).arg(wait.as_str());
-    Command::new(part.arg(millis(lasts)), is_done)
+    // As text: a call by hash would be repeated after `NOSCRIPT`, and could run behind its removal.
+    let eval = Question::new("EVAL", INTEND.answer(1, 1)).arg(INTEND.text());
+    let eval = eval.arg(1).arg(key).arg(wait.as_str());
+    Command::new(&eval.arg(millis(lasts)), is_done)
 }
 
 /// The key of a lock's queue.

@@ -4,9 +4,12 @@
 
 use std::time::Duration;
 
+use crate::Redlock;
 use crate::node::commands::scripts::{LEAVE, REGISTER, RELEASE};
 use crate::proof::servers::{Server, Subscriber, calls};
+use crate::protocol::Message;
 use crate::testing::{ClockStep, LocalCluster, Reply};
+use crate::types::Resource;
 
 const QUEUE: &str = "redlock-quorum:queue:job";
 const GRACE: &str = "60000";
@@ -345,4 +348,24 @@ fn each_learns_whether_others_wait_before_it() {
     assert_eq!(ahead("c 3"), -1, "the lock is free");
     server.lock("of-a");
     assert_eq!(ahead("b 2"), 0, "a client that was notified is not counted");
+}
+
+/// A writer gives up at once, on a node that has forgotten its scripts. The bug: the intent was sent
+/// again after `NOSCRIPT`, ran behind its removal, and kept readers out.
+#[tokio::test]
+async fn an_intent_does_not_run_behind_its_removal() {
+    let server = Server::start();
+    let redlock = Redlock::connect(server.0.urls()).await.unwrap();
+    redlock.ready(Duration::from_secs(30)).await.unwrap();
+    server.run("SCRIPT FLUSH");
+    redlock.coordinator.queues.change(|local| {
+        for lasts in [Some(Duration::from_secs(60)), None] {
+            let message = Message::Intend(1, lasts);
+            local.messages.push((Resource::named("job"), message));
+        }
+    });
+    // Two round trips, so that a repeated command has arrived.
+    let guard = redlock.lock("other").await.unwrap();
+    guard.finish().await.unwrap();
+    assert!(!server.has("redlock-quorum:intent:job"));
 }
