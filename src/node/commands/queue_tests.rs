@@ -150,6 +150,21 @@ fn polls_remove_clients_that_are_gone_while_the_lock_is_held() {
     assert_eq!(server.queue(), "a, b, z", "a refused probe proves nothing");
 }
 
+/// A standby is killed and restarted again and again while the lock is held. The bug: its entries
+/// added up, and the release gave up before it reached the only live waiter.
+#[test]
+fn a_waiter_in_a_crash_loop_leaves_nothing_before_a_live_one() {
+    let server = Server::start();
+    let mut clients = server.subscribe("live");
+    server.lock("me");
+    for crash in 0..150 {
+        server.rank(&format!("crashed-{crash} ''"));
+    }
+    assert_eq!(server.rank("live ''"), 0);
+    assert_eq!(server.release("me"), 3);
+    clients.hears("live", "job");
+}
+
 /// The load of a queue in docs/nodes.md is this number times the rate of polls.
 #[test]
 fn a_poll_is_nine_commands() {
@@ -309,7 +324,7 @@ fn scores_out_of_range_keep_nobody_waiting() {
     }
 }
 
-/// Clients of earlier versions may look after minutes, where a thousand wait.
+/// Clients of earlier versions may poll after minutes, where a thousand wait.
 #[test]
 fn a_queue_ends_by_itself_and_nobody_shortens_its_life() {
     let (server, _clients) = Server::start().with_waiting("a");
