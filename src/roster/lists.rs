@@ -195,7 +195,9 @@ impl Roster {
         }
         let remembered = members.iter().filter_map(Member::up).flat_map(|known| {
             let gap = known.record.gap();
+            // A list that was given up has no votes, even if late clients use it.
             let lists = known.record.lists.iter();
+            let lists = lists.filter(|(list, _)| !known.record.has_given_up(list));
             lists.map(move |(list, used)| (list, used.is_in_use(known.reading.clock, gap)))
         });
         let reachable = self.named(&ids, met.intersection(near));

@@ -341,6 +341,10 @@ impl Roster {
                 left: own.left_for(&list),
                 is_present_closed: self.is_present_closed(members, &list),
                 list,
+                records: known
+                    .clone()
+                    .map(|(_, other)| Arc::clone(&other.record))
+                    .collect(),
                 met: known
                     .map(|(_, other)| (other.record.id.clone(), other.record.change()))
                     .collect(),

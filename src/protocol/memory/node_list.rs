@@ -12,6 +12,7 @@
 //!   now on nobody can. A quorum of the present list that is closed leaves none to its clients.
 //! - `Done`: a client has met such a quorum. Clients of the next list alone have votes.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::iter;
 use std::sync::Arc;
@@ -27,6 +28,10 @@ pub(super) const LISTS_MAX: usize = 16;
 /// For how long a list keeps new clients from using only a part of its nodes: jobs that run once a week come back
 /// within this time.
 const EXPECTED_BACK: Duration = Duration::from_secs(8 * 24 * 60 * 60);
+
+/// The number of changes that may replace one change with unmet nodes. The other half of a record's
+/// lists is left for the lists in use.
+const COMPLETIONS_MAX: usize = LISTS_MAX / 2;
 
 /// In texts, the mark for a node that the client has not met.
 const UNMET: &str = "~";
@@ -98,6 +103,10 @@ impl ListUse {
         Duration::from_micros(now - self.last.min(now)) <= gap
     }
 
+    fn is_closed(&self) -> bool {
+        self.progress >= ChangeProgress::Closed
+    }
+
     fn is_over(&self, now: u64, gap: Duration) -> bool {
         self.is_left || !self.is_in_use(now, gap)
     }
@@ -115,8 +124,7 @@ pub(crate) fn bar(named: &NamedNodes, record: &Record, now: u64) -> Option<ListR
         if is_open && concerns && !named.keeps_meeting(present, next) {
             return Some(ListRefusal::TooEarly);
         }
-        let is_closed = used.progress > ChangeProgress::Begun;
-        let is_late = is_closed && named.meets_list(present) && !named.keeps_meeting(next, present);
+        let is_late = used.is_closed() && named.is_left_behind_by(change);
         is_late.then_some(ListRefusal::TooLate)
     })
 }
@@ -201,6 +209,69 @@ impl Record {
         });
     }
 
+    /// Fills in the unmet nodes of the closed changes that refuse the client.
+    ///
+    /// If `d` replaces the dead node `c`, the recorded change is `2 of a b ~ > 2 of a b d`. Any id
+    /// matches its placeholder, including the one that `d` gets when it restarts without data, so
+    /// the change would refuse the clients of its own next list. `2 of a b c > 2 of a b d` refuses
+    /// only those of the former list. A change that is in use stays as its clients announce it.
+    pub(super) fn complete_changes(&mut self, look: &Observation<'_>) {
+        while let Some((change, used, completions)) = self.next_to_complete(look) {
+            self.lists.remove(&change);
+            for completion in completions.into_iter().take(COMPLETIONS_MAX) {
+                let known = self.lists.entry(completion).or_insert(used);
+                known.progress = known.progress.max(used.progress);
+            }
+        }
+    }
+
+    /// A change to complete, and the changes that replace it.
+    fn next_to_complete(
+        &self,
+        look: &Observation<'_>,
+    ) -> Option<(NamedNodes, ListUse, BTreeSet<NamedNodes>)> {
+        let records = || iter::once(self).chain(look.records.iter().map(Arc::as_ref));
+        let mut refusing = self.lists.iter().filter(|(change, used)| {
+            used.is_closed()
+                && !change.present.is_complete()
+                && **change != look.list
+                && used.is_over(look.now, self.lately())
+                && look.list.is_left_behind_by(change)
+        });
+        refusing.find_map(|(change, used)| {
+            let recorded = records().flat_map(|record| &record.lists);
+            let mut completions: BTreeSet<_> = recorded
+                .filter(|(longer, used)| used.is_closed() && change.is_beginning_of(longer))
+                .map(|(longer, _)| longer.clone())
+                .collect();
+            if completions.is_empty() {
+                let missing = records().filter_map(|record| record.missing_from(change));
+                completions.extend(missing.flat_map(|ids| change.completed_with(&ids)));
+            }
+            (!completions.is_empty()).then(|| (change.clone(), *used, completions))
+        })
+    }
+
+    /// The ids that the unmet nodes of the present list may have: those that the change lacks of the
+    /// newest complete list from before it. They outnumber the unmet nodes if other nodes have got
+    /// new ids since.
+    ///
+    /// The age of a list is that of its nodes, because [`ListUse::first`] is reset by a late client.
+    fn missing_from<'a>(&'a self, change: &NamedNodes) -> Option<Vec<&'a String>> {
+        let began = self.lists.get(change)?.first;
+        let present = &change.present;
+        let lists = self.lists.keys().flat_map(NamedNodes::lists);
+        let alike = lists
+            .filter(|list| list.is_complete() && list.has_size_of(present) && list.has(&self.id));
+        let earlier = alike.filter_map(|list| {
+            let missing: Vec<_> = list.members.iter().filter(|id| !change.has(id)).collect();
+            let met = missing.iter().map(|id| self.met.get(*id));
+            let newest = met.map(|met| met.map_or(began, |met| met.first)).max()?;
+            (newest < began && missing.len() >= present.unmet).then_some((newest, missing))
+        });
+        earlier.max().map(|(_, missing)| missing)
+    }
+
     /// Advances the change of lists that the client announces.
     fn handle_change(&mut self, look: &Observation<'_>) {
         let Some(next) = &look.list.next else {
@@ -264,10 +335,9 @@ impl Record {
     }
 
     /// Whether clients have moved on from these nodes, to a list that theirs would miss.
-    fn has_given_up(&self, named: &NamedNodes) -> bool {
+    pub(crate) fn has_given_up(&self, named: &NamedNodes) -> bool {
         self.lists.iter().any(|(change, used)| {
-            let is_closed = used.progress >= ChangeProgress::Closed;
-            let next = change.next.as_ref().filter(|_| is_closed);
+            let next = change.next.as_ref().filter(|_| used.is_closed());
             next.is_some_and(|next| named.meets_list(&change.present) && !named.meets_list(next))
         })
     }
@@ -347,6 +417,32 @@ impl NamedNodes {
 
     fn keeps_meeting(&self, list: &NodeList, other: &NodeList) -> bool {
         self.lists().any(|ours| ours.keeps_meeting(list, other))
+    }
+
+    /// Whether these nodes may be the present list of `change`, and would miss its next list.
+    fn is_left_behind_by(&self, change: &Self) -> bool {
+        let present = &change.present;
+        let next = change.next.as_ref();
+        next.is_some_and(|next| self.meets_list(present) && !self.keeps_meeting(next, present))
+    }
+
+    /// This change with each choice of `ids` for the unmet nodes of its present list.
+    fn completed_with(&self, ids: &[&String]) -> Vec<Self> {
+        if self.present.is_complete() {
+            return vec![self.clone()];
+        }
+        let mut completions = Vec::new();
+        for (i, id) in ids.iter().enumerate() {
+            if completions.len() >= COMPLETIONS_MAX || ids.len() - i < self.present.unmet {
+                break;
+            }
+            let longer = Self {
+                present: self.present.with_met(id),
+                next: self.next.clone(),
+            };
+            completions.extend(longer.completed_with(&ids[i + 1..]));
+        }
+        completions
     }
 
     /// Whether clients of these nodes keep `change` from going on, because its next list would miss theirs, or
@@ -448,9 +544,24 @@ impl NodeList {
     }
 
     fn is_part_of(&self, longer: &Self) -> bool {
-        self.needed == longer.needed
-            && self.nodes() == longer.nodes()
-            && self.shared(longer) == self.members.len()
+        self.has_size_of(longer) && self.shared(longer) == self.members.len()
+    }
+
+    /// Whether both lists have the same number of nodes and the same quorum.
+    fn has_size_of(&self, other: &Self) -> bool {
+        self.needed == other.needed && self.nodes() == other.nodes()
+    }
+
+    /// This list with `id` in the place of an unmet node.
+    fn with_met(&self, id: &str) -> Self {
+        let mut members = self.members.to_vec();
+        members.push(id.to_owned());
+        members.sort_unstable();
+        Self {
+            needed: self.needed,
+            members: members.into(),
+            unmet: self.unmet - 1,
+        }
     }
 }
 

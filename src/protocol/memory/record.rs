@@ -20,6 +20,7 @@
 //! All times are those of the node's own wall clock, in microseconds since 1970.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::clock_peers::PeerClock;
@@ -164,6 +165,8 @@ pub(crate) struct Observation<'a> {
     pub(crate) is_present_closed: bool,
     /// The other nodes of the client: their ids, and the latest change of their records that it met.
     pub(crate) met: Vec<(String, RecordChange)>,
+    /// The records of the client's other nodes.
+    pub(crate) records: Vec<Arc<Record>>,
     /// How far the node's clock is from those of others, by their ids.
     pub(crate) clocks: Vec<(String, PeerClock)>,
 }
@@ -378,6 +381,7 @@ impl Record {
     }
 
     fn handle_client(&mut self, look: &Observation<'_>, old: Option<&Self>) {
+        self.complete_changes(look);
         if look.announces() {
             self.handle_announcement(look);
             self.handle_retention(look);
