@@ -199,11 +199,13 @@ impl NodeFailure {
             }
             Self::NodesInDispute => {
                 "Give all clients the same nodes and quorum, and end those that had others: redlock members names them. If they have \
-                 the same, a name leads to another server there: redlock doctor says on each host where it leads."
+                 the same, a name leads to another server there: redlock doctor says on each host where it leads. Services \
+                 that share no locks can use different lists with different database numbers, as in redis://host/1."
             }
             Self::NodesLeftOut => {
-                "Name all nodes that the other clients use. To go on with fewer nodes, change by both lists: docs/operations.md. If \
-                 the other nodes or their clients are gone for good, stop all clients and run redlock nodes forget."
+                "Name all nodes that the other clients use. If they are another service that shares no locks with this one, give \
+                 each service its own database number, as in redis://host/1. To go on with fewer nodes, change by both lists: \
+                 docs/operations.md. The refusal ends half a minute after the last of the other clients."
             }
             Self::NotMaster { .. } => {
                 "If it was made a replica by mistake, make it a master again: REPLICAOF NO ONE. Otherwise name its master instead or, \

@@ -126,8 +126,10 @@ pub enum NodeFailure {
          others"
     )]
     NodesInDispute,
-    /// This client's list is new to the nodes, and is only a part of a list that other clients have used in the last
-    /// eight days. Its locks would not exclude theirs. Name all of their nodes: `redlock members` shows them.
+    /// This client's list is only a part of a list that other clients use, and have used for longer.
+    /// Its locks would not exclude theirs. Name all of their nodes, which `redlock members` shows,
+    /// or use another database number if the clients share no locks. The refusal ends half a minute
+    /// after the last of these clients, and never hits a client that has had votes.
     #[error(
         "other clients use it together with more nodes; name all of them, see `redlock members`"
     )]

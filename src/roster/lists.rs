@@ -1,12 +1,13 @@
 //! The node lists of a client and of others: what we announce, and what the records of nodes say that others
 //! use.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Member, Roster, those};
 use crate::protocol::{
-    ChangeProgress, Holders, ListQuorum, ListUse, NamedNodes, NodeList, NodeSet, NodeView, Record,
-    span, taken_over, whole_of,
+    ChangeProgress, Holders, ListQuorum, ListUse, NamedNodes, NodeList, NodeSet, NodeView, Purpose,
+    Record, span, taken_over, whole_of,
 };
 use crate::types::{Guarding, Moment, NodeId};
 
@@ -44,7 +45,7 @@ pub struct ListInUse {
     /// Whether clients use the list, and one of them and this one may hold one lock: a quorum of the list may
     /// have no node in common with a quorum of ours.
     pub misses_ours: bool,
-    /// Whether clients with our list get no votes, because ours is new and only a part of this list:
+    /// Whether clients with our list get no votes, because ours is later and only a part of this list:
     /// [`NodeFailure::NodesLeftOut`](crate::NodeFailure::NodesLeftOut). Also a client that only looks is told.
     pub keeps_ours_out: bool,
     /// Whether this client changes lists, and that waits for the clients of this list to end.
@@ -77,16 +78,38 @@ impl Roster {
         })
     }
 
+    /// Whether our list is [kept out](whole_of) in an observation. Notes first whether we
+    /// have the votes of a quorum, which the observation may take away.
+    pub(super) fn is_kept_out(
+        &self,
+        members: &[Member],
+        ours: &NamedNodes,
+        read: Option<(NodeId, &Record, u64)>,
+        now: Moment,
+    ) -> bool {
+        if self.terms.only_looks {
+            return false;
+        }
+        if self
+            .quorum
+            .is_met_by(those(members, |member| member.has_voted(now)))
+        {
+            self.had_votes.store(true, Ordering::Relaxed);
+        }
+        self.whole(members, ours, read).is_some()
+    }
+
     /// The list that [keeps ours out](whole_of), by the records of the connected nodes. `read` is a node with the record
     /// and the clock that are being observed.
-    pub(super) fn whole<'a>(
+    fn whole<'a>(
         &self,
         members: &'a [Member],
         ours: &NamedNodes,
         read: Option<(NodeId, &'a Record, u64)>,
     ) -> Option<&'a NamedNodes> {
         // Without the restart guard all votes count, so that others have to know of us.
-        if self.guard.guarding == Guarding::Off {
+        // A client that had votes may hold locks, and keeps its votes.
+        if self.guard.guarding == Guarding::Off || self.had_votes.load(Ordering::Relaxed) {
             return None;
         }
         let records = members
@@ -105,14 +128,10 @@ impl Roster {
     pub(crate) fn holders(&self) -> Holders {
         self.members.with(|members| {
             let ids: Vec<_> = members.iter().map(Member::id).collect();
-            let in_use = members.iter().filter_map(Member::up).flat_map(|known| {
-                let lately = known.record.lately();
-                let lists = known.record.lists.iter();
-                let in_use =
-                    lists.filter(move |(_, used)| used.is_in_use(known.reading.clock, lately));
-                in_use.map(|(list, _)| list)
-            });
-            Holders::by(in_use, &ids).unwrap_or_else(|| Holders::of(self.quorum))
+            let connected = members.iter().filter_map(Member::up);
+            let in_use = connected.flat_map(|known| known.record.in_use(known.reading.clock));
+            Holders::by(in_use.map(|(list, _)| list), &ids)
+                .unwrap_or_else(|| Holders::of(self.quorum))
         })
     }
 
@@ -233,6 +252,29 @@ impl Roster {
             OtherClients::Different(theirs.to_string())
         })
     }
+}
+
+impl Member {
+    /// Whether the node's grants have counted at some time until `now`, by its last observation.
+    fn has_voted(&self, now: Moment) -> bool {
+        let counts = &self.standings[Purpose::Grant as usize].counts;
+        !counts.is_empty() && counts.start <= now
+    }
+}
+
+/// For how long `list` has been in use at `now`, by the node that has known it the longest.
+pub(super) fn age_of<'a>(
+    list: &NamedNodes,
+    nodes: impl Iterator<Item = &'a NodeView>,
+    now: Moment,
+) -> Duration {
+    let ages = nodes.filter_map(|known| {
+        let clock = known.wall_micros(now);
+        let used = known.record.lists.get(list)?;
+        let is_in_use = used.is_in_use(clock, known.record.gap());
+        is_in_use.then(|| time_since(used.first, clock))
+    });
+    ages.max().unwrap_or_default()
 }
 
 fn named_list(list: ListQuorum, ids: &[&str], met: NodeSet) -> NodeList {

@@ -27,6 +27,8 @@ pub(crate) struct Roster {
     pub(crate) guard: RestartGuard,
     /// Whether the client is shut down and announces nothing any more.
     has_left: AtomicBool,
+    /// Whether a quorum of nodes has had votes for the client at any time.
+    had_votes: AtomicBool,
     /// When the client was made.
     since: Moment,
     members: Published<Vec<Member>>,
@@ -84,6 +86,7 @@ impl Roster {
             terms,
             guard,
             has_left: AtomicBool::new(false),
+            had_votes: AtomicBool::new(false),
             since: now,
             outdated_at: AtomicU64::new(u64::MAX),
             list: Published::new(NamedNodes::default()),
@@ -327,7 +330,12 @@ impl Roster {
             }
             let read = record.map(|record| (node, record, reading.clock));
             Observation {
-                is_kept_out: !self.terms.only_looks && self.whole(members, &list, read).is_some(),
+                is_kept_out: self.is_kept_out(members, &list, read, reading.received),
+                list_age: lists::age_of(
+                    &list,
+                    known.clone().map(|(_, other)| other),
+                    reading.received,
+                ),
                 is_declared: self.terms.new_nodes == NewNodes::Free,
                 is_copy: record.is_some_and(|record| {
                     let mut others = others.clone();

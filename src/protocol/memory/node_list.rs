@@ -25,10 +25,6 @@ use crate::types::micros;
 /// operators.
 pub(super) const LISTS_MAX: usize = 16;
 
-/// For how long a list keeps new clients from using only a part of its nodes: jobs that run once a week come back
-/// within this time.
-const EXPECTED_BACK: Duration = Duration::from_secs(8 * 24 * 60 * 60);
-
 /// The number of changes that may replace one change with unmet nodes. The other half of a record's
 /// lists is left for the lists in use.
 const COMPLETIONS_MAX: usize = LISTS_MAX / 2;
@@ -91,7 +87,7 @@ pub(crate) enum ListRefusal {
     TooLate,
     /// Clients go on using a list that ours would miss, and neither has priority.
     InDispute,
-    /// Our list is new, and only a part of a list that it would miss: see [`whole_of`].
+    /// Our list is only a part of an older list in use that it would miss: see [`whole_of`].
     OnlyAPart,
 }
 
@@ -129,12 +125,13 @@ pub(crate) fn bar(named: &NamedNodes, record: &Record, now: u64) -> Option<ListR
     })
 }
 
-/// The list of other clients that keeps a client with `named` out, by the records of its nodes, each with its node's
-/// clock. Such a client announces nothing, and has no votes.
+/// The longer list that keeps a client with `named` out, by the records of its nodes, each with its
+/// node's clock. Such a client announces nothing, and has no votes.
 ///
-/// An example: jobs use `2 of a b c` every night, and a client comes with `1 of a`. If it announced its list between two
-/// jobs, the next job would be the newcomer, and would get no lock. So a list is kept out that is new to all of its
-/// nodes, and only a part of a list that it would miss. A list with a node that was not met may be any list.
+/// An example: clients use `2 of a b c`, and another one comes with `1 of a`. It could hold a lock
+/// on `a` while they hold it on `b` and `c`. So a list is kept out if it is only a part of a list
+/// that it would miss, and that list is in use and was there first. A list with an unmet node may
+/// be any list.
 pub(crate) fn whole_of<'a>(
     named: &NamedNodes,
     records: &[(&'a Record, u64)],
@@ -143,26 +140,37 @@ pub(crate) fn whole_of<'a>(
         return None;
     }
     let ours = &named.present;
-    let mut expected = Vec::new();
-    for (record, now) in records {
-        let lists = record.lists.iter();
-        let lists = lists.filter(|(_, used)| used.is_in_use(*now, EXPECTED_BACK));
-        expected.extend(lists.map(|(list, _)| list));
-    }
-    let is_known = expected
-        .iter()
-        .any(|list| *list == named || list.next.as_ref().is_some_and(|next| next.looks_like(ours)));
-    if is_known {
-        return None;
-    }
-    expected.into_iter().find(|list| {
+    let mut in_use = records.iter().flat_map(|(record, now)| record.in_use(*now));
+    let (whole, _) = in_use.find(|(list, _)| {
         list.next.is_none()
             && ours.misses_as_part_of(&list.present)
             && !records.iter().any(|(record, _)| record.has_given_up(list))
-    })
+            && !records
+                .iter()
+                .any(|(record, now)| record.prefers(ours, list, *now))
+    })?;
+    Some(whole)
 }
 
 impl Record {
+    /// The lists whose clients may hold leases at `now`.
+    pub(crate) fn in_use(&self, now: u64) -> impl Iterator<Item = (&NamedNodes, &ListUse)> {
+        let lately = self.lately();
+        let lists = self.lists.iter();
+        lists.filter(move |(_, used)| used.is_in_use(now, lately))
+    }
+
+    /// Whether `part` has priority over `whole` on this node: it was in use first, or a change of
+    /// lists leads to it.
+    fn prefers(&self, part: &NodeList, whole: &NamedNodes, now: u64) -> bool {
+        let theirs = self.in_use(now).find(|(list, _)| *list == whole);
+        let since = theirs.map_or(now, |(_, used)| used.first);
+        let mut earlier = self.in_use(now).filter(|(_, used)| used.first <= since);
+        let mut goals = self.lists.keys().filter_map(|list| list.next.as_ref());
+        earlier.any(|(list, _)| list.present.resembles(part))
+            || goals.any(|goal| goal.resembles(part))
+    }
+
     /// Notes the list that the client announces, and the one that it has left.
     pub(super) fn handle_list(&mut self, look: &Observation<'_>) {
         let now = look.now;
@@ -191,6 +199,7 @@ impl Record {
             is_left: false,
             progress,
         };
+        let has_forgotten = !self.is_declared && now - self.memory_since < micros(gap);
         let list = self.lists.entry(look.list.clone()).or_insert(fresh);
         // A change goes on where it was, because the node has noted all the time who would miss its next
         // list.
@@ -201,6 +210,11 @@ impl Record {
             // Not at once. Thousands of clients leave a list one after the other when a node gets another id, and each of
             // them would undo the write of one that has yet to leave.
             list.is_left = false;
+        }
+        // A node that has lost its data learns the age of a list from the other nodes, so that the
+        // priority does not go to the client that reconnects first. This ends with its quarantine.
+        if has_forgotten && list.last == now && look.list.next.is_none() {
+            list.first = list.first.min(now.saturating_sub(micros(look.list_age)));
         }
         self.handle_change(look);
         // What excludes clients of a list that was given up is kept the longest.
@@ -279,10 +293,7 @@ impl Record {
         };
         let now = look.now;
         let lately = self.lately();
-        let is_alone = !self
-            .lists
-            .iter()
-            .any(|(list, used)| used.is_in_use(now, lately) && list.hinders(&look.list));
+        let is_alone = !self.in_use(now).any(|(list, _)| list.hinders(&look.list));
         let Some(change) = self.lists.get_mut(&look.list) else {
             return;
         };
@@ -318,10 +329,8 @@ impl Record {
             .next
             .as_ref()
             .is_some_and(|next| self.has_given_up(&next.clone().into()));
-        let may_any_hold = self.lists.iter().any(|(list, used)| {
-            let is_used = used.is_in_use(look.now, self.lately());
-            is_used && list.hinders(ours) && !self.has_given_up(list)
-        });
+        let mut in_use = self.in_use(look.now);
+        let may_any_hold = in_use.any(|(list, _)| list.hinders(ours) && !self.has_given_up(list));
         if is_next_given_up || may_any_hold {
             return ChangeProgress::Begun;
         }
@@ -545,6 +554,11 @@ impl NodeList {
 
     fn is_part_of(&self, longer: &Self) -> bool {
         self.has_size_of(longer) && self.shared(longer) == self.members.len()
+    }
+
+    /// Whether the lists may be the same but for a minority of nodes that are unmet or have new ids.
+    fn resembles(&self, other: &Self) -> bool {
+        self.has_size_of(other) && self.shared(other) > self.nodes() / 2
     }
 
     /// Whether both lists have the same number of nodes and the same quorum.

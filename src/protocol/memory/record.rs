@@ -159,6 +159,8 @@ pub(crate) struct Observation<'a> {
     pub(crate) retention: u64,
     /// The nodes and the quorum that the client uses.
     pub(crate) list: NamedNodes,
+    /// For how long that list has been in use on the client's other nodes.
+    pub(crate) list_age: Duration,
     /// The list that the client has announced to this node last, if it uses another one now; otherwise empty.
     pub(crate) left: NamedNodes,
     /// Whether a quorum of the present list has closed it, for a client that changes lists.
