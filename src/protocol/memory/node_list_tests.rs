@@ -1,5 +1,5 @@
 use super::*;
-use crate::protocol::{ClockReading, NodeView};
+use crate::protocol::{ClockReading, MetNode, NodeView};
 use crate::types::Moment;
 
 impl From<&str> for NamedNodes {
@@ -390,6 +390,89 @@ fn a_change_back_to_a_list_with_another_server_forgets_the_first_change() {
     assert_eq!(back.bar("3 of a b c y"), None);
 }
 
+impl Node {
+    /// The node `b`, to which clients have announced the complete list with all its nodes.
+    fn of_list(list: &str) -> Self {
+        let mut node = Self::new();
+        node.record.id = "b".to_owned();
+        node.introduced(list)
+    }
+
+    /// A client announces the list, and that it has met the nodes on it.
+    fn introduced(&self, list: &str) -> Self {
+        let mut node = self.told(list);
+        let met = MetNode {
+            first: node.now,
+            change: node.record.change(),
+        };
+        for id in NamedNodes::from(list).present.members.iter() {
+            node.record.met.entry(id.clone()).or_insert(met.clone());
+        }
+        node
+    }
+}
+
+/// Dead nodes are replaced, and later a node restarts as `x`. The bug: its new id matched the
+/// placeholder of a dead node, so that the next list counted as the former one for good.
+#[test]
+fn a_restart_after_a_change_with_dead_nodes_leaves_only_the_former_list_out() {
+    let five = "3 of a b c d e";
+    for (former, change, restarted) in [
+        (OLD, "2 of a b ~ > 2 of a b d", "2 of a b x"),
+        (five, "3 of a b c ~ ~ > 2 of a b c", "2 of b c x"),
+        (five, "3 of a b c ~ ~ > 3 of a b c f g", "3 of a b c f x"),
+    ] {
+        let done = Node::of_list(former).changed(change).later(100);
+        // A late client of the former list may come first.
+        for node in [done.introduced(former), done] {
+            let node = node.introduced(restarted).later(100).told(restarted);
+            assert_eq!(node.bar(restarted), None, "{change}");
+            assert_eq!(node.bar(former), Some(ListRefusal::TooLate), "{change}");
+        }
+    }
+}
+
+/// `c` dies, and `a` restarts as `y` before the change. The record cannot tell which of the two is dead.
+#[test]
+fn each_node_that_may_be_the_dead_one_stays_excluded() {
+    let done = Node::of_list(OLD).changed("2 of b y ~ > 2 of b d y");
+    let node = done.later(100).introduced("2 of b x y");
+    assert_eq!(node.bar("2 of b x y"), None);
+    assert_eq!(node.bar("2 of b c y"), Some(ListRefusal::TooLate));
+}
+
+/// A released client has announced the list with the restarted node, and was refused.
+#[test]
+fn a_list_from_after_the_change_does_not_name_its_dead_node() {
+    let change = "2 of a b ~ > 2 of a b d";
+    let mut node = Node::of_list(OLD).changed(change).later(100);
+    let recorded = node.record.lists.clone();
+    node = node.introduced("2 of a b x");
+    node.record.lists.retain(|list, _| list.next.is_none());
+    node.record.lists.extend(recorded);
+    assert_eq!(node.bar("2 of a b x"), Some(ListRefusal::TooLate));
+    let node = node.told("2 of a b x");
+    assert_eq!(node.bar("2 of a b x"), None);
+    assert_eq!(node.bar(OLD), Some(ListRefusal::TooLate));
+}
+
+#[test]
+fn a_node_that_never_knew_the_dead_one_needs_the_record_of_another() {
+    let change = "2 of a b ~ > 2 of a b d";
+    let node = Node::new().changed(change).later(100).told("2 of a b x");
+    assert_eq!(node.bar(OLD), Some(ListRefusal::TooLate));
+    assert_eq!(node.bar("2 of a b x"), Some(ListRefusal::TooLate));
+    let look = Observation {
+        list: "2 of a b x".into(),
+        records: vec![Node::of_list(OLD).changed(change).record.into()],
+        ..Observation::of_durable(node.now)
+    };
+    let record = Record::after(Some(&node.record), &look);
+    let node = Node { record, ..node };
+    assert_eq!(node.bar(OLD), Some(ListRefusal::TooLate));
+    assert_eq!(node.bar("2 of a b x"), None);
+}
+
 fn is_kept_out(list: &str, nodes: &[&Node]) -> bool {
     let records: Vec<_> = nodes.iter().map(|node| (&node.record, node.now)).collect();
     whole_of(&list.into(), &records).is_some()
@@ -419,16 +502,37 @@ fn a_new_list_is_kept_out_that_is_a_part_of_another_and_would_miss_it() {
     }
 }
 
+/// The bug: one mistaken client with a longer list locked the others out for eight days.
 #[test]
-fn a_list_is_expected_back_for_eight_days() {
-    const DAY: u64 = 24 * 60 * 60;
-    let weekly = Node::new().told(OLD);
-    assert!(is_kept_out("1 of a", &[&weekly.later(7 * DAY + 3600)]));
-    assert!(!is_kept_out("1 of a", &[&weekly.later(9 * DAY)]));
-    // Somebody names three nodes between the jobs of one.
-    let alone = Node::new().told("1 of a");
-    assert!(!is_kept_out("1 of a", &[&alone.later(7 * DAY).told(OLD)]));
-    assert!(is_kept_out("1 of a", &[&alone.later(9 * DAY).told(OLD)]));
+fn a_longer_list_keeps_a_part_out_only_while_it_is_in_use() {
+    let node = Node::new().told(OLD);
+    assert!(is_kept_out("1 of a", &[&node.later(LATELY)]));
+    assert!(!is_kept_out("1 of a", &[&node.later(LATELY + 1)]));
+}
+
+/// The bug: after `a` had restarted as `x`, the list in use counted as new, and as a part of a later one.
+#[test]
+fn the_list_that_was_in_use_first_has_priority() {
+    let five = "3 of b c d e x";
+    let part_first = Node::new().told(OLD).told(five);
+    assert!(!is_kept_out("2 of b c x", &[&part_first]));
+    let whole_first = Node::new().told(five).told(OLD);
+    assert!(is_kept_out("2 of b c x", &[&whole_first]));
+}
+
+/// After a restart the node meets a mistaken client first, and then one whose list is a minute old.
+#[test]
+fn a_node_in_quarantine_learns_the_age_of_a_list() {
+    for (since_restart, is_older) in [(2, true), (30, false)] {
+        let mut node = Node::new().later(since_restart).told("1 of a").later(1);
+        let look = Observation {
+            list: OLD.into(),
+            list_age: Duration::from_secs(60),
+            ..Observation::of_durable(node.now)
+        };
+        node.record = Record::after(Some(&node.record), &look);
+        assert_eq!(is_kept_out("1 of a", &[&node]), is_older);
+    }
 }
 
 #[test]
