@@ -50,6 +50,12 @@ pub(crate) enum Fault {
     OneListAtATime,
     /// Clients of the next list alone have votes before the change is done.
     NewListVotesAtOnce,
+    /// The placeholder for a dead node stays in a closed change, where any new id matches it.
+    DeadNodeMatchesAll,
+    /// A longer list keeps a part of it out for eight days after its last use.
+    LongerListRemembered,
+    /// A list loses its priority when one of its nodes gets a new id, even if its client had votes.
+    LaterListWins,
     /// The next waiter of a process is not woken when the head is dropped.
     LostWakeUp,
     /// A head that is dropped in its attempt takes its notification along.
@@ -92,7 +98,7 @@ pub(crate) fn plant(fault: Option<Fault>) {
 
 #[cfg(test)]
 impl Fault {
-    pub(crate) const ALL: [Self; 24] = [
+    pub(crate) const ALL: [Self; 27] = [
         Self::ReusedToken,
         Self::PlainDel,
         Self::NoDrift,
@@ -114,6 +120,9 @@ impl Fault {
         Self::NoClockGuard,
         Self::OneListAtATime,
         Self::NewListVotesAtOnce,
+        Self::DeadNodeMatchesAll,
+        Self::LongerListRemembered,
+        Self::LaterListWins,
         Self::LostWakeUp,
         Self::LostNotification,
         Self::DeadEntriesCount,

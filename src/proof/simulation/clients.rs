@@ -25,7 +25,7 @@ use crate::protocol::NodeView;
 use crate::types::Published;
 
 /// How long after the end of the faults all of them are healed: some begin later than planned.
-const LAST_HEALED: Duration = Duration::from_millis(500);
+pub(super) const LAST_HEALED: Duration = Duration::from_millis(500);
 /// How long connections need at most after the last fault before nothing is in the way any more.
 const SETTLE: Duration = Duration::from_secs(6);
 /// For how long a key may be there that belongs to nobody: a release is repeated every 8 s.
@@ -109,8 +109,8 @@ pub(super) struct Scale {
     pub(super) longest_hold: u64,
     /// How often a lock is taken for as long as it may be, and neither renewed nor released.
     pub(super) to_the_end: f64,
-    /// How long a client waits for a lock once all is healed: two quarantines, and what clients need to
-    /// reconnect.
+    /// How long after all is healed every client has had each lock: a minute, and more where the
+    /// locks of killed processes last long.
     pub(super) patience: Duration,
     pub(super) faults_end: Range<Duration>,
     /// How far apart observations are at most; see [`Size`](super::faults::Size).
@@ -463,8 +463,9 @@ async fn settle(world: &World) {
 }
 
 impl World {
-    /// When the last fault was healed, and the node list was changed for the last time.
-    fn undisturbed(&self) -> Duration {
+    /// When the last fault was healed, the node list was changed for the last time, and the last
+    /// mistaken client had gone.
+    pub(super) fn undisturbed(&self) -> Duration {
         self.unchanged_since
             .with(|since| since.unwrap_or_default().max(self.faults_end))
     }

@@ -1,22 +1,34 @@
 //! The node list changes: what clients name meanwhile, and the operator who restarts them one by one, as
 //! docs/nodes.md says.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
+use redlock_sim::Data;
 
 use super::clients::{Client, Scale, World, operator};
 use super::faults::any_length;
+use super::locks::KEYS;
+use super::mistakes::Mistake;
 use crate::config::RedlockBuilder;
 use crate::protocol::ChangeProgress;
-use crate::{ListInUse, NodeStatus, Redlock};
+use crate::{ListInUse, NodeStatus, OtherClients, Redlock};
 
 /// How often the node list changes.
 const CHANGES_SHARE: f64 = 0.02;
-/// How often it is changed back afterwards.
+/// How often, among the other seeds, nodes die and the list changes to one without them.
+const REPLACEMENT_SHARE: f64 = 0.015;
+/// How often, among the seeds without a change, a client has a mistaken list.
+const MISTAKE_SHARE: f64 = 0.03;
+/// How many nodes restart at most after dead ones were replaced.
+const RESTARTS_MAX: usize = 2;
+/// How long a node is down when the operator restarts it.
+const DOWN: Range<Duration> = Duration::from_millis(5)..Duration::from_secs(4);
+/// How often a change is changed back afterwards.
 const BACK_SHARE: f64 = 0.2;
 /// How often the operator is in a hurry.
 const HURRY_SHARE: f64 = 0.4;
@@ -50,12 +62,17 @@ pub(super) enum Operation {
     /// met a client of both. From then on the nodes have to keep clients of the one list and of the other
     /// apart, so that no data is lost in such a seed: a node that loses its data forgets the change.
     Hurried,
+    /// By the book, after the nodes that the next list lacks have died; then nodes restart without
+    /// data. No other fault loses data, because some record has to remember the dead nodes: see
+    /// docs/safety.md.
+    Replacing,
 }
 
 /// The lists of nodes that clients change to, each by the addresses of its nodes.
 pub(super) struct Members {
     lists: Vec<Vec<usize>>,
     pub(super) operation: Operation,
+    mistake: Option<Mistake>,
 }
 
 impl Members {
@@ -64,10 +81,7 @@ impl Members {
     pub(super) fn draw(random: &mut StdRng, nodes: usize) -> Self {
         let first: Vec<usize> = (0..nodes).collect();
         if !random.random_bool(CHANGES_SHARE) {
-            return Self {
-                lists: vec![first],
-                operation: Operation::Careful,
-            };
+            return Self::draw_unplanned(random, first);
         }
         let operation = if random.random_bool(HURRY_SHARE) {
             Operation::Hurried
@@ -89,7 +103,40 @@ impl Members {
         if operation == Operation::Careful && random.random_bool(BACK_SHARE) {
             lists.push(first);
         }
-        Self { lists, operation }
+        Self {
+            lists,
+            operation,
+            mistake: None,
+        }
+    }
+
+    /// Draws what happens to a list that the operator did not mean to change: mostly nothing.
+    fn draw_unplanned(random: &mut StdRng, first: Vec<usize>) -> Self {
+        if !random.random_bool(REPLACEMENT_SHARE) {
+            let is_mistaken = random.random_bool(MISTAKE_SHARE);
+            return Self {
+                mistake: is_mistaken.then(|| Mistake::draw(random, first.len())),
+                lists: vec![first],
+                operation: Operation::Careful,
+            };
+        }
+        let nodes = first.len();
+        let dead = random.random_range(1..=nodes / 2);
+        let shrinks = dead == 2 && random.random_bool(0.5);
+        let new = if shrinks { 0 } else { dead };
+        Self {
+            lists: vec![first, (dead..nodes + new).collect()],
+            operation: Operation::Replacing,
+            mistake: None,
+        }
+    }
+
+    /// The addresses of the nodes that die.
+    fn dead(&self) -> Range<usize> {
+        match self.operation {
+            Operation::Replacing => 0..self.lists[1][0],
+            Operation::Careful | Operation::Hurried => 0..0,
+        }
     }
 
     pub(super) fn has_change(&self) -> bool {
@@ -98,7 +145,9 @@ impl Members {
 
     /// The number of addresses on all lists.
     pub(super) fn addresses(&self) -> usize {
-        self.lists.iter().flatten().max().map_or(0, |last| last + 1)
+        let mistaken = self.mistake.as_ref().map(Mistake::list);
+        let addresses = self.lists.iter().chain(mistaken).flatten();
+        addresses.max().map_or(0, |last| last + 1)
     }
 
     /// The number of nodes that are no majority of any list.
@@ -128,14 +177,9 @@ impl Members {
     }
 
     pub(super) fn builder(&self, naming: Naming) -> RedlockBuilder {
-        let named = |list: &[usize]| {
-            list.iter()
-                .map(|address| format!("redis://n{address}"))
-                .collect::<Vec<_>>()
-        };
-        let builder = Redlock::builder().nodes(named(&self.lists[naming.0 / 2]));
+        let builder = Redlock::builder().nodes(urls(&self.lists[naming.0 / 2]));
         if naming.is_change() {
-            builder.next_nodes(named(&self.lists[naming.0 / 2 + 1]))
+            builder.next_nodes(urls(&self.lists[naming.0 / 2 + 1]))
         } else {
             builder
         }
@@ -169,11 +213,31 @@ impl Members {
     }
 }
 
+pub(super) fn urls(addresses: &[usize]) -> Vec<String> {
+    let urls = addresses
+        .iter()
+        .map(|address| format!("redis://n{address}"));
+    urls.collect()
+}
+
+/// Restarts the server at an address without its data.
+pub(super) async fn restart_empty(world: &World, address: usize, random: &mut StdRng) {
+    let text = format!("the operator restarts node {address} without its data");
+    world
+        .oracle
+        .handle_fault("restarted by the operator, wiped", &text);
+    let server = world.internet.server_at(address);
+    server.crash();
+    tokio::time::sleep(any_length(random, &DOWN)).await;
+    server.restart(Data::Wiped);
+}
+
 /// Which nodes have to know that a change is done.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Nodes {
     /// Those that can be reached, if they are enough.
     Reached,
+    /// All but the dead ones.
     All,
 }
 
@@ -197,7 +261,7 @@ impl Operator {
         }
     }
 
-    /// Changes the list to the last one.
+    /// Changes the list to the last one, or runs the mistaken client.
     pub(super) async fn work(mut self) {
         let world = Arc::clone(&self.world);
         let last = world.members.last();
@@ -207,8 +271,10 @@ impl Operator {
                 &(Duration::from_millis(100)..world.faults_end),
             );
             tokio::time::sleep(first / 2).await;
-            if world.members.operation == Operation::Hurried {
-                self.hurry().await;
+            match world.members.operation {
+                Operation::Careful => {}
+                Operation::Hurried => self.hurry().await,
+                Operation::Replacing => self.lose_nodes().await,
             }
             for naming in (1..=last.0).map(Naming) {
                 self.change_to(naming).await;
@@ -217,7 +283,51 @@ impl Operator {
             // vote.
             self.until_done(Naming(last.0 - 1), Nodes::All).await;
         }
+        if world.members.operation == Operation::Replacing {
+            for _ in 0..self.random.random_range(1..=RESTARTS_MAX) {
+                self.restart_node(&world.members.lists[1]).await;
+            }
+        }
+        if let Some(mistake) = &world.members.mistake {
+            mistake
+                .play(&world, self.clients.len(), &mut self.random)
+                .await;
+        }
         world.unchanged_since.set(Some(world.internet.time().now()));
+    }
+
+    /// Kills the nodes that are to be replaced, once all nodes have recorded the complete list. In
+    /// some seeds another node restarts before the change begins.
+    async fn lose_nodes(&mut self) {
+        let world = Arc::clone(&self.world);
+        let members = &world.members;
+        let first = operator(&world, self.clients.len(), members.builder(Naming::FIRST)).await;
+        let is_told = |node: &NodeStatus| *node.other_clients() == OtherClients::Same;
+        while !first.nodes().iter().all(is_told) {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        first.shutdown().await;
+        for address in members.dead() {
+            let text = format!("node {address} dies");
+            world.oracle.handle_fault("node died", &text);
+            let server = world.internet.server_at(address);
+            // No release reaches these keys.
+            let holders = KEYS.iter().flat_map(|key| server.holders(key));
+            holders.for_each(|holder| world.oracle.excuse(holder));
+            server.crash();
+        }
+        if self.random.random_bool(0.3) {
+            self.restart_node(&members.lists[0][members.dead().end..])
+                .await;
+        }
+    }
+
+    /// Restarts one of these nodes without its data, after a pause.
+    async fn restart_node(&mut self, addresses: &[usize]) {
+        let longest = self.world.scale.longest();
+        tokio::time::sleep(any_length(&mut self.random, &(longest / 20..longest * 2))).await;
+        let address = addresses[self.random.random_range(0..addresses.len())];
+        restart_empty(&self.world, address, &mut self.random).await;
     }
 
     /// Restarts clients with any lists.
@@ -312,7 +422,8 @@ impl Operator {
                     nodes.iter().all(|node| !node.is_connected() || ours(node))
                         && members.enough(naming, &nodes, ours)
                 }
-                Nodes::All => nodes.iter().all(ours),
+                // The dead nodes come first.
+                Nodes::All => nodes[members.dead().end..].iter().all(ours),
             };
             if is_enough {
                 oracle.note(&format!("the operator: the change {change} is done"));

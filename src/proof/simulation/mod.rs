@@ -20,6 +20,7 @@ mod idle;
 mod left;
 mod locks;
 mod members;
+mod mistakes;
 mod names;
 mod network;
 mod obstacles;
@@ -160,7 +161,7 @@ async fn simulate(plan: &Plan) -> Outcome {
         Spread::Between
     };
     let versions = random.random_bool(0.5);
-    let keeps_data = members.operation == Operation::Hurried;
+    let keeps_data = members.operation != Operation::Careful;
     let are_here = !members.has_change() && random_of(plan.seed, 24).random_bool(HERE_SHARE);
     let server = |_| {
         let mut settings = settings(&mut random, versions);

@@ -23,6 +23,10 @@ const WORKERS: usize = 2;
 const HOLDS_ON: Duration = Duration::from_millis(500);
 /// How often a lease that is not renewed is extended at its very end.
 const LATE_SHARE: f64 = 0.3;
+/// Within this time after the last fault and the last mistaken client, every client gets a free lock.
+const SERVED_WITHIN: Duration = Duration::from_secs(60);
+/// The wait of a client that asks only after that time, and may meet other clients at the lock.
+const HEALED_WAIT_MIN: Duration = Duration::from_secs(3);
 /// How many locks each worker takes in the calm phase.
 const CALM_LOCKS: usize = 2;
 
@@ -109,13 +113,26 @@ pub(super) async fn work(session: &Session<'_>, random: &mut StdRng) {
     }
 }
 
-/// Takes every lock once, after all was healed.
+/// Takes every lock once, after all was healed. The time limits count from the last disturbance.
 pub(super) async fn heal(session: &Session<'_>, random: &mut StdRng) {
     let world = session.world;
+    let time_left = |limit: Duration| {
+        let left = (world.undisturbed() + limit).saturating_sub(world.internet.time().now());
+        left.max(HEALED_WAIT_MIN)
+    };
+    // Killed processes may hold the shared locks for longer than the minute, but not this one.
+    if world.scale.patience > SERVED_WITHIN {
+        let owner = session.process.owner();
+        let lock = session.redlock.lock(owner.as_str());
+        if let Err(error) = lock.max_wait(time_left(SERVED_WITHIN)).await {
+            let text = format!("{owner} got no free lock a minute after all was healed: {error}");
+            world.oracle.violation(&text);
+        }
+    }
     for name in RESOURCES {
         let kind = one_of(&world.kinds.work, random);
         let terms = Terms {
-            max_wait: world.scale.patience,
+            max_wait: time_left(world.scale.patience),
             ..session.terms(session.ttl)
         };
         match session.lock(kind, name, terms).await {
