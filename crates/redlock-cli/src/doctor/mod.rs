@@ -83,6 +83,8 @@ enum Health {
 struct Quorum {
     nodes: usize,
     needed: usize,
+    /// Whether the node list is being changed, so that a lock needs a quorum of each list.
+    has_two_lists: bool,
     voting: usize,
     /// Whether the nodes that vote are enough.
     is_met: bool,
@@ -157,6 +159,7 @@ async fn examine(settings: &Settings, sample: Duration) -> Examined {
     let quorum = Quorum {
         nodes: settings.nodes(),
         needed: settings.quorum(),
+        has_two_lists: settings.changes_nodes(),
         voting,
         is_met: are_quorum(&nodes, settings, SurveyedNode::votes),
         spare: settings.tolerated_failures().saturating_sub(lost),

@@ -74,12 +74,17 @@ fn verdict(nodes: &[SurveyedNode], quorum: Quorum) -> String {
     let Quorum {
         nodes: all,
         needed,
+        has_two_lists,
         voting,
         is_met,
         spare,
         obstacle,
     } = quorum;
-    let vote = format!("{voting} of {all} nodes vote, {needed} have to agree");
+    let vote = if has_two_lists {
+        format!("{voting} of {all} nodes vote, a quorum of each of the two lists has to agree")
+    } else {
+        format!("{voting} of {all} nodes vote, {needed} have to agree")
+    };
     match (is_met, obstacle) {
         (true, Some(Obstacle::Clock)) => {
             return format!("{vote}; this host can take no lock before its clock is right");
@@ -253,6 +258,24 @@ mod tests {
     use redlock_quorum::ClockRate;
 
     use super::*;
+
+    /// The bug: "no quorum: 3 of 5 nodes vote, 3 have to agree".
+    #[test]
+    fn during_a_change_of_lists_no_number_of_votes_is_called_enough() {
+        let quorum = Quorum {
+            nodes: 5,
+            needed: 3,
+            has_two_lists: true,
+            voting: 3,
+            is_met: false,
+            spare: 0,
+            obstacle: None,
+        };
+        assert_eq!(
+            verdict(&[], quorum),
+            "3 of 5 nodes vote, a quorum of each of the two lists has to agree; this host can take no lock"
+        );
+    }
 
     #[test]
     fn a_rate_that_is_not_known_is_told_as_not_measured() {
