@@ -21,7 +21,7 @@ use crate::{ListInUse, NodeStatus, OtherClients, Redlock};
 /// How often the node list changes.
 const CHANGES_SHARE: f64 = 0.02;
 /// How often, among the other seeds, nodes die and the list changes to one without them.
-const REPLACEMENT_SHARE: f64 = 0.015;
+const REPLACEMENT_SHARE: f64 = 0.01;
 /// How often, among the seeds without a change, a client has a mistaken list.
 const MISTAKE_SHARE: f64 = 0.03;
 /// How many nodes restart at most after dead ones were replaced.

@@ -23,6 +23,7 @@ mod members;
 mod mistakes;
 mod names;
 mod network;
+mod node_lists;
 mod obstacles;
 mod oracle;
 mod outcome;
