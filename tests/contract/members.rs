@@ -85,8 +85,8 @@ async fn a_client_that_only_looks_uses_no_list() {
     give_back(try_lock(&service, KEY).await.unwrap()).await;
 }
 
-/// Jobs of three nodes come and go. Between two of them a client names one of the nodes, and stays. The bug: it was the
-/// older client then, and no job got a lock.
+/// A job of three nodes has just ended, so that its list is still in use. A client that names one of
+/// the nodes is refused, and leaves no list in the record.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_newcomer_with_a_part_of_the_nodes_is_refused_and_stops_no_job() {
     let cluster = servers(3);

@@ -339,7 +339,8 @@ fn other_lists_text(nodes: &[String], clients: &str) -> String {
     }
     let _ = write!(text, "\n  {clients}");
     text + "\n  The command was not run. Give all clients the same nodes and quorum; `redlock doctor` says what the others \
-            use, and how to settle it when they no longer do. --allow-other-lists runs the command all the same."
+            use, and how to settle it when they no longer do. If they are another service that shares no locks with this one, \
+            give each service its own database number, as in redis://host/1. --allow-other-lists runs the command all the same."
 }
 
 fn lost_text(key: &str, command: ExitStatus, loss: Option<&Loss>) -> String {

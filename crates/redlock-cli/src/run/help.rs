@@ -21,7 +21,7 @@ a second to end by themselves. Then they get SIGTERM, and later SIGKILL. With --
 the guardian, ends them in the same way if redlock is killed, or stands still until the lock is over. docs/tool.md, \"A command under a lock\", has every signal.
 
 All clients have to use the same nodes and the same quorum. If other clients use others, COMMAND does not run, and the exit \
-code is 78. With --allow-other-lists it runs, unless its list is new and only a part of theirs. It also runs if nodes in \
+code is 78. With --allow-other-lists it runs, unless its list came later and is only a part of theirs. It also runs if nodes in \
 quarantine keep the two apart.";
 
 pub(super) const EXAMPLES: &str = "\

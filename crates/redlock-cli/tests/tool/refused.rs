@@ -90,7 +90,7 @@ fn other_clients_with_another_list_are_told_and_refused() {
     }
     let three = scene.nodes(&[0, 1, 5]);
     let told = format!(
-        "redlock: other clients use these nodes together with…\n  {}\n…--allow-other-lists…",
+        "redlock: other clients use these nodes together with…\n  {}\n…database number…--allow-other-lists…",
         scene.name(0)
     );
     scene
@@ -110,13 +110,13 @@ fn other_clients_with_another_list_are_told_and_refused() {
 
 /// The bug: after one command with `--node` and one of the three nodes of a crontab, all jobs ended with 78.
 #[test]
-fn a_part_of_the_nodes_is_refused_until_they_forget_the_others() {
+fn a_part_of_the_nodes_is_refused_while_the_longer_list_is_in_use() {
     let scene = Scene::new(3);
     let job = "run --no-wait job -- true";
-    scene.run(job).quietly(0);
+    let service = scene.holder("run ready", "ready");
     let one = scene.nodes(&[0]);
     let told =
-        "redlock: other clients use more nodes (2 of 3: …Name all nodes…redlock nodes forget…";
+        "redlock: other clients use more nodes (2 of 3: …Name all nodes…its own database number…";
     for command in ["run", "run --no-wait", "run --allow-other-lists", "elect"] {
         let line = format!("{command} {one} k -- touch ran");
         scene.run(&line).tells(78, told);
@@ -129,6 +129,8 @@ fn a_part_of_the_nodes_is_refused_until_they_forget_the_others() {
         .run(&format!("members {one}"))
         .prints(1, "…divided: Clients with this list get no lock.…");
     scene.run(job).quietly(0);
+    scene.create("go");
+    service.finish().ends(0);
 
     scene.kill(&[1, 2]);
     scene.run(&format!("nodes forget --yes {one}")).ends(0);
