@@ -52,9 +52,9 @@ pub(crate) enum Fault {
     NewListVotesAtOnce,
     /// The placeholder for a dead node stays in a closed change, where any new id matches it.
     DeadNodeMatchesAll,
-    /// A longer list keeps a part of it out for eight days after its last use.
+    /// A longer list that the nodes remember keeps out each new part of it, even one with votes.
     LongerListRemembered,
-    /// A list loses its priority when one of its nodes gets a new id, even if its client had votes.
+    /// On a node that has lost its data, the list of the first client to reconnect has priority.
     LaterListWins,
     /// The next waiter of a process is not woken when the head is dropped.
     LostWakeUp,

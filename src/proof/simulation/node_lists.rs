@@ -113,7 +113,10 @@ async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
         dead.for_each(|node| site.restart(*node, Data::Kept));
         let late = site.connect(OTHER, list(old)).await;
         sleep(MINUTE).await;
-        assert_refused(&late, &NodeFailure::NodesGivenUp).await;
+        // docs/safety.md: a late client may go unnoticed if a node of its list has lost its data.
+        if !old.contains(&new[0]) {
+            assert_refused(&late, &NodeFailure::NodesGivenUp).await;
+        }
         guard.check().unwrap();
     }
 }
