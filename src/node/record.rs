@@ -30,14 +30,7 @@ const MET: &str = "met:";
 const CLOCK: &str = "clock:";
 
 /// The names of fields that a record may lack.
-const OPTIONAL: [&str; 6] = [
-    "durable",
-    "declared",
-    "unused",
-    "evicted",
-    "keeps",
-    "retention",
-];
+const OPTIONAL: [&str; 5] = ["durable", "declared", "unused", "evicted", "retention"];
 
 /// A record as it was read.
 #[derive(Clone, Debug, Default)]
@@ -135,7 +128,6 @@ fn record(fields: &Fields<'_>) -> Option<Record> {
             .map(|Span { first, .. }| first),
         evicted_keys: one(fields, "evicted_keys")?,
         evicted: one(fields, "evicted"),
-        keeps_keys: one(fields, "keeps"),
         announced: all(fields, TTL),
         lists: all(fields, LIST),
         met: all(fields, MET),
@@ -174,7 +166,6 @@ fn texts(record: &Record) -> Texts {
             }),
         ),
         ("evicted", record.evicted.map(|at| at.to_text())),
-        ("keeps", record.keeps_keys.map(|at| at.to_text())),
         ("retention", retention.map(|span| span.to_text())),
     ];
     let optional = optional
@@ -484,7 +475,6 @@ mod tests {
             unused_since: Some(2),
             evicted_keys: 3,
             evicted: Some(4),
-            keeps_keys: Some(17),
             announced: [(20_000, Span { first: 5, last: 6 })].into(),
             lists: [
                 ("2 of aa bb cc", false, ChangeProgress::Begun),

@@ -68,8 +68,6 @@ pub(crate) struct Record {
     pub(crate) evicted_keys: u64,
     /// When `evicted_keys` was last seen to have grown.
     pub(crate) evicted: Option<u64>,
-    /// When a client that announces itself last saw that the server may not evict.
-    pub(crate) keeps_keys: Option<u64>,
     /// How long leases of clients may last, in milliseconds, and when clients announced it.
     pub(crate) announced: BTreeMap<u64, Span>,
     /// The nodes that clients use together with this one.
@@ -136,8 +134,6 @@ pub(crate) struct Observation<'a> {
     /// have.
     pub(crate) unused_for: Option<Duration>,
     pub(crate) evicted_keys: u64,
-    /// Whether the server's settings forbid it to evict.
-    pub(crate) keeps_keys: bool,
     /// Whether an operator has declared the node new before any client met it.
     pub(crate) is_declared: bool,
     /// The id of the node if it has none yet.
@@ -278,7 +274,6 @@ impl Record {
         let times = [&mut self.made, &mut self.memory_since]
             .into_iter()
             .chain(&mut self.evicted)
-            .chain(&mut self.keeps_keys)
             .chain(&mut self.unused_since)
             .chain(self.retention.as_mut().map(|(_, last)| last))
             .chain(self.met.values_mut().map(|met| &mut met.first))
@@ -373,13 +368,6 @@ impl Record {
             self.evicted = Some(look.now);
         }
         self.evicted_keys = look.evicted_keys;
-        // With a time of its own, because clients that allow evictions announce themselves all the same, as do those of
-        // 0.1.3 and before.
-        if !look.keeps_keys {
-            self.keeps_keys = None;
-        } else if look.announces() && self.keeps_keys.is_none_or(|last| is_due(last, look)) {
-            self.keeps_keys = Some(look.now);
-        }
     }
 
     fn handle_client(&mut self, look: &Observation<'_>, old: Option<&Self>) {

@@ -15,7 +15,6 @@
 --                   that belongs
 --   evicted_keys    how many keys the present process has evicted
 --   evicted         when `evicted_keys` was last observed to have grown
---   keeps           when the server was last seen to have settings by which it evicts nothing
 --   ttl:MS          how long leases of clients may last: time of the first and of the last announcement. Some clients announce more
 --                   than 20 s, with a mark of their own in the last three digits
 --   list:Q of IDS   a quorum and the nodes that clients use: first and last use, and "left" if a client has stopped
@@ -25,7 +24,7 @@
 --                   record (run:sequence)
 --   clock:ID        how far the node's clock was ahead of another node's: when, at least, and at most
 --   retention       for how many seconds clients want tokens to be kept: the longest, and its last announcement
---   drift, stepped  of some clients; not used
+--   drift, stepped, keeps  written by some earlier versions; left as they are
 --
 -- KEYS[1]  the record
 -- ARGV[1]  the id that was read; empty if there was none
