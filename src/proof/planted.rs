@@ -46,6 +46,11 @@ pub(crate) enum Fault {
     NoClockGuard,
     /// Another server at the address is taken for the node that was there before.
     StrangerBelieved,
+    /// An observation whose reply was late replaces a newer one, and votes are not tied to the
+    /// observed process.
+    LateObservation,
+    /// The result of a probe is used for every address of the server.
+    ProbeOfAnyAddress,
     /// While the node list changes, a quorum of the present list is enough.
     OneListAtATime,
     /// Clients of the next list alone have votes before the change is done.
@@ -98,7 +103,7 @@ pub(crate) fn plant(fault: Option<Fault>) {
 
 #[cfg(test)]
 impl Fault {
-    pub(crate) const ALL: [Self; 27] = [
+    pub(crate) const ALL: [Self; 29] = [
         Self::ReusedToken,
         Self::PlainDel,
         Self::NoDrift,
@@ -118,6 +123,8 @@ impl Fault {
         Self::ReplicationIdBelieved,
         Self::StrangerBelieved,
         Self::NoClockGuard,
+        Self::LateObservation,
+        Self::ProbeOfAnyAddress,
         Self::OneListAtATime,
         Self::NewListVotesAtOnce,
         Self::DeadNodeMatchesAll,

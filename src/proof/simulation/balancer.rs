@@ -93,9 +93,10 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
         outcome.lock().unwrap().violations.push(text);
     };
     for master in (0..NODES).filter(|_| random.random_bool(0.6)) {
+        // A client of its own for each master, because a client's random numbers become the node's id.
         let direct = builder(&format!("n{master}"));
         crowd
-            .connect_with(CLIENTS_MAX, direct)
+            .connect_with(CLIENTS_MAX + master, direct)
             .await
             .shutdown()
             .await;
