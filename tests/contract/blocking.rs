@@ -7,7 +7,7 @@ use redlock_quorum::blocking::Redlock;
 use redlock_quorum::{ExtendError, LockError, Released, RunError, SettingsError};
 use tokio::runtime::Runtime;
 
-use crate::holding::KEY;
+use crate::keep_alive::KEY;
 use crate::support::{LONG, client, everywhere, no_keys, servers};
 
 #[test]

@@ -9,7 +9,7 @@ use redlock_quorum::{Guard, Login, NodeFailure, Redlock, RedlockBuilder};
 
 #[cfg(feature = "tls")]
 use crate::certificates::{Authority, Validity};
-use crate::storms::kill_connections;
+use crate::rate_limits::kill_connections;
 use crate::support::{SLACK, all_up, eventually, everywhere, give_back, leases_of, now};
 
 const KEY: &str = "job";

@@ -6,7 +6,7 @@ use std::time::Duration;
 use redlock_quorum::testing::{Data, LocalCluster};
 use redlock_quorum::{ExtendError, Loss, Redlock};
 
-use crate::holding::{KEY, TTL, hold, keeper};
+use crate::keep_alive::{KEY, TTL, hold, keeper};
 use crate::support::{
     LONG, SLACK, builder, client, eventually, failed, give_back, lost, name, no_keys, now, pttl,
     servers, tasks, try_lock,

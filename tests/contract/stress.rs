@@ -10,7 +10,7 @@ use redlock_quorum::testing::history::{Section, Sharing, check};
 use redlock_quorum::testing::{Data, LocalCluster, NodeState};
 use redlock_quorum::{Guard, LockError, Redlock, Retry};
 
-use crate::kinds::Lock;
+use crate::lock_kinds::Lock;
 use crate::support::{
     LONG, Random, SLACK, all_up, eventually, give_back, no_keys, now, origin,
     random_from_environment, resident_bytes, servers, tasks,

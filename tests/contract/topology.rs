@@ -6,7 +6,7 @@ use redlock_quorum::testing::LocalCluster;
 use redlock_quorum::{Guard, Redlock, RedlockBuilder};
 
 use crate::access::{Access, Gate, Servers, assert_nothing_was_refused};
-use crate::kinds::{Kind, Lock};
+use crate::lock_kinds::{Kind, Lock};
 use crate::support::{FOREIGN, LONG, SLACK, eventually, plant, queues, value};
 
 /// A cluster with its faults. The faulty nodes come first in the list, so that a client that asks one node

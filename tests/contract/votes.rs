@@ -8,7 +8,7 @@ use redlock_quorum::testing::{Clients, Data, Link, Linked, Reply};
 use redlock_quorum::{ChangeProgress, Guard, Redlock};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::storms::kill_connections;
+use crate::rate_limits::kill_connections;
 use crate::support::{
     LONG, SLACK, calls, eventually, leases_of, node_down, node_up, now, run, servers, set_user,
     try_lock,

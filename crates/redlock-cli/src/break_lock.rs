@@ -8,7 +8,7 @@ use redlock_quorum::{
 };
 use serde_json::{Value, json};
 
-use crate::change::{self, Change, ChangeArgs, Client, NodeOutcome, Outcome};
+use crate::confirm::{self, Change, ChangeArgs, Client, NodeOutcome, Outcome};
 use crate::holders::{self, Found};
 
 const ABOUT: &str = "\
@@ -59,7 +59,7 @@ struct Break {
 }
 
 pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
-    change::run(args.change, args.what, report).await
+    confirm::run(args.change, args.what, report).await
 }
 
 /// A lock that may be broken, or a slot of a semaphore.

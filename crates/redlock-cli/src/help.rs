@@ -39,19 +39,4 @@ pub(crate) fn group(command: Command) -> Command {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_subcommand_is_in_one_group_in_a_line_that_fits() {
-        let tool = crate::command_line();
-        let shown = tool.get_subcommands().filter(|one| !one.is_hide_set());
-        let shown: Vec<_> = shown.map(Command::get_name).collect();
-        let mut named = GROUPS.map(|(_, names)| names).concat();
-        named.sort_unstable();
-        assert_eq!(named, shown);
-        let help = tool.clone().render_help().to_string();
-        let rows = help.lines().take_while(|line| *line != "Options:");
-        rows.for_each(|row| assert!(row.len() <= 80, "{row}"));
-    }
-}
+mod tests;

@@ -8,7 +8,7 @@ use redlock_quorum::{
 };
 use serde_json::{Value, json};
 
-use crate::moments::{self, on_the_clock};
+use crate::time_format::{self, on_the_clock};
 
 /// What is under the name of a lock that nobody can take, and what to do.
 pub(crate) const OTHER_DATA: &str = "the nodes have a key of another type under this name, probably data of an application; \
@@ -132,7 +132,7 @@ pub(crate) fn told(lock: &Inspection) -> Option<String> {
             let owner = holder.owner();
             let time = match (holder.ended(), holder.remaining()) {
                 (Some(ended), Some(left)) => {
-                    let until = on_the_clock(moments::now() + left);
+                    let until = on_the_clock(time_format::now() + left);
                     let ended = how_ended(ended);
                     return Some(format!("{ended} on {owner}, and is taken until {until}"));
                 }
@@ -245,7 +245,7 @@ pub(crate) fn as_json(lock: &Inspection) -> Value {
         LockState::NotHeld => ("not_held", None, Vec::new()),
         LockState::Unknown | _ => ("unknown", None, Vec::new()),
     };
-    let ended = |ended: WorkEnd| json!({ "unix_ms": moments::unix_ms(ended.at()), "exit_code": ended.exit_code() });
+    let ended = |ended: WorkEnd| json!({ "unix_ms": time_format::unix_ms(ended.at()), "exit_code": ended.exit_code() });
     let reader = |reader: &Holder| json!({ "owner": reader.owner(), "remaining_ms": reader.remaining().map(millis) });
     json!({
         "key": lock.resource(),

@@ -11,7 +11,7 @@ use redlock_quorum::{
 };
 use serde_json::{Value, json};
 
-use crate::change::{self, Change, ChangeArgs, Client, NodeOutcome, Outcome};
+use crate::confirm::{self, Change, ChangeArgs, Client, NodeOutcome, Outcome};
 
 const ABOUT: &str = "\
 Declare that nodes are new, so that their votes count at once
@@ -46,7 +46,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
-    change::run(args.change, Declare, report).await
+    confirm::run(args.change, Declare, report).await
 }
 
 struct Declare;
@@ -69,7 +69,7 @@ impl Change for Declare {
 
     /// A node that has restarted since may have forgotten locks of the meantime.
     fn is_still_meant(&self, shown: &Vec<NodeStatus>, now: &Vec<NodeStatus>) -> bool {
-        change::are_same_servers(shown, now)
+        confirm::are_same_servers(shown, now)
     }
 
     async fn apply(&self, client: &Client, _: Vec<NodeStatus>) -> Result<Outcome, Failure> {

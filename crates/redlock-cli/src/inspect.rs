@@ -10,7 +10,7 @@ use redlock_quorum::{Holder, Inspection, KeyContent, LockState, NodeInspection, 
 use serde_json::{Value, json};
 
 use crate::holders::{self, Answer, Found};
-use crate::surveyed::SurveyedNode;
+use crate::node_report::SurveyedNode;
 use crate::watch::{self, View, WatchArgs};
 
 const ABOUT: &str = "\

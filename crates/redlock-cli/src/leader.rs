@@ -9,7 +9,7 @@ use redlock_console::{Exit, Failure, Report};
 use redlock_quorum::{Election, Leader, LeaderState};
 use serde_json::{Value, json};
 
-use crate::moments;
+use crate::time_format;
 
 const ABOUT: &str = "\
 Show who leads
@@ -116,7 +116,7 @@ fn sentence(name: &str, state: &LeaderState) -> String {
 
 /// Zero if the leader's clock is ahead of ours.
 fn age(leader: &Leader) -> Duration {
-    let now = moments::now();
+    let now = time_format::now();
     now.duration_since(leader.since()).unwrap_or_default()
 }
 
@@ -131,6 +131,6 @@ fn as_json(name: &str, state: &LeaderState) -> Value {
         "state": word,
         "value": leader.map(Leader::value),
         "term": leader.map(|leader| leader.term().get()),
-        "since_unix_ms": leader.map(|leader| moments::unix_ms(leader.since())),
+        "since_unix_ms": leader.map(|leader| time_format::unix_ms(leader.since())),
     })
 }

@@ -14,9 +14,9 @@ use redlock_quorum::{
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::gauges::{begin, escaped};
 use crate::holders::{self, Answer, Found, not_known, why_unknown};
-use crate::surveyed::SurveyedNode;
+use crate::node_report::SurveyedNode;
+use crate::prometheus::{begin, escaped};
 use crate::watch::{self, View, WatchArgs};
 
 /// More locks than this are not shown, because each is a question to every node.

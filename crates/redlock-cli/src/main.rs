@@ -2,12 +2,10 @@
 
 mod bench;
 mod break_lock;
-mod change;
 mod config;
+mod confirm;
 mod doctor;
 mod exit_codes;
-mod forget;
-mod gauges;
 mod help;
 mod holders;
 mod init;
@@ -16,16 +14,18 @@ mod leader;
 mod list;
 mod man;
 mod members;
-mod moments;
 mod node_lists;
+mod node_report;
 mod nodes;
+mod nodes_forget;
+mod nodes_wait;
 mod progress;
+mod prometheus;
 mod run;
 mod serve;
-mod surveyed;
+mod time_format;
 mod tune;
-mod usage;
-mod wait;
+mod usage_errors;
 mod watch;
 
 use std::env;
@@ -87,7 +87,7 @@ enum Command {
 fn main() -> ExitCode {
     let cli = match parse() {
         Ok(cli) => cli,
-        Err(error) => return usage::tell(&error),
+        Err(error) => return usage_errors::tell(&error),
     };
     let report = cli.report.start();
     let is_load = matches!(

@@ -10,8 +10,8 @@ use redlock_quorum::{ChangeProgress, ListInUse, NodeFailure, NodeStatus, Setting
 use serde_json::{Value, json};
 
 use crate::node_lists::{self, Moved, Others, named, state};
-use crate::run::other_lists::{self, OtherList};
-use crate::surveyed::{are_quorum, is_of_newcomers};
+use crate::node_report::{are_quorum, is_of_newcomers};
+use crate::run::conflicting_lists::{self, OtherList};
 
 const ABOUT: &str = "\
 Show which node lists clients use, how far a change has got, and what to do next
@@ -112,7 +112,7 @@ impl Stage {
         }
         if !settings.changes_nodes() {
             let votes = |node: &NodeStatus| node.failure().is_none_or(is_of_newcomers);
-            let others = other_lists::in_use(nodes, settings);
+            let others = conflicting_lists::in_use(nodes, settings);
             let is_in_dispute = fails(&NodeFailure::NodesInDispute) && !others.is_empty();
             return if !are_quorum(nodes, settings, votes) && !is_in_dispute {
                 Self::NoVotes

@@ -165,21 +165,4 @@ pub(crate) fn with_names<'a>(list: &str, name: impl Fn(&str) -> Option<&'a str>)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lists_are_told_by_the_names_of_nodes() {
-        let name = |id: &str| {
-            [("1", "a"), ("2", "b")]
-                .into_iter()
-                .find(|(known, _)| *known == id)
-                .map(|(_, name)| name)
-        };
-        assert_eq!(with_names("2 of 1 2", name), "2 of 2: a, b");
-        assert_eq!(
-            with_names("2 of 1 2 > 2 of 2 7 ~", name),
-            "2 of 2: a, b, then 2 of 3: b, one that is none of yours, id 7, one not met"
-        );
-    }
-}
+mod tests;

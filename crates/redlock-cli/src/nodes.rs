@@ -2,7 +2,7 @@
 
 use redlock_console::{Exit, Failure, Report};
 
-use crate::{forget, wait};
+use crate::{nodes_forget, nodes_wait};
 
 /// Restart nodes one by one, and manage what they remember
 #[derive(clap::Args)]
@@ -18,13 +18,13 @@ pub(crate) struct Args {
 
 #[derive(clap::Subcommand)]
 enum Action {
-    Forget(forget::Args),
-    Wait(wait::Args),
+    Forget(nodes_forget::Args),
+    Wait(nodes_wait::Args),
 }
 
 pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     match args.action {
-        Action::Forget(args) => forget::run(args, report).await,
-        Action::Wait(args) => wait::run(args, report).await,
+        Action::Forget(args) => nodes_forget::run(args, report).await,
+        Action::Wait(args) => nodes_wait::run(args, report).await,
     }
 }

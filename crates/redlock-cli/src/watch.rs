@@ -12,8 +12,8 @@ use rustix::termios::tcgetwinsize;
 use serde_json::Value;
 use tokio::time::sleep;
 
-use crate::moments;
-use crate::surveyed::{self, SurveyedNode};
+use crate::node_report::{self, SurveyedNode};
+use crate::time_format;
 
 /// Long enough to read a screen, and to survey distant nodes.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -54,7 +54,7 @@ impl WatchArgs {
     pub(crate) async fn nodes(self, redlock: &Redlock, settings: &Settings) -> Vec<SurveyedNode> {
         let mut nodes = Vec::new();
         if self.watch {
-            surveyed::add(&mut nodes, &redlock.survey().await, settings.node_timeout());
+            node_report::add(&mut nodes, &redlock.survey().await, settings.node_timeout());
         }
         nodes
     }
@@ -110,7 +110,7 @@ async fn show_again<V: View>(
 }
 
 fn heading() -> String {
-    let time = moments::to_the_second(moments::now());
+    let time = time_format::to_the_second(time_format::now());
     format!("{time}, every {}; Ctrl-C ends it\n", setting(PERIOD))
 }
 
@@ -176,23 +176,4 @@ fn shown_chars(line: &str) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_full_row_keeps_its_last_character() {
-        let drawn = "\u{1b}[Habc\nd\u{1b}[K\n\u{1b}[K\n\u{1b}[J";
-        assert_eq!(screen("abc\nd\n\n", 3, 9), drawn);
-    }
-
-    #[test]
-    fn a_screen_is_never_higher_than_the_terminal() {
-        let drawn = |text, rows| screen(text, 10, rows).replace("\u{1b}[K", "");
-        assert_eq!(drawn("a\nb\nc", 4), "\u{1b}[Ha\nb\nc\n\u{1b}[J");
-        let cut = "\u{1b}[Ha\n... 2 lines ...\nd\n\u{1b}[J";
-        assert_eq!(drawn("a\nb\nc\nd", 4), cut);
-        // A line of 11 characters takes two rows, colours take none.
-        assert_eq!(drawn("a\n12345678901\nc\nd", 4), cut);
-        assert_eq!(shown_chars("\u{1b}[1mNODE\u{1b}[0m  a"), 7);
-    }
-}
+mod tests;

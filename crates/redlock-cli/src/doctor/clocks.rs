@@ -6,7 +6,7 @@ use redlock_console::output::{setting, short};
 use redlock_quorum::Settings;
 
 use super::findings::{Finding, problem};
-use crate::surveyed::SurveyedNode;
+use crate::node_report::SurveyedNode;
 
 /// A difference that NTP slews away within minutes or some hours: by default, chrony corrects up to 8 % of the
 /// time, and ntpd 0.05 %.
@@ -178,86 +178,4 @@ impl Time {
 }
 
 #[cfg(test)]
-mod tests {
-    use redlock_quorum::Redlock;
-
-    use super::*;
-    use crate::surveyed::Measured;
-
-    #[test]
-    fn a_clock_that_a_step_would_set_right_at_a_lease_s_cost_is_a_problem() {
-        let urls = ["redis://a", "redis://b", "redis://c"];
-        let settings = Redlock::builder().nodes(urls).settings().unwrap();
-        let skew = Some(Duration::from_secs(61));
-        let table: [([i64; 3], Option<Duration>, &[&str]); 9] = [
-            ([0, 5, -90], None, &[]),
-            (
-                [0, 5, -1500],
-                None,
-                &[
-                    "c: its clock is 1.5 s behind this machine's and the other nodes'; a correction in one step would end leases early or \
-                   late by that, and the drift of 102 ms does not cover it. Slew its clock",
-                ],
-            ),
-            (
-                [0, 104, 0],
-                None,
-                &["b: its clock is 104 ms ahead of this machine's and the other nodes'"],
-            ),
-            // The bug: "slew it", which takes days.
-            (
-                [0, 5, -3_600_000],
-                None,
-                &["Step its clock, by chronyc makestep"],
-            ),
-            // All nodes agree, so this machine's clock is wrong. The difference costs nothing until tokens are
-            // refused.
-            ([30_000, 30_005, 29_990], None, &[]),
-            (
-                [-61_000; 3],
-                skew,
-                &[": this machine's clock is 1m 1s ahead of the nodes'"],
-            ),
-            // The bug: the only right node was told to step its clock.
-            (
-                [0, 3000, 3000],
-                None,
-                &[
-                    "b: its clock is 3.0 s ahead of this machine's and 1 of 2 other nodes'",
-                    "As many clocks show the one time as the other: chronyc tracking",
-                ],
-            ),
-            (
-                [3000, 3000, 0],
-                None,
-                &["a: its clock is 3.0 s ahead", "b: its clock is 3.0 s ahead"],
-            ),
-            // This machine is alone.
-            (
-                [3000, 3000, 3000 - 500],
-                None,
-                &["c: its clock is 500 ms behind the other nodes'"],
-            ),
-        ];
-        for (offsets, skew, expected) in table {
-            let measured = offsets.map(|millis| Measured {
-                clock_offset_micros: millis * 1000,
-                ..Measured::default()
-            });
-            let named = ["a", "b", "c"].into_iter().zip(measured);
-            let nodes = named.map(|(name, measured)| SurveyedNode {
-                name: name.to_owned(),
-                measured: Some(measured),
-                ..SurveyedNode::default()
-            });
-            let nodes: Vec<_> = nodes.collect();
-            let findings = findings(&nodes, &settings, skew);
-            assert_eq!(findings.len(), expected.len(), "{findings:#?}");
-            for (finding, expected) in findings.iter().zip(expected) {
-                let nodes = finding.nodes.concat();
-                let told = format!("{nodes}: {}. {}", finding.what, finding.advice);
-                assert!(told.contains(expected), "{told}");
-            }
-        }
-    }
-}
+mod tests;

@@ -6,10 +6,10 @@ use std::time::Duration;
 use redlock_console::output::short;
 use redlock_quorum::{Persistence, Settings, TlsCause};
 
-use super::{crowded, tuning};
+use super::{client_limit, settings_checks};
 use crate::node_lists::{Moved, with_names};
-use crate::run::other_lists::OtherList;
-use crate::surveyed::{Expiring, SurveyedNode};
+use crate::node_report::{Expiring, SurveyedNode};
+use crate::run::conflicting_lists::OtherList;
 
 /// One finding.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,8 +61,13 @@ pub(super) fn of(
     findings.extend(eviction(nodes));
     findings.extend(forgetful(nodes, settings.quarantine()));
     findings.extend(not_tried(nodes));
-    findings.extend(tuning::findings(nodes, settings, longest_max_ttl, skew));
-    findings.extend(crowded::findings(nodes));
+    findings.extend(settings_checks::findings(
+        nodes,
+        settings,
+        longest_max_ttl,
+        skew,
+    ));
+    findings.extend(client_limit::findings(nodes));
     findings.sort_by_key(|finding| finding.severity);
     findings
 }

@@ -1,11 +1,11 @@
 //! `redlock doctor`: examines the nodes, and says what to do.
 
+mod client_limit;
 mod clocks;
-mod crowded;
 mod findings;
 mod prometheus;
-mod result;
-pub(crate) mod tuning;
+mod report;
+pub(crate) mod settings_checks;
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use serde_json::Value;
 use findings::{Finding, Severity};
 
 use crate::node_lists::Moved;
-use crate::run::other_lists;
-use crate::surveyed::{self, SurveyedNode, are_quorum};
+use crate::node_report::{self, SurveyedNode, are_quorum};
+use crate::run::conflicting_lists;
 use crate::watch::{View, WatchArgs};
 
 const ABOUT: &str = "\
@@ -141,7 +141,7 @@ async fn examine(settings: &Settings, sample: Duration) -> Examined {
     tokio::time::sleep(sample).await;
     let surveys = redlock.survey().await;
     let mut nodes: Vec<_> = earlier.iter().map(SurveyedNode::since).collect();
-    surveyed::add(&mut nodes, &surveys, settings.node_timeout());
+    node_report::add(&mut nodes, &surveys, settings.node_timeout());
     for measured in nodes.iter_mut().filter_map(|node| node.measured.as_mut()) {
         let rate = measured.clock_rate.take();
         measured.clock_rate = rate.filter(|rate| rate.uncertainty_ppm <= UNCERTAINTY_MAX_PPM);
@@ -150,7 +150,7 @@ async fn examine(settings: &Settings, sample: Duration) -> Examined {
         Err(LockError::ClockSkew { skew, .. }) => Some(skew),
         Ok(()) | Err(_) => None,
     };
-    let others = other_lists::in_use(&redlock.nodes(), settings);
+    let others = conflicting_lists::in_use(&redlock.nodes(), settings);
     let moved = Moved::among(&redlock.nodes());
     let longest = redlock.longest_max_ttl();
     let findings = findings::of(&nodes, &others, moved, settings, longest, skew);
@@ -166,7 +166,7 @@ async fn examine(settings: &Settings, sample: Duration) -> Examined {
         obstacle: match skew {
             Some(_) => Some(Obstacle::Clock),
             None if others.iter().any(|other| other.keeps_ours_out) => Some(Obstacle::OtherLists),
-            None if !other_lists::differing(&redlock.nodes(), settings).is_empty() => {
+            None if !conflicting_lists::differing(&redlock.nodes(), settings).is_empty() => {
                 Some(Obstacle::OtherLists)
             }
             None => None,
@@ -183,11 +183,11 @@ async fn examine(settings: &Settings, sample: Duration) -> Examined {
 
 impl View for Examined {
     fn as_json(&self) -> Value {
-        result::as_json(&self.nodes, &self.findings, self.quorum, self.health)
+        report::as_json(&self.nodes, &self.findings, self.quorum, self.health)
     }
 
     fn as_text(&self, medium: Medium) -> String {
-        result::as_text(
+        report::as_text(
             &self.nodes,
             &self.findings,
             self.quorum,

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use super::Quorum;
 use super::findings::{Finding, Severity};
-use crate::gauges::{begin, escaped};
-use crate::surveyed::{State, SurveyedNode};
+use crate::node_report::{State, SurveyedNode};
+use crate::prometheus::{begin, escaped};
 
 /// A value that a node may have.
 type OfNode = fn(&SurveyedNode) -> Option<f64>;

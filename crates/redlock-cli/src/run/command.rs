@@ -20,11 +20,11 @@ use tokio::time::timeout;
 use super::descendants::{Descendants, KILLED_BY};
 use super::exec;
 use super::guardian::Charge;
-use super::reaper::{Reaped, Reaper};
-use super::system::{
+use super::guardian_protocol::{News, Order, Wire};
+use super::platform::{
     OUTSIDE, is_peer, process, remove_socket, socket_address, socket_name, this_program,
 };
-use super::wire::{News, Order, Wire};
+use super::reaper::{Reaped, Reaper};
 
 /// A variable of the command's environment, with a name that begins with [`PREFIX`].
 pub(super) type Variable = (&'static str, String);

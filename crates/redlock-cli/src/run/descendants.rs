@@ -8,7 +8,7 @@ use rustix::process::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::system::{Process, processes};
+use super::platform::{Process, processes};
 
 /// How often processes are checked while they are being ended.
 pub(super) const SWEEP: Duration = Duration::from_millis(20);

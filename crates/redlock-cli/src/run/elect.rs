@@ -13,7 +13,7 @@ use super::job::{Job, Stays};
 use super::locks::Kind;
 use super::nested::{HELD, Held};
 use super::options::{Client, CommonArgs, Events};
-use super::{help, other_lists, outage};
+use super::{conflicting_lists, help, outage};
 use crate::holders::OTHER_DATA;
 
 /// The options of `redlock elect`. Has no `Debug`, because URLs hold passwords.
@@ -58,7 +58,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
                     // Beside the campaign, because a node that drops packets would delay it.
                     never = tell_other_data(client, &name) => match never {},
                 };
-                other_lists::check(client).await?;
+                conflicting_lists::check(client).await?;
                 Ok::<_, Failure>(leadership)
             };
             let leadership = tokio::select! {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use redlock_console::{Exit, Failure};
 use rustix::process::{Pid, getppid};
 
-use super::system::{die_with_parent, is_peer, socket_address};
+use super::platform::{die_with_parent, is_peer, socket_address};
 
 /// A limit on reading, which should not block, because the line is written right after the connection is
 /// made.

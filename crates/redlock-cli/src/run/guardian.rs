@@ -19,9 +19,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::command::Ending;
 use super::descendants::{Descendants, KILLED_BY, SWEEP, now};
+use super::guardian_protocol::{News, Order, Wire};
+use super::platform::{OUTSIDE, adopt_orphans, children_of_shell, socket_address, this_program};
 use super::reaper::{Reaped, Reaper};
-use super::system::{OUTSIDE, adopt_orphans, children_of_shell, socket_address, this_program};
-use super::wire::{News, Order, Wire};
 
 /// How long descendants may take to end by themselves after the command: long enough to read the end of a
 /// pipe.

@@ -15,10 +15,10 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::command::{Command, Variable};
 use super::descendants::now;
+use super::guardian_protocol::News;
 use super::options::{Client, Events};
-use super::system::adopt_orphans;
+use super::platform::adopt_orphans;
 use super::terminal::Terminal;
-use super::wire::News;
 
 /// How often the guardian is told the end of the lease: this many times in a TTL. Renewals take place at a
 /// third of the TTL.

@@ -1,23 +1,23 @@
 //! `redlock run`: runs a command only as long as a lock is held.
 
 mod command;
+pub(crate) mod conflicting_lists;
 mod descendants;
 pub(crate) mod elect;
 pub(crate) mod exec;
 pub(crate) mod guardian;
+mod guardian_protocol;
 mod help;
 mod job;
 mod job_wait;
 mod locks;
 mod nested;
 mod options;
-pub(crate) mod other_lists;
 mod outage;
+mod platform;
 mod reaper;
 mod skipped;
-mod system;
 mod terminal;
-mod wire;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -120,14 +120,14 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
                 Ok(taken) => taken,
                 Err(error) => return Err(skipping.failure(redlock, kind, &keys, error).await),
             };
-            other_lists::check(client).await?;
+            conflicting_lists::check(client).await?;
             Ok(taken)
         };
         let Taken { guard, slot } = tokio::select! {
             taken = taken => taken?,
             // The dropped attempt removes its keys from the nodes.
             signal = events.next_ending() => return Ok(Exit::by_signal(signal)),
-            failure = other_lists::in_dispute(client) => return Err(failure),
+            failure = conflicting_lists::in_dispute(client) => return Err(failure),
             never = outage::tell(client) => match never {},
         };
         let mut variables = vec![(HELD, held.with(&keys))];

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::locks::Kind;
 use super::options::Client;
-use super::system::process;
+use super::platform::process;
 
 /// The environment variable with the locks of all `redlock run`s above this process.
 pub(super) const HELD: &str = "REDLOCK_HELD";
@@ -111,7 +111,7 @@ fn is_above(lock: &Lock) -> bool {
             return false;
         };
         if process.parent == lock.pid {
-            return super::system::process(lock.pid)
+            return super::platform::process(lock.pid)
                 .is_some_and(|parent| parent.started == lock.started);
         }
         pid = process.parent;

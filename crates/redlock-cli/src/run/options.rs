@@ -9,7 +9,7 @@ use redlock_quorum::{Redlock, Settings, SettingsError};
 use rustix::process::Signal;
 
 use super::command::Ending;
-use super::other_lists::{OtherLists, check_whole};
+use super::conflicting_lists::{OtherLists, check_whole};
 use super::reaper::Reaper;
 
 /// Anything shorter is rejected as too short.

@@ -106,38 +106,4 @@ fn with_ends_of(before: &str, edited: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn everything_else_in_the_file_stays() {
-        let before = "# Ours.\nttl = \"1m\"  # why\n\n# max_ttl = \"20s\"\n\n[retry]\nfirst = '5ms' # kept\n\n[[nodes]]\n\
-                      url = \"redis://a\"\n";
-        let values = [
-            ("ttl", Value::Time(Duration::from_secs(10))),
-            ("clock_drift_factor", Value::Share(0.01)),
-            ("quorum", Value::Count(2)),
-        ];
-        let after = edited(before, values.into_iter()).unwrap();
-        let expected = "# Ours.\nttl = \"10s\"  # why\nclock_drift_factor = 0.01\nquorum = 2\n\n# max_ttl = \"20s\"\n\n\
-                        [retry]\nfirst = '5ms' # kept\n\n[[nodes]]\nurl = \"redis://a\"\n";
-        assert_eq!(after, expected);
-        assert!(edited("ttl = ", [].into_iter()).is_err());
-        let of_windows = |text: &str| format!("{MARK}{}", text.replace('\n', "\r\n"));
-        assert_eq!(
-            edited(&of_windows(before), values.into_iter()).unwrap(),
-            of_windows(expected)
-        );
-        // The bug: one line of Windows made all others such.
-        let mixed = |text: &str| {
-            text.replace("# Ours.\n", "# Ours.\r\n")
-                .replace("# kept\n", "# kept\r\n")
-        };
-        assert_eq!(
-            edited(&mixed(before), values.into_iter()).unwrap(),
-            mixed(expected)
-        );
-    }
-}
+mod tests;

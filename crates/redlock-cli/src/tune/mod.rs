@@ -19,8 +19,8 @@ use redlock_quorum::{Redlock, SettingOrigin};
 use plot::Plot;
 use proposals::Proposal;
 
+use crate::node_report::{self, SurveyedNode};
 use crate::progress;
-use crate::surveyed::{self, SurveyedNode};
 
 const DURATION_MIN: Duration = Duration::from_secs(1);
 /// The rates of clocks change with the temperature, so that a longer measurement would tell no more.
@@ -153,7 +153,7 @@ async fn measure(
     let nodes = RefCell::new(Vec::new());
     let survey = async || {
         let surveys = redlock.survey().await;
-        surveyed::add(&mut nodes.borrow_mut(), &surveys, node_timeout);
+        node_report::add(&mut nodes.borrow_mut(), &surveys, node_timeout);
     };
     let measuring = async {
         loop {

@@ -7,7 +7,7 @@ use redlock_console::output::setting;
 use redlock_console::picture::{Anchor, Picture};
 
 use super::proposals::{Proposal, Value};
-use crate::surveyed::SurveyedNode;
+use crate::node_report::SurveyedNode;
 
 /// Where the axis begins. Faster votes are drawn there.
 const LEAST: Duration = Duration::from_micros(50);

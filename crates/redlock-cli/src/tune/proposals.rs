@@ -8,7 +8,7 @@ use redlock_console::settings::value_of;
 use redlock_quorum::{Persistence, SettingOrigin, Settings};
 
 use super::rules::{self, Restarts, Verdict};
-use crate::surveyed::SurveyedNode;
+use crate::node_report::SurveyedNode;
 
 /// "At times" is one vote in a hundred.
 pub(super) const AT_TIMES: usize = 99;

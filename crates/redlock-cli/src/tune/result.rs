@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::plot::Plot;
 use super::proposals::{AT_TIMES, Proposal};
 use super::rules::{QuorumSize, Verdict, quorums};
-use crate::surveyed::{SurveyedNode, rate};
+use crate::node_report::{SurveyedNode, rate};
 
 pub(super) fn as_text(
     settings: &Settings,

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::inherited::with_job_control;
+use crate::inheritance::with_job_control;
 use crate::processes::{children, kill};
 use crate::support::{Ended, Scene, eventually, shell};
 

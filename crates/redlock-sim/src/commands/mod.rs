@@ -3,7 +3,7 @@
 mod hashes;
 mod keys;
 mod server;
-mod sets;
+mod sorted_sets;
 mod strings;
 
 use crate::errors::{OUT_OF_MEMORY, READ_ONLY, error, no_permission, not_simulated};
@@ -76,17 +76,22 @@ static COMMANDS: [Command; 30] = [
     command("publish", 3, Reads, server::publish),
     command("scan", 2, Reads, keys::scan),
     command("time", 1, Reads, server::time),
-    command("zrangebyscore", 4, Reads, sets::zrangebyscore),
-    command("zrevrange", 4, Reads, sets::zrevrange),
-    command("zscore", 3, Reads, sets::zscore),
+    command("zrangebyscore", 4, Reads, sorted_sets::zrangebyscore),
+    command("zrevrange", 4, Reads, sorted_sets::zrevrange),
+    command("zscore", 3, Reads, sorted_sets::zscore),
     command("del", 2, Removes, keys::del),
     command("hdel", 3, Removes, hashes::hdel),
     command("pexpire", 3, Removes, keys::pexpire),
-    command("zrem", 3, Removes, sets::zrem),
-    command("zremrangebyscore", 4, Removes, sets::zremrangebyscore),
+    command("zrem", 3, Removes, sorted_sets::zrem),
+    command(
+        "zremrangebyscore",
+        4,
+        Removes,
+        sorted_sets::zremrangebyscore,
+    ),
     command("hset", 4, Adds, hashes::hset),
     command("set", 3, Adds, strings::set),
-    command("zadd", 4, Adds, sets::zadd),
+    command("zadd", 4, Adds, sorted_sets::zadd),
 ];
 
 fn find(name: &str) -> Option<&'static Command> {

@@ -6,12 +6,12 @@
 
 #[cfg(feature = "lua")]
 mod interpreter;
-mod locks;
+mod lock_scripts;
 mod native;
 
 use crate::errors::{error, not_simulated};
 use crate::state::{Call, State, digest};
-pub use locks::lock_script;
+pub use lock_scripts::lock_script;
 pub use native::{Native, Redis};
 use redlock_resp::{Reply, number};
 

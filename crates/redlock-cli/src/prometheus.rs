@@ -16,11 +16,4 @@ pub(crate) fn escaped(label: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_label_may_have_any_name() {
-        assert_eq!(escaped("a\"b\\c\nd:1"), r#"a\"b\\c\nd:1"#);
-    }
-}
+mod tests;

@@ -44,20 +44,4 @@ fn local(moment: SystemTime, zone: &TimeZone) -> Zoned {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use jiff::tz::offset;
-
-    use super::*;
-
-    #[test]
-    fn only_another_day_is_named() {
-        // 23:30 in UTC, half past midnight an hour east of it.
-        let moment = SystemTime::UNIX_EPOCH + Duration::from_secs(1_798_155_000);
-        let later = moment + Duration::from_secs(3600);
-        let east = TimeZone::fixed(offset(1));
-        assert_eq!(named(moment, later, &TimeZone::UTC), "2026-12-24 23:30");
-        assert_eq!(named(moment, later, &east), "00:30");
-    }
-}
+mod tests;

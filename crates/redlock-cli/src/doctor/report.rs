@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::findings::{Finding, Severity};
 use super::{Health, Obstacle, Quorum};
-use crate::surveyed::{Measured, State, SurveyedNode, rate};
+use crate::node_report::{Measured, State, SurveyedNode, rate};
 
 /// Digits of a run id that are enough to tell two apart.
 const RUN_ID_CHARS: usize = 8;
@@ -254,56 +254,4 @@ fn finding_as_json(finding: &Finding) -> Value {
 }
 
 #[cfg(test)]
-mod tests {
-    use redlock_quorum::ClockRate;
-
-    use super::*;
-
-    /// The bug: "no quorum: 3 of 5 nodes vote, 3 have to agree".
-    #[test]
-    fn during_a_change_of_lists_no_number_of_votes_is_called_enough() {
-        let quorum = Quorum {
-            nodes: 5,
-            needed: 3,
-            has_two_lists: true,
-            voting: 3,
-            is_met: false,
-            spare: 0,
-            obstacle: None,
-        };
-        assert_eq!(
-            verdict(&[], quorum),
-            "3 of 5 nodes vote, a quorum of each of the two lists has to agree; this host can take no lock"
-        );
-    }
-
-    #[test]
-    fn a_rate_that_is_not_known_is_told_as_not_measured() {
-        let node = |measured| SurveyedNode {
-            measured,
-            ..SurveyedNode::default()
-        };
-        let column = HEADER.iter().position(|name| *name == "RATE").unwrap();
-        let cell = |node: &SurveyedNode| row(node)[column].0.clone();
-        let measured = node(Some(Measured::default()));
-        assert_eq!(cell(&measured), "not measured");
-        assert_eq!(cell(&node(None)), "-");
-        let json = node_as_json(&measured);
-        assert_eq!(json["measured"]["clock_rate_ppm"], Value::Null);
-    }
-
-    #[test]
-    fn a_rate_has_a_sign_and_its_uncertainty_is_rounded_up() {
-        let table = [
-            (9000.4, 100.2, "+9000 ± 101 ppm"),
-            (-0.4, 0.1, "+0 ± 1 ppm"),
-            (-12.0, 3.0, "-12 ± 3 ppm"),
-        ];
-        for (ppm, uncertainty_ppm, expected) in table {
-            let mut known = ClockRate::default();
-            known.ppm = ppm;
-            known.uncertainty_ppm = uncertainty_ppm;
-            assert_eq!(rate(known), expected);
-        }
-    }
-}
+mod tests;

@@ -9,10 +9,11 @@ use std::time::Duration;
 use redlock_quorum::{Guard, Loss, RunError};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::holding::keeper_of;
+use crate::keep_alive::keeper_of;
 use crate::support::{client, give_back, on_one_thread, own_process, runtime, servers, value};
 
-const TEST: &str = "stopped::a_process_that_was_stopped_learns_at_its_first_step_that_it_has_lost";
+const TEST: &str =
+    "process_pause::a_process_that_was_stopped_learns_at_its_first_step_that_it_has_lost";
 /// The environment variable with the nodes, when the test starts itself as the client.
 const NODES: &str = "REDLOCK_TEST_STOPPED_NODES";
 /// The environment variable with a file that exists once the other client has acquired its locks.

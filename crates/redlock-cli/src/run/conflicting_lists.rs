@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::options::Client;
 use crate::node_lists::{Others, named};
-use crate::surveyed::are_quorum;
+use crate::node_report::are_quorum;
 
 /// How often to check whether all nodes have been asked.
 const LOOK: Duration = Duration::from_millis(2);
@@ -229,23 +229,4 @@ fn is_excluded(quorum: usize, voting: &HashSet<&str>, theirs: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_wiped_node_is_no_other_list_while_it_does_not_vote() {
-        let voting = |ids: &'static str| ids.split(' ').collect::<HashSet<_>>();
-        // A was wiped, and is in quarantine.
-        assert!(is_excluded(2, &voting("b c"), "2 of a b c"));
-        assert!(
-            is_excluded(3, &voting("c d e"), "3 of a b c d e"),
-            "and so was B"
-        );
-        // The wiped node votes again, under a new id.
-        assert!(!is_excluded(2, &voting("x b c"), "2 of a b c"));
-        // The others have more nodes, or a lower quorum.
-        assert!(!is_excluded(2, &voting("b c"), "2 of a b c d"));
-        assert!(!is_excluded(2, &voting("b c"), "1 of a b c"));
-        assert!(!is_excluded(2, &voting("b c"), "something else"));
-    }
-}
+mod tests;

@@ -3,7 +3,7 @@
 use redlock_quorum::NodeFacts;
 
 use super::findings::{Finding, note, problem};
-use crate::surveyed::SurveyedNode;
+use crate::node_report::SurveyedNode;
 
 /// How many clients a node serves: they take its core for a second when all connect at once. docs/nodes.md has the costs.
 const SERVED: u64 = 3000;
@@ -41,23 +41,4 @@ fn is_near(clients: u64, limit: u64) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::findings::Severity;
-    use super::*;
-
-    #[test]
-    fn a_warning_comes_before_each_limit() {
-        let table = [
-            (79, Some(100), None),
-            (80, Some(100), Some(Severity::Problem)),
-            (2399, None, None),
-            (2400, None, Some(Severity::Note)),
-            (2400, Some(10_000), Some(Severity::Note)),
-            (8000, Some(10_000), Some(Severity::Problem)),
-        ];
-        for (clients, allowed, expected) in table {
-            let severity = finding("a", clients, allowed).map(|finding| finding.severity);
-            assert_eq!(severity, expected, "{clients} of {allowed:?}");
-        }
-    }
-}
+mod tests;

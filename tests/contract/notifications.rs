@@ -7,7 +7,7 @@ use futures::future::join_all;
 use redlock_quorum::testing::{Data, LocalCluster};
 use redlock_quorum::{Fencing, RedlockBuilder, Retry};
 
-use crate::storms::Lines;
+use crate::rate_limits::Lines;
 use crate::support::{
     LONG, NODE_TIMEOUT, SLACK, as_user, builder, client, eventually, give_back, key_set, no_keys,
     node_down, node_up, now, servers, set_user,

@@ -7,7 +7,7 @@ use redlock_quorum::testing::Data;
 use redlock_quorum::{Guard, Loss, Released};
 use tracing::{Event, Metadata, Subscriber, span};
 
-use crate::holding::{KEY, TTL, hold, keeper};
+use crate::keep_alive::{KEY, TTL, hold, keeper};
 use crate::support::{
     SLACK, eventually, give_back, info, lost, no_keys, node_down, on_one_thread, own_process, run,
     servers, value,
@@ -173,7 +173,7 @@ mod recorder {
 fn a_lock_outlasts_work_that_blocks_the_logger() {
     const IS_CHILD: &str = "REDLOCK_TEST_BLOCKED_LOGGER";
     if std::env::var_os(IS_CHILD).is_none() {
-        let mut child = own_process("threads::a_lock_outlasts_work_that_blocks_the_logger");
+        let mut child = own_process("blocked_runtime::a_lock_outlasts_work_that_blocks_the_logger");
         let output = child.env(IS_CHILD, "1").output().unwrap();
         let stdout = String::from_utf8_lossy(&output.stdout);
         assert!(stdout.contains("1 passed"), "{output:?}");

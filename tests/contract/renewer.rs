@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use redlock_quorum::{Loss, NodeFailure, NodeVote};
 
-use crate::holding::{KEY, TTL, hold, keeper, stays_held};
+use crate::keep_alive::{KEY, TTL, hold, keeper, stays_held};
 use crate::support::{
     LONG, SLACK, all_up, builder, eventually, everywhere, give_back, lost, now, on_one_thread,
     plant, run, runtime, servers, tasks,

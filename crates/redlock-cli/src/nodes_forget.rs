@@ -10,9 +10,9 @@ use redlock_quorum::{NodeResult, NodeStatus, OtherClients, Settings};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use crate::change::{self, Change, ChangeArgs, Client, NodeOutcome, Outcome};
+use crate::confirm::{self, Change, ChangeArgs, Client, NodeOutcome, Outcome};
 use crate::node_lists::{self, Others, named};
-use crate::run::other_lists::{self, OtherList};
+use crate::run::conflicting_lists::{self, OtherList};
 
 const ABOUT: &str = "\
 Have the nodes forget what clients have announced
@@ -54,7 +54,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
-    change::run(args.change, Forget, report).await
+    confirm::run(args.change, Forget, report).await
 }
 
 struct Forget;
@@ -105,7 +105,7 @@ impl Change for Forget {
             matches!(now.other_clients(), OtherClients::Different(_))
                 && now.other_clients() != shown.other_clients()
         };
-        change::are_same_servers(&shown.nodes, &now.nodes)
+        confirm::are_same_servers(&shown.nodes, &now.nodes)
             && !shown.nodes.iter().zip(&now.nodes).any(is_new)
             && now.longest_max_ttl <= shown.longest_max_ttl
     }
@@ -136,7 +136,7 @@ fn others_there(nodes: &[NodeStatus], settings: &Settings) -> Option<OtherList> 
         let mut lists = nodes.iter().flat_map(NodeStatus::lists);
         lists.any(|list| list.list == other.list && list.announced <= ANNOUNCED_EVERY)
     };
-    other_lists::in_use(nodes, settings)
+    conflicting_lists::in_use(nodes, settings)
         .into_iter()
         .find(is_there)
 }

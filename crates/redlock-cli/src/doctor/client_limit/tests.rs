@@ -1,0 +1,18 @@
+use super::super::findings::Severity;
+use super::*;
+
+#[test]
+fn a_warning_comes_before_each_limit() {
+    let table = [
+        (79, Some(100), None),
+        (80, Some(100), Some(Severity::Problem)),
+        (2399, None, None),
+        (2400, None, Some(Severity::Note)),
+        (2400, Some(10_000), Some(Severity::Note)),
+        (8000, Some(10_000), Some(Severity::Problem)),
+    ];
+    for (clients, allowed, expected) in table {
+        let severity = finding("a", clients, allowed).map(|finding| finding.severity);
+        assert_eq!(severity, expected, "{clients} of {allowed:?}");
+    }
+}

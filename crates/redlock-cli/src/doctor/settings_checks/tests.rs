@@ -1,0 +1,92 @@
+use redlock_quorum::{ClockRate, Redlock};
+
+use super::*;
+use crate::node_report::Measured;
+
+/// Checks what is said, with the default settings, of three nodes that vote: a part of each finding.
+#[track_caller]
+fn assert_told(measured: [Measured; 3], expected: &[&str]) {
+    let node = |(name, measured): (&str, Measured)| SurveyedNode {
+        name: name.to_owned(),
+        pace: Pace::of(&measured.votes, Duration::from_millis(250)),
+        measured: Some(measured),
+        ..SurveyedNode::default()
+    };
+    let named = ["a", "b", "c"].into_iter().zip(measured);
+    let nodes: Vec<_> = named.map(node).collect();
+    let urls = ["redis://a", "redis://b", "redis://c"];
+    let settings = Redlock::builder().nodes(urls).settings().unwrap();
+    let findings = findings(&nodes, &settings, settings.max_ttl(), None);
+    assert_eq!(findings.len(), expected.len(), "{findings:#?}");
+    for (finding, expected) in findings.iter().zip(expected) {
+        let Finding {
+            severity,
+            nodes,
+            what,
+            advice,
+        } = finding;
+        let told = format!("{severity:?} {}: {what}. {advice}", nodes.concat());
+        assert!(told.contains(expected), "{told}");
+    }
+}
+
+#[test]
+fn round_trips_are_held_against_node_timeout_and_ttl() {
+    let table: [(u64, &[&str]); 3] = [
+        (62, &[]),
+        (
+            63,
+            &[
+                "Note b: a round trip takes 63.0 ms at times, and node_timeout is 250ms: votes that take longer are lost. \
+                   Set node_timeout to 380ms or more.",
+            ],
+        ),
+        (
+            260,
+            &[
+                "Problem b: a round trip takes 260 ms at times, and node_timeout is 250ms: votes that take longer are \
+                   lost. Set node_timeout to 1s 600ms or more.",
+                "Note b: a round trip takes 260 ms at times, and ttl is 10s: much of each lease is spent on acquiring and \
+                   renewing it. Set ttl to 20s.",
+            ],
+        ),
+    ];
+    for (p99, expected) in table {
+        let measured = [1, p99, p99].map(|millis| Measured {
+            p99: Duration::from_millis(millis),
+            ..Measured::default()
+        });
+        assert_told(measured, expected);
+    }
+    let mut measured = <[Measured; 3]>::default();
+    measured[0].votes = vec![Duration::from_millis(400)];
+    assert_told(measured, &["or set node_timeout to 2s 500ms or more."]);
+    // The worst is told first.
+    assert!(Severity::Problem < Severity::Note);
+}
+
+#[test]
+fn an_even_or_lonely_number_of_nodes_is_noted() {
+    let judge = |nodes| {
+        let nodes = vec![SurveyedNode::default(); nodes];
+        number_of_nodes(&nodes).map(|finding| finding.advice)
+    };
+    assert!(judge(1).is_some_and(|advice| advice.contains("Use 3")));
+    assert_eq!(judge(4).as_deref(), Some("Use 3 nodes, or 5."));
+    assert_eq!(judge(5), None);
+}
+
+#[test]
+fn a_clock_that_runs_faster_than_the_drift_allows_is_a_problem() {
+    let told = "its clock runs -2.0 % against this machine's, and clock_drift_factor allows 1 %";
+    // The first rate is not certain, and may be within the bound.
+    let table: [(f64, &[&str]); 2] = [(10_400.0, &[]), (-19_994.0, &[told])];
+    for (ppm, expected) in table {
+        let mut rate = ClockRate::default();
+        rate.ppm = ppm;
+        rate.uncertainty_ppm = 500.0;
+        let mut measured = <[Measured; 3]>::default();
+        measured[0].clock_rate = Some(rate);
+        assert_told(measured, expected);
+    }
+}

@@ -1,0 +1,18 @@
+use super::*;
+
+#[test]
+fn the_table_names_only_subcommands_that_exist() {
+    let mut tool = crate::command_line();
+    // Fails if the command line does not hold together.
+    tool.build();
+    for name in TABLE
+        .iter()
+        .flat_map(|row| row.each)
+        .flat_map(|(subcommands, _)| *subcommands)
+    {
+        let found = name
+            .split(' ')
+            .try_fold(&tool, |command, name| command.find_subcommand(name));
+        assert!(found.is_some_and(|found| !found.is_hide_set()), "{name}");
+    }
+}

@@ -1,0 +1,33 @@
+use super::*;
+
+/// The bug: one slow write in four, and "nobody can take a lock".
+#[test]
+fn a_node_is_too_late_when_none_of_its_votes_comes_in_time() {
+    let table: [(&[u64], Pace); 6] = [
+        (&[], Pace::InTime),
+        (&[9, 250, 9], Pace::InTime),
+        (&[9, 9, 300, 9, 9], Pace::InTime),
+        (&[9, 300, 9, 9, 300, 9], Pace::LateAtTimes),
+        (&[300, 400, 300], Pace::TooLate),
+        (&[1000], Pace::TooLate),
+    ];
+    for (millis, expected) in table {
+        let votes: Vec<_> = millis.iter().copied().map(Duration::from_millis).collect();
+        let pace = Pace::of(&votes, Duration::from_millis(250));
+        assert_eq!(pace, expected, "{millis:?}");
+    }
+}
+
+#[test]
+fn a_name_is_told_with_the_address_to_which_it_leads() {
+    let leads = |name: &str| {
+        let node = SurveyedNode {
+            name: name.to_owned(),
+            addresses: vec![[10, 0, 0, 3].into()],
+            ..SurveyedNode::default()
+        };
+        node.destination()
+    };
+    assert_eq!(leads("lock-3:6379").as_deref(), Some("10.0.0.3"));
+    assert_eq!(leads("10.0.0.3:6379"), None);
+}

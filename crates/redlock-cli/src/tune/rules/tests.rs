@@ -1,0 +1,180 @@
+use redlock_quorum::Redlock;
+
+use super::Verdict::{Keep, Unsafe, Wasteful};
+use super::*;
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+#[test]
+fn time_limits_follow_the_slowest_node() {
+    let table = [
+        (250, 1, Keep),
+        (1000, 1, Keep),
+        (1001, 1, Wasteful(250)),
+        (250, 62, Keep),
+        (250, 63, Unsafe(380)),
+        (380, 63, Keep),
+        (380, 80, Keep),
+        (250, 2000, Unsafe(5000)),
+    ];
+    for (in_use, vote, expected) in table {
+        assert_eq!(
+            node_timeout(ms(in_use), ms(vote)),
+            expected.map(ms),
+            "{in_use} {vote}"
+        );
+    }
+    let table = [
+        (1000, 1, Keep),
+        (10_001, 1, Wasteful(1000)),
+        (1000, 100, Keep),
+        (1000, 101, Unsafe(2100)),
+        (2100, 101, Keep),
+    ];
+    for (in_use, vote, expected) in table {
+        assert_eq!(
+            connect_timeout(ms(in_use), ms(vote)),
+            expected.map(ms),
+            "{in_use} {vote}"
+        );
+    }
+}
+
+#[test]
+fn a_lease_outlasts_connections_that_are_replaced_and_many_round_trips() {
+    let table = [
+        (10_000, 250, 1, Keep),
+        (3375, 250, 1, Keep),
+        (3374, 250, 1, Unsafe(10_000)),
+        (40_001, 250, 1, Wasteful(10_000)),
+        (10_000, 250, 101, Unsafe(16_000)),
+        (10_000, 1200, 1, Unsafe(16_000)),
+    ];
+    for (in_use, node_timeout, vote, expected) in table {
+        let shortest = shortest_ttl(ms(node_timeout), ms(vote));
+        assert_eq!(
+            ttl(ms(in_use), shortest),
+            expected.map(ms),
+            "{in_use} {node_timeout} {vote}"
+        );
+    }
+}
+
+#[test]
+fn max_ttl_is_short_where_restarts_cost_votes() {
+    let table = [
+        (20, 10, Restarts::AreFree, Keep),
+        (20, 10, Restarts::CostVotes, Wasteful(10)),
+        (10, 10, Restarts::CostVotes, Keep),
+        (10, 15, Restarts::AreFree, Unsafe(15)),
+    ];
+    for (in_use, ttl, restarts, expected) in table {
+        assert_eq!(
+            max_ttl(ms(in_use), ms(ttl), restarts),
+            expected.map(ms),
+            "{in_use} {ttl} {restarts:?}"
+        );
+    }
+}
+
+#[test]
+fn the_drift_covers_slewed_clocks_and_what_was_measured() {
+    let table = [
+        (0.01, 0.0, Keep),
+        (0.09, 0.0, Keep),
+        (0.001, 0.0003, Keep),
+        (0.0009, 0.0, Unsafe(0.01)),
+        (0.01, 0.0055, Unsafe(0.017)),
+        (0.01, 0.07, Unsafe(0.09)),
+        (0.09, 0.07, Keep),
+    ];
+    for (in_use, apart, expected) in table {
+        assert_eq!(
+            clock_drift_factor(in_use, apart),
+            expected,
+            "{in_use} {apart}"
+        );
+    }
+    for (in_use, expected) in [(1, Unsafe(2)), (2, Keep), (500, Keep), (501, Wasteful(2))] {
+        assert_eq!(
+            clock_drift_floor(ms(in_use), ms(10_000)),
+            expected.map(ms),
+            "{in_use}"
+        );
+    }
+}
+
+#[test]
+fn a_quorum_survives_a_failure_where_it_can() {
+    let table = [
+        (1, 1, Keep),
+        (2, 2, Keep),
+        (2, 3, Keep),
+        (3, 3, Wasteful(2)),
+        (4, 5, Keep),
+        (5, 5, Wasteful(3)),
+    ];
+    for (in_use, nodes, expected) in table {
+        assert_eq!(quorum(in_use, nodes), expected, "{in_use} of {nodes}");
+    }
+    let told: Vec<_> = quorums(5, [80, 1, 20, 1, 30].map(ms).to_vec())
+        .into_iter()
+        .map(|size| {
+            (
+                size.needed,
+                size.may_be_lost,
+                size.lock,
+                size.lock_without_those,
+                size.may_forget,
+            )
+        })
+        .collect();
+    let slowest = Some(ms(80));
+    let expected = [
+        (3, 2, Some(ms(20)), slowest, 0),
+        (4, 1, Some(ms(30)), slowest, 2),
+        (5, 0, slowest, slowest, 4),
+    ];
+    assert_eq!(told, expected);
+    let [one] = quorums(1, Vec::new())[..] else {
+        panic!()
+    };
+    assert_eq!((one.lock, one.may_forget), (None, 0));
+}
+
+/// What is proposed can be used, and is not proposed otherwise the next time.
+#[test]
+fn proposals_fit_together_and_are_kept() {
+    for (vote, restarts) in [1, 90, 700, 5000]
+        .into_iter()
+        .zip([Restarts::AreFree, Restarts::CostVotes].repeat(2))
+    {
+        let (vote, slower) = (ms(vote), ms(vote) * 5 / 4);
+        for in_use in [1, 100, 10_000, 3_600_000].map(ms) {
+            let node_timeout = super::node_timeout(in_use, vote).or(in_use);
+            let connect_timeout = super::connect_timeout(in_use, vote).or(in_use);
+            let ttl = super::ttl(in_use, shortest_ttl(node_timeout, vote)).or(in_use);
+            let max_ttl = super::max_ttl(in_use, ttl, restarts).or(in_use);
+            let settings = Redlock::builder()
+                .nodes(["redis://a"])
+                .node_timeout(node_timeout)
+                .connect_timeout(connect_timeout)
+                .ttl(ttl)
+                .max_ttl(max_ttl)
+                .settings();
+            assert!(settings.is_ok(), "{settings:?}");
+            let next = [
+                super::node_timeout(node_timeout, vote),
+                super::connect_timeout(connect_timeout, vote),
+                super::ttl(ttl, shortest_ttl(node_timeout, vote)),
+            ];
+            assert_eq!(next, [Keep; 3], "{in_use:?} {vote:?}");
+            if node_timeout != in_use {
+                let next = super::node_timeout(node_timeout, slower);
+                assert_eq!(next, Keep, "{in_use:?} {vote:?}");
+            }
+        }
+    }
+}
