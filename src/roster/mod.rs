@@ -57,7 +57,6 @@ struct Member {
     others: OtherClients,
     /// Whether the node's answers count, for each [`Purpose`], by what is known of all nodes.
     standings: [Standing; 2],
-    was_down: bool,
 }
 
 fn those(members: &[Member], is_one: impl Fn(&Member) -> bool) -> NodeSet {
@@ -362,30 +361,6 @@ impl Roster {
         })
     }
 
-    /// Lets the last observation of `node` count for our present list, if it would have written nothing with that list either.
-    /// So a client that joins others needs one observation of each node. Returns when the next one is due.
-    pub(crate) fn announce_by_last(&self, node: NodeId, now: Moment) -> Option<Moment> {
-        let known = self.members.with(|members| members[node.0].up().cloned())?;
-        let due = known.reading.sent + observe_every(self.guard.max_ttl);
-        let look = Observation {
-            now: known.reading.clock,
-            ..self.announcement(node, Some(&known.record), known.reading)
-        };
-        if due <= now || known.is_kept_out || !known.record.has_all_of(&look) {
-            return None;
-        }
-        let told = look.list.clone();
-        self.handle_observed(node, NodeView { told, ..known }, &look);
-        Some(due)
-    }
-
-    /// Returns when each node was met, or an attempt to connect to it has failed. Cancel safe.
-    pub(crate) async fn all_tried(&self) {
-        let is_tried = |member: &Member| member.known.is_some() || member.was_down;
-        let all_tried = self.members.wait_for(|all| all.iter().all(is_tried));
-        all_tried.await;
-    }
-
     /// Handles an observation of a node, with the record as it was written. An observation that is
     /// older than the known one is dropped: its reply was late on another connection.
     pub(crate) fn handle_observed(
@@ -444,8 +419,7 @@ impl Roster {
             if is_news {
                 self.judge(members);
             }
-            let was_down = std::mem::replace(&mut members[node.0].was_down, true);
-            is_news || !was_down
+            is_news
         });
     }
 

@@ -206,13 +206,6 @@ impl Record {
         record
     }
 
-    /// Whether the record has all that a client tells with this observation. What the node says of itself is not compared.
-    pub(crate) fn has_all_of(&self, look: &Observation<'_>) -> bool {
-        let mut record = self.clone();
-        record.handle_client(look, Some(self));
-        record == *self && look.lacks.is_empty() && !look.is_copy && !look.is_kept_out
-    }
-
     /// Returns the record without the announcements of clients: their node lists, their `max_ttl`s, and the
     /// other nodes. What they measured of clocks stays, because it stays true. Clients that still run
     /// announce theirs again with their next observation.
