@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use futures::future::join;
 use tokio::time::{sleep, timeout};
 
 use super::Queues;
@@ -105,12 +104,6 @@ impl<'a> Waiter<'a> {
                 }
                 () = nodes.node(node).left(epoch) => Some(QueueAnswer::Lost),
             },
-            // Thousands of attempts that ask no node delay the connections that they wait for.
-            Watch::Connections(limit) => {
-                let worth_trying = Box::pin(timeout(began.until(limit), nodes.worth_trying()));
-                let ((), worth_trying) = join(timer, worth_trying).await;
-                worth_trying.err().map(|_| QueueAnswer::NoNode)
-            }
         }
     }
 

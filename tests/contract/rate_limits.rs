@@ -199,7 +199,7 @@ async fn of_many_clients_few_do_what_one_can_do_for_all() {
 }
 
 /// A server that is busy with others, or hangs for a while. The bug: each client connected anew every second, and the server
-/// had to answer all of these connections. Who waited for a lock meanwhile made five attempts a second.
+/// had to answer all of these connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_answers_late_is_connected_to_once() {
     let cluster = servers(1);
@@ -215,13 +215,10 @@ async fn a_server_that_answers_late_is_connected_to_once() {
     let resumed = async {
         // Connecting has taken one connect timeout. The handshake timeout is two.
         tokio::time::sleep(NODE_TIMEOUT / 2).await;
-        let attempts = redlock.stats().attempts.no_quorum;
         cluster.resume(0).unwrap();
-        attempts
     };
-    let (guard, attempts) = tokio::join!(redlock.lock("job"), resumed);
+    let (guard, ()) = tokio::join!(redlock.lock("job"), resumed);
     drop(guard.unwrap());
-    assert_eq!(attempts, 1);
     // One more client looks where the address leads, over eight connections.
     assert_eq!(calls(&cluster, 0, "hello") - before, 1 + 8);
 }

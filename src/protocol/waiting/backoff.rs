@@ -56,7 +56,7 @@ impl Retry {
     /// `redlock-quorum:wake:`, the first in the queue polls every few milliseconds, and the others in
     /// turn.
     /// While there is no quorum, a waiter retries as with [`Retry::exponential`], with pauses from 5 ms to
-    /// 200 ms; while too few nodes are connected, only when a connection was made or has failed.
+    /// 200 ms.
     #[must_use]
     pub const fn fifo() -> Self {
         Self {

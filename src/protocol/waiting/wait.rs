@@ -111,9 +111,6 @@ pub(crate) enum Watch {
     Nothing,
     /// The head's connection to its queue node: [`QueueAnswer::Lost`] if it ends.
     QueueNode(NodeId, Epoch),
-    /// The connections, after an outage. The head sleeps on until an attempt is worth making, or
-    /// until this time: [`QueueAnswer::NoNode`].
-    Connections(Moment),
 }
 
 /// An attempt on all nodes.
@@ -223,8 +220,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         self.check_place(queues);
         let step = self.choose(queues, now);
         self.due = match step {
-            Step::Sleep(until, Watch::Nothing | Watch::QueueNode(..)) => until,
-            Step::Sleep(until, Watch::Connections(limit)) => until.max(limit),
+            Step::Sleep(until, _) => until,
             Step::Attempt(Attempt { limit, .. }) | Step::Register(Registration { limit, .. }) => {
                 now + limit
             }
@@ -289,16 +285,13 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             return self.sleep(until, Watch::Nothing);
         }
         match queue.contender.plan(now) {
-            Plan::Sleep(until) => {
-                let soon = self.terms.give_up.min(now + LOOK_AGAIN);
-                match queue.queue_node {
-                    // The queue may move to another node, which nobody tells us.
-                    Some((node, epoch)) => {
-                        self.sleep(until.min(soon), Watch::QueueNode(node, epoch))
-                    }
-                    None => self.sleep(until, Watch::Connections(soon)),
+            Plan::Sleep(until) => match queue.queue_node {
+                // The queue may move to another node, which nobody tells us.
+                Some((node, epoch)) => {
+                    self.sleep(until.min(now + LOOK_AGAIN), Watch::QueueNode(node, epoch))
                 }
-            }
+                None => self.sleep(until, Watch::Nothing),
+            },
             Plan::Register(notifies) => Step::Register(Registration {
                 ticket: queue.contender.ticket().cloned(),
                 notifies,
