@@ -1,6 +1,8 @@
-//! A second judge for `redlock chaos`, none of whose verdicts is ours:
-//! [Stateright](https://docs.rs/stateright)'s tester looks for an order of the calls in `history.edn` that a
-//! lock in one thread could have had (linearizability).
+//! An independent linearizability check for the histories that `redlock chaos` records.
+//!
+//! The verdict comes from the tester of [Stateright](https://docs.rs/stateright), not from this
+//! project's checker. The tester searches for an order of the calls in `history.edn` that a
+//! single-threaded lock could have produced.
 //!
 //! `cargo run -p redlock-cli --example second_judge -- /tmp/report/history.edn`
 
@@ -14,9 +16,10 @@ use std::time::Duration;
 use serde::Deserialize;
 use stateright::semantics::{ConsistencyTester as _, LinearizabilityTester, SequentialSpec};
 
-/// The search takes longer the more calls overlap. After this time the answer is that nobody knows.
+/// Timeout of one search, after which the result is [`Finding::Unknown`]. The more calls overlap,
+/// the longer a search takes.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The search calls itself for each operation.
+/// Stack size of the search thread. The search recurses once for each operation.
 const STACK: usize = 256 << 20;
 
 #[allow(dead_code, reason = "a test has this file as a module")]
@@ -62,12 +65,12 @@ pub(crate) struct Judged {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Finding {
     Linearizable,
-    /// The first calls for which there is no order.
+    /// Not linearizable. Holds the first group of calls for which no valid order exists.
     Broken(Vec<String>),
     Unknown,
 }
 
-/// A line of the history.
+/// One event of `history.edn`: the invocation or the return of a call.
 #[derive(Deserialize)]
 struct Line {
     time: u64,
@@ -79,12 +82,13 @@ struct Line {
     key: String,
 }
 
-/// What a lock with fencing tokens, and a store that checks them, do in one thread.
+/// The sequential specification: a lock with fencing tokens, or a store that checks them.
 #[derive(Clone, Debug, Default)]
 struct Object {
     writer: Option<u64>,
     readers: BTreeSet<u64>,
-    /// The largest token of an exclusive holder, of any holder, and of a write.
+    /// The highest fencing token of an exclusive holder. `largest` is the highest of any operation,
+    /// and `written` the highest of a write.
     exclusive: u64,
     largest: u64,
     written: u64,
@@ -125,7 +129,7 @@ impl SequentialSpec for Object {
                 }
                 is_free
             }
-            // The tokens of readers that overlap are in no order.
+            // The fencing tokens of concurrent readers are unordered.
             "acquire-shared" => {
                 self.writer.is_none() && is_newer(self.exclusive) && self.readers.insert(process)
             }
@@ -148,7 +152,7 @@ impl SequentialSpec for Object {
     }
 }
 
-/// An operation with its answer, and the lines at which it began and ended.
+/// An operation with its result, and the history lines of its invocation and its return.
 #[derive(Clone, Debug)]
 struct Call {
     operation: Operation,
@@ -158,7 +162,7 @@ struct Call {
     story: String,
 }
 
-/// Judges each object of the history by itself.
+/// Checks each object of the history separately.
 pub(crate) fn judge(history: &str) -> Result<Vec<Judged>, Box<dyn Error>> {
     let mut calls: BTreeMap<String, Vec<Call>> = BTreeMap::new();
     let mut begun: BTreeMap<(u64, String), (usize, u64)> = BTreeMap::new();
@@ -180,7 +184,7 @@ pub(crate) fn judge(history: &str) -> Result<Vec<Judged>, Box<dyn Error>> {
             .ok_or("a return without a call")?;
         let answer = match (kind.as_str(), function.as_str()) {
             ("fail", "write") => Answer::Refused,
-            // A lock that was not acquired is of no interest to others.
+            // A failed acquisition does not affect other calls.
             ("fail", _) => continue,
             _ => Answer::Done,
         };
@@ -216,8 +220,10 @@ pub(crate) fn judge(history: &str) -> Result<Vec<Judged>, Box<dyn Error>> {
         .collect())
 }
 
-/// Cuts the calls, which are in the order of their returns, where the lock is free or no write is under way.
-/// All that came before is over there, so that the parts can be searched one by one.
+/// Checks the calls of one object, which must be sorted by their return.
+///
+/// The calls are split wherever the lock is free or no write is in progress. All earlier calls have
+/// finished at such a point, so each part can be searched separately.
 fn search(calls: &[Call]) -> Finding {
     let (mut object, mut holders, mut part) = (Object::default(), 0_u32, Vec::new());
     for (number, call) in calls.iter().enumerate() {
@@ -248,7 +254,8 @@ fn search(calls: &[Call]) -> Finding {
     Finding::Linearizable
 }
 
-/// The object after the calls, if they have an order; `None` if none was found in time.
+/// Searches for a linearization of `calls`, and returns the object's state after them. Returns
+/// `Some(None)` if there is no linearization, and `None` if the search timed out.
 fn order(object: Object, calls: Vec<Call>) -> Option<Option<Object>> {
     let (sender, found) = mpsc::channel();
     let search = move || {
@@ -265,7 +272,7 @@ fn order(object: Object, calls: Vec<Call>) -> Option<Option<Object>> {
                 None => tester.on_invoke(process, call.operation.clone()),
                 Some(answer) => tester.on_return(process, answer),
             };
-            // A process that does two things at once is no history.
+            // In a valid history, a process has at most one call in progress.
             told.expect("calls and returns take turns");
         }
         let after = tester.serialized_history().map(|order| {

@@ -1,4 +1,4 @@
-//! `redlock break`: takes a lock from its holder.
+//! `redlock break`: forcibly removes a lock from its holder.
 
 use redlock_console::output::{Medium, Tone, short};
 use redlock_console::settings::after_help;
@@ -30,7 +30,7 @@ Examples:
 
 const MEANING: &str = "\
 The holder continues until it notices, and until then it and the next holder may work at the same time.";
-/// In the place of [`MEANING`], for locks that are only left taken.
+/// Replaces [`MEANING`] for locks whose job has ended and has left the keys to expire.
 const MEANING_AFTER_END: &str = "Nobody works under it. The next host that starts the job, or still waits for it, runs it again.";
 
 /// The options of `redlock break`. Has no `Debug`, because URLs hold passwords.
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     confirm::run(args.change, args.what, report).await
 }
 
-/// A lock that may be broken, or a slot of a semaphore.
+/// A lock or semaphore slot that may be broken, with its state before the change.
 struct Target {
     slot: Option<Slot>,
     before: Inspection,
@@ -75,14 +75,15 @@ struct Slot {
 }
 
 impl Change for Break {
-    /// One lock, or those slots of a semaphore that somebody may hold.
+    /// Either one lock, or the selected slots of a semaphore.
     type Before = Vec<Target>;
 
     const QUESTION: &'static str = "Break it?";
     const DECLINED: &'static str = "nothing was broken";
 
     async fn look(&self, client: &Client) -> Result<Vec<Target>, Failure> {
-        // Where no node knows the semaphore any more, it is meant all the same, and not the lock of this name.
+        // `--slot` always refers to the semaphore, not to the plain lock of the same name, even if
+        // no node knows the number of slots any more.
         let last = self.slot.iter().max().map(|last| last.saturating_add(1));
         let slots = self.slots.or(last);
         let Found { lock, slots } = Found::look(&client.redlock, &self.key, slots).await?;
@@ -137,7 +138,8 @@ impl Change for Break {
         (!told.is_empty()).then(|| told + &medium.fill("", meaning))
     }
 
-    /// Others who have come since keep the lock, and are shown if the lock is theirs alone now.
+    /// Whether the confirmation still covers every target. A holder that arrived after the prompt
+    /// keeps the lock. If only such holders are left, the operator is prompted again.
     fn is_still_meant(&self, shown: &Vec<Target>, now: &Vec<Target>) -> bool {
         let was_shown = |now: &Target| {
             let present = holders::of(&now.before);
@@ -157,7 +159,7 @@ impl Change for Break {
         let mut nodes = Vec::new();
         let mut told = Vec::new();
         let mut objects = Vec::new();
-        // The last one is the worst.
+        // The variants of `End` are ordered from best to worst.
         let mut worst = End::NothingThere;
         for target in &before {
             let broken = self.break_one(client, target).await?;
@@ -209,7 +211,7 @@ impl Break {
         Ok(Broken { nodes, after, end })
     }
 
-    /// Whether any node has a key that was asked to be removed.
+    /// Whether any node has a key of `target` that the command line asks to remove.
     fn is_to_break(&self, target: &Target) -> bool {
         let is_meant = |content: KeyContent| match content {
             KeyContent::Lock(_) => target.slot.is_none() || !self.slot.is_empty(),
@@ -220,7 +222,8 @@ impl Break {
         contents.any(is_meant)
     }
 
-    /// The owners of keys that are removed as well, although they do not hold the lock.
+    /// Describes the keys that are removed as well although their owners do not hold the lock, one
+    /// line for each node and owner.
     fn others(&self, target: &Target) -> Vec<String> {
         let holders = holders::of(&target.before);
         let mut others = Vec::new();
@@ -243,19 +246,19 @@ fn is_among(holder: &Holder, former: &[Holder]) -> bool {
 }
 
 impl Target {
-    /// Whether its holder has said that the work is over.
+    /// Whether the holder has recorded that its work has ended.
     fn has_ended(&self) -> bool {
         matches!(self.before.state(), LockState::Held(holder) if holder.ended().is_some())
     }
 
-    /// Whether any node has readers, be they a quorum or not.
+    /// Whether any node has readers, with or without a quorum.
     fn has_readers(&self) -> bool {
         self.before
             .nodes()
             .any(|node| matches!(node.content(), Some(KeyContent::Readers(_))))
     }
 
-    /// What stands before a sentence about the target.
+    /// The prefix of messages about this target: `slot N: `, or empty for a plain lock.
     fn prefix(&self) -> String {
         self.slot
             .map(|slot| format!("slot {}: ", slot.number))
@@ -268,13 +271,13 @@ enum End {
     NothingThere,
     /// The previous holders have lost their quorum.
     Broken,
-    /// Readers hold the lock, and stay.
+    /// Readers hold the lock, and were not removed.
     Readers,
-    /// Somebody holds a permit, which stays.
+    /// A semaphore permit is held, and was not removed.
     Permits,
-    /// Data of an application, which stays.
+    /// The key holds application data, and was not removed.
     OtherData,
-    /// Somebody may hold the lock, through nodes that did not answer or may have forgotten it.
+    /// The lock may still be held, through nodes that did not reply or may have lost their state.
     NotKnown,
 }
 
@@ -297,8 +300,8 @@ impl End {
         }
         let former = holders::of(before);
         let present = holders::of(after);
-        // Another holder may have come. The former one may have stayed, through nodes that were silent and
-        // are back.
+        // A new holder may have acquired the lock. The old holder may also still have it, through
+        // nodes that did not reply earlier and are back now.
         let is_former =
             |holder: &Holder| before.state() == LockState::Unknown || is_among(holder, &former);
         if after.state() == LockState::Unknown || present.iter().any(is_former) {
@@ -320,16 +323,16 @@ impl End {
     }
 }
 
-/// What has become of a target.
+/// The result of trying to break one target.
 struct Broken {
-    /// Empty if there was nothing to remove.
+    /// The result on each node. Empty if there was nothing to remove.
     nodes: Vec<NodeResult<Removal>>,
     after: Inspection,
     end: End,
 }
 
 impl Broken {
-    /// The sentence after the lines of the nodes.
+    /// Returns the summary sentence that is printed below the per-node lines.
     fn conclusion(&self, before: &Inspection, medium: Medium) -> String {
         let key = before.resource();
         match self.end {
@@ -375,7 +378,7 @@ impl Broken {
                 } else {
                     holders::summary(&self.after)
                 };
-                // Where nothing was removed, no line of a node says why.
+                // If nothing was removed, there are no per-node lines to show the failures.
                 if self.nodes.is_empty() {
                     holders::failure_lines(before, medium) + &told
                 } else {
@@ -385,7 +388,9 @@ impl Broken {
         }
     }
 
-    /// What nodes may keep that did not answer: with their votes and without those of other nodes, the lock looks held.
+    /// Returns a warning that the nodes that did not reply may still have the key, or an empty
+    /// string if all replied. Once they are back and other nodes are down, the lock appears to be
+    /// held.
     fn left_over(&self, before: &Inspection) -> String {
         let silent = self.nodes.iter().filter(|node| node.result().is_err());
         let silent: Vec<_> = silent.map(NodeResult::name).collect();
@@ -403,7 +408,7 @@ impl Broken {
         )
     }
 
-    /// Who has taken the lock meanwhile.
+    /// Returns a clause that names the new holder, or an empty string if the lock is not held.
     fn next(&self) -> String {
         if holders::is_held(&self.after) {
             format!("; taken since by {}", holders::owners([&self.after]))

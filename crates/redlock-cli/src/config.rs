@@ -1,4 +1,4 @@
-//! `redlock config`: shows the settings and the mistakes in them.
+//! `redlock config`: validates and shows the settings.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -10,11 +10,11 @@ use redlock_console::{Exit, Failure};
 use redlock_quorum::{Setting, SettingOrigin, Settings, SettingsError};
 use serde_json::{Value, json};
 
-/// Values longer than this do not widen the column of all values, which would push the origins off the
-/// screen.
+/// Maximum width of the value column. Longer values do not widen the column, because that would
+/// push the origins off the screen.
 const ALIGNED_CHARS: usize = 32;
 
-/// Typical round trips, for which `show` computes the remaining validity.
+/// Typical round-trip times, for which `show` computes the remaining validity.
 const ROUND_TRIPS: [(Duration, &str); 2] = [
     (Duration::from_millis(1), "within a site"),
     (Duration::from_millis(100), "between continents"),
@@ -171,7 +171,7 @@ fn as_text(settings: &Settings, medium: Medium) -> String {
     let mut rows = Vec::new();
     for (setting, value, origin) in settings.effective() {
         let name = setting.name();
-        // URLs contain no comma followed by a blank.
+        // A URL never contains a comma followed by a space.
         let values = if name == "nodes" {
             value.split(", ").collect()
         } else {

@@ -1,4 +1,4 @@
-//! The flow of the subcommands by which an operator changes what nodes hold: `break`, `init` and
+//! The confirmation flow of the subcommands that modify data on the nodes: `break`, `init` and
 //! `nodes forget`.
 
 use redlock_console::output::{Format, Medium, Tone};
@@ -20,57 +20,59 @@ pub(crate) struct ChangeArgs {
     format: Format,
 }
 
-/// Told before a question that is asked again.
+/// Printed before a repeated prompt, when the nodes' state changed while the operator was deciding.
 const CHANGED: &str = "\nNothing was done, because this has changed since you were asked:\n";
 
-/// What one subcommand asks, changes and tells.
+/// A modification of the nodes that an operator has to confirm.
 pub(crate) trait Change {
     /// The state of the nodes before the change.
     type Before;
 
     const QUESTION: &'static str;
-    /// Told after the answer "no".
+    /// The message that is printed if the operator declines.
     const DECLINED: &'static str;
 
     async fn look(&self, client: &Client) -> Result<Self::Before, Failure>;
 
-    /// What to know before the answer, for stderr; `None` if there is nothing to change, and so nothing to
-    /// ask.
+    /// Returns the explanation that is printed to stderr before the prompt. `None` if there is
+    /// nothing to change, in which case there is no prompt.
     fn explain(&self, client: &Client, before: &Self::Before) -> Option<String>;
 
-    /// Whether an answer about what was `shown` holds for the state `now`.
+    /// Whether a confirmation that was given for the state `shown` still applies to the state
+    /// `now`.
     fn is_still_meant(&self, shown: &Self::Before, now: &Self::Before) -> bool;
 
-    /// Changes each node that answers, if there is anything to change. An operator has seen `before`, unless
-    /// `--yes` was given.
+    /// Applies the change, if there is any, to each node that replies. The operator has seen
+    /// `before`, unless `--yes` was given.
     async fn apply(&self, client: &Client, before: Self::Before) -> Result<Outcome, Failure>;
 }
 
-/// A client that changes nothing unless it is told to.
+/// A read-only client, which modifies the nodes only through explicit `dangerous_*` calls.
 pub(crate) struct Client {
     pub(crate) redlock: Redlock,
     pub(crate) settings: Settings,
 }
 
-/// What has become of the change.
+/// The result of applying a [`Change`].
 pub(crate) struct Outcome {
     pub(crate) nodes: Vec<NodeOutcome>,
-    /// The lines below those of the nodes, for stdout.
+    /// The summary that is printed to stdout below the per-node lines.
     pub(crate) conclusion: String,
     pub(crate) json: Value,
     pub(crate) exit: Exit,
 }
 
-/// The line `name: word details` about a node.
+/// The result of a change on one node, printed as `name: word details`.
 pub(crate) struct NodeOutcome {
     pub(crate) name: String,
     pub(crate) word: &'static str,
     pub(crate) tone: Tone,
-    /// With the punctuation in front.
+    /// The text after `word`, including its leading punctuation.
     pub(crate) details: String,
 }
 
-/// Connects, shows what will be changed, asks, makes the change, and reports it for each node.
+/// Connects, shows what will change, prompts for confirmation, applies the change, and reports the
+/// result for each node.
 pub(crate) async fn run<C: Change>(
     args: ChangeArgs,
     change: C,
@@ -92,7 +94,7 @@ pub(crate) async fn run<C: Change>(
             report.notice(C::DECLINED);
             return Ok(Exit::UNCLEAN);
         }
-        // Minutes may have passed since the question.
+        // Read the state again: the prompt may have been open for minutes.
         let now = change.look(&client).await?;
         if change.is_still_meant(&before, &now) {
             break;
@@ -113,7 +115,8 @@ pub(crate) async fn run<C: Change>(
     Ok(exit)
 }
 
-/// Whether no node has been restarted, replaced, lost or found between the two looks.
+/// Whether two snapshots show the same servers: no node has restarted, been replaced, disconnected
+/// or reconnected in between.
 pub(crate) fn are_same_servers(shown: &[NodeStatus], now: &[NodeStatus]) -> bool {
     let server = |node: &NodeStatus| {
         (

@@ -1,26 +1,30 @@
-//! The meaning of each exit code. From this table come the exit codes in `redlock --help`, in the help of
-//! each subcommand and in the manual pages; docs/tool.md has the same.
+//! The table of exit codes and their meanings.
+//!
+//! The exit code sections of `redlock --help`, of each subcommand's help and of the manual pages
+//! are generated from this table. docs/tool.md lists the same codes.
 
 use std::fmt::{self, Write as _};
 
 use clap::Command;
 use redlock_console::Exit;
 
-/// Begins the column of meanings. With it, the lines are short enough for any terminal and for manual pages.
+/// The column at which the meanings start. It keeps the lines short enough for any terminal and for
+/// manual pages.
 const INDENT: usize = 9;
 
 struct Row {
     code: Code,
-    /// For all subcommands together.
+    /// The meaning shown in the top-level help, which covers all subcommands.
     summary: &'static str,
-    /// For the subcommands that end with this code. The first entry that fits counts; [`ALL`] fits any.
+    /// The meaning for specific subcommands, as (subcommands, meaning). The first matching entry
+    /// applies, and [`ALL`] matches every subcommand.
     each: &'static [(&'static [&'static str], &'static str)],
 }
 
 enum Code {
     Of(Exit),
     Signal,
-    /// The code of the command that is run.
+    /// The exit code of the user's command.
     Command,
 }
 
@@ -253,7 +257,8 @@ pub(crate) fn explain(command: Command) -> Command {
     explain_subcommands(command, "").after_help(all)
 }
 
-/// `path` is the name of the command, with that of its parent in front.
+/// Adds the exit codes to each visible subcommand, recursively. `path` is the full name of
+/// `command`, such as `config`, and is empty at the top level.
 fn explain_subcommands(command: Command, path: &str) -> Command {
     command.mut_subcommands(|subcommand| {
         let path = format!("{path} {}", subcommand.get_name())
@@ -273,7 +278,7 @@ fn explain_subcommands(command: Command, path: &str) -> Command {
     })
 }
 
-/// The codes of a subcommand, each with its meaning there.
+/// Returns the exit codes of the subcommand `path`, each with its meaning for that subcommand.
 fn of(path: &str) -> impl Iterator<Item = (&'static Code, &'static str)> {
     TABLE.iter().filter_map(move |row| {
         let fits = |subcommands: &[&str]| subcommands.is_empty() || subcommands.contains(&path);

@@ -1,4 +1,4 @@
-//! `redlock --help`: the subcommands by what people want.
+//! The layout of `redlock --help`, which groups the subcommands by purpose.
 
 use std::fmt::Write as _;
 
@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Install it", &["completions", "man"]),
 ];
 
-/// Replaces clap's list of subcommands, which follows the alphabet.
+/// Replaces clap's alphabetical list of subcommands with the grouped list.
 pub(crate) fn group(command: Command) -> Command {
     let heading = *command.get_styles().get_header();
     let literal = *command.get_styles().get_literal();

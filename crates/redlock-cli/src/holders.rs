@@ -1,4 +1,5 @@
-//! Who holds a lock or the slots of a semaphore: what `inspect`, `list`, `break` and `run` say of it.
+//! Descriptions of the holders of a lock or semaphore, shared by `inspect`, `list`, `break` and
+//! `run`.
 
 use redlock_console::Exit;
 use redlock_console::output::{Medium, Tone, millis, plain, short};
@@ -10,11 +11,12 @@ use serde_json::{Value, json};
 
 use crate::time_format::{self, on_the_clock};
 
-/// What is under the name of a lock that nobody can take, and what to do.
+/// Explanation and advice for a lock that cannot be acquired because its key has another Redis
+/// type.
 pub(crate) const OTHER_DATA: &str = "the nodes have a key of another type under this name, probably data of an application; \
                                      let it be, and give the lock another name in all clients";
 
-/// What there is under one name.
+/// The inspected state of one resource name: its lock and its semaphore slots.
 pub(crate) struct Found {
     pub(crate) lock: Inspection,
     /// The slots of the semaphore; empty if there is none.
@@ -22,7 +24,8 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// `slots` is the number of slots, which is needed only where no node knows it.
+    /// Inspects the lock and the semaphore called `name`. The number of `slots` is used only if no
+    /// node knows it.
     pub(crate) async fn look(
         redlock: &Redlock,
         name: &str,
@@ -37,7 +40,7 @@ impl Found {
     }
 }
 
-/// Whether somebody holds any of several locks.
+/// Whether at least one of several locks is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Held,
@@ -64,7 +67,7 @@ impl Answer {
         }
     }
 
-    /// The word for programs.
+    /// Returns the state's name in JSON output.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Held => "held",
@@ -78,7 +81,8 @@ pub(crate) fn is_held(lock: &Inspection) -> bool {
     !of(lock).is_empty()
 }
 
-/// Those who hold the lock: one, several readers, or nobody who is known.
+/// Returns the lock's holders: one exclusive holder, several readers, or none if the lock is free
+/// or its state is unknown.
 pub(crate) fn of(lock: &Inspection) -> Vec<Holder> {
     match lock.state() {
         LockState::Held(holder) => vec![holder],
@@ -87,7 +91,7 @@ pub(crate) fn of(lock: &Inspection) -> Vec<Holder> {
     }
 }
 
-/// The cells OWNER and LEFT of a table. `None` is for what is not known.
+/// Returns the OWNER and LEFT cells of a table row. `content` is `None` if it is unknown.
 pub(crate) fn cells(content: Option<KeyContent>) -> [(String, Tone); 2] {
     let (owner, tone, left) = match content {
         Some(KeyContent::Lock(holder)) => (holder.owner().to_owned(), Tone::Strong, left(&holder)),
@@ -118,14 +122,15 @@ fn reading(readers: &[Holder]) -> String {
     format!("read by {}", owners.join(", "))
 }
 
-/// The owners of all these locks.
+/// Returns the owners of all `locks`, separated by commas.
 pub(crate) fn owners<'a>(locks: impl IntoIterator<Item = &'a Inspection>) -> String {
     let holders = locks.into_iter().flat_map(of);
     let owners: Vec<_> = holders.map(|holder| holder.owner().to_owned()).collect();
     owners.join(", ")
 }
 
-/// Who holds the lock, as a sentence that begins with its name; `None` if nobody is known to hold it.
+/// Describes the holder in a phrase that follows the lock's name, such as "is held by ...". `None`
+/// if no holder is known.
 pub(crate) fn told(lock: &Inspection) -> Option<String> {
     match lock.state() {
         LockState::Held(holder) => {
@@ -146,10 +151,10 @@ pub(crate) fn told(lock: &Inspection) -> Option<String> {
     }
 }
 
-/// A waiting client of an earlier version.
+/// Placeholder for a waiter without an owner name, which is a client of an earlier version.
 const UNNAMED: &str = "a client without a name";
 
-/// Who waits for the lock, and for how long.
+/// Lists each waiter's owner and how long it has waited.
 pub(crate) fn waiting(waiters: &[Waiter]) -> String {
     let waiters = waiters.iter().map(|waiter| {
         let owner = waiter.owner().unwrap_or(UNNAMED);
@@ -158,7 +163,7 @@ pub(crate) fn waiting(waiters: &[Waiter]) -> String {
     waiters.collect::<Vec<_>>().join(", ")
 }
 
-/// How the work ended under a lock that is taken still.
+/// Describes when and with which exit code a job ended that has left its lock to expire.
 fn how_ended(ended: WorkEnd) -> String {
     let code = ended.exit_code();
     let code = code.map(|code| format!(" with exit code {code}"));
@@ -169,7 +174,7 @@ fn how_ended(ended: WorkEnd) -> String {
     )
 }
 
-/// The cell ENDED of a table.
+/// Returns the ENDED cell of a table row.
 pub(crate) fn ended_cell(ended: WorkEnd) -> (String, Tone) {
     let time = on_the_clock(ended.at());
     match ended.exit_code() {
@@ -178,7 +183,7 @@ pub(crate) fn ended_cell(ended: WorkEnd) -> (String, Tone) {
     }
 }
 
-/// The state of a lock in one sentence.
+/// Describes the state of a lock in one sentence.
 pub(crate) fn summary(lock: &Inspection) -> String {
     let key = lock.resource();
     if lock.is_other_data() {
@@ -205,7 +210,7 @@ pub(crate) fn summary(lock: &Inspection) -> String {
     }
 }
 
-/// Why it is not known whether somebody holds the lock.
+/// Explains why the state of the lock is unknown.
 pub(crate) fn why_unknown(lock: &Inspection) -> String {
     let all = lock.nodes().len();
     let answered = all - failures(lock).count();
@@ -219,25 +224,25 @@ pub(crate) fn why_unknown(lock: &Inspection) -> String {
         .to_owned()
 }
 
-/// Each node that did not answer, with the reason.
+/// Returns `name: reason` for each node that did not reply.
 pub(crate) fn failures(lock: &Inspection) -> impl Iterator<Item = String> {
     lock.nodes()
         .filter_map(|node| Some(format!("{}: {}", node.name(), node.failure()?)))
 }
 
-/// A line for each node that did not answer.
+/// Formats one output line for each node that did not reply.
 pub(crate) fn failure_lines(lock: &Inspection, medium: Medium) -> String {
     failures(lock)
         .map(|failure| not_known(&failure, medium))
         .collect()
 }
 
-/// A line about something that is not known.
+/// Formats a highlighted `not known: ...` line.
 pub(crate) fn not_known(what: &str, medium: Medium) -> String {
     medium.paragraph("not known", Tone::Bad, what) + "\n"
 }
 
-/// The state as JSON, without the nodes.
+/// Returns the lock's state as JSON, without the per-node details.
 pub(crate) fn as_json(lock: &Inspection) -> Value {
     let (state, holder, readers) = match lock.state() {
         LockState::Held(holder) => ("held", Some(holder), Vec::new()),

@@ -1,4 +1,5 @@
-//! `redlock init`: lets an operator declare that nodes are new.
+//! `redlock init`: lets an operator declare that nodes are new, which ends their initial
+//! quarantine.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -31,7 +32,7 @@ Examples:
   redlock init --yes --node redis://a --node redis://b --node redis://c
   redlock init --yes --json | jq '.nodes[] | select(.votes | not)'";
 
-/// The meaning of the declaration, shown before the question.
+/// Explains the consequences of the declaration. Shown before the prompt.
 const MEANING: &str = "\
 Answer yes only if nobody can hold a lock on them: if one lost its data while a client held a lock, another client \
 gets the same lock, and two work at the same time. When in doubt, wait until the quarantines are over: then each vote counts \
@@ -58,7 +59,7 @@ impl Change for Declare {
     const DECLINED: &'static str = "nothing was declared";
 
     async fn look(&self, client: &Client) -> Result<Vec<NodeStatus>, Failure> {
-        // Ensures that every node has been tried.
+        // The survey ensures that every node has been contacted.
         client.redlock.survey().await;
         Ok(client.redlock.nodes())
     }
@@ -67,7 +68,8 @@ impl Change for Declare {
         Some(known(before))
     }
 
-    /// A node that has restarted since may have forgotten locks of the meantime.
+    /// Whether the servers are unchanged. A node that has restarted since the prompt may have lost
+    /// locks that were granted in the meantime.
     fn is_still_meant(&self, shown: &Vec<NodeStatus>, now: &Vec<NodeStatus>) -> bool {
         confirm::are_same_servers(shown, now)
     }
@@ -84,7 +86,7 @@ impl Change for Declare {
             json: as_json(&nodes, settings, votes),
             exit: match nodes.iter().all(Node::is_declared) {
                 _ if votes < needed => Exit::NO_QUORUM,
-                // Whether declared or not.
+                // All nodes vote, so it does not matter whether they accepted the declaration.
                 _ if votes == all => Exit::SUCCESS,
                 true => Exit::SUCCESS,
                 false => Exit::UNCLEAN,
@@ -93,7 +95,8 @@ impl Change for Declare {
     }
 }
 
-/// A node after the attempt to declare it. `failure` is the reason why its vote still does not count.
+/// A node's state after the attempt to declare it new. `failure` is the reason why its vote still
+/// does not count, if there is one.
 struct Node {
     declared: NodeResult<Declared>,
     failure: Option<NodeFailure>,
@@ -105,8 +108,8 @@ impl Node {
     }
 }
 
-/// A connected client notices a declaration only at its next connection. A new client therefore observes the
-/// nodes.
+/// Adds each node's current status to its declaration result. Uses a new client, because a
+/// connected client only notices a declaration when it reconnects.
 async fn observed(declared: Vec<NodeResult<Declared>>, settings: &Settings) -> Vec<Node> {
     let newcomer: Redlock = settings.clone().connect().await;
     newcomer.survey().await;
@@ -118,7 +121,7 @@ async fn observed(declared: Vec<NodeResult<Declared>>, settings: &Settings) -> V
     declared.into_iter().zip(&after).map(node).collect()
 }
 
-/// The known facts about the nodes, shown before the question.
+/// Returns the text shown before the prompt: the state of each node, and warnings.
 fn known(nodes: &[NodeStatus]) -> String {
     let medium = Medium::of_stderr();
     let mut text = String::new();
@@ -161,14 +164,15 @@ fn known(nodes: &[NodeStatus]) -> String {
     text
 }
 
-/// The nodes whose quarantine a declaration ends, by what else can be done about it.
+/// Returns the nodes whose quarantine a declaration would end, grouped by the advice for the
+/// quarantine's cause.
 fn overruled(nodes: &[NodeStatus]) -> BTreeMap<&'static str, Vec<&str>> {
     let mut overruled: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for node in nodes {
         let Some(NodeFailure::Quarantined { cause, .. }) = node.failure() else {
             continue;
         };
-        // A declaration says nothing about the other causes.
+        // A declaration does not affect quarantines with other causes.
         if let QuarantineCause::NewOrWiped
         | QuarantineCause::NotDurable
         | QuarantineCause::DurabilityUnknown = cause
@@ -182,7 +186,7 @@ fn overruled(nodes: &[NodeStatus]) -> BTreeMap<&'static str, Vec<&str>> {
     overruled
 }
 
-/// The outcome for a node, and what to do about it.
+/// Describes the result for one node, with advice.
 fn outcome(node: &Node) -> NodeOutcome {
     let vote = match &node.failure {
         None => "; its vote counts".to_owned(),

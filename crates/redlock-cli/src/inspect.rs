@@ -1,4 +1,4 @@
-//! `redlock inspect`: shows the holder of a lock, on each node.
+//! `redlock inspect`: shows the holder of a lock as each node reports it.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -45,11 +45,11 @@ pub(crate) struct Args {
     key: String,
 }
 
-/// A lock, or the slots of a semaphore.
+/// The result of inspecting a lock, or the slots of a semaphore.
 struct Inspected {
     found: Found,
     answer: Answer,
-    /// Shown below the lock.
+    /// The node states that `--watch` shows below the lock.
     nodes: Vec<SurveyedNode>,
 }
 
@@ -101,14 +101,14 @@ impl View for Inspected {
             (of_slots(slots), summary)
         };
         let mut text = table.render(medium) + "\n";
-        // The nodes were asked for all slots at the same time, and fail alike.
+        // All slots were queried together, so the first slot's node failures stand for all of them.
         text += &holders::failure_lines(slots.first().unwrap_or(lock), medium);
         let _ = writeln!(text, "{}", medium.fill("", &summary));
         if let LockState::Held(holder) = lock.state()
             && let Some(held) = holder.held()
         {
             let _ = writeln!(text, "held for {}", short(held));
-            // A node keeps the token of a lock for longer than this.
+            // Nodes retain a lock's fencing token for longer than this.
             let is_old = held > Duration::from_secs(5 * 60);
             if is_old && slots.is_empty() && !lock.nodes().any(|node| node.fence().is_some()) {
                 let why = "only the holder knows its fencing token: nodes remove old ones";
@@ -123,7 +123,7 @@ impl View for Inspected {
         text + &watch::table_of(&self.nodes, medium)
     }
 
-    /// A semaphore is held if a slot is.
+    /// Returns the result as JSON. A semaphore counts as held if any of its slots is held.
     fn as_json(&self) -> Value {
         let Found { lock, slots } = &self.found;
         let mut value = lock_as_json(lock);
@@ -195,7 +195,8 @@ fn node_as_json(node: &NodeInspection) -> Value {
     })
 }
 
-/// A token as JSON, without a fraction if it is a whole number, as our own tokens are.
+/// Converts a fencing token to a JSON number. A whole number, such as every token of this library,
+/// has no fractional part.
 fn fence_as_json(fence: f64) -> Value {
     fence.to_string().parse().unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! `redlock leader`: shows who leads.
+//! `redlock leader`: shows the current leader of an election.
 
 use std::time::Duration;
 
@@ -69,7 +69,8 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     })
 }
 
-/// Prints changes until nobody reads them. That nobody knows who leads is no change, and told on stderr.
+/// Prints each change of leader until stdout is closed. An unknown state does not count as a
+/// change, and is reported on stderr.
 async fn watched(
     election: &Election,
     name: &str,
@@ -114,7 +115,8 @@ fn sentence(name: &str, state: &LeaderState) -> String {
     }
 }
 
-/// Zero if the leader's clock is ahead of ours.
+/// Returns how long the leader has been in office, or zero if its start time is in the future by
+/// the local clock.
 fn age(leader: &Leader) -> Duration {
     let now = time_format::now();
     now.duration_since(leader.since()).unwrap_or_default()

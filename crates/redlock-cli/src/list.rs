@@ -1,4 +1,4 @@
-//! `redlock list`: the locks that are held now.
+//! `redlock list`: lists the locks that are currently held.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -19,20 +19,22 @@ use crate::node_report::SurveyedNode;
 use crate::prometheus::{begin, escaped};
 use crate::watch::{self, View, WatchArgs};
 
-/// More locks than this are not shown, because each is a question to every node.
+/// The maximum number of names that are inspected. Each name costs a request to every node.
 const SHOWN_MAX: usize = 1000;
 
-/// A semaphore that nobody has. Its slot is as unknown as every lock that no node has told of, and any user
-/// of locks may read it.
+/// The name of a semaphore that is never acquired. Inspecting its slot shows whether the nodes
+/// could be missing a lock that none of them reported. Every Redis user that may take locks can
+/// read it.
 const UNUSED: &str = "a name for redlock list alone";
 
-/// Up to this length, quarantines keep a lock from being taken twice when nodes restart.
+/// The longest remaining TTL for which the quarantine prevents a second holder after nodes restart.
+/// Locks with more time left are marked with `*`.
 const QUARANTINED_MAX: Duration = Duration::from_secs(20);
 
 const HELD_HELP: &str = "How long the lock has been held, while the work under it goes on";
 const CODE_HELP: &str = "The exit code of the job that has left the lock taken";
 
-/// About the locks with a `*`.
+/// The footnote for the locks that are marked with `*`.
 const LONG: &str =
     "A restart of the nodes may end it, if nobody renews it: use `redis-cli shutdown save` before.";
 
@@ -71,7 +73,7 @@ pub(crate) struct Args {
     prefix: String,
 }
 
-/// A lock with the clients that wait for it, or a slot of a semaphore.
+/// A listed lock or semaphore slot, with its waiters.
 struct Row {
     name: String,
     slot: Option<usize>,
@@ -79,17 +81,17 @@ struct Row {
     waiting: Vec<Waiter>,
 }
 
-/// The locks that were found.
+/// The result of a search for locks.
 struct Listed {
     held: Vec<Row>,
-    /// Locks that somebody may hold.
+    /// Locks that may or may not be held.
     unknown: Vec<Row>,
-    /// The number of names that were not looked at.
+    /// The number of names that were not inspected because of [`SHOWN_MAX`].
     left_out: usize,
-    /// Why locks may be missing.
+    /// The reasons why the list may be incomplete.
     failures: Vec<String>,
     exit: Exit,
-    /// Shown below the locks.
+    /// The node states that `--watch` shows below the locks.
     nodes: Vec<SurveyedNode>,
 }
 
@@ -141,11 +143,12 @@ async fn list(redlock: &Redlock, settings: &Settings, prefix: &str) -> Result<Li
         .into_iter()
         .partition(|row| holders::is_held(&row.lock));
     let unseen = redlock.inspect_semaphore(UNUSED, 1).await?.remove(0);
-    // A lock is on a quorum. Its key was found if fewer nodes than a quorum are missing.
+    // A held lock has keys on a quorum, so the search found it if fewer than a quorum of nodes
+    // failed.
     let is_searched = failures.len() < settings.quorum() && unseen.state() != LockState::Unknown;
-    // There may be locks among the names that were not looked at.
+    // The names that were not inspected may include locks.
     let is_complete = is_searched && (left_out == 0 || answer == Answer::Held);
-    // A node may answer the search, and not show a lock to this user.
+    // A node may allow this user to search, but not to read a lock.
     if let Some(row) = unknown.first().filter(|_| failures.is_empty()) {
         failures.extend(holders::failures(&row.lock));
     }
@@ -169,9 +172,10 @@ async fn list(redlock: &Redlock, settings: &Settings, prefix: &str) -> Result<Li
     })
 }
 
-/// The lock of this name and the slots of the semaphore, each if somebody holds it or may hold it.
+/// Inspects the lock and the semaphore slots called `name`. Returns a row for each of them that is
+/// held or may be held.
 async fn look(redlock: Redlock, name: String) -> Result<Vec<Row>, SettingsError> {
-    // A key of an application may have a name that no lock can have.
+    // An application's key may have a name that is invalid for a lock.
     let Ok(Found { lock, slots }) = Found::look(&redlock, &name, None).await else {
         return Ok(Vec::new());
     };
@@ -194,7 +198,7 @@ async fn look(redlock: Redlock, name: String) -> Result<Vec<Row>, SettingsError>
     Ok(shown.map(row).collect())
 }
 
-/// Whether the node has a key under the name that does not expire, and so is data of an application.
+/// Whether the node's key has no expiry, which marks it as application data.
 fn has_data(node: &NodeInspection) -> bool {
     matches!(node.content(), Some(KeyContent::Lock(holder)) if holder.remaining().is_none())
 }
@@ -271,7 +275,8 @@ impl View for Listed {
 }
 
 impl Listed {
-    /// A lock that its holder has left has the exit code of its job, any other one the time for which it has been held.
+    /// Formats the held locks as Prometheus gauges: the job's exit code for a lock that was left to
+    /// expire, and the time held for any other lock.
     fn as_gauges(&self) -> String {
         let mut held = String::new();
         begin(&mut held, "redlock_lock_held_seconds", HELD_HELP);

@@ -1,4 +1,4 @@
-//! The `redlock` tool: the library's public API on a command line.
+//! The `redlock` command-line tool, built on the library's public API.
 
 mod bench;
 mod break_lock;
@@ -50,8 +50,9 @@ struct Cli {
     command: Command,
 }
 
-// A new subcommand also needs: its exit codes in `exit_codes.rs`; a group in `help.rs`; a row, and its exit codes, in
-// `docs/tool.md`; and if it only looks, a line in `tests/tool/monitor.rs`.
+// A new subcommand also needs its exit codes in `exit_codes.rs`, a group in `help.rs`, and a row
+// and its exit codes in `docs/tool.md`. A read-only subcommand needs a line in
+// `tests/tool/monitor.rs`.
 #[derive(Subcommand)]
 enum Command {
     Bench(bench::Args),
@@ -108,7 +109,7 @@ fn parse() -> Result<Cli, clap::Error> {
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
-/// The command line with its whole help.
+/// Builds the clap command, including the grouped subcommand list and the exit codes.
 fn command_line() -> clap::Command {
     help::group(exit_codes::explain(Cli::command()))
 }

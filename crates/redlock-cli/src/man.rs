@@ -1,4 +1,4 @@
-//! `redlock completions` and `redlock man`, generated from the definitions of the command line.
+//! `redlock completions` and `redlock man`, both generated from the clap definitions.
 
 use std::fs;
 use std::path::PathBuf;
@@ -44,7 +44,8 @@ pub(crate) fn completions(args: &CompletionsArgs, command: &Command) -> Result<E
     Ok(Exit::SUCCESS)
 }
 
-/// The command line without hidden subcommands, which the generator would show.
+/// Returns a copy of `command` without its hidden subcommands, which the completion generator would
+/// otherwise include.
 fn visible(command: &Command) -> Command {
     let shown = command
         .get_subcommands()

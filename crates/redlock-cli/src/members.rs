@@ -1,5 +1,5 @@
-//! `redlock members`: which node lists clients use, how far a change of the list has got, and what to do
-//! next.
+//! `redlock members`: shows the node lists that clients use, the progress of a membership change,
+//! and the next step.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     let Args { nodes, format } = args;
     let settings = checked(nodes.builder().only_looks())?;
     let redlock = settings.clone().connect().await;
-    // Ensures that every node has been tried and observed.
+    // The survey ensures that every node has been contacted and observed.
     redlock.survey().await;
     let nodes = redlock.nodes();
     let stage = Stage::of(&nodes, &settings);
@@ -74,26 +74,26 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     })
 }
 
-/// How far a change has got, from this client's point of view.
+/// The progress of a membership change, from this client's point of view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Too few nodes answered to know.
+    /// Too few nodes replied to determine the stage.
     NoQuorum,
-    /// This client does not change its list, and has votes.
+    /// This client has a single node list, and a quorum of its nodes vote.
     Steady,
-    /// This client does not change its list, and has too few votes for a lock.
+    /// This client has a single node list, and too few of its nodes vote.
     NoVotes,
-    /// This client does not change its list, and others use these.
+    /// This client has a single node list, and other clients use the conflicting lists in `others`.
     Divided { others: Vec<OtherList> },
-    /// Clients of these lists have to be restarted with both lists first.
+    /// The change is blocked until the clients that use `lists` are restarted with both lists.
     Hindered { lists: Vec<String> },
-    /// The former list is being closed.
+    /// The old node list is being closed.
     Waiting,
-    /// Clients of the next list alone have votes.
+    /// The change is complete: clients that have only the new list get votes.
     Done,
-    /// This client names the next list alone, and has no votes yet.
+    /// This client has only the new list, which gets no votes yet.
     TooEarly,
-    /// This client names a list that was given up.
+    /// This client has a node list that has been retired.
     TooLate,
 }
 
@@ -128,10 +128,10 @@ impl Stage {
                 .filter(|list| list.is_ours)
                 .filter_map(|list| list.progress)
         };
-        // A node that cannot be reached now does not count for clients of the next list either.
+        // A node that is unreachable now does not count for clients of the new list either.
         let seen = nodes.iter().filter(|node| node.is_connected()).count();
-        // Clients that met a node under another id change from another list, and their change has to end as
-        // well.
+        // Clients that saw a node under a different id are changing from a different list. Their
+        // change must finish as well.
         let is_under_way = |list: &ListInUse| {
             !list.is_ours
                 && list.may_hold_locks

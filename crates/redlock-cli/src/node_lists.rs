@@ -1,4 +1,4 @@
-//! The lists of nodes that clients use, as the nodes tell of them.
+//! Formatting and analysis of the node lists that clients have announced in the nodes' records.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use redlock_console::output::{Table, Tone, known, plain, short};
 use redlock_quorum::{ChangeProgress, ListInUse, NodeFailure, NodeResult, NodeStatus};
 
-/// What a node is called that is not among ours.
+/// The label for a node that is not in our node list. Its id follows.
 const STRANGER: &str = "one that is none of yours, id";
 
-/// A row for each list on each node.
+/// Builds a table with one row for each node list in each node's record.
 pub(crate) fn table(nodes: &[NodeStatus]) -> Table {
     let mut table = Table::new(&["NODE", "LIST", "SINCE", "SEEN", "STATE"]);
     for node in nodes {
@@ -50,11 +50,13 @@ pub(crate) fn state(list: &ListInUse) -> (&'static str, Tone) {
     }
 }
 
-/// Our nodes that did not answer, and may be those that a change of lists has given up. The nodes know each other by ids,
-/// and the id of a node that does not answer is not known. So only people can tell.
+/// Configured nodes that did not reply and may have been removed by a membership change.
+///
+/// Records identify nodes by id, and the id of an unreachable node is unknown, so only the operator
+/// can confirm the suspicion.
 pub(crate) struct Moved {
     pub(crate) nodes: Vec<String>,
-    /// How long ago clients last named both lists.
+    /// How long ago a client last announced both lists.
     ago: Duration,
 }
 
@@ -72,7 +74,7 @@ impl Moved {
         (!nodes.is_empty()).then_some(Self { nodes, ago })
     }
 
-    /// What stands behind the names of the nodes.
+    /// Returns the message that follows the nodes' names in the output.
     pub(crate) fn what(&self) -> String {
         format!(
             "it may have moved: clients changed their list {}, and gave up a node",
@@ -81,24 +83,25 @@ impl Moved {
     }
 }
 
-/// Whether the next list of a change lacks a node of the present one.
+/// Whether a membership change, given as `OLD > NEW`, removes a node.
 fn gives_up_a_node(change: &str) -> bool {
     let (present, next) = change.split_once(" > ").unwrap_or_default();
     let (_, ids) = present.split_once(" of ").unwrap_or_default();
     ids.split(' ').any(|id| !next.contains(id))
 }
 
-/// The clients that use another list of nodes.
+/// The clients that use a different node list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Others {
-    /// Program, process and host of each that is connected now.
+    /// The program, process and host of each such client that is currently connected.
     Named(BTreeSet<String>),
-    /// The user may not see the clients of the nodes.
+    /// The Redis user may not run `CLIENT LIST`.
     Hidden,
 }
 
 impl Others {
-    /// A client of our nodes is connected to all of them.
+    /// Finds the clients that are connected to only some of our nodes, given each node's client
+    /// list. A client with our node list is connected to all of them.
     pub(crate) fn among(clients: &[NodeResult<BTreeSet<String>>]) -> Self {
         let answers: Vec<_> = clients
             .iter()
@@ -143,8 +146,9 @@ pub(crate) fn named(list: &str, nodes: &[NodeStatus]) -> String {
     })
 }
 
-/// Turns `2 of ID ID ID` into `2 of 3: NAME, NAME, NAME`, with our names for the nodes that we know, and
-/// `2 of ... > 2 of ...` into both with `then` between them.
+/// Formats a node list for display: `2 of ID ID ID` becomes `2 of 3: NAME, NAME, NAME`, using our
+/// names for the nodes that we know. The two sides of a change, `2 of ... > 2 of ...`, are joined
+/// by `then`.
 pub(crate) fn with_names<'a>(list: &str, name: impl Fn(&str) -> Option<&'a str>) -> String {
     let side = |side: &str| {
         let Some((quorum, ids)) = side.split_once(" of ") else {

@@ -1,4 +1,4 @@
-//! What the surveys of `doctor` and `tune` tell of each node.
+//! Per-node survey results, accumulated for `doctor`, `tune` and `--watch`.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
@@ -9,25 +9,25 @@ use redlock_quorum::{
     QuarantineCause, Settings,
 };
 
-/// One node.
+/// The status and measurements of one node, accumulated over one or more surveys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SurveyedNode {
     pub(crate) name: String,
     pub(crate) id: Option<String>,
-    /// Where its host name leads from this machine.
+    /// The addresses that the node's host name resolves to on this machine.
     pub(crate) addresses: Vec<IpAddr>,
-    /// Why the vote of the node does not count now.
+    /// The reason why the node's vote currently does not count.
     pub(crate) failure: Option<NodeFailure>,
-    /// Why the last survey could not measure the node.
+    /// The reason why the last survey could not measure the node.
     pub(crate) silence: Option<NodeFailure>,
     pub(crate) facts: Option<NodeFacts>,
-    /// Host and port of the present master, where sentinels choose it.
+    /// Host and port of the current master, if it is discovered through Sentinels.
     pub(crate) master: Option<String>,
-    /// The certificate of its connection that expires first, if that is soon.
+    /// The connection's certificate that expires first, if it expires soon.
     pub(crate) expiring: Option<Expiring>,
     pub(crate) measured: Option<Measured>,
     pub(crate) pace: Pace,
-    /// The survey from which on the rate of the clock is measured.
+    /// The baseline survey for measuring the clock rate.
     pub(crate) first: Option<NodeSurvey>,
 }
 
@@ -35,33 +35,35 @@ pub(crate) struct SurveyedNode {
 pub(crate) struct Measured {
     /// The median round trip of each survey.
     pub(crate) round_trips: Vec<Duration>,
-    /// How long a round trip took at times in the last survey.
+    /// The 99th percentile of the round trips in the last survey.
     pub(crate) p99: Duration,
-    /// The times that votes take: those of writes, or of the slowest round trips where the user may not
-    /// write.
+    /// Vote latency samples: the write latencies, or each survey's slowest round trip if the Redis
+    /// user may not write.
     pub(crate) votes: Vec<Duration>,
-    /// The longest write of the last survey; `None` if the user may not write.
+    /// The highest write latency in the last survey; `None` if the Redis user may not write.
     pub(crate) write: Option<Duration>,
     /// How far the node's wall clock is ahead of this machine's.
     pub(crate) clock_offset_micros: i64,
-    /// How much faster that clock runs than this machine's; `None` if the time was too short to tell.
+    /// How much faster the node's clock runs than this machine's; `None` if the sample was too
+    /// short.
     pub(crate) clock_rate: Option<ClockRate>,
     pub(crate) clients: u64,
 }
 
-/// Whether the votes of a node come in time, by the writes of all surveys.
+/// Whether a node's votes arrive within the node timeout, judged by the writes of all surveys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Pace {
     #[default]
     InTime,
-    /// Some votes come too late, so that locks are slow.
+    /// Some votes arrive too late, which slows locks down.
     LateAtTimes,
-    /// No vote comes in time.
+    /// All votes arrive too late.
     TooLate,
 }
 
 impl Pace {
-    /// A single late vote may be this machine's fault.
+    /// Classifies vote latencies. A single late vote among others is ignored, because this machine
+    /// may have caused it.
     pub(crate) fn of(votes: &[Duration], node_timeout: Duration) -> Self {
         let late = votes.iter().filter(|vote| **vote > node_timeout).count();
         match late {
@@ -72,27 +74,27 @@ impl Pace {
     }
 }
 
-/// A certificate that should have been renewed by now.
+/// A certificate that is overdue for renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Expiring {
     pub(crate) is_ours: bool,
     pub(crate) left: Duration,
 }
 
-/// The state of a node.
+/// Whether a node votes, or why it does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     Votes,
     Quarantined(Duration),
-    /// The node answers, but its vote does not count.
+    /// The node replies, but its vote does not count.
     Refused,
-    /// The node's votes come too late, because writes take too long.
+    /// The node's votes arrive too late, because its writes are slow.
     Late,
     Unreachable,
 }
 
 impl State {
-    /// The cell STATE of a table.
+    /// Returns the STATE cell of a table row.
     pub(crate) fn cell(self) -> (String, Tone) {
         match self {
             Self::Votes => ("votes".to_owned(), Tone::Good),
@@ -104,13 +106,14 @@ impl State {
     }
 }
 
-/// Those who renew a certificate do so well before, in the last third of its time, and weeks before where it
-/// lasts for months.
+/// A certificate is overdue for renewal when it has less than this time and less than a fifth of
+/// its lifetime left. Certificates are normally renewed earlier: in the last third of their
+/// lifetime, and weeks ahead if they last for months.
 const RENEWED_BEFORE: Duration = Duration::from_secs(14 * 24 * 3600);
 const RENEWED_BEFORE_PART: u32 = 5;
 
 impl SurveyedNode {
-    /// A node whose clock is followed since this survey.
+    /// Creates an entry that uses `first` as the baseline for the clock rate.
     pub(crate) fn since(first: &NodeSurvey) -> Self {
         Self {
             first: Some(first.clone()),
@@ -118,13 +121,13 @@ impl SurveyedNode {
         }
     }
 
-    /// Adds what a survey has found. The state is that of the last one.
+    /// Adds the results of a survey. The node's status is that of the latest survey.
     pub(crate) fn add(&mut self, survey: &NodeSurvey, node_timeout: Duration) {
         let status = survey.status();
         status.name().clone_into(&mut self.name);
         self.id = status.id().map(str::to_owned);
         self.addresses = survey.addresses().to_vec();
-        // The survey comes second: a node that hangs is found out only by asking it.
+        // Fall back to the survey's failure: a hung node is only detected by sending it a request.
         let failure = status.failure().filter(|failure| !is_of_newcomers(failure));
         self.failure = failure.or(survey.failure()).cloned();
         self.silence = survey.failure().cloned();
@@ -189,15 +192,16 @@ impl SurveyedNode {
         self.state() == State::Votes
     }
 
-    /// Where the name leads from this machine, because it may lead to another server elsewhere. `None` if the name says
-    /// so itself.
+    /// Returns the addresses that the node's name resolves to on this machine, because the name may
+    /// resolve to a different server on other hosts. `None` if there are none, or if the name
+    /// already contains one.
     pub(crate) fn destination(&self) -> Option<String> {
         let addresses: Vec<_> = self.addresses.iter().map(ToString::to_string).collect();
         let is_told = addresses.iter().any(|address| self.name.contains(address));
         (!addresses.is_empty() && !is_told).then(|| addresses.join(" or "))
     }
 
-    /// Whether another server may take its place, which may lack its last writes.
+    /// Whether a failover can replace the server with one that lacks its latest writes.
     pub(crate) fn may_fail_over(&self) -> bool {
         let facts = self.facts.as_ref();
         self.master.is_some()
@@ -220,7 +224,7 @@ impl SurveyedNode {
         })
     }
 
-    /// Whether the node keeps every write, for programs.
+    /// Whether the node persists every write; `None` if that is unknown. Used in JSON output.
     pub(crate) fn is_durable(&self) -> Option<bool> {
         match self.persistence()? {
             Persistence::Durable => Some(true),
@@ -229,7 +233,7 @@ impl SurveyedNode {
         }
     }
 
-    /// Whether the node keeps every write, for people.
+    /// Describes whether the node persists every write, for a table cell.
     pub(crate) fn durability(&self) -> Option<String> {
         let facts = self.facts.as_ref()?;
         let told = match (self.persistence()?, facts.append_fsync()) {
@@ -247,26 +251,25 @@ impl SurveyedNode {
         self.measured.as_ref()?.clock_rate
     }
 
-    /// How long each vote took. Empty if the node never answered.
+    /// Returns all vote latency samples. Empty if the node never replied.
     pub(crate) fn vote_times(&self) -> &[Duration] {
         self.measured
             .as_ref()
             .map_or(&[], |measured| &measured.votes)
     }
 
-    /// How long a vote takes: `percent` of a hundred votes take at most this time. `None` if the node never
-    /// answered.
+    /// Returns the given percentile of the vote latency, or `None` if the node never replied.
     pub(crate) fn vote(&self, percent: usize) -> Option<Duration> {
         percentile(self.vote_times().iter().copied(), percent)
     }
 
-    /// The median round trip.
+    /// Returns the median round-trip time.
     pub(crate) fn round_trip(&self) -> Option<Duration> {
         percentile(self.measured.as_ref()?.round_trips.iter().copied(), 50)
     }
 }
 
-/// Adds a survey of all nodes.
+/// Adds each node's survey to its entry in `nodes`, and creates missing entries.
 pub(crate) fn add(nodes: &mut Vec<SurveyedNode>, surveys: &[NodeSurvey], node_timeout: Duration) {
     nodes.resize_with(surveys.len(), SurveyedNode::default);
     for (node, survey) in nodes.iter_mut().zip(surveys) {
@@ -295,8 +298,8 @@ fn now() -> SystemTime {
     SystemTime::now()
 }
 
-/// Whether only clients that have just come, as this one, do not count the node: too few others can be
-/// reached to tell it with which nodes it is used, or to compare its clock with.
+/// Whether `failure` affects only newly started clients, such as this one. Such a client reaches
+/// too few other nodes to learn which node lists this node is used in, or to compare its clock.
 pub(crate) fn is_of_newcomers(failure: &NodeFailure) -> bool {
     matches!(
         failure,
@@ -308,15 +311,15 @@ pub(crate) fn is_of_newcomers(failure: &NodeFailure) -> bool {
     )
 }
 
-/// Whether the nodes that count make a quorum.
+/// Whether the nodes for which `counts` returns true form a quorum.
 pub(crate) fn are_quorum<T>(nodes: &[T], settings: &Settings, counts: impl Fn(&T) -> bool) -> bool {
     let counted = nodes.iter().enumerate().filter(|(_, node)| counts(node));
     settings.is_quorum(counted.map(|(number, _)| number))
 }
 
-/// The cell RATE of a table.
+/// Formats a clock rate for the RATE cell of a table row.
 pub(crate) fn rate(rate: ClockRate) -> String {
-    // Zero is added because a rounded -0.3 would be -0.
+    // Adding zero turns negative zero, such as a rounded -0.3, into zero.
     format!(
         "{:+.0} ± {:.0} ppm",
         rate.ppm.round() + 0.0,

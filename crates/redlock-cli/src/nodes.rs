@@ -1,4 +1,4 @@
-//! `redlock nodes`: for those who look after the nodes.
+//! `redlock nodes`: subcommands for node maintenance.
 
 use redlock_console::{Exit, Failure, Report};
 

@@ -1,4 +1,4 @@
-//! `redlock nodes forget`: lets the nodes forget what clients have announced.
+//! `redlock nodes forget`: removes the clients' announcements from the nodes' records.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -27,9 +27,9 @@ A node that is in quarantine because it replaced another one then votes at once.
 list is there, nothing is forgotten. A client that is cut off or paused, and uses other nodes or has a longer lease, is not \
 seen. If such a client is left, or a lock is held on the replaced server, two clients can hold one lock at the same time.";
 
-/// A client that runs announces its list at least this often.
+/// The longest interval at which a running client announces its node list.
 const ANNOUNCED_EVERY: Duration = Duration::from_secs(4);
-/// How often to look whether somebody still does.
+/// How often to check whether a conflicting node list is still being announced.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 const EXAMPLES: &str = "\
@@ -39,7 +39,7 @@ Examples:
   redlock nodes forget --yes --node redis://a --node redis://b
   redlock nodes forget --yes --json | jq '.nodes[] | select(.failure)'";
 
-/// The meaning of the answer "yes", shown before the question.
+/// Explains the consequences of confirming. Shown before the prompt.
 const MEANING: &str = "\
 Answer yes only if no client is left that uses other nodes, another quorum or longer leases, and nobody can hold a \
 lock on a server that was replaced: otherwise two clients can hold one lock at the same time. When in doubt, wait until \
@@ -59,7 +59,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
 
 struct Forget;
 
-/// What the nodes remember.
+/// The announcements that the nodes' records currently hold.
 struct Remembered {
     nodes: Vec<NodeStatus>,
     longest_max_ttl: Duration,
@@ -72,9 +72,9 @@ impl Change for Forget {
     const DECLINED: &'static str = "nothing was forgotten";
 
     async fn look(&self, client: &Client) -> Result<Remembered, Failure> {
-        // Ensures that every node has been tried.
+        // The survey ensures that every node has been contacted.
         client.redlock.survey().await;
-        // A client that ended a moment ago looks like one that is there.
+        // A client that has just exited still appears active, so wait for its announcement to age.
         let are_gone = async {
             while others_there(&client.redlock.nodes(), &client.settings).is_some() {
                 sleep(LOOK_EVERY).await;
@@ -130,7 +130,7 @@ impl Change for Forget {
     }
 }
 
-/// A list that clients go on using, and whose locks and ours may not exclude each other.
+/// Returns a node list that running clients still announce, and whose locks may not exclude ours.
 fn others_there(nodes: &[NodeStatus], settings: &Settings) -> Option<OtherList> {
     let is_there = |other: &OtherList| {
         let mut lists = nodes.iter().flat_map(NodeStatus::lists);
@@ -141,7 +141,7 @@ fn others_there(nodes: &[NodeStatus], settings: &Settings) -> Option<OtherList> 
         .find(is_there)
 }
 
-/// The nodes' memory of their clients, shown before the question.
+/// Returns the text shown before the prompt: the announced node lists and the longest lease.
 fn known(before: &Remembered, ours: Duration) -> String {
     let Remembered {
         nodes,

@@ -1,4 +1,5 @@
-//! `redlock nodes wait`: between the restarts of two nodes.
+//! `redlock nodes wait`: waits until all nodes vote, for use between the steps of a rolling
+//! restart.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -74,11 +75,11 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     })
 }
 
-/// Names each node that has no vote, and again when there is another reason.
+/// Reports each node whose vote does not count, and reports it again whenever the reason changes.
 async fn tell(redlock: &Redlock, report: Report) -> Infallible {
     let mut told = HashMap::new();
     loop {
-        // A client that has just come learns within a moment what others know.
+        // Sleep first: a new client needs a moment to learn what other clients have recorded.
         sleep(Duration::from_secs(1)).await;
         for node in redlock.nodes() {
             let reason = node.failure().map(redlock_quorum::NodeFailure::kind);

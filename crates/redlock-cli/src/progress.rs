@@ -1,4 +1,4 @@
-//! A progress bar on the terminal while something is measured.
+//! A terminal progress bar for measurements of a fixed duration.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
@@ -9,10 +9,11 @@ use tokio::time::{MissedTickBehavior, interval};
 
 const FRAME_INTERVAL: Duration = Duration::from_millis(100);
 const BAR_CHARS: usize = 30;
-/// Moves to the first column and clears the line.
+/// The escape sequence that moves to the first column and clears the line.
 const CLEAR: &str = "\r\u{1b}[K";
 
-/// Returns when `duration` is over. The bar ends with what `done` says. Cancel safe.
+/// Shows a progress bar until `duration` has elapsed. `done` supplies the status text after the
+/// bar. Cancel safe.
 pub(crate) async fn until_over(duration: Duration, report: Report, done: impl Fn() -> String) {
     let is_shown = report == Report::Speaking && io::stderr().is_terminal();
     let bar = is_shown.then(|| Bar);
@@ -33,17 +34,17 @@ pub(crate) async fn until_over(duration: Duration, report: Report, done: impl Fn
     }
 }
 
-/// The progress bar. Dropped, it clears itself.
+/// The progress bar on stderr. Dropping it clears the line.
 struct Bar;
 
 impl Bar {
     fn draw(&self, line: &str) {
-        // A line that wraps would stay.
+        // Truncate to the terminal's width, because a wrapped line could not be cleared.
         let Medium::Terminal { width, .. } = Medium::of_stderr() else {
             return;
         };
         let line: String = line.chars().take(width.saturating_sub(1)).collect();
-        // With stderr closed there is no bar.
+        // If stderr is closed, the bar is simply not shown.
         let _ = write!(io::stderr(), "{CLEAR}{line}");
     }
 }

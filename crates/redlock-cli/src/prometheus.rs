@@ -1,13 +1,13 @@
-//! Gauges in the text format of Prometheus, as its node exporter reads them from a file.
+//! Helpers for the Prometheus text format, as read by the node exporter's textfile collector.
 
 use std::fmt::Write as _;
 
-/// Begins a gauge, whose values follow.
+/// Appends the `HELP` and `TYPE` lines of a gauge. The caller appends the samples.
 pub(crate) fn begin(text: &mut String, name: &str, help: &str) {
     let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
 }
 
-/// The value of a label.
+/// Escapes a label value.
 pub(crate) fn escaped(label: &str) -> String {
     label
         .replace('\\', r"\\")

@@ -1,4 +1,4 @@
-//! `redlock serve`: locks for programs that speak the protocol of Redis.
+//! `redlock serve`: a server that offers quorum locks over the Redis protocol.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,14 +21,15 @@ Listens as a Redis server would. Each command about a lock becomes one over the 
 EXPIRE and the scripts and transactions that release and extend locks. It serves nothing else. Any number of such servers may \
 run, because each keeps nothing: a lock that was taken through one is released through any other.";
 
-/// How many node timeouts a client waits for nodes before it is told that too few answer. By default that is less than
-/// the second after which many clients give up.
+/// How many node timeouts a request waits for a quorum before it gets an error. With the default
+/// settings, that is less than the one second after which many clients time out.
 const PATIENCE: u32 = 3;
 
-/// How long the server waits at its end for nodes that do not answer. Kubernetes ends a process after 30 s.
+/// How long shutdown waits for unreachable nodes in order to release locks. Kubernetes kills a
+/// process after 30 s.
 const RELEASED_WITHIN: Duration = Duration::from_secs(20);
 
-/// How many names a line of the log has.
+/// The maximum number of lock names in one log line.
 const NAMES_SHOWN: usize = 100;
 
 const EXAMPLES: &str = "\
@@ -78,7 +79,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         metrics,
         ..
     } = args;
-    // Each lock brings its own time, and the default has to be within the bound.
+    // Each request brings its own TTL, but the default `ttl` must still not exceed `max_ttl`.
     let flag = |ttl: Duration| format!("{}ms", ttl.as_millis());
     let builder = nodes.builder().flag("--max-ttl", "max_ttl", &flag(max_ttl));
     // No client of this server can read a fencing token.
@@ -94,7 +95,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         .await
         .map_err(Failure::refused("use --listen"))?;
     let listen = listener.local_addr().unwrap_or(listen);
-    // Clients may take `localhost` for either address, and try no other one.
+    // Clients may resolve `localhost` to either IPv4 or IPv6, and not try the other address.
     let other_listener = if listen.ip() == Ipv4Addr::LOCALHOST {
         let same_port = (Ipv6Addr::LOCALHOST, listen.port());
         TcpListener::bind(same_port).await.ok()
@@ -173,7 +174,7 @@ fn names(names: &BTreeSet<String>) -> String {
     shown
 }
 
-/// Parses an address with its port, as people write it.
+/// Parses a listen address: `IP:PORT`, `localhost:PORT`, `:PORT` or `PORT`.
 fn address(text: &str) -> Result<SocketAddr, String> {
     let (host, port) = text.rsplit_once(':').unwrap_or(("localhost", text));
     let ip = match host {
@@ -206,7 +207,7 @@ fn options(args: &Args) -> Result<Options, Failure> {
     Ok(options)
 }
 
-/// Reads the first line of a file.
+/// Reads the password from the first line of `file`.
 fn password(file: &Path) -> Result<String, Failure> {
     let text = fs::read_to_string(file).map_err(Failure::refused("read --password-file"))?;
     let password = text.lines().next().unwrap_or_default();

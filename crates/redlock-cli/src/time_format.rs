@@ -1,22 +1,23 @@
-//! Moments, as people read them off a clock on the wall.
+//! Formatting of wall-clock times.
 
 use std::time::SystemTime;
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
-/// `02:04`, or `2026-12-23 02:04` where that is another day: in the time zone of this machine, as cron's times are.
+/// Formats a time as `02:04`, or as `2026-12-23 02:04` if it is not today. Uses the local time
+/// zone, as cron does.
 pub(crate) fn on_the_clock(moment: SystemTime) -> String {
     named(moment, now(), &TimeZone::system())
 }
 
-/// `02:04:11`, as a clock that runs.
+/// Formats a local time with seconds, as `02:04:11`.
 pub(crate) fn to_the_second(moment: SystemTime) -> String {
     let moment = local(moment, &TimeZone::system());
     moment.strftime("%H:%M:%S").to_string()
 }
 
-/// The wall clock's time.
+/// Returns the current wall-clock time.
 #[expect(
     clippy::disallowed_methods,
     reason = "for people, and compared with another machine's wall clock"
@@ -25,7 +26,7 @@ pub(crate) fn now() -> SystemTime {
     SystemTime::now()
 }
 
-/// As [`now`], for programs: in milliseconds since 1970.
+/// Converts a time to milliseconds since the Unix epoch, for JSON output.
 pub(crate) fn unix_ms(moment: SystemTime) -> u64 {
     let since = moment.duration_since(SystemTime::UNIX_EPOCH);
     u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)

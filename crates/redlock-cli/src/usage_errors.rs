@@ -1,4 +1,4 @@
-//! Messages about a wrong command line.
+//! Error messages for invalid command lines.
 
 use std::env;
 use std::ffi::OsString;
@@ -11,8 +11,8 @@ use redlock_console::{Exit, mask_passwords, quote, stderr};
 
 use crate::Cli;
 
-/// Prints clap's message and returns the exit code: 0 for help and version, 64 for wrong usage, where clap
-/// itself would exit with 2.
+/// Prints clap's message and returns the exit code: 0 for help and version, and 64 instead of
+/// clap's 2 for a usage error.
 pub(crate) fn tell(error: &clap::Error) -> ExitCode {
     let exit = if error.use_stderr() {
         Exit::USAGE
@@ -25,7 +25,7 @@ pub(crate) fn tell(error: &clap::Error) -> ExitCode {
             stderr::say(text.into_bytes());
             stderr::flush();
         }
-        // With stderr or stdout closed the message is lost.
+        // If stderr or stdout is closed, the message is lost.
         None => drop(error.print()),
     }
     if let Some(meant) = forgotten_dashes(error, arguments) {
@@ -38,12 +38,13 @@ pub(crate) fn tell(error: &clap::Error) -> ExitCode {
     exit.into()
 }
 
-/// Clap's message, which repeats what is wrong, with masked passwords; `None` if there is no password in it.
+/// Returns clap's message with passwords masked, because it quotes the invalid argument. `None` if
+/// the message contains no password.
 fn without_passwords(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
     let text = error.to_string();
     let arguments = arguments.iter().map(|argument| argument.to_string_lossy());
     let masked = arguments.fold(text.clone(), |text, argument| {
-        // Of `--option=value` the message may repeat the value alone.
+        // For `--option=value`, the message may quote only the value.
         let value = argument.split_once('=').map_or("", |(_, value)| value);
         let parts = [&*argument, value]
             .into_iter()
@@ -53,8 +54,8 @@ fn without_passwords(error: &clap::Error, arguments: &[OsString]) -> Option<Stri
     (masked != text).then_some(masked)
 }
 
-/// The command line with the missing `--` inserted, if it is `run KEY COMMAND`. The first word after the
-/// options is taken for the key, and the second for the command.
+/// Suggests a corrected command line for `run KEY COMMAND` without `--`. The first word after the
+/// options is taken as the key, and the second as the command.
 fn forgotten_dashes(error: &clap::Error, arguments: Vec<OsString>) -> Option<String> {
     let words: Vec<String> = arguments
         .into_iter()
@@ -78,7 +79,7 @@ fn forgotten_dashes(error: &clap::Error, arguments: Vec<OsString>) -> Option<Str
         Cli::try_parse_from(words).is_ok()
     };
     let (before, command) = words.split_at((run + 2..words.len()).find(meant)?);
-    // `consul lock` and others take a line for a shell.
+    // `consul lock` and similar tools take the command as one shell string.
     let shell = match command {
         [line] if line.contains(' ') => "sh -c ",
         _ => "",

@@ -1,4 +1,5 @@
-//! `--watch`: shows again and again what a subcommand shows once, on a terminal as one screen that stays.
+//! `--watch`: repeats a subcommand's output periodically. On a terminal, the screen is redrawn in
+//! place.
 
 use std::fmt::Write as _;
 use std::io;
@@ -15,7 +16,7 @@ use tokio::time::sleep;
 use crate::node_report::{self, SurveyedNode};
 use crate::time_format;
 
-/// Long enough to read a screen, and to survey distant nodes.
+/// The pause between refreshes: long enough to read a screen, and to survey distant nodes.
 const PERIOD: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, clap::Args)]
@@ -25,7 +26,7 @@ pub(crate) struct WatchArgs {
     watch: bool,
 }
 
-/// What a subcommand shows.
+/// The result of a subcommand, which can be printed once or refreshed by `--watch`.
 pub(crate) trait View {
     fn as_json(&self) -> Value;
     fn as_text(&self, medium: Medium) -> String;
@@ -50,7 +51,7 @@ impl WatchArgs {
         Ok(view.exit())
     }
 
-    /// The nodes as their votes come, for people who watch locks; nothing for those who do not.
+    /// Surveys the nodes for the status table below the locks. Returns no nodes without `--watch`.
     pub(crate) async fn nodes(self, redlock: &Redlock, settings: &Settings) -> Vec<SurveyedNode> {
         let mut nodes = Vec::new();
         if self.watch {
@@ -60,7 +61,7 @@ impl WatchArgs {
     }
 }
 
-/// The nodes as a table below the locks; empty without nodes.
+/// Renders the node status table that is shown below the locks. Empty if `nodes` is empty.
 pub(crate) fn table_of(nodes: &[SurveyedNode], medium: Medium) -> String {
     if nodes.is_empty() {
         return String::new();
@@ -78,7 +79,7 @@ pub(crate) fn table_of(nodes: &[SurveyedNode], medium: Medium) -> String {
     format!("\n{}", table.render(medium))
 }
 
-/// Ends when nobody reads the output any more.
+/// Prints the result of `look` repeatedly, until stdout is closed.
 async fn show_again<V: View>(
     format: Format,
     look: impl AsyncFn() -> Result<V, Failure>,
@@ -92,7 +93,7 @@ async fn show_again<V: View>(
             (false, medium @ Medium::Terminal { width, .. }) => {
                 let rows = tcgetwinsize(io::stdout()).map_or(0, |size| usize::from(size.ws_row));
                 let text = format!("{}\n{}", heading(), view.as_text(medium));
-                // What the terminal has shown before goes up into its history.
+                // Scroll the terminal's previous content into its scrollback.
                 let space = if is_first {
                     "\n".repeat(rows)
                 } else {
@@ -114,13 +115,14 @@ fn heading() -> String {
     format!("{time}, every {}; Ctrl-C ends it\n", setting(PERIOD))
 }
 
-/// Height of a terminal that does not report one.
+/// The height that is assumed if the terminal does not report one.
 const ROWS: usize = 24;
 
-/// Draws the text over the last screen, without a moment at which there is none. Where it does not fit, the middle is left
-/// out: a table begins with what matters, and the verdict comes last.
+/// Returns the output that draws `text` over the previous screen without flicker. If the text does
+/// not fit, its middle is omitted, because a table starts with the important rows and the verdict
+/// comes last.
 fn screen(text: &str, width: usize, rows: usize) -> String {
-    // The cursor stands in the last row.
+    // The last row is reserved for the cursor.
     let room = if rows == 0 { ROWS } else { rows } - 1;
     let height = |line: &str| shown_chars(line).div_ceil(width).max(1);
     let lines: Vec<&str> = text.lines().collect();
@@ -146,8 +148,8 @@ fn screen(text: &str, width: usize, rows: usize) -> String {
     screen + "\u{1b}[J"
 }
 
-/// A line that erases the rest of its row. Behind a full row the cursor stays on the last character, which xterm would
-/// erase.
+/// Returns `line` followed by the sequence that erases the rest of its row. A line that fills its
+/// row gets no such sequence: the cursor stays on the last character, which xterm would erase.
 fn drawn_over(line: &str, width: usize) -> String {
     if !line.is_empty() && shown_chars(line).is_multiple_of(width) {
         format!("{line}\n")
@@ -156,7 +158,7 @@ fn drawn_over(line: &str, width: usize) -> String {
     }
 }
 
-/// How many lines with these heights fit into so many rows.
+/// Returns how many leading lines with the given `heights` fit into `rows`.
 fn fitting(heights: impl Iterator<Item = usize>, rows: usize) -> usize {
     let ends = heights.scan(0, |end, height| {
         *end += height;
@@ -165,7 +167,7 @@ fn fitting(heights: impl Iterator<Item = usize>, rows: usize) -> usize {
     ends.take_while(|end| *end <= rows).count()
 }
 
-/// The number of characters without colours.
+/// Counts the visible characters of a line, excluding colour escape sequences.
 fn shown_chars(line: &str) -> usize {
     let coloured = line.split("\u{1b}[").enumerate();
     let parts = coloured.map(|(i, part)| match part.split_once('m') {

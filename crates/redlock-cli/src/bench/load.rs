@@ -1,4 +1,5 @@
-//! Tasks that take and release locks, and their measurements.
+//! The load generator of `redlock bench`: tasks that acquire and release locks, and record
+//! latencies.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,21 +9,21 @@ use redlock_console::{Failure, clock};
 use redlock_quorum::{CancellationToken, LockError};
 use tokio::task::JoinSet;
 
-/// The histograms keep three significant digits.
+/// Precision of the histograms, in significant digits.
 const DIGITS: u8 = 3;
-/// A task waits as long as a client does by default before an attempt counts as failed.
+/// How long a task waits for a lock before it counts a failure. Equals the client's default.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
-/// A running load. Dropped, its tasks end and release what they hold.
+/// A running set of benchmark tasks. Dropping it aborts the tasks, which releases their locks.
 pub(super) struct Load {
     tasks: JoinSet<()>,
     stop: CancellationToken,
     tally: Arc<Mutex<Tally>>,
-    /// As [`clock::now`] tells it.
+    /// The start time, from [`clock::now`].
     started: u64,
 }
 
-/// The measurements.
+/// The results of a finished benchmark.
 pub(super) struct Measured {
     pub(super) tally: Tally,
     pub(super) elapsed: Duration,
@@ -30,7 +31,7 @@ pub(super) struct Measured {
 
 #[derive(Clone, Debug)]
 pub(super) struct Tally {
-    /// In nanoseconds.
+    /// Acquisition latencies, in nanoseconds.
     pub(super) lock: Histogram<u64>,
     pub(super) release: Histogram<u64>,
     pub(super) contended: u64,
@@ -82,7 +83,7 @@ impl Measured {
 }
 
 impl Tally {
-    /// Each kind of failure and how often it happened.
+    /// Returns the name and the count of each kind of failure.
     pub(super) fn failures(&self) -> [(&'static str, u64); 5] {
         [
             ("contended", self.contended),
@@ -108,7 +109,8 @@ impl Tally {
     }
 }
 
-/// One lock and its release. Dropped half way, the guard releases the lock.
+/// Acquires and releases the lock once, and records both latencies. If the future is dropped in
+/// between, the guard releases the lock.
 async fn cycle(mutex: &redlock_quorum::Mutex, tally: &Mutex<Tally>) {
     let started = clock::now();
     let guard = match mutex.lock().await {
@@ -145,7 +147,7 @@ fn record(histogram: &mut Histogram<u64>, nanos: u64) {
     let _ = histogram.record(nanos);
 }
 
-/// A task that panicked has left no half-written tally, so poisoning is ignored.
+/// Locks the tally. Poisoning is ignored, because a panicking task cannot leave it half-written.
 fn locked(tally: &Mutex<Tally>) -> MutexGuard<'_, Tally> {
     tally.lock().unwrap_or_else(PoisonError::into_inner)
 }

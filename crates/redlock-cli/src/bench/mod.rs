@@ -1,4 +1,4 @@
-//! `redlock bench`: measures how fast *your* nodes are.
+//! `redlock bench`: measures lock latency and throughput on the user's own nodes.
 
 mod load;
 mod result;
@@ -15,9 +15,9 @@ use load::Load;
 
 use crate::progress;
 
-/// More tasks would measure this machine instead of the nodes.
+/// Upper bound of `--tasks`. More tasks would measure this machine instead of the nodes.
 const TASKS_MAX: usize = 1000;
-/// A limit, so that a mistyped duration does not disturb the locks of production nodes for hours.
+/// Upper bound of `--duration`, so that a typo does not put production nodes under load for hours.
 const DURATION_MAX: Duration = Duration::from_secs(600);
 const DURATION_MIN: Duration = Duration::from_millis(100);
 
@@ -80,7 +80,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     let mut signals = Signals::listen(&ENDING)?;
     let redlock = settings.clone().connect().await;
     let mutexes = mutexes(&redlock, tasks, keys)?;
-    // One lock first: where the nodes grant nothing there is no speed to measure.
+    // Try one lock first: if the nodes grant nothing, there is nothing to measure.
     if let Some(mutex) = mutexes.first() {
         mutex.try_lock().await?.release().await.ok();
     }
@@ -90,7 +90,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         signal = signals.next() => Some(signal),
     };
     let measured = load.end().await;
-    // Awaits the releases that are still under way.
+    // Waits for the releases that are still in flight.
     redlock.shutdown().await;
     let plan = result::Plan {
         nodes: settings.nodes(),
@@ -109,7 +109,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     })
 }
 
-/// The mutex of each task.
+/// Creates one mutex for each task.
 fn mutexes(redlock: &Redlock, tasks: usize, keys: Keys) -> Result<Vec<Mutex>, SettingsError> {
     let system = rustix::system::uname();
     let host = system.nodename().to_string_lossy();

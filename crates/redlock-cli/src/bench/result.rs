@@ -1,4 +1,4 @@
-//! The measurements, for people and for programs.
+//! Text and JSON output of `redlock bench`.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -10,8 +10,7 @@ use serde_json::{Value, json};
 use super::Keys;
 use super::load::Measured;
 
-/// For each percentile: its name in text, its name in JSON, and the share of all values that are not above
-/// it.
+/// The reported percentiles, as (column heading, JSON key, quantile).
 const PERCENTILES: [(&str, &str, f64); 5] = [
     ("MEDIAN", "median_ms", 0.5),
     ("P90", "p90_ms", 0.9),
@@ -20,7 +19,7 @@ const PERCENTILES: [(&str, &str, f64); 5] = [
     ("MAX", "max_ms", 1.0),
 ];
 
-/// The parameters of the measurement.
+/// The parameters of a benchmark run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     pub(super) nodes: usize,

@@ -1,11 +1,12 @@
-//! Whether nodes have nearly as many clients as they serve. Pure.
+//! Check for nodes that are close to their limit of connected clients. Does no IO.
 
 use redlock_quorum::NodeFacts;
 
 use super::findings::{Finding, note, problem};
 use crate::node_report::SurveyedNode;
 
-/// How many clients a node serves: they take its core for a second when all connect at once. docs/nodes.md has the costs.
+/// The recommended maximum of clients on a node. If this many connect at once, they occupy its CPU
+/// core for a second. See docs/nodes.md for the costs.
 const SERVED: u64 = 3000;
 
 pub(super) fn findings(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
@@ -35,7 +36,8 @@ fn finding(node: &str, clients: u64, allowed: Option<u64>) -> Option<Finding> {
     })
 }
 
-/// A fifth is left for a rollout, in which old and new processes run together.
+/// Whether `clients` is at least 80 % of `limit`. The rest is headroom for a rollout, in which old
+/// and new processes run side by side.
 fn is_near(clients: u64, limit: u64) -> bool {
     clients >= limit - limit / 5
 }

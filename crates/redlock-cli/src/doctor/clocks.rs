@@ -1,4 +1,4 @@
-//! Compares the clocks of the nodes with each other and with this machine's. Pure.
+//! Checks that compare the nodes' clocks with each other and with the local clock. Does no IO.
 
 use std::time::Duration;
 
@@ -8,11 +8,12 @@ use redlock_quorum::Settings;
 use super::findings::{Finding, problem};
 use crate::node_report::SurveyedNode;
 
-/// A difference that NTP slews away within minutes or some hours: by default, chrony corrects up to 8 % of the
-/// time, and ntpd 0.05 %.
+/// The largest offset for which the advice is to slew the clock instead of stepping it. NTP slews
+/// it away within minutes to hours: by default, chrony slews by up to 8 %, and ntpd by 0.05 %.
 const SLEWED_MAX: Duration = Duration::from_secs(2);
 
-/// `skew` is how far this machine's clock is from those of the nodes, if that is too far for a lock.
+/// Returns the findings about clock offsets. `skew` is the local clock's distance from the nodes'
+/// clocks, and is only given if it is too large to acquire a lock.
 pub(super) fn findings(
     nodes: &[SurveyedNode],
     settings: &Settings,
@@ -27,7 +28,8 @@ pub(super) fn findings(
     };
     let skewed = skew.map(|skew| of_this_machine(skew, median, settings));
     let mut findings = Vec::from_iter(skewed);
-    // While the nodes agree, this machine's clock concerns no lock until it is too far away.
+    // While the nodes agree with each other, the local offset is harmless until it exceeds
+    // `max_clock_skew`.
     if clocks.iter().any(|clock| clock.is_away_from(median)) {
         findings.extend(of_nodes(&clocks, settings));
     }
@@ -49,13 +51,13 @@ fn of_this_machine(skew: Duration, median: i64, settings: &Settings) -> Finding 
     )
 }
 
-/// The nodes whose clocks do not show the time that most clocks show.
+/// Returns a finding for each node whose clock deviates from the most common time.
 fn of_nodes(clocks: &[Clock<'_>], settings: &Settings) -> Vec<Finding> {
     let common = Time::most_common(clocks);
     let outliers = clocks
         .iter()
         .filter(|clock| clock.is_away_from(common.offset));
-    // Whether as many clocks show another time.
+    // A tie: equally many clocks agree on a different time.
     let is_disputed = outliers
         .clone()
         .any(|clock| Time::shown_by(clocks, clock.offset).clocks() == common.clocks());
@@ -97,17 +99,18 @@ fn correction(apart: Duration) -> &'static str {
     }
 }
 
-/// The clock of a node.
+/// The measured clock of a node.
 struct Clock<'a> {
     node: &'a SurveyedNode,
-    /// How far it is ahead of this machine's, in microseconds.
+    /// How far the node's clock is ahead of the local clock, in microseconds.
     offset: i64,
-    /// What drift covers, and what a round trip hides.
+    /// The largest offset that is not reported: the drift allowance plus one round trip, which is
+    /// the measurement error.
     tolerance: Duration,
 }
 
 impl<'a> Clock<'a> {
-    /// `None` for a node that was not measured.
+    /// Returns the node's clock, or `None` if the node was not measured.
     fn of(node: &'a SurveyedNode, settings: &Settings) -> Option<Self> {
         let measured = node.measured.as_ref()?;
         Some(Self {
@@ -126,16 +129,16 @@ impl<'a> Clock<'a> {
     }
 }
 
-/// A time, and the clocks that show it.
+/// A group of clocks that agree on the time, within their tolerance.
 struct Time {
-    /// How far it is ahead of this machine's.
+    /// How far the group's time is ahead of the local clock, in microseconds.
     offset: i64,
     is_ours: bool,
     nodes: usize,
 }
 
 impl Time {
-    /// The time of most clocks; of two that are as common, rather this machine's.
+    /// Returns the largest group of agreeing clocks. The local clock's group wins a tie.
     fn most_common(clocks: &[Clock<'_>]) -> Self {
         let ours = Self::shown_by(clocks, 0);
         let others = clocks.iter().filter(|clock| clock.is_away_from(0));
@@ -162,7 +165,8 @@ impl Time {
         self.nodes + usize::from(self.is_ours)
     }
 
-    /// Whose clocks show it, for a node that has `others` beside it.
+    /// Describes the group's members for a message about one node. `others` is the number of the
+    /// remaining nodes.
     fn owners(&self, others: usize) -> String {
         let nodes = if self.nodes == others {
             "the other nodes'".to_owned()

@@ -1,5 +1,5 @@
-//! Findings: problems and possible improvements, each with advice. Pure: computed from the observed facts
-//! alone.
+//! The findings of `redlock doctor`: problems and possible improvements, each with advice. They are
+//! computed from the survey results alone, without IO.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use crate::node_lists::{Moved, with_names};
 use crate::node_report::{Expiring, SurveyedNode};
 use crate::run::conflicting_lists::OtherList;
 
-/// One finding.
+/// A problem or possible improvement, with advice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {
     pub(super) severity: Severity,
-    /// The nodes concerned; empty where the finding concerns all of them, or the settings.
+    /// The names of the affected nodes. Empty if the finding concerns all nodes or the settings.
     pub(super) nodes: Vec<String>,
     pub(super) what: String,
     pub(super) advice: String,
@@ -23,7 +23,7 @@ pub(super) struct Finding {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Severity {
-    /// A vote or a guarantee is missing.
+    /// A node's vote or a guarantee is lost.
     Problem,
     /// Everything works, but could work better.
     Note,
@@ -45,7 +45,7 @@ pub(super) fn note(nodes: Vec<String>, what: String, advice: impl Into<String>) 
     }
 }
 
-/// All findings, the worst first.
+/// Returns all findings, with problems before notes.
 pub(super) fn of(
     nodes: &[SurveyedNode],
     others: &[OtherList],
@@ -86,7 +86,7 @@ fn lost_vote(node: &SurveyedNode) -> Option<Finding> {
     Some(problem(vec![node.name.clone()], what, failure.advice()))
 }
 
-/// Certificates with which nobody can connect soon.
+/// Returns a finding for each node whose connection relies on a certificate that expires soon.
 fn expiring(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
     nodes.iter().filter_map(|node| {
         let Expiring { is_ours, left } = node.expiring?;
@@ -98,7 +98,7 @@ fn expiring(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
         } else {
             ("its certificate", TlsCause::Expired.advice())
         };
-        // To the hour, because the rest shrinks while the text is read.
+        // Rounded down to hours, because a more exact figure would be stale by the time it is read.
         let left = match left.as_secs() / 3600 {
             0 => "within the hour".to_owned(),
             hours @ 1..48 => format!("in {hours} h"),
@@ -109,7 +109,8 @@ fn expiring(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
     })
 }
 
-/// What follows from the lists of others, each of which makes two holders of one lock possible, or keeps ours out.
+/// Returns the finding for a conflicting node list of other clients. Such a list either allows two
+/// holders of one lock, or denies our list its votes.
 fn of_other_list(other: &OtherList, nodes: &[SurveyedNode]) -> Finding {
     let theirs = with_names(&other.list, |id| {
         let mut known = nodes.iter();
@@ -126,7 +127,8 @@ fn of_other_list(other: &OtherList, nodes: &[SurveyedNode]) -> Finding {
         let id = node.id.as_deref();
         id.is_some_and(|id| other.list.contains(id))
     };
-    // As long as others use one of our nodes with none of our others, the votes of our others do not count.
+    // While other clients use exactly one of our nodes, the votes of our remaining nodes do not
+    // count.
     if nodes.len() > 2 && nodes.iter().filter(is_on_it).count() == 1 {
         return problem(
             other.nodes.clone(),
@@ -156,7 +158,9 @@ fn of_other_list(other: &OtherList, nodes: &[SurveyedNode]) -> Finding {
     )
 }
 
-/// Where the names of our nodes lead in whose place the list has others. Its clients may have the same names as we.
+/// Describes the addresses that our node names resolve to, for each node that `list` replaces with
+/// a different server. The other clients may be configured with the same host names, which resolve
+/// differently for them.
 fn led_elsewhere(list: &str, nodes: &[SurveyedNode]) -> Vec<String> {
     let (_, ids) = list.split_once(" of ").unwrap_or_default();
     let ids: Vec<_> = ids.split(' ').collect();
@@ -170,8 +174,8 @@ fn led_elsewhere(list: &str, nodes: &[SurveyedNode]) -> Vec<String> {
     missing.filter_map(leads).collect()
 }
 
-/// Concerns only nodes that a setting lets vote in spite of eviction: without the setting such a node has no
-/// vote.
+/// Returns a finding for nodes that may evict keys and vote nevertheless. Only
+/// `dangerous_allow_eviction` lets such a node vote.
 fn eviction(nodes: &[SurveyedNode]) -> Option<Finding> {
     let evicting = names(nodes.iter().filter(|node| node.votes() && node.may_evict()));
     (!evicting.is_empty()).then(|| {
@@ -188,7 +192,7 @@ fn forgetful(nodes: &[SurveyedNode], quarantine: Duration) -> Vec<Finding> {
         nodes
             .iter()
             .filter(move |node| node.votes() && node.persistence() == Some(wanted))
-            // No setting helps there.
+            // No persistence setting protects against a failover.
             .filter(|node| !node.may_fail_over())
     };
     let cost = || match quarantine {
@@ -218,7 +222,8 @@ fn forgetful(nodes: &[SurveyedNode], quarantine: Duration) -> Vec<Finding> {
     findings
 }
 
-/// Concerns users for monitoring, and users whose ACL rule lacks something.
+/// Returns a note for the nodes on which this Redis user may not write, so that no lock could be
+/// tried. Applies to monitoring users, and to users with an incomplete ACL rule.
 fn not_tried(nodes: &[SurveyedNode]) -> Option<Finding> {
     let may_not_write = |node: &&SurveyedNode| {
         let measured = node.measured.as_ref();

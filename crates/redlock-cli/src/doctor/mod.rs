@@ -1,4 +1,4 @@
-//! `redlock doctor`: examines the nodes, and says what to do.
+//! `redlock doctor`: checks the health of the nodes, and gives advice.
 
 mod client_limit;
 mod clocks;
@@ -60,9 +60,11 @@ pub(crate) struct Args {
     prometheus: bool,
 }
 
-/// A rate that is less certain than a tenth of the default `clock_drift_factor` tells nothing.
+/// Clock rates with a larger uncertainty are discarded as meaningless. The limit is a tenth of the
+/// default `clock_drift_factor`.
 const UNCERTAINTY_MAX_PPM: f64 = 1000.0;
-/// The longest sample. A rate changes with the temperature, so longer ones would tell no more.
+/// Upper bound of `--sample`. Clock rates vary with temperature, so a longer sample would not be
+/// more accurate.
 const SAMPLE_MAX: Duration = Duration::from_secs(3600);
 
 fn sample(text: &str) -> Result<Duration, String> {
@@ -78,7 +80,7 @@ enum Health {
     NoQuorum,
 }
 
-/// The number of nodes, of nodes that have to agree, and of nodes that vote.
+/// The quorum status: how many nodes are configured, how many must grant, and how many vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Quorum {
     nodes: usize,
@@ -86,23 +88,23 @@ struct Quorum {
     /// Whether the node list is being changed, so that a lock needs a quorum of each list.
     has_two_lists: bool,
     voting: usize,
-    /// Whether the nodes that vote are enough.
+    /// Whether the voting nodes form a quorum.
     is_met: bool,
     /// How many more nodes may fail.
     spare: usize,
-    /// What keeps this host from locks although the nodes vote.
+    /// The reason why this host cannot acquire locks although the nodes vote, if there is one.
     obstacle: Option<Obstacle>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Obstacle {
-    /// Its clock is too far from those of the nodes for a fencing token.
+    /// The local clock is too far from the nodes' clocks to get a fencing token.
     Clock,
     /// `redlock run` refuses to start, because other clients use other nodes.
     OtherLists,
 }
 
-/// What was found.
+/// The complete result of one health check.
 struct Examined {
     nodes: Vec<SurveyedNode>,
     findings: Vec<Finding>,
@@ -134,7 +136,8 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     watch.show(format, look).await
 }
 
-/// Connects each time, because a client learns the facts of a node when it connects.
+/// Runs one health check. Each check connects a new client, because a client reads a node's facts
+/// when it connects.
 async fn examine(settings: &Settings, sample: Duration) -> Examined {
     let redlock = settings.clone().connect().await;
     let earlier = redlock.survey().await;
@@ -206,7 +209,7 @@ impl View for Examined {
 }
 
 impl Quorum {
-    /// Whether a client on this host can take a lock.
+    /// Whether a client on this host can acquire a lock.
     fn gives_locks(self) -> bool {
         self.is_met && self.obstacle != Some(Obstacle::Clock)
     }

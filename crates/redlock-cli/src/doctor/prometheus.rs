@@ -1,4 +1,4 @@
-//! The result as gauges, in the text format of Prometheus.
+//! Output of `redlock doctor --prometheus`: gauges in the Prometheus text format.
 
 use std::fmt::Write as _;
 
@@ -7,10 +7,10 @@ use super::findings::{Finding, Severity};
 use crate::node_report::{State, SurveyedNode};
 use crate::prometheus::{begin, escaped};
 
-/// A value that a node may have.
+/// Reads a gauge's value from a node. Returns `None` if the value is unknown.
 type OfNode = fn(&SurveyedNode) -> Option<f64>;
 
-/// The gauges with a series for each node: name, help and value. A value that is not known has no series.
+/// The per-node gauges, as (name, help text, value). A node whose value is unknown gets no series.
 const OF_NODES: [(&str, &str, OfNode); 6] = [
     (
         "node_votes",

@@ -1,4 +1,4 @@
-//! The result, for people and for programs.
+//! Text and JSON output of `redlock doctor`.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::findings::{Finding, Severity};
 use super::{Health, Obstacle, Quorum};
 use crate::node_report::{Measured, State, SurveyedNode, rate};
 
-/// Digits of a run id that are enough to tell two apart.
+/// How many leading characters of a run id are shown: enough to distinguish two ids.
 const RUN_ID_CHARS: usize = 8;
 const HEADER: [&str; 13] = [
     "NODE", "STATE", "ROLE", "VERSION", "RUN ID", "UPTIME", "DURABLE", "EVICTION", "CLOCK", "RATE",
@@ -44,7 +44,7 @@ pub(super) fn as_text(
             "{}",
             medium.paragraph(word, tone, &format!("{subject}{}", finding.what))
         );
-        // Several findings in a row may have the same advice.
+        // Consecutive findings with the same advice print it only once.
         if findings
             .get(i + 1)
             .is_none_or(|next| next.advice != finding.advice)
@@ -69,7 +69,7 @@ pub(super) fn as_text(
     text
 }
 
-/// The verdict: whether locks can be acquired, and how many more nodes may be lost.
+/// Returns the closing sentence: whether locks can be acquired, and how many more nodes may fail.
 fn verdict(nodes: &[SurveyedNode], quorum: Quorum) -> String {
     let Quorum {
         nodes: all,
@@ -98,7 +98,8 @@ fn verdict(nodes: &[SurveyedNode], quorum: Quorum) -> String {
     }
     match spare {
         _ if !is_met => match recovery(nodes, needed.saturating_sub(voting).max(1)) {
-            // Other hosts may reach more nodes, or have other settings.
+            // The text says "this host", because other hosts may reach more nodes or have other
+            // settings.
             Some(left) => format!(
                 "{vote}; this host can take no lock for another {}",
                 short(left)
@@ -115,7 +116,8 @@ fn verdict(nodes: &[SurveyedNode], quorum: Quorum) -> String {
     }
 }
 
-/// How long until enough quarantines have ended to bring `missing` votes back; `None` if they never do.
+/// Returns the time until `missing` nodes have left quarantine, or `None` if fewer nodes than that
+/// are quarantined.
 fn recovery(nodes: &[SurveyedNode], missing: usize) -> Option<Duration> {
     let mut left: Vec<_> = nodes
         .iter()

@@ -1,4 +1,5 @@
-//! Compares the settings with the measurements, and with the settings of other clients. Pure.
+//! Checks that compare the settings with the measurements, and with other clients' settings. Does
+//! no IO.
 
 use std::time::Duration;
 
@@ -11,8 +12,10 @@ use super::findings::{Finding, Severity, note, problem};
 use crate::node_report::{Pace, SurveyedNode};
 use crate::tune::rules::{self, ROUND_TRIPS_IN_TTL, Verdict};
 
-/// `longest_max_ttl` is that of all clients. `skew` is how far this machine's clock is from those of the nodes, if that
-/// is too far for a lock.
+/// Returns the findings about the settings.
+///
+/// `longest_max_ttl` is the largest `max_ttl` among all clients. `skew` is the local clock's
+/// distance from the nodes' clocks, and is only given if it is too large to acquire a lock.
 pub(super) fn findings(
     nodes: &[SurveyedNode],
     settings: &Settings,
@@ -26,15 +29,18 @@ pub(super) fn findings(
     findings.extend(slow(nodes, settings));
     findings.extend(slow_writes(nodes, settings));
     findings.extend(longer_max_ttl(settings, longest_max_ttl));
-    // While the nodes change, there are two lists.
+    // During a membership change there are two node lists, so the total count is meaningless.
     if !settings.changes_nodes() {
         findings.extend(number_of_nodes(nodes));
     }
     findings
 }
 
-/// Nodes whose clocks run faster than the drift allows end leases early; with slower ones, ours runs too fast
-/// for the others. Neither costs a node its vote.
+/// Returns a finding for each node whose clock rate differs from the local one by more than the
+/// drift allows.
+///
+/// A fast node expires leases early. A slow node means that the local clock is too fast relative to
+/// it. In both cases the node keeps its vote.
 fn rates(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
     let drift_factor = value_of(settings, "clock_drift_factor");
     let allowed_ppm = drift_factor.parse().unwrap_or(0.0) * 1e6;
@@ -85,7 +91,7 @@ fn slow(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
         .filter_map(|node| Some((node, node.measured.as_ref()?.p99)));
     let mut measured: Vec<_> = measured.collect();
     measured.sort_by_key(|(_, p99)| *p99);
-    // Locks wait for the fastest nodes that make a quorum.
+    // Lock latency is determined by the slowest node of the fastest quorum.
     let Some((slowest, p99)) = measured
         .get(settings.quorum().min(measured.len()).saturating_sub(1))
         .copied()
@@ -130,7 +136,8 @@ fn slow(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
     findings
 }
 
-/// A grant whose write takes longer than `node_timeout` comes too late.
+/// Returns findings for nodes whose writes take longer than `node_timeout`, so that their grants
+/// arrive too late.
 fn slow_writes(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
     let late = [
         (Pace::TooLate, "its votes come too late"),
@@ -198,7 +205,7 @@ fn longer_max_ttl(settings: &Settings, longest: Duration) -> Option<Finding> {
 fn number_of_nodes(nodes: &[SurveyedNode]) -> Option<Finding> {
     let is_duplicate =
         |node: &SurveyedNode| matches!(node.failure, Some(NodeFailure::Duplicate { .. }));
-    // All members of a cluster, as people write it, are one node.
+    // Users may have listed every member of a Redis Cluster, although the cluster is one node.
     if nodes.iter().any(is_duplicate) {
         return None;
     }

@@ -1,5 +1,5 @@
-//! The command, from the view of `redlock run`: through its guardian, or directly after the guardian was
-//! killed.
+//! The handle through which `redlock run` controls the user's command: normally through the
+//! guardian process, or directly if the guardian was killed.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -26,49 +26,49 @@ use super::platform::{
 };
 use super::reaper::{Reaped, Reaper};
 
-/// A variable of the command's environment, with a name that begins with [`PREFIX`].
+/// An environment variable for the command, as (name, value). The name begins with [`PREFIX`].
 pub(super) type Variable = (&'static str, String);
 
-/// The beginning of the names by which scripts know the variables. Clients of the library, which the command
-/// may be, take such a name for a setting if they do not know it.
+/// The prefix of the variables that are set for the command. If the command is itself a client of
+/// this library, it takes an unknown variable with this prefix for a setting.
 const PREFIX: &str = "REDLOCK_";
-/// The beginning of each variable's second name, which no client takes for a setting.
+/// The prefix of each variable's alias, which no client takes for a setting.
 const OTHER_PREFIX: &str = "REDLOCKRUN_";
 
-/// The environment variable that names the lock to the command.
+/// The environment variable that holds the lock's resource name.
 const RESOURCE: &str = "REDLOCK_RESOURCE";
-/// The environment variable with the fencing token, by which a store can refuse a command whose lock another
-/// owner has acquired since.
+/// The environment variable that holds the fencing token. A store can use the token to reject a
+/// command whose lock another owner has acquired since.
 const FENCING_TOKEN: &str = "REDLOCK_FENCING_TOKEN";
 
-/// How long a new process may take to answer on a busy machine.
+/// How long the guardian may take to start and connect, even on a busy machine.
 const STARTS_WITHIN: Duration = Duration::from_secs(20);
-/// A guardian is given up when the command should have ended this long ago.
+/// Extra time for the guardian after the command should have ended. The guardian is then killed.
 const GUARDIAN_DELAY: Duration = Duration::from_secs(2);
 
-/// How to end the command.
+/// The policy for terminating the command and its descendants.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Ending {
     /// Time from SIGTERM to SIGKILL.
     pub(super) kill_after: Duration,
-    /// Whether `kill_after` also limits the time after a SIGTERM that is passed on.
+    /// Whether a forwarded SIGTERM is also followed by SIGKILL after `kill_after`.
     pub(super) limit_passed_on: bool,
-    /// Whether processes that the command leaves running when it ends by itself are left alone.
+    /// Whether descendants may keep running after the command has exited by itself.
     pub(super) leave_running: bool,
 }
 
 impl Ending {
-    /// The longest time that ending the command and its descendants takes.
+    /// The longest time that terminating the command and its descendants can take.
     pub(super) fn patience(self) -> Duration {
         self.kill_after + KILLED_BY + GUARDIAN_DELAY
     }
 }
 
-/// A started command.
+/// A handle to the running command and its guardian process.
 #[derive(Debug)]
 pub(super) struct Command {
     wire: Wire,
-    /// Receives the error of a command that could not be executed.
+    /// The socket that receives the error number if `exec` of the command fails.
     listener: net::UnixListener,
     socket: String,
     program: OsString,
@@ -81,9 +81,9 @@ pub(super) struct Command {
 }
 
 impl Command {
-    /// Starts the guardian, which starts `command`, a program and its arguments. The command inherits our
-    /// stdin, stdout and stderr. Where there is a terminal, the command also joins our process group, so that
-    /// the keyboard's signals reach it.
+    /// Starts the guardian, which starts `command`, a program and its arguments. The command
+    /// inherits our stdin, stdout and stderr. If there is a terminal, the command also joins our
+    /// process group, so that keyboard signals reach it.
     pub(super) async fn start(
         command: &[OsString],
         guard: &Guard,
@@ -125,13 +125,14 @@ impl Command {
         for name in exec::NAMES_OF_SERVICE {
             if std::env::var(name).is_ok_and(|pid| pid == std::process::id().to_string()) {
                 guardian.env(name, exec::COMMAND_ITSELF);
-                // The same by another number, which a later systemd adds. Without it, LISTEN_PID counts.
+                // Newer systemd versions also identify the process by LISTEN_PIDFDID. Without that
+                // variable, LISTEN_PID applies.
                 guardian.env_remove("LISTEN_PIDFDID");
             }
         }
-        // In a group of its own, so that a signal that kills our group does not kill the guardian as well.
-        // Only below a sandbox the guardian stays, because the command could not join a group without a
-        // number.
+        // Give the guardian its own process group, so that it survives a signal that kills ours.
+        // The exception is a sandbox in which our group has no id: the command could not join that
+        // group, and has to inherit it through the guardian.
         if group != Some(OUTSIDE) {
             guardian.process_group(0);
         }
@@ -152,7 +153,7 @@ impl Command {
         })
     }
 
-    /// The guardian's next message; `None` when the guardian was killed. Cancel safe.
+    /// Receives the guardian's next message, or `None` if the guardian was killed. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<News> {
         let news = self.wire.next().await;
         if let Some(News::Started(pid)) = news {
@@ -161,7 +162,7 @@ impl Command {
         news
     }
 
-    /// The failure, if the process ended because the command could not be executed.
+    /// Returns the failure if the process ended because the command could not be executed.
     pub(super) fn failure(&self) -> Option<Failure> {
         let source = exec::failure(&self.listener)?;
         Some(Failure::Command {
@@ -170,9 +171,10 @@ impl Command {
         })
     }
 
-    /// Passes on a signal sent to us, unless the terminal has sent the signal to the command as well.
+    /// Forwards a signal that we received, unless the terminal has sent it to the command as well.
     pub(super) async fn pass_on(&mut self, signal: Signal) {
-        // `timeout`, for one, makes a group of its own, which the terminal does not reach.
+        // Some commands, such as `timeout`, create their own process group, which terminal signals
+        // do not reach.
         let command = self.pid.and_then(|pid| process(pid.as_raw_nonzero().get()));
         let is_reached = command.is_none_or(|command| command.group == getpgrp().as_raw());
         match origin(signal) {
@@ -193,7 +195,7 @@ impl Command {
         }
     }
 
-    /// Kills a guardian that does not do its work, and the command with it.
+    /// Kills an unresponsive guardian, which also kills the command.
     pub(super) fn give_guardian_up(&self) {
         let _ = kill_process(self.guardian, Signal::KILL);
     }
@@ -207,8 +209,9 @@ impl Command {
         }
     }
 
-    /// Ends the descendants that a killed guardian has left. The kernel has already killed the command
-    /// itself.
+    /// Terminates the descendants that a killed guardian has left behind. The kernel has already
+    /// killed the command itself. Returns the command's status and the processes that could not be
+    /// killed.
     pub(super) async fn end_without_guardian(
         &mut self,
         reaper: &mut Reaper,
@@ -221,7 +224,8 @@ impl Command {
             } = self;
             descendants.end(*kill_after).await
         };
-        // The command becomes our child, and its status ours to reap, as soon as its guardian has ended.
+        // Once the guardian has exited, the command is reparented to us, and we can reap its
+        // status.
         let _ = timeout(GUARDIAN_DELAY, async {
             self.reap();
             while self.reaped.is_none() {
@@ -243,7 +247,7 @@ impl Drop for Command {
     }
 }
 
-/// The connection of the guardian.
+/// Accepts the guardian's connection. Fails if the guardian exits without connecting, or times out.
 async fn accept(
     listener: &net::UnixListener,
     guardian: Pid,
@@ -277,8 +281,9 @@ async fn accept(
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-/// The connection of a guardian that has ended, if it made one. On a busy machine command and guardian may be
-/// over before we look; the connection still has their news.
+/// Accepts the pending connection of a guardian that has already exited, if there is one. On a busy
+/// machine, command and guardian may both finish before we accept. Their messages can still be read
+/// from the connection.
 fn waiting(listener: &net::UnixListener, guardian: Pid) -> io::Result<Option<UnixStream>> {
     while let Ok((stream, _)) = listener.accept() {
         if is_peer(&stream, Some(guardian)) {
@@ -295,14 +300,15 @@ fn lease_until(guard: &Guard) -> u64 {
 
 /// The origin of a signal.
 enum Origin {
-    /// The keyboard. The terminal has sent the signal to the command as well.
+    /// The keyboard. The terminal sends the signal to the whole foreground process group.
     Terminal,
-    /// Another process, which has signalled us alone.
+    /// Another process, which has signalled only this one.
     Process,
 }
 
-/// The keyboard's interrupt goes to all processes of the terminal's foreground group. A signal does not carry
-/// its origin, so an interrupt that we receive in the foreground counts as the keyboard's.
+/// Guesses where a signal came from. The terminal sends keyboard signals to its whole foreground
+/// process group. A signal does not carry its origin, so SIGINT and SIGQUIT count as keyboard
+/// signals whenever this process is in the foreground.
 fn origin(signal: Signal) -> Origin {
     if signal != Signal::INT && signal != Signal::QUIT {
         return Origin::Process;

@@ -1,5 +1,5 @@
-//! Detects other clients that use our nodes together with other nodes, or with another quorum. Such clients'
-//! locks may not exclude ours.
+//! Detection of conflicting node lists: other clients that use our nodes together with different
+//! nodes, or with a different quorum. Their locks may not exclude ours.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -14,25 +14,25 @@ use super::options::Client;
 use crate::node_lists::{Others, named};
 use crate::node_report::are_quorum;
 
-/// How often to check whether all nodes have been asked.
+/// How often to check whether every node has reported the other clients' node lists.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// How often to check whether other clients keep ours from a quorum.
+/// How often to check whether a conflicting node list denies us a quorum.
 const DISPUTE_LOOK: Duration = Duration::from_millis(100);
 
-/// How to react to such clients.
+/// Whether a command may run although other clients use a conflicting node list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OtherLists {
     Refused,
     Allowed,
 }
 
-/// Waits until it is known from all nodes what other clients use. The wait takes at most `node_timeout`, and
-/// skips nodes that are down.
+/// Checks for conflicting node lists. First waits for at most `node_timeout` until every node has
+/// reported what other clients use. Nodes that are down are not waited for.
 ///
 /// # Errors
 ///
-/// [`Failure::OtherLists`] if other clients use something else than we do, and that is not allowed.
+/// [`Failure::OtherLists`] if other clients use a conflicting node list, and that is not allowed.
 pub(super) async fn check(client: &Client) -> Result<(), Failure> {
     let Client {
         redlock, settings, ..
@@ -47,7 +47,7 @@ pub(super) async fn check(client: &Client) -> Result<(), Failure> {
             sleep(LOOK).await;
         }
     };
-    // After the timeout the nodes that have answered decide.
+    // After the timeout, decide from the nodes that have replied.
     let _ = timeout(settings.node_timeout(), told).await;
     check_whole(redlock)?;
     let different = differing(&redlock.nodes(), settings);
@@ -67,9 +67,11 @@ pub(super) async fn check(client: &Client) -> Result<(), Failure> {
     }
 }
 
+/// Checks that our node list is not a subset of a list that other clients use.
+///
 /// # Errors
 ///
-/// [`Failure::NodesLeftOut`] if our nodes do not vote, because they are only a part of those that others use.
+/// [`Failure::NodesLeftOut`] if our nodes do not vote for that reason.
 pub(super) fn check_whole(redlock: &Redlock) -> Result<(), Failure> {
     let nodes = redlock.nodes();
     let mut lists = nodes.iter().flat_map(NodeStatus::lists);
@@ -81,21 +83,21 @@ pub(super) fn check_whole(redlock: &Redlock) -> Result<(), Failure> {
     }
 }
 
-/// A list of nodes that other clients use, and whose locks and ours may not exclude each other.
+/// A conflicting node list: other clients use it, and their locks may not exclude ours.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OtherList {
-    /// As in [`ListInUse`].
+    /// The list in the notation of [`ListInUse`], such as `2 of ID ID ID`.
     pub(crate) list: String,
-    /// Our nodes that tell of it.
+    /// The names of our nodes whose records contain the list.
     pub(crate) nodes: Vec<String>,
-    /// Whether its clients have used the nodes for longer than those of ours.
+    /// Whether this list has been in use for longer than ours.
     was_first: bool,
-    /// As in [`ListInUse`].
+    /// Whether this list denies ours its votes. See [`ListInUse`].
     pub(crate) keeps_ours_out: bool,
 }
 
 impl OtherList {
-    /// Which list to correct.
+    /// Returns advice on which side should correct its node list.
     pub(crate) fn advice(&self) -> &'static str {
         if self.keeps_ours_out {
             NodeFailure::NodesLeftOut.advice()
@@ -107,7 +109,8 @@ impl OtherList {
     }
 }
 
-/// The lists of others that make two holders of one lock possible now, or keep ours out.
+/// Returns the other clients' node lists that currently allow two holders of one lock, or that deny
+/// our list its votes.
 pub(crate) fn in_use(nodes: &[NodeStatus], settings: &Settings) -> Vec<OtherList> {
     let mut found: Vec<OtherList> = Vec::new();
     for node in nodes {
@@ -133,14 +136,14 @@ pub(crate) fn in_use(nodes: &[NodeStatus], settings: &Settings) -> Vec<OtherList
     found
 }
 
-/// Whether a node knows the clients of a list for longer than those with ours.
+/// Whether `node` has had `list` in its record for longer than our list.
 fn began_first(list: &ListInUse, node: &NodeStatus) -> bool {
     let ours = node.lists().iter().find(|known| known.is_ours);
     ours.is_none_or(|ours| ours.begun < list.begun)
 }
 
-/// Returns why waiting for a lock is useless: other clients keep ours from a quorum, and that does not end by itself.
-/// Cancel safe.
+/// Resolves with a failure once a conflicting node list denies us a quorum. That does not clear by
+/// itself, so waiting for the lock is pointless. Cancel safe.
 pub(super) async fn in_dispute(client: &Client) -> Failure {
     loop {
         sleep(DISPUTE_LOOK).await;
@@ -162,8 +165,9 @@ async fn refusal(redlock: &Redlock, nodes: Vec<String>) -> Failure {
     Failure::OtherLists { nodes, clients }
 }
 
-/// The nodes for which `redlock run` refuses to start: their other clients were there before this one, and use
-/// them together with other nodes or another quorum, so that their locks may not exclude ours.
+/// Returns the nodes because of which `redlock run` refuses to start. Other clients used these
+/// nodes before us, with different nodes or a different quorum, so their locks may not exclude
+/// ours.
 pub(crate) fn differing(nodes: &[NodeStatus], settings: &Settings) -> Vec<String> {
     let differ = |node: &&NodeStatus| match node.other_clients() {
         OtherClients::Different(theirs) => !is_explained(theirs, nodes, settings, is_in_quarantine),
@@ -176,11 +180,12 @@ pub(crate) fn differing(nodes: &[NodeStatus], settings: &Settings) -> Vec<String
         .collect()
 }
 
-/// Whether the locks of a list and ours exclude each other while these nodes of ours have no vote.
+/// Whether the list `theirs` is harmless because its quorums intersect ours as long as the nodes
+/// selected by `has_no_vote` do not vote.
 ///
-/// A node that was wiped or replaced gets a new id, so that the earlier node list looks like another one.
-/// During the node's quarantine its vote does not count, so each of our quorums still contains a node of
-/// theirs.
+/// A node that was wiped or replaced gets a new id, so our own earlier node list looks like a
+/// foreign one. The node's vote does not count during its quarantine, so each of our quorums still
+/// shares a node with each of theirs.
 fn is_explained(
     theirs: &str,
     nodes: &[NodeStatus],
@@ -207,8 +212,9 @@ fn is_in_dispute(node: &NodeStatus) -> bool {
     node.failure() == Some(&NodeFailure::NodesInDispute)
 }
 
-/// Whether a node has lost its data. Its clients notice that before it votes again, and nobody has to do anything.
-/// Of a node that was replaced, clients may go on using the former server.
+/// Whether a node is quarantined for any cause but a replacement. Its clients notice such a state
+/// loss before the node votes again, so no action is needed. After a replacement, in contrast,
+/// clients may keep using the old server.
 fn has_forgotten(node: &NodeStatus) -> bool {
     matches!(
         node.failure(),
@@ -216,7 +222,8 @@ fn has_forgotten(node: &NodeStatus) -> bool {
     )
 }
 
-/// Whether each of our quorums of voting nodes shares a node with each of theirs, given as `2 of ID ID ID`.
+/// Whether every quorum of our `voting` nodes intersects every quorum of `theirs`, which is given
+/// as `2 of ID ID ID`.
 fn is_excluded(quorum: usize, voting: &HashSet<&str>, theirs: &str) -> bool {
     let Some((their_quorum, ids)) = theirs.split_once(" of ") else {
         return false;

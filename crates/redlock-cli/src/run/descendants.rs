@@ -1,4 +1,4 @@
-//! The command and all its descendants, in whatever process group or session they are.
+//! Finding and terminating the command and all its descendants, in any process group or session.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use tokio::time::{Instant, sleep};
 
 use super::platform::{Process, processes};
 
-/// How often processes are checked while they are being ended.
+/// The polling interval while processes are being terminated.
 pub(super) const SWEEP: Duration = Duration::from_millis(20);
-/// How long a killed process may take to end. A process that takes longer hangs in the kernel, or is not ours
-/// to kill.
+/// How long a process may take to exit after SIGKILL. If it takes longer, it is stuck in the
+/// kernel, or we lack permission to kill it.
 pub(super) const KILLED_BY: Duration = Duration::from_secs(5);
 
-/// All descendants of this process except the strangers.
+/// The set of this process's descendants, except those in `strangers`.
 #[derive(Debug)]
 pub(super) struct Descendants {
     /// The command's own process group, if it has one.
@@ -30,8 +30,8 @@ impl Descendants {
         Self { group, strangers }
     }
 
-    /// The present children of this process. A script that replaces itself by redlock (`exec redlock run`)
-    /// leaves its own.
+    /// Returns the current children of this process. It inherits children when a script replaces
+    /// itself with `exec redlock run`.
     pub(super) fn children() -> HashSet<Pid> {
         let us = getpid().as_raw_nonzero().get();
         processes()
@@ -41,7 +41,7 @@ impl Descendants {
             .collect()
     }
 
-    /// The running members.
+    /// Returns the descendants that are running, which excludes zombies.
     fn members(&self) -> Vec<Process> {
         let all = processes();
         let mut found: HashSet<i32> = HashSet::from([getpid().as_raw_nonzero().get()]);
@@ -67,15 +67,16 @@ impl Descendants {
         all.into_iter().filter(is_member).collect()
     }
 
-    /// The running members, each as `name (id)`.
+    /// Returns the running descendants, each formatted as `name (pid)`.
     pub(super) fn names(&self) -> Vec<String> {
         let name =
             |process: &Process| format!("{} ({})", process.name, process.pid.as_raw_nonzero());
         self.members().iter().map(name).collect()
     }
 
-    /// Sends a signal to all members. The process group gets the signal in one system call, so that none of
-    /// its members can escape by a fork. Processes of another user cannot be signalled, and are skipped.
+    /// Sends a signal to all descendants. The process group is signalled in one system call, so
+    /// that none of its members can escape by forking. Processes of another user cannot be
+    /// signalled, and are skipped.
     pub(super) fn signal(&self, signal: Signal) {
         let members = self.members();
         let in_group = |process: &Process| {
@@ -92,8 +93,8 @@ impl Descendants {
         }
     }
 
-    /// Sends SIGTERM to all members, stopped ones included. Sent only once, so that a process started for
-    /// cleaning up is spared.
+    /// Sends SIGTERM to all descendants, and SIGCONT so that stopped ones handle it. Call this only
+    /// once, so that processes started for cleanup are spared.
     pub(super) fn terminate(&self) {
         self.signal(Signal::TERM);
         self.signal(Signal::CONT);
@@ -107,8 +108,8 @@ impl Descendants {
         self.members().is_empty() && (cfg!(target_os = "linux") || is_group_gone())
     }
 
-    /// Sends SIGTERM, and SIGKILL after `kill_after`, until no member is left. Returns the members that
-    /// cannot be ended.
+    /// Sends SIGTERM, and SIGKILL after `kill_after`, and waits until no descendant is left.
+    /// Returns the names of any that could not be killed.
     pub(super) async fn end(&self, kill_after: Duration) -> Vec<String> {
         self.terminate();
         let kill_at = now() + kill_after;

@@ -1,4 +1,5 @@
-//! `redlock elect`: runs a command on one of many hosts, on another one when that is lost.
+//! `redlock elect`: runs a command on the one host that wins an election, and fails over to another
+//! host when the leader is lost.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -34,7 +35,8 @@ pub(crate) struct Args {
     command: Vec<OsString>,
 }
 
-/// Campaigns and runs the command until the command has ended under a leadership that was not lost.
+/// Campaigns for leadership and runs the command. Campaigns again after a loss, until the command
+/// ends while this process is still the leader.
 pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     let Args {
         common,
@@ -55,7 +57,8 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
             let elected = async {
                 let leadership = tokio::select! {
                     leadership = election.campaign() => leadership?,
-                    // Beside the campaign, because a node that drops packets would delay it.
+                    // Runs concurrently with the campaign, which a node that drops packets would
+                    // otherwise delay.
                     never = tell_other_data(client, &name) => match never {},
                 };
                 conflicting_lists::check(client).await?;
@@ -73,8 +76,9 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
                 client,
             };
             match job.run(&command, &variables, events).await {
-                // Who has stopped this host's command does not want it to start again here. And a command may have told
-                // systemd that the service stops: then systemd would kill the next one.
+                // Do not campaign again if the command was asked to stop, because it should not
+                // restart on this host. Likewise under systemd: the command may have reported that
+                // the service is stopping, and systemd would then kill the next command.
                 Err(lost @ Failure::LockLost { .. })
                     if !events.is_ending && std::env::var_os("NOTIFY_SOCKET").is_none() =>
                 {
@@ -87,7 +91,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     common.connected(None, report, work).await
 }
 
-/// Says once that data of an application keeps everybody from the lock. Never returns.
+/// Reports once if application data under the lock's key blocks all candidates. Never returns.
 async fn tell_other_data(client: &Client, name: &str) -> Infallible {
     let inspection = client.redlock.inspect(name).await;
     if inspection.is_ok_and(|inspection| inspection.is_other_data()) {
@@ -98,10 +102,14 @@ async fn tell_other_data(client: &Client, name: &str) -> Infallible {
     pending().await
 }
 
-/// The next signal that ends a candidate. A leader passes all signals on to its command, which may reload or
-/// change its log on some, and a candidate survives these. HUP also says that a terminal is gone.
+/// Waits for the next signal that terminates a candidate.
 ///
-/// `has_terminal`: there was one at the start. It is gone before HUP says so.
+/// A leader forwards all signals to its command, which may use SIGUSR1, SIGUSR2 or SIGHUP to reload
+/// or to rotate logs, so a candidate ignores these. However, SIGHUP does terminate a candidate that
+/// had a terminal.
+///
+/// `has_terminal` must be sampled at startup, because the terminal is already gone when SIGHUP
+/// arrives.
 async fn next_ending(events: &mut Events, has_terminal: bool) -> Signal {
     loop {
         let signal = events.next_ending().await;

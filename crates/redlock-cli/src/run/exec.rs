@@ -1,5 +1,5 @@
-//! The first program of the command's process: asks the kernel to kill the process when its parent dies, and
-//! becomes the command.
+//! The hidden `run-exec` subcommand, which runs first in the command's process. It asks the kernel
+//! to kill the process when its parent dies, and then calls `exec` on the command.
 
 use std::ffi::OsString;
 use std::io::{self, Read as _, Write as _};
@@ -13,13 +13,15 @@ use rustix::process::{Pid, getppid};
 
 use super::platform::{die_with_parent, is_peer, socket_address};
 
-/// A limit on reading, which should not block, because the line is written right after the connection is
-/// made.
+/// Timeout for reading the error number. The read should not block, because the number is written
+/// right after connecting.
 const READ_LIMIT: Duration = Duration::from_secs(1);
 
-/// Variables by which systemd names the process that gets its sockets, and from which it wants signs of life.
+/// The variables in which systemd names the process that receives its sockets and the process that
+/// must send watchdog pings.
 pub(super) const NAMES_OF_SERVICE: [&str; 2] = ["LISTEN_PID", "WATCHDOG_PID"];
-/// Stands in these variables for the command, whose number is not known before it runs.
+/// Placeholder in [`NAMES_OF_SERVICE`] variables for the command's pid, which is unknown until its
+/// process starts.
 pub(super) const COMMAND_ITSELF: &str = "the command of redlock run";
 
 /// The options of the program that the guardian starts.
@@ -35,7 +37,7 @@ pub(crate) struct Args {
     command: Vec<OsString>,
 }
 
-/// Does not return if the command can be executed.
+/// Replaces this process with the command. Returns only on failure.
 pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     let Args {
         socket,
@@ -44,7 +46,7 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     } = args;
     die_with_parent().map_err(Failure::refused("be told of the end of its parent"))?;
     if getppid() != Pid::from_raw(parent) {
-        // The parent died before the kernel was asked.
+        // The parent died before the parent-death signal was set.
         return Ok(Exit::INTERNAL);
     }
     let Some((program, arguments)) = command.split_first() else {
@@ -58,7 +60,7 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
         }
     }
     let error = becomes.exec();
-    // Nobody listens if `redlock run` has died.
+    // Sending fails if `redlock run` has died.
     let _ = tell(&socket, &error);
     Ok(Failure::Command {
         program: program.clone(),
@@ -72,7 +74,8 @@ fn tell(socket: &str, error: &io::Error) -> io::Result<()> {
     UnixStream::connect_addr(&socket_address(socket)?)?.write_all(number.to_string().as_bytes())
 }
 
-/// The error if the command could not be executed; `None` if the process has ended for another reason.
+/// Receives the error of a failed `exec` from `listener`. `None` if the process ended for another
+/// reason.
 pub(super) fn failure(listener: &UnixListener) -> Option<io::Error> {
     while let Ok((mut stream, _)) = listener.accept() {
         if !is_peer(&stream, None) {

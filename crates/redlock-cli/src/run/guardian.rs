@@ -1,5 +1,7 @@
-//! The guardian: a small process between `redlock run` and the command. All descendants of the command are
-//! its descendants, and it outlives `redlock run`, however that ends.
+//! The guardian: a small supervisor process between `redlock run` and the command.
+//!
+//! Every descendant of the command is also a descendant of the guardian. The guardian outlives
+//! `redlock run`, even if that is killed, so it can always terminate them.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -23,10 +25,11 @@ use super::guardian_protocol::{News, Order, Wire};
 use super::platform::{OUTSIDE, adopt_orphans, children_of_shell, socket_address, this_program};
 use super::reaper::{Reaped, Reaper};
 
-/// How long descendants may take to end by themselves after the command: long enough to read the end of a
+/// How long descendants may take to exit by themselves after the command: long enough to drain a
 /// pipe.
 const LINGER: Duration = Duration::from_millis(500);
-/// How often the end of the lease is checked at least. Timers do not advance while the machine sleeps.
+/// The longest interval between checks of the lease deadline. One long timer is not enough, because
+/// timers do not advance while the machine is suspended.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// The options with which `redlock run` starts the guardian.
@@ -42,13 +45,13 @@ pub(crate) struct Args {
     command: Vec<OsString>,
 }
 
-/// What the guardian has to know from the beginning.
+/// The guardian's initial configuration, passed on its command line.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Charge {
-    /// The process group for the command, [`OUTSIDE`] for that of the guardian; without it the command gets a
-    /// group of its own.
+    /// The process group that the command joins. [`OUTSIDE`] means the guardian's own group, and
+    /// `None` gives the command a new group.
     pub(super) group: Option<i32>,
-    /// The end of the lease, as in [`Order::LeaseUntil`].
+    /// The lease deadline, in the format of [`Order::LeaseUntil`].
     pub(super) lease_until: u64,
     pub(super) ending: Ending,
 }
@@ -56,8 +59,9 @@ pub(super) struct Charge {
 pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     let failed = Failure::refused("guard the command");
     let mut reaper = Reaper::start()?;
-    // Signals that end `redlock run` are often sent to all processes of a service, and must not end the
-    // guardian. A handler is used because, unlike an ignored signal, it is not inherited by the command.
+    // Signals that end `redlock run` are often sent to all processes of a service, and must not end
+    // the guardian. Install a handler instead of ignoring them, because the command would inherit
+    // ignored signals.
     let _unheard = Signals::listen(ALL)?;
     adopt_orphans();
     let mut wire = Wire::new(connect(&args.socket).map_err(failed)?);
@@ -69,7 +73,8 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
             return Ok(Exit::SYSTEM);
         }
     };
-    // Closed, because readers of the command's pipes should see their end when the command ends.
+    // Close our copies of the standard streams, so that readers of the command's pipes see EOF when
+    // the command exits.
     let _ = close_streams();
     wire.tell(&News::Started(command.as_raw_nonzero().get()))
         .await;
@@ -121,10 +126,12 @@ struct Guardian {
     charge: Charge,
     wire: Wire,
     descendants: Descendants,
-    /// `None` after its end, when another process may get its number.
+    /// The command's pid. `None` once the command has been reaped, because the pid may then be
+    /// reused.
     command: Option<Pid>,
     state: State,
-    /// Those left at this instant are killed. Somebody may have limited the time before the command has ended.
+    /// When the remaining processes get SIGKILL. A forwarded SIGTERM may set this while the command
+    /// is still running.
     kill_at: Option<Instant>,
     parent: Parent,
 }
@@ -132,27 +139,27 @@ struct Guardian {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Runs,
-    /// The command has ended by itself. Its descendants have until this instant to end, too.
+    /// The command has exited by itself. Its descendants have until this instant to exit too.
     Lingers(Instant),
-    /// The command and its descendants have got SIGTERM.
+    /// The command and its descendants have been sent SIGTERM.
     Ending,
 }
 
-/// The state of `redlock run`.
+/// Whether the `redlock run` process is still alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Parent {
     Lives,
     Died,
 }
 
-/// Whether the guardian has more to do.
+/// Whether the guardian keeps running or exits.
 enum Work {
     Goes,
     Over,
 }
 
 impl Guardian {
-    /// Runs until no descendant is left.
+    /// The guardian's event loop. Runs until no descendant is left.
     async fn watch(mut self, reaper: &mut Reaper) {
         loop {
             if let Work::Over = self.handle_ends().await {
@@ -172,7 +179,8 @@ impl Guardian {
         }
     }
 
-    /// If the lease seems to be over, first reads what `redlock run` has told while this process stood still.
+    /// If the lease appears to have expired, reads the messages that arrived while this process was
+    /// paused. They may contain a later deadline.
     async fn catch_up(&mut self) {
         while self.parent == Parent::Lives
             && self.state != State::Ending
@@ -198,13 +206,13 @@ impl Guardian {
                 }
                 Reaped::Ended(..) => {}
                 Reaped::NoneNow => return Work::Goes,
-                // Orphaned descendants become our children only on Linux.
+                // Only on Linux are orphaned descendants reparented to us.
                 Reaped::Childless
                     if cfg!(not(target_os = "linux")) && !self.descendants.is_gone() =>
                 {
                     return Work::Goes;
                 }
-                // No child means no descendant.
+                // Without children there are no descendants.
                 Reaped::Childless => {
                     self.wire.tell(&News::Gone).await;
                     return Work::Over;
@@ -247,7 +255,7 @@ impl Guardian {
             }
             None => {
                 self.parent = Parent::Died;
-                // Nobody is left to renew the lock, so the command is killed before the lease ends.
+                // The lease will not be renewed any more, so kill the command by its deadline.
                 let left =
                     Duration::from_nanos(self.charge.lease_until.saturating_sub(clock::now()));
                 self.end(now, self.charge.ending.kill_after.min(left));
@@ -255,18 +263,20 @@ impl Guardian {
         }
     }
 
-    /// Passes a signal on to the command and not to its workers: the command knows what they have
-    /// to finish first. A shell forwards no signal, and runs a trap only after its foreground child
-    /// has ended, so the children of a shell get an ending signal too.
+    /// Forwards a signal to the command but not to its workers, because the command knows what they
+    /// must finish first.
+    ///
+    /// Shells are the exception. A shell forwards no signals, and runs a trap only after its
+    /// foreground child has exited, so a terminating signal is sent to a shell's children too.
     fn pass_on(&mut self, signal: Signal, now: Instant) {
         if let Some(command) = self.command {
-            // Listed before the signal, so that the programs of a trap are spared.
+            // List the children before signalling, so that programs started by a trap are spared.
             let children = if ENDING.contains(&signal) {
                 children_of_shell(command)
             } else {
                 Vec::new()
             };
-            // The shell comes first, or it would go on to its next command.
+            // Signal the shell first, or it would continue with its next command.
             for process in [command].into_iter().chain(children) {
                 let _ = kill_process(process, signal);
             }
@@ -289,13 +299,13 @@ impl Guardian {
         self.kill_at = Some(at.min(earlier));
     }
 
-    /// The time until the next timed event.
+    /// Returns how long to sleep until the next timed event.
     fn pause(&self, now: Instant) -> Duration {
         let until = |at: Instant| at.saturating_duration_since(now);
         let lease =
             Duration::from_nanos(self.charge.lease_until.saturating_sub(clock::now())).min(LOOK);
         let next = match self.state {
-            // Outside of Linux, nothing tells of the end of an orphan.
+            // Poll, because outside Linux we are not notified when an orphan exits.
             State::Ending => SWEEP,
             State::Lingers(at) => until(at).min(lease),
             State::Runs => lease,

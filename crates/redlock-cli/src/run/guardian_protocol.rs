@@ -1,4 +1,4 @@
-//! The messages between `redlock run` and its guardian: one line of JSON each.
+//! The protocol between `redlock run` and its guardian. Each message is one line of JSON.
 
 use std::io;
 
@@ -8,36 +8,38 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
-/// A message to the guardian.
+/// A message from `redlock run` to the guardian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Order {
-    /// The end of the lease, in nanoseconds of [`redlock_console::clock`]. The guardian ends the command at
-    /// that time unless a later end has arrived, as when `redlock run` is stopped.
+    /// The lease deadline, in nanoseconds of [`redlock_console::clock`]. The guardian terminates
+    /// the command at that time unless a later deadline has arrived. This covers the case in which
+    /// `redlock run` is stopped.
     LeaseUntil(u64),
-    /// Pass on the signal with this number.
+    /// Forward the signal with this number to the command.
     Signal(i32),
-    /// End the command and its descendants.
+    /// Terminate the command and its descendants.
     End,
 }
 
-/// A message from the guardian.
+/// A message from the guardian to `redlock run`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum News {
     /// The command has started with this process id.
     Started(i32),
-    /// No process for the command could be started: the operating system's error number.
+    /// The command's process could not be spawned. Holds the OS error number.
     NotStarted(i32),
     /// The command has ended with this status, in the format of `waitpid`. Its descendants may still run.
     Ended(i32),
-    /// The command left these processes running, and they are being ended.
+    /// The command left these processes running, and the guardian is terminating them.
     Left(Vec<String>),
     /// No descendant of the command is left.
     Gone,
-    /// These processes could not be ended. The guardian has given up.
+    /// These processes could not be killed, and the guardian has given up.
     Stuck(Vec<String>),
 }
 
-/// One end of the connection. When either process dies, the other reads the end of the stream.
+/// One end of the socket between `redlock run` and the guardian. When either process dies, the
+/// other reads EOF.
 #[derive(Debug)]
 pub(super) struct Wire {
     lines: Lines<BufReader<OwnedReadHalf>>,
@@ -60,7 +62,7 @@ impl Wire {
         }
     }
 
-    /// The next message; `None` when the peer has died. Cancel safe.
+    /// Receives the next message, or `None` if the peer has died. Cancel safe.
     pub(super) async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {
         let line = self.lines.next_line().await;
         let message = line.and_then(|line| line.ok_or_else(|| io::ErrorKind::UnexpectedEof.into()));

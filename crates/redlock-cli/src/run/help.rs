@@ -1,4 +1,4 @@
-//! `redlock run --help`.
+//! The help texts of `redlock run` and `redlock elect`.
 
 pub(super) const SHORT: &str = "Run a command while holding a lock";
 

@@ -1,4 +1,5 @@
-//! Holds the lock for a command until neither the command nor a descendant runs.
+//! A job: a command that runs under a lock. The lock is held until the command and all its
+//! descendants have exited.
 
 use std::ffi::OsString;
 use std::io;
@@ -20,12 +21,12 @@ use super::options::{Client, Events};
 use super::platform::adopt_orphans;
 use super::terminal::Terminal;
 
-/// How often the guardian is told the end of the lease: this many times in a TTL. Renewals take place at a
-/// third of the TTL.
+/// How many times per TTL the lease deadline is sent to the guardian. For comparison, the lease is
+/// renewed after a third of the TTL.
 const TOLD_PER_TTL: u32 = 10;
 const TELL_MIN: Duration = Duration::from_millis(20);
 const TELL_MAX: Duration = Duration::from_secs(1);
-/// Timeout while there is no reason to give the guardian up.
+/// A practically infinite timeout, used while there is no reason to kill the guardian.
 const FOR_EVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 pub(super) struct Job<'a> {
@@ -34,26 +35,27 @@ pub(super) struct Job<'a> {
     pub(super) client: &'a Client,
 }
 
-/// How long a lock stays taken after its command.
+/// How long the lock remains held after the command has exited (`--hold-at-least`).
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Stays {
-    /// Counted from when the lock was taken.
+    /// The minimum hold time, counted from the acquisition.
     pub(super) at_least: Duration,
-    /// Whether it also stays if the command has failed.
+    /// Whether the minimum also applies if the command has failed.
     pub(super) after_failure: bool,
 }
 
-/// How a command ended.
+/// The outcome of a command.
 struct End {
     status: ExitStatus,
     loss: Option<Loss>,
-    /// Whether a signal was passed on to it, which `--kill-after` may have followed by SIGKILL.
+    /// Whether a signal was forwarded to the command. If so, a SIGKILL may be due to
+    /// `--kill-after`.
     was_signalled: bool,
 }
 
 impl Job<'_> {
-    /// Runs the command to its end. The lock is released in every case: dropping the guard hands the release
-    /// to the client, whose shutdown awaits it.
+    /// Runs the command to completion, and then releases the lock or leaves it to expire. On an
+    /// error, dropping the guard hands the release to the client, whose shutdown waits for it.
     pub(super) async fn run(
         self,
         command: &[OsString],
@@ -79,12 +81,12 @@ impl Job<'_> {
         {
             terminal.set_back();
         }
-        // After the machine has slept, the end of the command and the end of the lease may be found at the
-        // same time.
+        // After a suspend, the command's exit and the lease's expiry may be noticed at the same
+        // time.
         if loss.is_some() || !self.guard.is_valid() {
             return Err(self.lost(status, loss.as_ref()));
         }
-        // Nobody else tells of it: the kernel writes to its own log.
+        // Report a possible OOM kill, which the kernel only writes to its own log.
         if Exit::of_command(status) == Exit::by_signal(Signal::KILL) && !was_signalled {
             self.client.report.notice(
                 "the command was killed (SIGKILL), and not by redlock: the kernel does so when memory is short, see dmesg",
@@ -100,7 +102,7 @@ impl Job<'_> {
         self.leave(status).await
     }
 
-    /// Waits until the command and its descendants have ended, as far as they can be ended.
+    /// Waits until the command and its descendants have exited, or have proved impossible to kill.
     async fn until_gone(&self, command: &mut Command, events: &mut Events) -> Result<End, Failure> {
         let Events {
             signals,
@@ -199,7 +201,8 @@ impl Job<'_> {
         }
     }
 
-    /// Leaves the lock to the nodes for the time of `--hold-at-least`.
+    /// Stops renewing the lock, and leaves its keys on the nodes until `--hold-at-least` has
+    /// elapsed.
     async fn leave(self, status: ExitStatus) -> Result<Exit, Failure> {
         let Self {
             guard,
@@ -233,7 +236,7 @@ impl Job<'_> {
         let key = guard.resource().to_owned();
         match guard.release().await {
             Ok(Released::InTime) => {}
-            // The loss occurred after the command's end, and has been reported.
+            // The lock was lost after the command had exited, and the loss has been reported.
             Ok(_) if !was_held => {}
             Ok(Released::AlreadyExpired | _) => {
                 return Err(Failure::LockLost {

@@ -1,8 +1,9 @@
-//! The wait of a job that many hosts start together, and that only one of them may run.
+//! The waiting policy for a job that many hosts start at the same time, and that only one of them
+//! may run.
 //!
-//! A host that outwaits the `--hold-at-least` of another host runs the job a second time. So a host
-//! that is refused by another owner waits for half of that time at most. While there is no quorum,
-//! no host can begin the job, and the wait goes on until just under the whole time.
+//! A host that waits for longer than another host's `--hold-at-least` would run the job a second
+//! time. So while another owner holds the lock, a host waits for at most half of that time. While
+//! there is no quorum, no host can start the job, and the wait continues for almost the whole time.
 
 use std::time::Duration;
 
@@ -13,21 +14,22 @@ use super::descendants::now;
 use super::locks::{Locks, Taken};
 use super::skipped::SAME_RUN;
 
-/// How long before the end of `--hold-at-least` the wait ends at the latest. Another host may have
-/// started this much earlier, and taken the lock just before the quorum was lost.
+/// The wait ends at least this long before `--hold-at-least` has elapsed. Another host may have
+/// started this much earlier, and acquired the lock just before the quorum was lost.
 const MARGIN: Duration = Duration::from_secs(1);
-/// How long the hosts contend when the quorum is back: long enough for one of them to win although
+/// How long the hosts contend once the quorum is back: long enough for one of them to win even if
 /// their first attempts collide.
 const CONTEND_FOR: Duration = Duration::from_secs(1);
-/// With less time left, an attempt would only report that it had too little time.
+/// The minimum remaining time for another attempt. With less, the attempt would only report a
+/// timeout.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 
-/// The terms of the wait.
+/// The time limits for acquiring a job's lock.
 pub(super) struct JobWait {
     /// When this run began.
     pub(super) began: Instant,
     pub(super) hold_at_least: Duration,
-    /// The wait that the user has asked for.
+    /// The longest wait that the user allows.
     pub(super) max_wait: Duration,
     pub(super) node_timeout: Duration,
 }

@@ -1,4 +1,4 @@
-//! What `redlock run` locks.
+//! One interface to the kinds of locks that `redlock run` can acquire.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use redlock_quorum::{
 
 use crate::holders;
 
-/// How the keys of the command line are locked.
+/// The kind of lock that the command line asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// For one owner: all keys or none.
+    /// An exclusive lock on all keys or none.
     Exclusive,
-    /// One key, together with other readers.
+    /// A read lock on one key.
     Shared,
-    /// One of so many slots of one key.
+    /// One slot of a semaphore with this many slots.
     Slots(usize),
 }
 
@@ -34,7 +34,7 @@ impl Kind {
     }
 }
 
-/// The locks of the library.
+/// The library's lock handle for the requested kind of lock.
 #[derive(Clone)]
 pub(super) enum Locks {
     One(Mutex),
@@ -43,7 +43,7 @@ pub(super) enum Locks {
     Slot(Semaphore),
 }
 
-/// A lock that is held.
+/// An acquired lock, with its slot number if it is a semaphore permit.
 pub(super) struct Taken {
     pub(super) guard: Guard,
     pub(super) slot: Option<usize>,
@@ -77,7 +77,8 @@ impl Locks {
         }
     }
 
-    /// Hosts that begin together refuse each other, so such attempts are repeated, as [`Redlock::try_lock`] does.
+    /// Tries to acquire the lock without waiting. Hosts that start at the same time can split the
+    /// vote, so a denial is retried if the lock has no holder, as in [`Redlock::try_lock`].
     pub(super) async fn try_lock(
         &self,
         redlock: &Redlock,
@@ -87,7 +88,7 @@ impl Locks {
             Self::One(mutex) => mutex.try_lock().await.map(Taken::of),
             Self::Several(multi) => multi.try_lock().await.map(Taken::of),
             Self::Reader(lock) => lock.try_read().await.map(Taken::of),
-            // The guard of a further attempt would not tell the slot.
+            // No retry here, because the retry's guard would not carry the slot number.
             Self::Slot(semaphore) => return semaphore.try_acquire().await.map(Taken::of_permit),
         };
         let refusal = match tried {

@@ -1,4 +1,4 @@
-//! `redlock run`: runs a command only as long as a lock is held.
+//! `redlock run`: runs a command only while a lock is held.
 
 mod command;
 pub(crate) mod conflicting_lists;
@@ -32,7 +32,7 @@ use self::nested::{HELD, Held};
 use self::options::{Client, CommonArgs, Events};
 use self::skipped::Skipping;
 
-/// The environment variable with the number of the slot.
+/// The environment variable that holds the semaphore slot number.
 const SLOT: &str = "REDLOCK_SLOT";
 
 /// The options of `redlock run`. Has no `Debug`, because URLs hold passwords.
@@ -95,7 +95,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         config: common.config_option(),
     };
     let began = descendants::now();
-    // A run that succeeds when it is skipped takes another host's run for its own.
+    // If a skipped run exits with success, the user expects only one of the hosts to run the job.
     let job_hold = hold_at_least.filter(|_| skipping.exit == Exit::SUCCESS);
     let work = async |client: &Client, events: &mut Events| {
         let redlock = &client.redlock;
@@ -125,7 +125,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         };
         let Taken { guard, slot } = tokio::select! {
             taken = taken => taken?,
-            // The dropped attempt removes its keys from the nodes.
+            // Dropping the attempt rolls back its keys.
             signal = events.next_ending() => return Ok(Exit::by_signal(signal)),
             failure = conflicting_lists::in_dispute(client) => return Err(failure),
             never = outage::tell(client) => match never {},

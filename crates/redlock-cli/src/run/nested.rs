@@ -1,4 +1,5 @@
-//! Detects a `redlock run` under another one of the same key, which would wait for itself.
+//! Detection of a `redlock run` that is nested in another one with the same key, and would
+//! deadlock.
 
 use redlock_console::{Exit, Failure};
 use redlock_quorum::NodeStatus;
@@ -8,13 +9,15 @@ use super::locks::Kind;
 use super::options::Client;
 use super::platform::process;
 
-/// The environment variable with the locks of all `redlock run`s above this process.
+/// The environment variable that lists, as JSON, the locks of all enclosing `redlock run`
+/// processes.
 pub(super) const HELD: &str = "REDLOCK_HELD";
 
-/// A bound on the search, higher than any real depth of processes.
+/// The maximum number of ancestors to visit. No real process tree is this deep.
 const DEPTH: usize = 1000;
 
-/// The locks of the `redlock run`s above us, and the names of our nodes and keys.
+/// The locks of the enclosing `redlock run` processes, with the client and lock kind to compare
+/// them against.
 pub(super) struct Held<'a> {
     above: Vec<Lock>,
     client: &'a Client,
@@ -24,9 +27,10 @@ pub(super) struct Held<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Lock {
     pid: i32,
-    /// The start time, which together with the process id identifies one process for ever.
+    /// The holder's start time. Together with the pid, it identifies a process even if pids are
+    /// reused.
     started: u64,
-    /// The names of the nodes: those from the settings, and the ids that nodes have once they have been met.
+    /// The configured names of the nodes, and the ids of the nodes that had been contacted.
     nodes: Vec<String>,
     key: String,
 }
@@ -43,11 +47,13 @@ impl<'a> Held<'a> {
         }
     }
 
+    /// Checks that no ancestor process holds one of `keys`.
+    ///
     /// # Errors
     ///
-    /// [`Failure::Nested`] if a process above us holds one of `keys` on one of these nodes. A later process
-    /// with the same id does not count, and neither does an ended run that has left a daemon with its
-    /// environment.
+    /// [`Failure::Nested`] if an ancestor holds one of `keys` on one of our nodes. A process that
+    /// merely reuses the pid does not count. Neither does a finished run whose environment a daemon
+    /// has inherited.
     pub(super) fn check(&self, keys: &[String], exit: Exit) -> Result<(), Failure> {
         let nodes = self.nodes();
         for key in keys {
@@ -71,7 +77,7 @@ impl<'a> Held<'a> {
         Ok(())
     }
 
-    /// The variable's value for a command under a lock of `keys`.
+    /// Returns the value of [`HELD`] for our command: the inherited locks plus `keys`.
     pub(super) fn with(&self, keys: &[String]) -> String {
         let pid = i32::try_from(std::process::id()).unwrap_or_default();
         let started = process(pid).map_or(0, |process| process.started);
@@ -95,7 +101,7 @@ impl<'a> Held<'a> {
     }
 
     fn name(&self, key: &str) -> String {
-        // A semaphore is another lock than the mutex of its name, and no mutex may be called so.
+        // A semaphore is distinct from the mutex of the same name. No mutex may have this prefix.
         let slots = match self.kind {
             Kind::Slots(_) => "redlock-quorum:slot:",
             Kind::Exclusive | Kind::Shared => "",

@@ -1,4 +1,4 @@
-//! The options of every command under a lock.
+//! The options and the client setup that `redlock run` and `redlock elect` share.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::command::Ending;
 use super::conflicting_lists::{OtherLists, check_whole};
 use super::reaper::Reaper;
 
-/// Anything shorter is rejected as too short.
+/// The smallest valid TTL. Used to tell a `--ttl` that is too short from one that is too long.
 const TTL_MIN: Duration = Duration::from_millis(10);
 
 /// Default time from SIGTERM to SIGKILL.
@@ -43,7 +43,7 @@ pub(super) struct CommonArgs {
     allow_other_lists: bool,
 }
 
-/// A connected client, and how it runs a command.
+/// A connected client, with the options for running a command.
 pub(super) struct Client {
     pub(super) redlock: Redlock,
     pub(super) settings: Settings,
@@ -52,16 +52,18 @@ pub(super) struct Client {
     pub(super) report: Report,
 }
 
-/// What happens to this process meanwhile.
+/// The process's event sources: signals and exiting children.
 pub(super) struct Events {
     pub(super) signals: Signals,
     pub(super) reaper: Reaper,
-    /// Whether no further command may start: somebody wanted this one to end, or it could not be ended.
+    /// Whether no further command may start, because SIGINT or SIGTERM was received, or because a
+    /// process could not be killed.
     pub(super) is_ending: bool,
 }
 
 impl Events {
-    /// The next signal that ends a redlock without a command. Reaps orphans. Cancel safe.
+    /// Waits for a signal that terminates redlock while no command is running. Reaps orphans in the
+    /// meantime. Cancel safe.
     pub(super) async fn next_ending(&mut self) -> Signal {
         tokio::select! {
             signal = self.signals.next_ending() => signal,
@@ -71,12 +73,12 @@ impl Events {
 }
 
 impl CommonArgs {
-    /// The option `--config`, for a command line to paste.
+    /// Returns the `--config` option, for use in a suggested command line.
     pub(super) fn config_option(&self) -> String {
         self.nodes.config_option()
     }
 
-    /// Connects, does the work, and shuts the client down. `wait` overrides the setting `max_wait`.
+    /// Connects, runs `work`, and shuts the client down. `wait` overrides the setting `max_wait`.
     pub(super) async fn connected(
         self,
         wait: Option<Duration>,
@@ -96,8 +98,8 @@ impl CommonArgs {
         let settings = self.settings(wait)?;
         let mut events = Events {
             signals: Signals::listen(ALL)?,
-            // Started before the client: SIGCHLD may be ignored, and as the first process of a container redlock is the
-            // parent of all orphans.
+            // Start reaping before the client connects: SIGCHLD may be ignored, and as PID 1 of a
+            // container, redlock is the parent of all orphans.
             reaper: Reaper::start()?,
             is_ending: false,
         };
@@ -124,7 +126,7 @@ impl CommonArgs {
     }
 
     fn settings(self, wait: Option<Duration>) -> Result<Settings, Failure> {
-        // Nobody else could extend the lock of a command.
+        // Always renew automatically, because the command cannot extend the lock itself.
         let mut builder = self.nodes.builder().keep_alive(true);
         if let Some(ttl) = self.ttl {
             builder = builder.ttl(ttl);
@@ -135,8 +137,8 @@ impl CommonArgs {
         if let Some(wait) = wait {
             builder = builder.max_wait(wait);
         }
-        // `max_ttl` is never raised silently, because all clients would wait longer for a node that has lost
-        // locks.
+        // Never raise `max_ttl` silently, because that would lengthen the quarantine for all
+        // clients.
         let is_too_long = |mistake: &SettingsError| {
             matches!(
                 mistake.reason(),

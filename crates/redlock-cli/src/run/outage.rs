@@ -1,4 +1,4 @@
-//! Tells those who wait for a lock that they cannot get one, and why.
+//! Outage notices: while the tool waits for a lock, reports when and why this host cannot get one.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -11,10 +11,11 @@ use super::options::Client;
 use crate::node_report::{are_quorum, is_of_newcomers};
 
 const LOOK: Duration = Duration::from_secs(1);
-/// So many looks in a row make an outage: longer than a node takes to restart.
+/// The number of consecutive failed checks that count as an outage. Together they take longer than
+/// a node restart.
 const LOOKS: u32 = 5;
 
-/// Reports each outage once, and its end. Cancel safe.
+/// Monitors the nodes, and reports the start and the end of each outage once. Cancel safe.
 pub(super) async fn tell(client: &Client) -> Infallible {
     let Client {
         redlock,
@@ -26,7 +27,7 @@ pub(super) async fn tell(client: &Client) -> Infallible {
     let mut is_clock_wrong = false;
     loop {
         sleep(LOOK).await;
-        // A candidate goes on when its attempts fail, so that nobody else would say it.
+        // `redlock elect` retries failed attempts, so clock skew would otherwise go unreported.
         let clock = redlock.check_clock().await.map_err(Failure::from);
         if let Err(wrong) = &clock
             && !is_clock_wrong
@@ -49,11 +50,11 @@ pub(super) async fn tell(client: &Client) -> Infallible {
     }
 }
 
-/// Whether this host can get a lock.
+/// When this host can get a quorum, judging by the current state of the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outlook {
     Now,
-    /// When quarantines are over, of which the library tells.
+    /// A quorum is available once quarantines have ended. The library reports quarantines itself.
     Soon,
     Never,
 }
@@ -73,7 +74,7 @@ impl Outlook {
     }
 }
 
-/// The number of looks in a row that have found an outage.
+/// The outage detector. Counts the consecutive checks that found no quorum.
 #[derive(Debug, Default)]
 struct Outage(u32);
 

@@ -1,5 +1,5 @@
-//! Differences between operating systems. On Linux all descendants of a command can be found; elsewhere only
-//! its process group is known.
+//! Platform-specific process and socket handling. On Linux all descendants of a command can be
+//! found; elsewhere only its process group is known.
 
 use std::ffi::OsString;
 use std::io;
@@ -13,7 +13,8 @@ use rand::rngs::SysRng;
 use redlock_console::Failure;
 use rustix::process::Pid;
 
-/// The number of a process group outside of our PID namespace, as below bwrap or firejail.
+/// The id that a process group outside our PID namespace appears to have, as under bwrap or
+/// firejail.
 pub(super) const OUTSIDE: i32 = 0;
 
 /// The names by which shells are recognized. docs/tool.md lists them.
@@ -21,14 +22,14 @@ const SHELLS: [&str; 10] = [
     "sh", "ash", "bash", "csh", "dash", "fish", "ksh", "mksh", "tcsh", "zsh",
 ];
 
-/// The name of a socket to which the guardian and the command's first program connect.
+/// Generates a random name for the socket to which the guardian and `run-exec` connect.
 pub(super) fn socket_name() -> Result<String, Failure> {
     let random = SysRng.try_next_u32().map_err(io::Error::other);
     let random = random.map_err(Failure::refused("draw a name for the guardian's socket"))?;
     Ok(format!("redlock-run-{}-{random:08x}", std::process::id()))
 }
 
-/// The address of the named socket. On Linux the address is abstract, so that no file is left behind.
+/// Returns the address of the named socket. On Linux it is abstract, so no file is left behind.
 #[cfg(target_os = "linux")]
 pub(super) fn socket_address(name: &str) -> io::Result<SocketAddr> {
     use std::os::linux::net::SocketAddrExt as _;
@@ -47,7 +48,7 @@ pub(super) fn remove_socket(name: &str) {
     let _ = name;
 }
 
-/// Whether the process at the other end belongs to our user and, where given, has this process id.
+/// Whether the socket's peer runs as our user and, if `pid` is given, is that process.
 #[cfg(target_os = "linux")]
 pub(super) fn is_peer(stream: &impl AsFd, pid: Option<Pid>) -> bool {
     let Ok(peer) = rustix::net::sockopt::socket_peercred(stream) else {
@@ -61,7 +62,8 @@ pub(super) fn is_peer(_: &impl AsFd, _: Option<Pid>) -> bool {
     true
 }
 
-/// This program, even if its file has been replaced meanwhile.
+/// Returns a `Command` that runs this executable. On Linux this works even if the file has been
+/// replaced since startup.
 pub(super) fn this_program() -> io::Result<Command> {
     use std::os::unix::process::CommandExt as _;
     let path = if cfg!(target_os = "linux") {
@@ -77,14 +79,15 @@ pub(super) fn this_program() -> io::Result<Command> {
     Ok(command)
 }
 
-/// From now on, orphans among our descendants become our children.
+/// Makes this process a subreaper, so that orphaned descendants become its children. Linux only.
 pub(super) fn adopt_orphans() {
     #[cfg(target_os = "linux")]
-    // Fails only on kernels before 3.4, where orphans outside the process group are then not found.
+    // Fails only on kernels before 3.4. Orphans outside the process group are not found there.
     let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
 }
 
-/// From now on, and across the next `exec`, the end of our parent kills this process.
+/// Asks the kernel to kill this process when its parent dies. The setting survives `exec`. Linux
+/// only.
 pub(super) fn die_with_parent() -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
@@ -97,14 +100,14 @@ pub(super) struct Process {
     pub(super) pid: Pid,
     pub(super) parent: i32,
     pub(super) group: i32,
-    /// The start time since boot. Together with the process id, the start time identifies one process for
-    /// ever.
+    /// The start time since boot. Together with the pid, it identifies a process even if pids are
+    /// reused.
     pub(super) started: u64,
     pub(super) is_zombie: bool,
     pub(super) name: String,
 }
 
-/// All visible processes; none on systems without `/proc`.
+/// Returns all visible processes, or none on systems without `/proc`.
 pub(super) fn processes() -> Vec<Process> {
     let Ok(entries) = std::fs::read_dir("/proc") else {
         return Vec::new();
@@ -121,8 +124,8 @@ pub(super) fn process(pid: i32) -> Option<Process> {
     ))
 }
 
-/// The running children of a process that is a shell. Empty for any other process, and on systems
-/// without `/proc`.
+/// Returns the running children of `pid` if that process is a shell. Returns none for any other
+/// process, and on systems without `/proc`.
 pub(super) fn children_of_shell(pid: Pid) -> Vec<Pid> {
     let pid = pid.as_raw_nonzero().get();
     let command_line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -134,16 +137,16 @@ pub(super) fn children_of_shell(pid: Pid) -> Vec<Pid> {
     children.map(|process| process.pid).collect()
 }
 
-/// Whether the first word of `/proc/PID/cmdline` names a shell. For a script that word is the
-/// interpreter, whereas the process is named after the script, and may execute `busybox`.
+/// Whether the first word of `/proc/PID/cmdline` names a shell. For a script, that word is the
+/// interpreter. The process name would be the script's name, and the executable may be `busybox`.
 fn is_shell(command_line: &str) -> bool {
     let program = command_line.split('\0').next().unwrap_or_default();
     let name = program.rsplit('/').next().unwrap_or_default();
     SHELLS.contains(&name)
 }
 
-/// Parses `/proc/PID/stat`. The name stands between the first and the last parenthesis, and may contain any
-/// character.
+/// Parses `/proc/PID/stat`. The process name is between the first and the last parenthesis, and may
+/// contain any character.
 fn parse(stat: &str) -> Option<Process> {
     let (pid, rest) = stat.split_once(" (")?;
     let (name, rest) = rest.rsplit_once(") ")?;

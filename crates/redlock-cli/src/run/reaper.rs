@@ -1,4 +1,4 @@
-//! Reaps ended processes whose parent we are or have become.
+//! Reaping of child processes, including adopted orphans.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -10,27 +10,28 @@ use rustix::process::{Pid, Signal, WaitOptions, wait};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::timeout;
 
-/// How often to check without a signal, because the signals of several ends may arrive as one.
+/// How often to check for exited children without a signal, because several SIGCHLDs may be merged
+/// into one.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// Reaps every child that ends, adopted ones included, so that none stays a zombie.
+/// Reaps every child that exits, including adopted ones, so that none remains a zombie.
 #[derive(Debug)]
 pub(super) struct Reaper(unix::Signal);
 
-/// The result of a check for ended children.
+/// The result of one non-blocking `wait` for a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reaped {
-    /// This process has ended with this status.
+    /// The child with this pid has exited with this raw wait status.
     Ended(Pid, i32),
-    /// No child has ended; some are running.
+    /// Children exist, but none has exited.
     NoneNow,
     /// There is no child.
     Childless,
 }
 
 impl Reaper {
-    /// Installs a handler for SIGCHLD. From then on the kernel keeps the status of ended children, even if
-    /// the process was started with SIGCHLD ignored.
+    /// Installs a SIGCHLD handler. From then on the kernel keeps the status of exited children,
+    /// even if this process was started with SIGCHLD ignored.
     pub(super) fn start() -> Result<Self, Failure> {
         unblock(&[Signal::CHILD]);
         let signal = unix::signal(SignalKind::child());
@@ -50,7 +51,7 @@ impl Reaper {
         }
     }
 
-    /// Returns when a child may have ended. Cancel safe.
+    /// Waits until a child may have exited. Cancel safe.
     pub(super) async fn until_changed(&mut self) {
         let _ = timeout(LOOK_AGAIN, self.0.recv()).await;
     }

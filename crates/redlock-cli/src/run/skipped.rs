@@ -1,4 +1,5 @@
-//! A run that was skipped because another owner has the lock: what it says, and to whom.
+//! The message for a run that was skipped because another owner holds the lock, and the decision
+//! whether to print it.
 
 use std::time::Duration;
 
@@ -9,18 +10,18 @@ use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
 use super::locks::Kind;
 use crate::holders;
 
-/// Two runs that begin within this part of `--hold-at-least`, which is a little less than the time between two runs, are
-/// the same run on two hosts.
+/// Two runs that start within `--hold-at-least` divided by this number count as the same scheduled
+/// run on two hosts. `--hold-at-least` is slightly less than the interval between scheduled runs.
 pub(super) const SAME_RUN: u32 = 2;
 
-/// What a run does that is skipped.
+/// The information needed to report a skipped run.
 pub(super) struct Skipping {
-    /// The user may have chosen the code.
+    /// The exit code of a skipped run, which `--conflict-exit-code` may override.
     pub(super) exit: Exit,
     pub(super) hold_at_least: Option<Duration>,
-    /// When this run began, as [`clock::now`] counts it.
+    /// When this run began, from [`clock::now`].
     pub(super) began: u64,
-    /// The option `--config`, for advice.
+    /// The `--config` option, for use in suggested commands.
     pub(super) config: String,
 }
 
@@ -29,14 +30,16 @@ impl Skipping {
         self.hold_at_least.map(|time| time / SAME_RUN)
     }
 
-    /// Whether the holder began so long before this run that it does the work of an earlier one.
+    /// Whether `holder` acquired the lock so long before this run began that it must belong to an
+    /// earlier scheduled run.
     fn is_of_earlier_run(&self, holder: &Holder) -> bool {
         let held = holder.held().unwrap_or_default();
         let before = held.saturating_sub(clock::since(self.began));
         self.same_run().is_some_and(|same| before > same)
     }
 
-    /// The failure for an attempt. If another owner holds the lock, its name is included where it can be found out.
+    /// Converts the error of a failed attempt into a [`Failure`]. If another owner holds the lock,
+    /// the message names that owner where possible.
     pub(super) async fn failure(
         &self,
         redlock: &Redlock,
@@ -94,7 +97,7 @@ impl Skipping {
         };
         let audience = match blocker {
             Some(blocker) if blocker.is_of_earlier_run => Audience::Everybody,
-            // No later run would get the lock either.
+            // A key without an expiry blocks all later runs as well.
             Some(blocker) if blocker.holder.remaining().is_none() => Audience::Everybody,
             _ => Audience::Terminal,
         };
@@ -105,7 +108,7 @@ impl Skipping {
         }
     }
 
-    /// The holder that is to be told of: the one that does the work of an earlier run, if there is one.
+    /// Selects the holder to report, preferring one that belongs to an earlier scheduled run.
     fn blocker(&self, kind: Kind, found: &[Inspection]) -> Option<Blocker> {
         let mut blockers: Vec<Blocker> = Vec::new();
         for (number, lock) in found.iter().enumerate() {
@@ -126,15 +129,15 @@ impl Skipping {
     }
 }
 
-/// Who keeps a run from its lock.
+/// A holder that prevents this run from acquiring its lock.
 struct Blocker {
     holder: Holder,
     is_of_earlier_run: bool,
-    /// The command that takes the lock from it.
+    /// The `redlock break` command line that removes this holder.
     freed_by: String,
 }
 
-/// The locks that were asked for; none if they cannot be looked at.
+/// Inspects the requested locks or slots. Omits any that cannot be inspected.
 async fn look(redlock: &Redlock, kind: Kind, keys: &[String]) -> Vec<Inspection> {
     let mut found = Vec::new();
     for key in keys {
@@ -156,21 +159,21 @@ fn is_read(lock: &Inspection) -> bool {
     matches!(lock.state(), LockState::HeldByReaders(_))
 }
 
-/// Who holds what was asked for, behind its name.
+/// Describes the holders in a phrase that follows the lock's name, such as "is held by ...".
 fn by_whom(kind: Kind, found: &[Inspection], taken: &[Taken]) -> String {
     let another = || "is held by another owner".to_owned();
     match (kind, found) {
         (Kind::Slots(slots), _) => format!("is held {slots} times, by {}", holders::owners(found)),
         (Kind::Exclusive | Kind::Shared, [lock]) => match (holders::told(lock), lock.state()) {
-            // Readers do not keep readers out.
+            // Readers do not block other readers, so a waiting writer must be the cause.
             (Some(told), LockState::HeldByReaders(_)) if kind == Kind::Shared => {
                 told + ", and wanted by a writer, who comes first"
             }
             (Some(told), _) => told,
-            // Released meanwhile, or unknown.
+            // The lock has been released in the meantime, or its state is unknown.
             (None, _) => another(),
         },
-        // Of several keys, the nodes have named those that are taken.
+        // With several keys, the nodes' replies name the keys that are held.
         (Kind::Exclusive | Kind::Shared, _) if !taken.is_empty() => {
             let taken: Vec<_> = taken.iter().map(ToString::to_string).collect();
             format!("is taken: {}", taken.join(", "))

@@ -1,26 +1,27 @@
-//! The modes of the terminal. A full-screen command changes them, and cannot set them back if it is killed.
+//! Saving and restoring of terminal modes. A full-screen command changes them, and cannot restore
+//! them if it is killed.
 
 use std::fs::File;
 
 use rustix::process::getpgrp;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr};
 
-/// A terminal with the modes that it had before the command.
+/// The controlling terminal, with the modes that it had before the command started.
 pub(super) struct Terminal {
     file: File,
     modes: Termios,
 }
 
 impl Terminal {
-    /// `None` where there is no terminal.
+    /// Saves the current modes. Returns `None` if there is no terminal.
     pub(super) fn remember() -> Option<Self> {
         let file = File::open("/dev/tty").ok()?;
         let modes = tcgetattr(&file).ok()?;
         Some(Self { file, modes })
     }
 
-    /// Sets the modes back, as shells do after a command that was killed. In the background the terminal belongs to
-    /// others, and the attempt would stop this process.
+    /// Restores the saved modes, as shells do after a command was killed. Does nothing in the
+    /// background, where another job owns the terminal and the attempt would stop this process.
     pub(super) fn set_back(&self) {
         if tcgetpgrp(&self.file).is_ok_and(|foreground| foreground == getpgrp()) {
             // Fails only if the terminal is gone.

@@ -1,4 +1,4 @@
-//! Writes proposals into a settings file, and leaves everything else in it as it is.
+//! Writing of proposals into a settings file, preserving its comments and formatting.
 
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
@@ -10,7 +10,7 @@ use toml_edit::{DocumentMut, TomlError, value};
 
 use super::proposals::{Proposal, Value};
 
-/// Checks that the file can be changed, before anything is measured for it.
+/// Checks that the file is writable and is valid TOML. Called before the measurement starts.
 pub(super) fn check(path: &Path) -> Result<(), Failure> {
     File::options()
         .write(true)
@@ -24,7 +24,8 @@ pub(super) fn write(path: &Path, proposals: &[Proposal]) -> Result<(), Failure> 
     overwrite(path, text.as_bytes()).map_err(Failure::refused("write the settings file"))
 }
 
-/// In place, so that owner, mode and links stay. A disk that is full leaves the file as it was.
+/// Overwrites the file in place, which preserves its owner, mode and links. If the write fails, as
+/// on a full disk, the old content is restored.
 fn overwrite(path: &Path, text: &[u8]) -> io::Result<()> {
     let before = fs::read(path)?;
     let mut file = File::options().write(true).open(path)?;
@@ -49,7 +50,8 @@ fn changed(path: &Path, proposals: &[Proposal]) -> Result<String, Failure> {
         .map_err(Failure::refused("change the settings file"))
 }
 
-/// What some editors put before the text. The parser drops it, and the line ends of Windows.
+/// The byte order mark that some editors write. The TOML parser drops it, as it drops CRLF line
+/// endings.
 const MARK: &str = "\u{feff}";
 
 fn edited<'a>(
@@ -64,7 +66,7 @@ fn edited<'a>(
             #[expect(clippy::cast_possible_wrap, reason = "a few dozen nodes")]
             Value::Count(count) => value(count as i64),
         };
-        // The decoration of a value is the comment behind it.
+        // Keep the value's "decor", which holds its trailing comment.
         if let (Some(old), Some(new)) = (
             document.get(setting).and_then(|old| old.as_value()),
             new.as_value_mut(),
@@ -83,10 +85,10 @@ fn edited<'a>(
     ))
 }
 
-/// Gives each line the end that it had before, and a new one that of the line above it. The parser makes all
-/// ends alike.
+/// Restores the line endings of `before` in `edited`, because the parser normalizes them. A new
+/// line gets the ending of the line above it.
 fn with_ends_of(before: &str, edited: &str) -> String {
-    // What a changed line keeps.
+    // Match lines by their key, which an edit does not change.
     let name = |line: &str| line.split('=').next().unwrap_or_default().trim().to_owned();
     let end = |line: &str| if line.ends_with("\r\n") { "\r\n" } else { "\n" };
     let mut known = before.split_inclusive('\n');

@@ -23,12 +23,14 @@ use crate::node_report::{self, SurveyedNode};
 use crate::progress;
 
 const DURATION_MIN: Duration = Duration::from_secs(1);
-/// The rates of clocks change with the temperature, so that a longer measurement would tell no more.
+/// Upper bound of `--duration`. Clock rates vary with temperature, so a longer measurement would
+/// not be more accurate.
 const DURATION_MAX: Duration = Duration::from_secs(3600);
-/// How long a connection may take to become usable. Nodes that are too far away for the setting in use are measured as well.
+/// The minimum connect timeout during the measurement, so that nodes that are too distant for the
+/// configured timeout are measured too.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The pause between two surveys, so that nodes in use hardly notice: each survey asks some sixty small
-/// questions.
+/// The pause between two surveys, which keeps the load on production nodes low. Each survey sends
+/// about sixty small requests.
 const PAUSE: Duration = Duration::from_millis(100);
 
 const ABOUT: &str = "\
@@ -119,7 +121,8 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     }
     let new: Vec<_> = proposals.into_iter().filter(Proposal::is_new).collect();
     if let Some(path) = write {
-        // Beside settings that were not measured, such as min_validity, a proposal may be out of its bounds.
+        // Validate first: a proposal may conflict with a setting that is not tuned, such as
+        // `min_validity`.
         let flag = |builder: redlock_quorum::RedlockBuilder, new: &Proposal| {
             builder.flag("the proposal", new.setting, &new.proposed().to_string())
         };
@@ -143,7 +146,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     })
 }
 
-/// Surveys the nodes again and again, at least once.
+/// Surveys the nodes repeatedly for `duration`, and at least once.
 async fn measure(
     redlock: &Redlock,
     node_timeout: Duration,

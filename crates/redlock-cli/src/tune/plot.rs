@@ -1,4 +1,5 @@
-//! How long votes take on each node, with the time limits in use and proposed, on a logarithmic axis.
+//! A histogram of each node's vote latency on a logarithmic axis, with the current and the proposed
+//! time limits.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -9,24 +10,24 @@ use redlock_console::picture::{Anchor, Picture};
 use super::proposals::{Proposal, Value};
 use crate::node_report::SurveyedNode;
 
-/// Where the axis begins. Faster votes are drawn there.
+/// The start of the axis. Lower latencies are drawn at this position.
 const LEAST: Duration = Duration::from_micros(50);
-/// Heights of a terminal's bars.
+/// The block characters for the bars on a terminal, by increasing height.
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-/// The time limits that are drawn, each with its letter on a terminal: small for the value in use, large for
-/// the proposal.
+/// The settings that are drawn, each with its marker on a terminal. The marker is lowercase for the
+/// current value and uppercase for the proposal.
 const LIMITS: [(&str, char); 3] = [
     ("node_timeout", 'n'),
     ("connect_timeout", 'c'),
     ("ttl", 't'),
 ];
 
-/// The measures of the picture.
+/// The dimensions of the SVG picture.
 const WIDTH: f64 = 900.0;
 const LEFT: f64 = 160.0;
 const RIGHT: f64 = 880.0;
 const TOP: f64 = 120.0;
-/// Each limit has its name on a line of its own.
+/// The line height of the limits' labels. Each label has its own line.
 const LINE: f64 = 15.0;
 const ROW: f64 = 44.0;
 const COLUMNS: usize = 180;
@@ -75,7 +76,7 @@ impl<'a> Plot<'a> {
         }
     }
 
-    /// The place of a duration on the axis, from 0 to 1.
+    /// Returns the position of a duration on the axis, from 0 to 1.
     fn place(&self, time: Duration) -> f64 {
         let decades =
             |time: Duration| (time.max(LEAST).as_secs_f64() / LEAST.as_secs_f64()).log10();
@@ -93,7 +94,7 @@ impl<'a> Plot<'a> {
         column.min(columns - 1)
     }
 
-    /// The share of the node's votes in each column, where the column with the most has 1.
+    /// Returns the histogram of a node's vote latencies, scaled so that the highest column is 1.
     fn shares(&self, node: &SurveyedNode, columns: usize) -> Vec<f64> {
         let mut counts = vec![0_u32; columns];
         for vote in node.vote_times() {
@@ -106,7 +107,7 @@ impl<'a> Plot<'a> {
             .collect()
     }
 
-    /// 0.1 ms, 1 ms and so on.
+    /// Returns the axis ticks: 0.1 ms, 1 ms, 10 ms and so on.
     fn ticks(&self) -> impl Iterator<Item = Duration> {
         (0..)
             .map(|power| Duration::from_micros(100) * 10_u32.pow(power))

@@ -1,4 +1,5 @@
-//! The settings in use, each with its proposal, the reason and the cost. Pure.
+//! The proposals of `redlock tune`: a value for each setting, with its reason and its cost. Does no
+//! IO.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,19 +11,19 @@ use redlock_quorum::{Persistence, SettingOrigin, Settings};
 use super::rules::{self, Restarts, Verdict};
 use crate::node_report::SurveyedNode;
 
-/// "At times" is one vote in a hundred.
+/// The latency percentile on which proposals are based. The output calls it "at times".
 pub(super) const AT_TIMES: usize = 99;
 
-/// One setting.
+/// The recommendation for one setting.
 #[derive(Clone, Debug)]
 pub(super) struct Proposal {
     pub(super) setting: &'static str,
     pub(super) in_use: Value,
-    /// Where the value in use was given.
+    /// Where the current value was configured.
     pub(super) origin: SettingOrigin,
     pub(super) verdict: Verdict<Value>,
     pub(super) reason: String,
-    /// The cost of the value that is proposed, or kept.
+    /// Describes the cost of the proposed value, or of the current value if it is kept.
     pub(super) cost: String,
 }
 
@@ -44,8 +45,8 @@ impl Proposal {
     }
 }
 
-/// Proposals for all settings that a measurement can judge. `None` if fewer nodes answered than have to
-/// agree.
+/// Returns a proposal for each setting that the measurements can assess, or `None` if fewer than a
+/// quorum of nodes replied.
 pub(super) fn of(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec<Proposal>> {
     let mut votes: Vec<_> = nodes
         .iter()
@@ -164,7 +165,7 @@ pub(super) fn of(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec<Prop
     Some(told.list)
 }
 
-/// The nodes that may forget locks in a restart, and then have no vote for a while.
+/// Returns the nodes that may lose locks in a restart, and are then quarantined.
 fn forgetful<'a>(settings: &Settings, nodes: &'a [SurveyedNode]) -> Vec<&'a str> {
     let is_forgetful = |node: &&SurveyedNode| match node.persistence() {
         Some(Persistence::Weak | Persistence::NotTold) => !settings.quarantine().is_zero(),
@@ -177,7 +178,8 @@ fn forgetful<'a>(settings: &Settings, nodes: &'a [SurveyedNode]) -> Vec<&'a str>
         .collect()
 }
 
-/// The share by which a node's clock certainly ran faster or slower than this machine's.
+/// Returns a lower bound on the relative difference between the rates of the node's clock and the
+/// local clock: the measured difference minus its uncertainty.
 fn certainly_apart(node: &SurveyedNode) -> Option<f64> {
     let rate = node.clock_rate()?;
     Some((rate.ppm.abs() - rate.uncertainty_ppm).max(0.0) / 1e6)
@@ -193,7 +195,8 @@ struct Proposals<'a> {
 }
 
 impl Proposals<'_> {
-    /// Adds a setting with its value in use and the verdict on it. Returns the value to use from now on.
+    /// Adds a setting with its current value and its verdict. Returns the recommended value, on
+    /// which later proposals build.
     fn add<T: Copy + Into<Value>>(
         &mut self,
         (setting, in_use, verdict): (&'static str, T, Verdict<T>),
@@ -221,7 +224,7 @@ impl Proposals<'_> {
     }
 }
 
-/// As in a settings file, without quotes.
+/// Formats the value as in a settings file, without quotes.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

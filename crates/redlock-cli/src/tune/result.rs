@@ -1,4 +1,4 @@
-//! The result, for people and for programs.
+//! Text and JSON output of `redlock tune`.
 
 use std::fmt::Write as _;
 

@@ -1,24 +1,24 @@
-//! Which values suit the measured nodes. Pure.
+//! The rules that derive setting values from measurements. Does no IO.
 //!
-//! A value in use is kept unless it is unsafe or wasteful, and a proposal lies well within the values that
-//! are kept: the next measurement differs a little, and must not lead to another proposal.
+//! The current value is kept unless it is unsafe or wasteful. A proposal lies well inside the
+//! accepted range, so that a slightly different measurement does not lead to yet another proposal.
 
 use std::time::Duration;
 
 use redlock_quorum::Setting;
 
-/// What to do with a value in use.
+/// The assessment of a setting's current value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Verdict<T> {
     Keep,
-    /// Votes, leases or guarantees are lost; the value that avoids it.
+    /// The current value loses votes, leases or guarantees. Holds the proposed value.
     Unsafe(T),
-    /// A failure costs more than it has to; the value that saves it.
+    /// The current value makes failures more expensive than necessary. Holds the proposed value.
     Wasteful(T),
 }
 
 impl<T> Verdict<T> {
-    /// The value to use from now on.
+    /// Returns the proposed value, or `in_use` if the verdict is to keep it.
     pub(crate) fn or(self, in_use: T) -> T {
         match self {
             Self::Keep => in_use,
@@ -35,30 +35,32 @@ impl<T> Verdict<T> {
     }
 }
 
-/// A vote takes at most one round trip and the server's own time. Four times the slowest round trip of a
-/// short probe leaves room for worse moments.
+/// The minimum node timeout, in multiples of the slowest measured vote. A vote takes one round trip
+/// plus the server's processing time, and the factor leaves headroom for delays that a short
+/// measurement misses.
 const ROUND_TRIPS_IN_NODE_TIMEOUT: u32 = 4;
-/// Acquiring takes a round trip or two, and each renewal takes one. A lease should last much longer than
-/// that.
+/// The minimum TTL, in round trips. Acquiring takes one or two round trips and each renewal takes
+/// one, and a lease should last much longer than that.
 pub(crate) const ROUND_TRIPS_IN_TTL: u32 = 100;
-/// Connecting takes about six exchanges with TLS, and one of them is a write.
+/// The minimum connect timeout, in multiples of the vote latency. Connecting with TLS takes about
+/// six round trips, one of which is a write.
 const VOTES_IN_CONNECT_TIMEOUT: u32 = 10;
-/// TCP sends a lost packet of a new connection again after a second.
+/// The time after which TCP retransmits a lost packet of a new connection.
 const LOST_PACKET: Duration = Duration::from_secs(1);
-/// A client abandons a connection on which nothing arrives for so many node timeouts, and one more passes
-/// with the answer on the next connection.
+/// How many node timeouts it takes to recover from a stall: four until the client abandons the
+/// connection, and one for the reply on the next connection.
 const NODE_TIMEOUTS_TO_RECOVER: u32 = 5;
-/// Both ntpd and adjtime slew a clock by up to 0.05 %, and the two clocks that are compared may run in
-/// different directions.
+/// The smallest safe `clock_drift_factor`. Both ntpd and adjtime slew a clock by up to 0.05 %, and
+/// two clocks may be slewed in opposite directions.
 const DRIFT_LEAST: f64 = 0.001;
-/// The largest factor that a setting may have is below 0.1.
+/// The largest `clock_drift_factor` that is proposed. The setting must be below 0.1.
 const DRIFT_MOST: f64 = 0.09;
-/// A drift floor above this part of the TTL is meant for steps of clocks, after which a node has no vote
-/// anyway.
+/// A drift floor above the TTL divided by this number is wasteful. Such a floor is meant to cover
+/// clock steps, but a node loses its vote after a step anyway.
 const FLOORS_IN_TTL: u32 = 20;
 
-/// The default of a setting that is a duration. No proposal of a time limit is shorter, because machines
-/// pause now and then, and a short measurement does not show it.
+/// Returns the default of a duration setting. No proposed time limit is below its default, because
+/// machines pause occasionally, and a short measurement misses that.
 fn default(name: &str) -> Duration {
     humantime::parse_duration(&default_text(name)).unwrap_or_default()
 }
@@ -68,7 +70,8 @@ fn default_text(name: &str) -> String {
     setting.map(Setting::default_text).unwrap_or_default()
 }
 
-/// Keeps what is at least `least` and at most `waste` times what is proposed.
+/// Judges `in_use`: unsafe below `least`, wasteful above `waste` times `proposal`, and otherwise
+/// kept.
 fn judge(in_use: Duration, least: Duration, proposal: Duration, waste: u32) -> Verdict<Duration> {
     match () {
         () if in_use < least => Verdict::Unsafe(proposal),
@@ -77,9 +80,10 @@ fn judge(in_use: Duration, least: Duration, proposal: Duration, waste: u32) -> V
     }
 }
 
-/// `slowest` is how long a vote of the slowest node takes at times. Its vote is needed when others are lost.
+/// Judges `node_timeout`. `slowest` is the 99th percentile vote latency of the slowest node, whose
+/// vote is needed when other nodes fail.
 pub(crate) fn node_timeout(in_use: Duration, slowest: Duration) -> Verdict<Duration> {
-    // A quarter of the longest lease that every quarantine outlasts.
+    // Cap at a quarter of the longest lease that every quarantine outlasts.
     let most = default("max_ttl") / 4;
     let least = (slowest * ROUND_TRIPS_IN_NODE_TIMEOUT).min(most);
     let proposal = rounded_up(least * 3 / 2).max(default("node_timeout"));
@@ -108,22 +112,23 @@ fn rounded_up(duration: Duration) -> Duration {
     Duration::from_millis(millis.div_ceil(step).saturating_mul(step))
 }
 
-/// The shortest TTL with which a lease outlasts connections that hang and are replaced. A renewal begins at a
-/// third of the TTL, and the connections may hang from then on. `of_quorum` is how long the slowest of the
-/// fastest nodes takes that make a quorum.
+/// Returns the shortest TTL with which a lease survives the replacement of stalled connections.
+///
+/// A renewal starts after a third of the TTL, and the connections may stall from then on.
+/// `of_quorum` is the vote latency of the slowest node in the fastest quorum.
 pub(crate) fn shortest_ttl(node_timeout: Duration, of_quorum: Duration) -> Duration {
     let recovery = node_timeout * NODE_TIMEOUTS_TO_RECOVER + LOST_PACKET;
     (recovery * 3 / 2).max(of_quorum * ROUND_TRIPS_IN_TTL)
 }
 
 pub(crate) fn ttl(in_use: Duration, shortest: Duration) -> Verdict<Duration> {
-    // Two clients could hold a longer one after nodes have lost their data.
+    // With a longer TTL, two clients could hold the lock after nodes have lost their data.
     let most = default("max_ttl");
     let proposal = rounded_up(shortest * 3 / 2).max(default("ttl"));
     judge(in_use, shortest.min(most), proposal.min(most), 4)
 }
 
-/// Whether a restart may cost a node its vote, for a little longer than `max_ttl`.
+/// Whether a restart can put a node in quarantine, which lasts slightly longer than `max_ttl`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Restarts {
     AreFree,
@@ -138,7 +143,8 @@ pub(super) fn max_ttl(in_use: Duration, ttl: Duration, restarts: Restarts) -> Ve
     }
 }
 
-/// `apart` is the share by which a clock certainly ran faster or slower than this machine's.
+/// Judges `clock_drift_factor`. `apart` is a lower bound on the relative difference between the
+/// rates of a node's clock and the local clock.
 pub(super) fn clock_drift_factor(in_use: f64, apart: f64) -> Verdict<f64> {
     if in_use >= DRIFT_LEAST.max(apart * 2.0) {
         return Verdict::Keep;
@@ -147,7 +153,7 @@ pub(super) fn clock_drift_factor(in_use: f64, apart: f64) -> Verdict<f64> {
     let default = default_text("clock_drift_factor");
     let default = default.parse().unwrap_or(DRIFT_LEAST);
     match proposal.clamp(default, DRIFT_MOST) {
-        // Only a clock that is set right helps.
+        // No valid factor is large enough, so the clock itself has to be fixed.
         proposal if proposal <= in_use => Verdict::Keep,
         proposal => Verdict::Unsafe(proposal),
     }
@@ -162,7 +168,7 @@ pub(super) fn clock_drift_floor(in_use: Duration, ttl: Duration) -> Verdict<Dura
     }
 }
 
-/// More than a majority is a choice, as long as it survives a failure.
+/// Judges `quorum`. A quorum above a majority is accepted as long as it tolerates one node failure.
 pub(super) fn quorum(in_use: usize, nodes: usize) -> Verdict<usize> {
     if nodes >= 3 && in_use == nodes {
         Verdict::Wasteful(nodes / 2 + 1)
@@ -171,21 +177,22 @@ pub(super) fn quorum(in_use: usize, nodes: usize) -> Verdict<usize> {
     }
 }
 
-/// What a quorum of this size would mean.
+/// The trade-offs of one possible quorum size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct QuorumSize {
     pub(super) needed: usize,
-    /// How many nodes may be lost while locks can be taken.
+    /// How many nodes may fail while locks can still be acquired.
     pub(super) may_be_lost: usize,
-    /// How long a lock takes; `None` if too few nodes were measured.
+    /// The lock latency; `None` if too few nodes were measured.
     pub(super) lock: Option<Duration>,
-    /// The same with so many nodes lost, if these are the fastest.
+    /// The lock latency after the `may_be_lost` fastest nodes have failed.
     pub(super) lock_without_those: Option<Duration>,
-    /// How many nodes may forget a lock while no second client can get it.
+    /// How many nodes may lose a lock's key without a second client being able to acquire the lock.
     pub(super) may_forget: usize,
 }
 
-/// Every possible quorum of `nodes` nodes. `votes` is how long a vote of each measured node takes.
+/// Returns the trade-offs of every valid quorum size for `nodes` nodes. `votes` holds the vote
+/// latency of each measured node.
 pub(super) fn quorums(nodes: usize, mut votes: Vec<Duration>) -> Vec<QuorumSize> {
     votes.sort_unstable();
     let size = |needed: usize| QuorumSize {
@@ -193,7 +200,7 @@ pub(super) fn quorums(nodes: usize, mut votes: Vec<Duration>) -> Vec<QuorumSize>
         may_be_lost: nodes - needed,
         lock: votes.get(needed - 1).copied(),
         lock_without_those: votes.get(nodes - 1).copied(),
-        // Two quorums share this number of nodes and one more.
+        // Two quorums share at least `2 * needed - nodes` nodes, and one of them must keep the key.
         may_forget: 2 * needed - nodes - 1,
     };
     (nodes / 2 + 1..=nodes).map(size).collect()
