@@ -1,8 +1,10 @@
-//! Measures what thousands of clients cost three local masters, beside plain clients of redis-rs.
+//! A benchmark of the load that thousands of clients put on three local masters, compared with
+//! plain redis-rs clients.
 //!
 //! `cargo run --release -p redlock-bench --bin fleet -- --clients 1000,3000`
 //!
-//! All clients are in this process, and share the machine with the servers. Exits with 1 when a bar is missed.
+//! All clients run in this process, and share the machine with the servers. Exits with 1 if a
+//! measurement misses its target.
 
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 
@@ -24,11 +26,12 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 const NODES: usize = 3;
-/// Longer than any storm.
+/// The clients' timeout, chosen to be longer than any scenario takes.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// How long the clients may take to settle after their start.
+/// How long the clients get to settle after they have started.
 const SETTLING: Duration = Duration::from_secs(10);
-/// How long the cost of idle clients is measured: several rounds of all periodic work.
+/// How long the cost of idle clients is measured: long enough for several cycles of all periodic
+/// work.
 const IDLE: Duration = Duration::from_secs(30);
 const BETWEEN_RESTARTS: Duration = Duration::from_secs(30);
 
@@ -87,12 +90,12 @@ fn cluster() -> Result<LocalCluster, Error> {
     Ok(builder.durability(Durability::Volatile).start()?)
 }
 
-/// What it takes until all clients have had a lock.
+/// The cost of starting all clients, until each has acquired one lock.
 struct Start {
     seconds: f64,
-    /// Of a node, for each client.
+    /// A node's CPU time per client, in microseconds.
     micros: f64,
-    /// For each client and node.
+    /// The number of `HELLO` commands per client and node.
     hellos: f64,
 }
 
@@ -135,7 +138,7 @@ async fn measure_start<C: Send + 'static, F: Future<Output = Result<C, Error>> +
     clients: usize,
     client: fn(Vec<String>, usize) -> F,
 ) -> Result<Start, Error> {
-    // The clients of the round before are still closing their connections.
+    // Wait for the previous round's clients to finish closing their connections.
     sleep(Duration::from_secs(1)).await;
     let cluster = cluster()?;
     let busy = mean_busy(&cluster)?;
@@ -148,7 +151,7 @@ async fn measure_start<C: Send + 'static, F: Future<Output = Result<C, Error>> +
     })
 }
 
-/// Runs a task for each client.
+/// Spawns one task for each client, and collects the results.
 async fn all<C: Send + 'static, F: Future<Output = Result<C, Error>> + Send + 'static>(
     clients: usize,
     client: impl FnMut(usize) -> F,
@@ -165,7 +168,7 @@ fn mean_hellos(cluster: &LocalCluster) -> Result<f64, Error> {
     Ok(calls(cluster, &["hello"])?.iter().sum::<u64>() as f64 / NODES as f64)
 }
 
-/// Connects, and sets a key on each node.
+/// The redis-rs baseline: connects to each node, and sets a key there.
 async fn plain_lock(urls: Vec<String>, number: usize) -> Result<Vec<MultiplexedConnection>, Error> {
     let config = AsyncConnectionConfig::new()
         .set_connection_timeout(Some(PATIENCE))
@@ -270,7 +273,8 @@ async fn waiters(clients: usize, report: &mut Report) -> Result<(), Error> {
     let queue_node = (0..NODES).max_by_key(|node| registrations[*node]);
     cluster.kill(queue_node.unwrap_or_default())?;
     let began = Instant::now();
-    // All clients are busy with the dead node, so the answers to a release may take longer than it waits for them.
+    // Drop the guard instead of awaiting a release, which may time out while all clients are busy
+    // with the dead node.
     drop(guard);
     let were_alone: Result<Vec<_>, _> = turns.join_all().await.into_iter().collect();
     Report::note("until all have had it", &format!("{:.1?}", began.elapsed()));
@@ -281,7 +285,8 @@ async fn waiters(clients: usize, report: &mut Report) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns whether nobody else had the lock meanwhile.
+/// Acquires and releases the shared lock once. Returns whether this client was its only holder in
+/// that time.
 async fn take_turn(redlock: Redlock, holders: Arc<AtomicUsize>) -> Result<bool, Error> {
     let _guard = redlock.lock("0").await?;
     let others = holders.fetch_add(1, Ordering::SeqCst);

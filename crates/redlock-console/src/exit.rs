@@ -1,5 +1,5 @@
-//! Exit codes. The tool's own codes come from `sysexits.h` and the shell, because few commands use those
-//! themselves.
+//! Exit codes. The tool's own codes follow `sysexits.h` and the shell's conventions, because the
+//! commands that it runs rarely use those codes.
 
 use std::fmt;
 use std::os::unix::process::ExitStatusExt as _;
@@ -15,37 +15,37 @@ const SIGNAL_BASE: u8 = 128;
 pub struct Exit(u8);
 
 impl Exit {
-    /// All is well.
+    /// The command succeeded.
     pub const SUCCESS: Self = Self(0);
-    /// Not as it should be, or a no.
+    /// A negative result: a check found a problem, nothing was found, or the operator declined.
     pub const UNCLEAN: Self = Self(1);
-    /// Nothing is wrong, but not all was tested.
+    /// No violation was found, but not everything was tested.
     pub const INCONCLUSIVE: Self = Self(2);
-    /// Wrong usage: `EX_USAGE`.
+    /// The command line is invalid: `EX_USAGE`.
     pub const USAGE: Self = Self(64);
-    /// Too few nodes answered: `EX_UNAVAILABLE`.
+    /// Too few nodes replied: `EX_UNAVAILABLE`.
     pub const NO_QUORUM: Self = Self(69);
-    /// A bug: `EX_SOFTWARE`.
+    /// The tool has a bug: `EX_SOFTWARE`.
     pub const INTERNAL: Self = Self(70);
-    /// The operating system refused something: `EX_OSERR`.
+    /// An operating system call failed: `EX_OSERR`.
     pub const SYSTEM: Self = Self(71);
     /// The lock was lost while the command ran: `EX_IOERR`.
     pub const LOCK_LOST: Self = Self(74);
     /// Another owner holds the lock: `EX_TEMPFAIL`.
     pub const CONTENDED: Self = Self(75);
-    /// Settings that cannot be used: `EX_CONFIG`.
+    /// The settings are invalid: `EX_CONFIG`.
     pub const CONFIGURATION: Self = Self(78);
-    /// A shell's code for a command that was found and cannot be executed.
+    /// The shell's code for a command that was found but cannot be executed.
     pub const NOT_EXECUTABLE: Self = Self(126);
     /// A shell's code for a command that was not found.
     pub const NOT_FOUND: Self = Self(127);
 
-    /// A code that the user has chosen.
+    /// Wraps an exit code that the user has chosen.
     pub fn chosen(code: u8) -> Self {
         Self(code)
     }
 
-    /// The code as a number.
+    /// Returns the numeric exit code.
     pub fn code(self) -> u8 {
         self.0
     }

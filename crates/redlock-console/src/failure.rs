@@ -1,4 +1,4 @@
-//! Reasons why the tool did not do what was asked, each with its exit code and message.
+//! The tool's error type, with an exit code and a message for each kind of failure.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
@@ -18,16 +18,17 @@ use crate::shell_quote::quote;
 const NO_NODES: &str = "no nodes given: repeat --node URL for each master, set REDLOCK_NODES to a comma-separated \
                         list of URLs, or name a settings file with --config; `redlock dev` starts local ones to try";
 
-/// A failure, with one line for stderr, or one line for each node. The message says what to do.
+/// An error that ends a subcommand. Its message for stderr says what to do, and may have a line for
+/// each node.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The command line, or the environment that stands in for it, is incomplete.
+    /// The command line, or the environment variables that replace it, are incomplete.
     #[error("{0}")]
     Usage(&'static str),
-    /// Settings, a key or URLs cannot be used; at least one mistake.
+    /// A setting, key or URL is invalid. Holds at least one error.
     #[error("{}", settings_text(.0))]
     Settings(Vec<SettingsError>),
-    /// Settings cannot be used, and one of the mistakes is a `--ttl` above `max_ttl`.
+    /// The settings are invalid, and one of the errors is a `--ttl` above `max_ttl`.
     #[error("{}; --max-ttl or --set max_ttl=... raises the bound, which should be the same for all clients", settings_text(.0))]
     TtlTooLong(Vec<SettingsError>),
     /// The lock was not acquired.
@@ -36,74 +37,75 @@ pub enum Failure {
     /// Another owner holds the lock.
     #[error("{text}")]
     Held {
-        /// By whom it is held, for how long, and what to do.
+        /// The message: the holder, the remaining time, and advice.
         text: String,
-        /// The user may have chosen the code.
+        /// The exit code, which the user may have overridden.
         exit: Exit,
-        /// Who is to know.
+        /// Where the message is shown if the exit code is 0.
         audience: Audience,
     },
     /// The nodes have a key of another type under the name of the lock.
     #[error("{key:?} is no lock: {what}")]
     OtherData {
-        /// The lock.
+        /// The lock's name.
         key: String,
-        /// What it is, and what to do.
+        /// An explanation, with advice.
         what: &'static str,
-        /// The user may have chosen the code.
+        /// The exit code, which the user may have overridden.
         exit: Exit,
     },
-    /// A `redlock run` above this one holds the lock.
+    /// An enclosing `redlock run` process holds the lock.
     #[error(
         "{key:?} is held by the `redlock run` that this one runs under (process {pid}), and waiting for it would never \
          end: leave this `redlock run` out, or give it another key"
     )]
     Nested {
-        /// The lock.
+        /// The lock's name.
         key: String,
-        /// The process that holds the lock.
+        /// The id of the process that holds the lock.
         pid: i32,
-        /// The user may have chosen the code.
+        /// The exit code, which the user may have overridden.
         exit: Exit,
     },
     /// Other clients use these nodes together with other nodes, or with another quorum.
     #[error("{}", other_lists_text(.nodes, .clients))]
     OtherLists {
-        /// The nodes that have met such clients.
+        /// The names of the nodes that have recorded such clients.
         nodes: Vec<String>,
-        /// Who they are, as a sentence.
+        /// A sentence that identifies the other clients.
         clients: String,
     },
-    /// These nodes are only a part of those that other clients use.
+    /// The configured nodes are only a subset of the nodes that other clients use.
     #[error(
         "other clients use more nodes ({list}), so their locks and ours would not exclude each other\n  The command was not \
          run. {}",
         NodeFailure::NodesLeftOut.advice()
     )]
     NodesLeftOut {
-        /// Their list of nodes.
+        /// The other clients' node list.
         list: String,
     },
-    /// The nodes shall forget their clients, and some that use other nodes are there.
+    /// `redlock nodes forget` was refused, because clients with a different node list are still
+    /// running.
     #[error(
         "nothing was forgotten, because other clients are there that use {list}. {advice} {clients}"
     )]
     OthersThere {
-        /// Their list of nodes.
+        /// The other clients' node list.
         list: String,
-        /// What to do.
+        /// Advice on which node list to correct.
         advice: &'static str,
-        /// Who they are, as a sentence.
+        /// A sentence that identifies the other clients.
         clients: String,
     },
     /// The lock was lost while the command ran. The command has ended.
     #[error("{}", lost_text(key, *command, loss.as_deref()))]
     LockLost {
-        /// The lock.
+        /// The lock's name.
         key: String,
-        /// How the command ended.
+        /// The command's exit status.
         command: ExitStatus,
-        /// How the lock was lost, where that is known.
+        /// The cause of the loss, if known.
         loss: Option<Box<Loss>>,
     },
     /// The command could not be started.
@@ -113,47 +115,50 @@ pub enum Failure {
         which_limit(source)
     )]
     Command {
-        /// The command without its arguments.
+        /// The program's name, without arguments.
         program: OsString,
-        /// The reason.
+        /// The operating system's error.
         source: io::Error,
     },
     /// Local servers could not be started.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// A scenario cannot be played; at least one mistake.
+    /// A chaos scenario is invalid. Holds at least one error message.
     #[error("{}", several("scenario", .0))]
     Scenario(Vec<String>),
-    /// The operating system refused something.
+    /// An operating system call failed.
     #[error("could not {action}: {source}{}", which_limit(source))]
     System {
-        /// What was refused, as the rest of the sentence "could not".
+        /// The action that failed, worded to follow "could not".
         action: &'static str,
-        /// The reason.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A bug of redlock.
+    /// A bug in the tool.
     #[error("this is a bug, please report it: {0}")]
     Internal(String),
 }
 
-/// Who is told that another owner holds the lock, where the user counts that as success.
+/// Determines where the message of [`Failure::Held`] is shown when the user has made it exit with
+/// 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
-    /// Whoever sits at the terminal. Cron sends whatever is printed by mail, and another host does the work.
+    /// Print the message only on a terminal. Another host does the work, and cron would mail any
+    /// output.
     Terminal,
-    /// The readers of cron's mail as well, because the work is not done.
+    /// Always print the message, so that cron mails it, because the work is not being done.
     Everybody,
 }
 
 impl Failure {
-    /// Turns an error of the operating system into a failure. `action` is the rest of the sentence "could
-    /// not".
+    /// Returns a function that wraps an IO error in [`Failure::System`]. `action` is worded to
+    /// follow "could not".
     pub fn refused(action: &'static str) -> impl Fn(io::Error) -> Self + Copy {
         move |source| Self::System { action, source }
     }
 
-    /// Whether there is nobody to tell, because the user counts a lock that another owner holds as success.
+    /// Whether the message is suppressed: the user counts a held lock as success, the message is
+    /// meant only for a terminal, and stderr is not a terminal.
     pub fn is_silent(&self) -> bool {
         matches!(
             self,
@@ -196,7 +201,8 @@ impl From<SettingsError> for Failure {
     }
 }
 
-/// Whether no nodes were given at all, which is not a mistake in a value.
+/// Whether the only error is that no nodes were given, which is a usage error and not an invalid
+/// value.
 fn are_nodes_missing(mistakes: &[SettingsError]) -> bool {
     matches!(mistakes, [SettingsError::NoNodes])
 }
@@ -208,7 +214,7 @@ fn settings_text(mistakes: &[SettingsError]) -> String {
     several("settings", mistakes)
 }
 
-/// The mistakes in `what`, each on a line of its own.
+/// Formats the errors found in `what`, one per line.
 fn several(what: &str, mistakes: &[impl ToString]) -> String {
     if let [mistake] = mistakes {
         return mistake.to_string();
@@ -280,7 +286,8 @@ fn lock_text(error: &LockError) -> String {
     }
 }
 
-/// Where to look if a limit of the system is reached, which the system does not say.
+/// Returns a hint about which resource limit may have been reached, because the OS error does not
+/// name it. Empty for other errors.
 fn which_limit(error: &io::Error) -> &'static str {
     match error.raw_os_error().map(Errno::from_raw) {
         Some(Errno::EAGAIN) => {
@@ -291,7 +298,8 @@ fn which_limit(error: &io::Error) -> &'static str {
     }
 }
 
-/// Why the system does not find a program that is there, or cannot be; empty where it is as it says.
+/// Returns a hint for a misleading "not found" error, such as a program outside `PATH` or a script
+/// with a bad interpreter line. Empty if there is nothing to add.
 fn why_not_found(program: &OsStr, error: &io::Error) -> String {
     if error.kind() != io::ErrorKind::NotFound {
         return String::new();
@@ -313,7 +321,7 @@ fn why_not_found(program: &OsStr, error: &io::Error) -> String {
         };
     };
     let mut first = String::new();
-    // A binary program is no text.
+    // Reading fails for a binary that is not valid UTF-8.
     let _ = BufReader::new(script.take(FIRST_LINE_MAX)).read_line(&mut first);
     match first.strip_prefix("#!") {
         Some(interpreter) if interpreter.ends_with("\r\n") => {
@@ -326,7 +334,7 @@ fn why_not_found(program: &OsStr, error: &io::Error) -> String {
     }
 }
 
-/// The kernel reads no more of the line that names a script's interpreter.
+/// The maximum length of a script's `#!` line that the kernel reads.
 const FIRST_LINE_MAX: u64 = 256;
 
 fn other_lists_text(nodes: &[String], clients: &str) -> String {
@@ -361,7 +369,7 @@ fn lost_text(key: &str, command: ExitStatus, loss: Option<&Loss>) -> String {
     )
 }
 
-/// One line for each node that did not agree, with the reason, and what to do about it.
+/// Formats one line for each node that did not grant, with the reason, followed by advice.
 pub fn node_lines(votes: &Votes) -> String {
     let mut lines = String::new();
     for advice in votes.advice() {

@@ -1,5 +1,5 @@
-//! Results on stdout: coloured tables on a terminal, tab-separated lines elsewhere, JSON on request.
-//! Durations as people, settings and JSON read them.
+//! Formatting of results for stdout: coloured tables on a terminal, tab-separated lines elsewhere,
+//! and JSON on request. Also formats durations for display, for settings files and for JSON.
 
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write as _};
@@ -10,38 +10,39 @@ use crossterm::terminal;
 
 use crate::failure::Failure;
 
-/// Width of a terminal that does not report one.
+/// The width that is assumed if the terminal does not report one.
 const WIDTH: usize = 80;
-/// Blanks between two columns.
+/// The number of spaces between two columns.
 const GAP: usize = 2;
-/// Indentation of continued lines.
+/// The indentation of continuation lines.
 const INDENT: usize = 4;
 
-/// The kind of output.
+/// The kind of destination that output is written to, which determines its formatting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Medium {
-    /// Colours, and lines that are wrapped.
+    /// A terminal: lines are wrapped, and may be coloured.
     Terminal {
-        /// In characters.
+        /// The terminal's width, in characters.
         width: usize,
         /// Whether text may have colours.
         colours: Colours,
     },
-    /// A file or another program: no decoration.
+    /// A file or another program: no wrapping and no colours.
     Pipe,
 }
 
-/// What the user wants to see.
+/// Whether the user wants coloured output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Colours {
-    /// The colour of each text's tone.
+    /// Text is coloured according to its [`Tone`].
     Shown,
     /// No colours and no other decoration.
     Unwanted,
 }
 
 impl Colours {
-    /// By `NO_COLOR` (no-color.org), and by `TERM=dumb` of terminals that would print the codes.
+    /// Reads the preference from the environment. Colours are disabled by `NO_COLOR`
+    /// (no-color.org), and by `TERM=dumb`, because such terminals would print the escape codes.
     fn of_environment() -> Self {
         let is_unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let is_dumb = std::env::var_os("TERM").is_some_and(|value| value == "dumb");
@@ -53,30 +54,30 @@ impl Colours {
     }
 }
 
-/// The meaning of a piece of text, from which its colour follows.
+/// The semantic style of a piece of text, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
-    /// Nothing special.
+    /// Ordinary text, without a style.
     Plain,
-    /// Unimportant as long as all is well.
+    /// Secondary information, shown dimmed.
     Faint,
-    /// To be read first.
+    /// Important information, shown in bold.
     Strong,
-    /// As it should be.
+    /// A healthy state, shown in green.
     Good,
-    /// To be looked at.
+    /// A warning, shown in yellow.
     Doubtful,
-    /// Wrong.
+    /// An error, shown in red.
     Bad,
 }
 
 impl Medium {
-    /// That of results.
+    /// Detects the medium of stdout, which receives results.
     pub fn of_stdout() -> Self {
         Self::of(&io::stdout())
     }
 
-    /// That of messages and questions.
+    /// Detects the medium of stderr, which receives messages and prompts.
     pub fn of_stderr() -> Self {
         Self::of(&io::stderr())
     }
@@ -99,7 +100,7 @@ impl Medium {
         }
     }
 
-    /// Text in the colour of its tone.
+    /// Returns `text` in the colour of `tone`, or unchanged if colours are off.
     pub fn paint(self, text: &str, tone: Tone) -> String {
         if !self.has_colours() {
             return text.to_owned();
@@ -114,14 +115,15 @@ impl Medium {
         }
     }
 
-    /// A paragraph of wrapped lines behind a coloured `word`.
+    /// Formats a wrapped paragraph `word: text`, with `word` in the colour of `tone`.
     pub fn paragraph(self, word: &str, tone: Tone, text: &str) -> String {
         let filled = self.fill(&format!("{word}: "), text);
         let rest = filled.strip_prefix(word).unwrap_or_default();
         format!("{}{rest}", self.paint(word, tone))
     }
 
-    /// Text of several lines, each with its own indentation, the first behind `head`.
+    /// Wraps each line of `text` separately, and keeps its indentation. The first line is prefixed
+    /// with `head` instead.
     pub fn lines(self, head: &str, text: &str) -> String {
         let filled = text.lines().enumerate().map(|(i, line)| {
             let unindented = line.trim_start();
@@ -131,7 +133,8 @@ impl Medium {
         filled.collect::<Vec<_>>().join("\n")
     }
 
-    /// Text wrapped to the width, the first line behind `head` and all others indented.
+    /// Wraps `text` to the terminal's width. The first line is prefixed with `head`, and the others
+    /// are indented.
     pub fn fill(self, head: &str, text: &str) -> String {
         let Self::Terminal { width, .. } = self else {
             return format!("{head}{text}");
@@ -154,7 +157,8 @@ impl Medium {
     }
 }
 
-/// A terminal whose size was never set reports 0, as under `script` or `docker run -t` without a client.
+/// Returns the terminal's width, or a default if it reports 0. A terminal whose size was never set
+/// does that, as under `script` or `docker run -t` without a client.
 fn width(columns: u16) -> usize {
     if columns == 0 {
         WIDTH
@@ -163,12 +167,12 @@ fn width(columns: u16) -> usize {
     }
 }
 
-/// Prints a result. A reader that closes the pipe early is no failure.
+/// Prints a result to stdout. A broken pipe is not an error.
 pub fn print(text: &str) -> Result<(), Failure> {
     print_on(text).map(drop)
 }
 
-/// As [`print()`], and returns whether anybody still reads.
+/// Prints a result like [`print()`], and returns `false` if the reader has closed the pipe.
 pub fn print_on(text: &str) -> Result<bool, Failure> {
     let mut stdout = io::stdout();
     match stdout
@@ -182,7 +186,7 @@ pub fn print_on(text: &str) -> Result<bool, Failure> {
     }
 }
 
-/// Prints one JSON value, indented because people read it as well.
+/// Prints one JSON value, indented for readability.
 pub fn print_json(value: &serde_json::Value) -> Result<(), Failure> {
     print(&format!("{value:#}\n"))
 }
@@ -196,12 +200,12 @@ pub struct Format {
 }
 
 impl Format {
-    /// Whether a program reads it.
+    /// Whether `--json` was given.
     pub fn is_json(self) -> bool {
         self.json
     }
 
-    /// Prints a result: `value` for programs, `text` for people.
+    /// Prints a result: `value` with `--json`, and `text` otherwise.
     pub fn print(
         self,
         value: impl FnOnce() -> serde_json::Value,
@@ -215,12 +219,12 @@ impl Format {
     }
 }
 
-/// The cell of a table with nothing special.
+/// Returns an unstyled table cell.
 pub fn plain(text: &(impl ToString + ?Sized)) -> (String, Tone) {
     (text.to_string(), Tone::Plain)
 }
 
-/// The cell of a value that may not be known.
+/// Returns a table cell for an optional value, with a dimmed `-` for `None`.
 pub fn known(text: Option<String>) -> (String, Tone) {
     match text {
         Some(text) => (text, Tone::Plain),
@@ -235,7 +239,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// A table without rows.
+    /// Creates an empty table with the given column headings.
     pub fn new(header: &[&'static str]) -> Self {
         Self {
             header: header.to_vec(),
@@ -243,7 +247,7 @@ impl Table {
         }
     }
 
-    /// Adds a row with a cell for each column. The last cells may be left out.
+    /// Adds a row with one cell for each column. Trailing cells may be omitted.
     pub fn row(&mut self, cells: Vec<(String, Tone)>) {
         debug_assert!(cells.len() <= self.header.len());
         self.rows.push(cells);
@@ -259,7 +263,7 @@ impl Table {
             .map(|column| self.width(column))
             .collect();
         let blocks = blocks(&widths, width);
-        // As few blocks as possible, all about equally wide.
+        // Use as few blocks as possible, and balance their widths.
         let narrowest =
             (1..width).find(|narrower| self::blocks(&widths, *narrower).len() == blocks.len());
         let blocks = narrowest.map_or(blocks, |narrower| self::blocks(&widths, narrower));
@@ -304,7 +308,7 @@ impl Table {
             .unwrap_or(0)
     }
 
-    /// Tab-separated, for `cut` and `awk`.
+    /// Renders the table as tab-separated lines, for `cut` and `awk`.
     fn as_lines(&self) -> String {
         let mut text = self.header.join("\t") + "\n";
         for row in &self.rows {
@@ -318,7 +322,8 @@ impl Table {
     }
 }
 
-/// The columns of each block. Every block begins with the first column.
+/// Splits the columns into blocks that fit into `width`, and returns the column indices of each
+/// block. Every block begins with the first column.
 fn blocks(widths: &[usize], width: usize) -> Vec<Vec<usize>> {
     let first = widths.first().copied().unwrap_or(0);
     let mut blocks = vec![vec![0]];
@@ -337,7 +342,7 @@ fn blocks(widths: &[usize], width: usize) -> Vec<Vec<usize>> {
     blocks
 }
 
-/// A measured duration with a fitting unit and two or three digits.
+/// Formats a measured duration with a suitable unit and two or three significant digits.
 pub fn short(duration: Duration) -> String {
     let seconds = duration.as_secs_f64();
     let digits = |value: f64| {
@@ -358,17 +363,18 @@ pub fn short(duration: Duration) -> String {
     }
 }
 
-/// A duration as settings write it.
+/// Formats a duration in the syntax of the settings, such as `1m 30s`.
 pub fn setting(duration: Duration) -> String {
     humantime::format_duration(duration).to_string()
 }
 
-/// Milliseconds with their fraction, for JSON.
+/// Converts a duration to fractional milliseconds, for JSON.
 pub fn millis(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
 }
 
-/// The smallest duration that is not exceeded by `percent` of a hundred; `None` if there are none.
+/// Returns the `percent`-th percentile by the nearest-rank method, or `None` if `durations` is
+/// empty.
 pub fn percentile(
     durations: impl IntoIterator<Item = Duration>,
     percent: usize,
@@ -379,7 +385,8 @@ pub fn percentile(
     durations.get(rank.saturating_sub(1)).copied()
 }
 
-/// A text for HTML, SVG and XML, in elements and attributes. XML allows no control characters at all.
+/// Escapes text for elements and attributes of HTML, SVG and XML. Control characters become spaces,
+/// because XML forbids most of them.
 pub fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {

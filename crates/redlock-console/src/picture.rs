@@ -1,29 +1,30 @@
-//! Charts as SVG: in files of their own, and in pages.
+//! A minimal SVG builder for charts, either standalone files or embedded in HTML.
 
 use std::fmt::{Display, Write as _};
 
 use crate::output::escaped;
 
-/// A picture to which elements are added, one on the other.
+/// An SVG image under construction. Later elements are drawn on top of earlier ones.
 #[derive(Debug, Default)]
 pub struct Picture {
     head: String,
     elements: String,
 }
 
-/// Which end of a text is at its place.
+/// The alignment of a text relative to its position: SVG's `text-anchor`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Anchor {
-    /// The text begins there.
+    /// The text starts at the position.
     Start,
-    /// Its middle is there.
+    /// The text is centred on the position.
     Middle,
-    /// It ends there.
+    /// The text ends at the position.
     End,
 }
 
 impl Picture {
-    /// An empty picture of this size on white ground, with a title that begins at `x`.
+    /// Creates an empty picture of the given size, with a white background and a title that starts
+    /// at `x`.
     #[must_use]
     pub fn new(width: f64, height: f64, x: f64, title: &str) -> Self {
         let head = format!(
@@ -38,7 +39,7 @@ impl Picture {
         }
     }
 
-    /// Adds an element, which has its look from its attributes or from the page's styles.
+    /// Adds an arbitrary SVG element, styled by its attributes or by the page's CSS.
     pub fn add(&mut self, element: &str, attributes: impl Display, content: &str) {
         // Writing to a string cannot fail.
         let _ = writeln!(
@@ -47,7 +48,7 @@ impl Picture {
         );
     }
 
-    /// Writes a text.
+    /// Draws a text at the given position.
     pub fn text(&mut self, x: f64, y: f64, anchor: Anchor, colour: &str, text: impl Display) {
         let anchor = match anchor {
             Anchor::Start => "start",
@@ -69,13 +70,14 @@ impl Picture {
         self.add("path", format_args!("d=\"{path}\" fill=\"{colour}\""), "");
     }
 
-    /// The text of the file.
+    /// Finishes the picture, and returns it as a standalone SVG document.
     #[must_use]
     pub fn end(self) -> String {
         format!("{}{}</svg>\n", self.head, self.elements)
     }
 
-    /// The picture as a part of a page, with a label for those who do not see it.
+    /// Finishes the picture, and returns it as an `<svg>` element for an HTML page. `label` is the
+    /// description for screen readers.
     #[must_use]
     pub fn end_in_page(self, class: &str, width: f64, height: f64, label: &str) -> String {
         format!(
@@ -85,7 +87,7 @@ impl Picture {
     }
 }
 
-/// The content of an element that is explained when the mouse is over it.
+/// Returns a `<title>` child element, which browsers show as a tooltip. Empty if `text` is empty.
 #[must_use]
 pub fn tooltip(text: &str) -> String {
     if text.is_empty() {

@@ -1,4 +1,4 @@
-//! Questions that an operator answers on the terminal before something is changed.
+//! Yes/no confirmation prompts on the terminal.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -8,21 +8,21 @@ use crate::failure::Failure;
 
 const NO_TERMINAL: &str = "there is no terminal to ask on; --yes does it without asking";
 
-/// The answer to a question.
+/// The operator's response to a prompt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Yes, typed as a word or a letter.
+    /// The operator typed `y` or `yes`.
     Yes,
-    /// Anything else.
+    /// The operator typed anything else.
     No,
 }
 
-/// Checks that there is a terminal, before anything else is done, so that the result does not depend on what
-/// is found later.
+/// Checks that a prompt is possible. Call this first, so that a missing terminal fails regardless
+/// of whether a prompt turns out to be needed.
 ///
 /// # Errors
 ///
-/// There is none.
+/// Fails if stdin or stderr is not a terminal.
 pub fn check_terminal() -> Result<(), Failure> {
     let can_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
     if can_ask {
@@ -32,11 +32,12 @@ pub fn check_terminal() -> Result<(), Failure> {
     }
 }
 
-/// Asks on stderr, because stdout is for results.
+/// Prints a prompt and reads the response. The prompt goes to stderr, because stdout is for
+/// results.
 ///
 /// # Errors
 ///
-/// The terminal cannot be read or written.
+/// Fails if the terminal cannot be read or written.
 pub async fn ask(text: String) -> Result<Answer, Failure> {
     let asked = spawn_blocking(move || {
         io::stderr().write_all(text.as_bytes())?;

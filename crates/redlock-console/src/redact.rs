@@ -1,11 +1,11 @@
-//! Parts of a command line as messages repeat them: without passwords.
+//! Masking of passwords in command-line arguments that messages quote.
 
-/// What stands in place of a password.
+/// The placeholder for a masked password.
 const HIDDEN: &str = "***";
-/// The end of the names of settings and options that are passwords.
+/// The name suffix of the settings and options that hold passwords.
 const PASSWORD: &str = "password";
 
-/// Returns an argument, or the value of one, without the passwords in it: of URLs, and of `password=...`.
+/// Masks the passwords in an argument or option value, both in URLs and in `password=...`.
 pub fn mask_passwords(text: &str) -> String {
     let value = text
         .match_indices(PASSWORD)

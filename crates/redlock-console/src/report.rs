@@ -1,5 +1,5 @@
-//! The tool's messages. All go to stderr, because stdout belongs to results and to the command that `run`
-//! runs.
+//! The tool's notices, logging and top-level error reporting. All of them go to stderr, because
+//! stdout is reserved for results and for the command of `redlock run`.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,7 +22,7 @@ use crate::{Exit, Failure};
 /// Heading in `--help`, so that these options do not mix with each subcommand's own.
 const OUTPUT: &str = "Output";
 
-/// The library's log events that a waiting user should see without asking for the log.
+/// The log filter without `--verbose`: the events that a waiting user should see anyway.
 const NOTICES: &str =
     "redlock_quorum::lease::wait=warn,redlock_quorum::config=warn,redlock_serve=info";
 
@@ -37,26 +37,27 @@ pub struct ReportArgs {
     verbose: u8,
 }
 
-/// Whether the tool speaks.
+/// Whether the tool prints messages to stderr.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// The exit code tells all.
+    /// Nothing is printed, and only the exit code reports the result.
     Quiet,
     /// Notices and progress go to stderr.
     Speaking,
 }
 
-/// The threads of a command.
+/// How many threads the tokio runtime of a subcommand has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threads {
-    /// For most commands. tokio panics, and may hang, where the operating system allows no further thread.
+    /// A current-thread runtime, used by most subcommands. tokio panics, and may hang, if the
+    /// operating system refuses to start a worker thread.
     One,
-    /// For work that is measured, or that may block beside its locks.
+    /// A multi-thread runtime, for work that is measured or that may block while locks are held.
     OnePerCore,
 }
 
 impl ReportArgs {
-    /// Starts the log if it is wanted.
+    /// Installs the log subscriber for the chosen verbosity, and returns the reporting mode.
     pub fn start(self) -> Report {
         let Self { quiet, verbose } = self;
         let level = match verbose {
@@ -80,7 +81,8 @@ impl ReportArgs {
 }
 
 impl Report {
-    /// Carries out a command of the tool to its end. Prints why it has failed.
+    /// Runs a subcommand to completion in a new runtime, prints its failure if there is one, and
+    /// returns the exit code.
     pub fn conclude(
         self,
         command: impl Future<Output = Result<Exit, Failure>>,
@@ -91,19 +93,20 @@ impl Report {
             Ok(Err(failure)) if failure.is_silent() => failure.exit(),
             Ok(Err(failure)) => {
                 stderr::end_log();
-                // Flushed first, because a log that fills the queue would displace the last message.
+                // Flush first, because the last message would be dropped if log lines had filled
+                // the queue.
                 stderr::flush();
                 self.notice(&failure);
                 failure.exit()
             }
-            // The panic hook has printed where.
+            // The panic hook has already printed the location.
             Err(_) => Exit::INTERNAL,
         };
         stderr::flush();
         exit.into()
     }
 
-    /// Prints a notice of one line or more.
+    /// Prints a notice of one or more lines to stderr, unless the tool is quiet.
     pub fn notice(self, text: impl fmt::Display) {
         match self {
             Self::Quiet => {}
@@ -130,7 +133,7 @@ fn in_runtime(
             signal = end_of_first_process() => signal.map(Exit::by_signal),
         }
     });
-    // Dropping the runtime would wait for look-ups of host names, which may hang.
+    // Dropping the runtime would wait for DNS lookups, which may hang.
     runtime.shutdown_background();
     result
 }

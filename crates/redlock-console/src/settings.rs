@@ -1,4 +1,5 @@
-//! The options for nodes and settings, the same for every subcommand that connects.
+//! The command-line options for nodes and settings that all connecting subcommands share, and
+//! parsers for option values.
 
 use std::env;
 use std::ops::RangeInclusive;
@@ -10,10 +11,11 @@ use redlock_quorum::{Redlock, RedlockBuilder, Settings};
 use crate::failure::Failure;
 use crate::shell_quote::quote;
 
-/// The environment variable that names the settings file where `--config` is absent.
+/// The environment variable that names the settings file if `--config` is not given.
 const FILE_VARIABLE: &str = "REDLOCK_CONFIG";
 
-/// The end of the help of a subcommand with these options: its examples, and where settings come from.
+/// Builds the closing section of a subcommand's help: its `examples`, followed by the sources of
+/// settings.
 pub fn after_help(examples: &str) -> String {
     format!("{examples}\n\n{ENVIRONMENT}")
 }
@@ -46,23 +48,24 @@ pub struct NodeArgs {
     set: Vec<(String, String)>,
 }
 
-/// The longest time that an option may give. For longer ones no lock lasts, and no clock counts.
+/// The upper bound of duration options. No lock lasts longer, and larger values could overflow
+/// clock arithmetic.
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// Parses an option that is a duration and no setting.
+/// Parses a duration option that is not one of the library's settings.
 ///
 /// # Errors
 ///
-/// The text is no duration, or one of more than 366 days.
+/// Fails if the text is not a duration, or exceeds 366 days.
 pub fn duration(text: &str) -> Result<Duration, String> {
     duration_of(text, Duration::ZERO..=LONGEST, "must be at most 366 days")
 }
 
-/// Parses a duration within bounds.
+/// Parses a duration that must lie within `bounds`.
 ///
 /// # Errors
 ///
-/// The text is no duration, or `wrong` because it is out of the bounds.
+/// Fails if the text is not a duration. Fails with the message `wrong` if it is out of bounds.
 pub fn duration_of(
     text: &str,
     bounds: RangeInclusive<Duration>,
@@ -79,17 +82,17 @@ pub fn duration_of(
 ///
 /// # Errors
 ///
-/// The text is no such number.
+/// Fails if the text is not a number in that range.
 pub fn count(text: &str, most: usize) -> Result<usize, String> {
     let count = text.parse().ok().filter(|count| (1..=most).contains(count));
     count.ok_or_else(|| format!("must be a number from 1 to {most}"))
 }
 
-/// Parses `--set`.
+/// Parses the `SETTING=VALUE` argument of `--set`.
 ///
 /// # Errors
 ///
-/// There is no `=`.
+/// Fails if the text contains no `=`.
 pub fn assignment(text: &str) -> Result<(String, String), String> {
     let (setting, value) = text
         .split_once('=')
@@ -98,12 +101,13 @@ pub fn assignment(text: &str) -> Result<(String, String), String> {
 }
 
 impl NodeArgs {
-    /// The settings as given, not yet checked.
+    /// Returns a builder with the settings from the file, the environment and the options. The
+    /// settings are not validated yet.
     pub fn builder(self) -> RedlockBuilder {
         self.over(Redlock::builder())
     }
 
-    /// The settings as given, on top of those of `builder`.
+    /// Applies the settings from the file, the environment and the options on top of `builder`.
     pub fn over(self, mut builder: RedlockBuilder) -> RedlockBuilder {
         let Self { nodes, config, set } = self;
         if let Some(file) = config.or_else(file_of_environment) {
@@ -118,38 +122,39 @@ impl NodeArgs {
         })
     }
 
-    /// The option `--config` with a blank behind it, for a command line to paste; empty without the option.
+    /// Returns `--config FILE` with a trailing space, for use in a suggested command line. Empty if
+    /// the option was not given.
     pub fn config_option(&self) -> String {
         let file = self.config.as_ref();
         file.map(|file| format!("--config {} ", quote(&file.to_string_lossy())))
             .unwrap_or_default()
     }
 
-    /// Replaces `--config` by `file`, if there is one.
+    /// Overrides `--config` with `file`, unless that is `None`.
     pub fn with_file(mut self, file: Option<PathBuf>) -> Self {
         self.config = file.or(self.config);
         self
     }
 }
 
-/// The settings file that the environment names.
+/// Returns the settings file that `REDLOCK_CONFIG` names, if any.
 pub fn file_of_environment() -> Option<PathBuf> {
     let file = env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty());
     file.map(Into::into)
 }
 
-/// The value of a setting, as a settings file has it.
+/// Returns the effective value of the setting `name`, in the syntax of a settings file.
 pub fn value_of(settings: &Settings, name: &str) -> String {
     let mut all = settings.effective();
     let found = all.find(|(setting, ..)| setting.name() == name);
     found.map(|(_, value, _)| value).unwrap_or_default()
 }
 
-/// Checks the settings.
+/// Validates the builder's settings.
 ///
 /// # Errors
 ///
-/// All mistakes in the settings.
+/// [`Failure::Settings`] with all errors in the settings.
 pub fn checked(builder: RedlockBuilder) -> Result<Settings, Failure> {
     builder.settings().map_err(Failure::Settings)
 }

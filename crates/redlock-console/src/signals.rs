@@ -1,4 +1,4 @@
-//! Signals to this process, as awaitable values.
+//! Asynchronous handling of Unix signals.
 
 use std::future::{pending, poll_fn};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,8 +13,9 @@ use crate::failure::Failure;
 /// Signals with which a terminal, a shell or a service manager ends a program.
 pub const ENDING: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
 
-/// Signals that a user may send to a program for any purpose; `redlock run` passes them on. `docker stop` sends
-/// WINCH to some images, such as that of Apache, and other managers of containers send PWR.
+/// The signals that `redlock run` forwards to its command: those that a user may send to a program
+/// for any purpose. `docker stop` sends WINCH to some images, such as Apache's, and other container
+/// managers send PWR.
 pub const ALL: &[Signal] = &[
     Signal::HUP,
     Signal::INT,
@@ -27,18 +28,20 @@ pub const ALL: &[Signal] = &[
     Signal::POWER,
 ];
 
-/// Whether the command attends to signals itself.
+/// Whether the subcommand has installed its own signal handlers.
 static IS_HEARD: AtomicBool = AtomicBool::new(false);
 
-/// Signals received since [`listen`](Signals::listen). The process handles them, and none of them ends it by
-/// default.
+/// A stream of the signals received since [`listen`](Signals::listen). These signals have handlers,
+/// so their default action does not end the process.
 #[derive(Debug)]
 pub struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
-    /// Listens for the signals. Signals that the process was started to ignore (`nohup`, or `&` in a script)
-    /// stay ignored. Signals that were blocked at the start are unblocked: the parent had blocked them for
-    /// one of its own threads, and the command receives them, too.
+    /// Installs handlers for the `wanted` signals.
+    ///
+    /// Signals that were ignored at startup (`nohup`, or `&` in a script) stay ignored. Signals
+    /// that were blocked at startup are unblocked: the parent blocked them for one of its own
+    /// threads, and the command must receive them too.
     pub fn listen(wanted: &[Signal]) -> Result<Self, Failure> {
         IS_HEARD.store(true, Ordering::Relaxed);
         Self::open(wanted)
@@ -61,7 +64,7 @@ impl Signals {
             .map_err(Failure::refused("listen for signals"))
     }
 
-    /// The next signal. Cancel safe.
+    /// Waits for the next signal. Cancel safe.
     pub async fn next(&mut self) -> Signal {
         poll_fn(|cx| {
             let arrived = self
@@ -73,11 +76,11 @@ impl Signals {
         .await
     }
 
-    /// The next signal that ends a program which does not handle it. Cancel safe.
+    /// Waits for the next signal whose default action terminates a process. Cancel safe.
     pub async fn next_ending(&mut self) -> Signal {
         loop {
             let signal = self.next().await;
-            // A terminal sends it whenever its window gets another size.
+            // A terminal sends SIGWINCH whenever its window is resized.
             if signal != Signal::WINCH {
                 return signal;
             }
@@ -85,8 +88,11 @@ impl Signals {
     }
 }
 
-/// The first process of a container gets no signal that it does not handle. Returns when such a process,
-/// whose command handles none, gets a signal that ends other processes. Cancel safe.
+/// Emulates the default action of terminating signals for PID 1 of a container, which receives only
+/// signals that it handles.
+///
+/// Resolves when this process is PID 1, receives such a signal, and runs a subcommand that has no
+/// handlers of its own. Cancel safe.
 pub(crate) async fn end_of_first_process() -> Result<Signal, Failure> {
     if std::process::id() != 1 {
         return pending().await;
@@ -113,8 +119,8 @@ fn bit(signal: Signal) -> u64 {
     1 << (signal.as_raw() - 1)
 }
 
-/// The mask of the signals that are ignored now. Linux reports it in a file; elsewhere none counts as
-/// ignored.
+/// Returns the mask of the currently ignored signals, from `/proc/self/status`. Outside Linux, no
+/// signal counts as ignored.
 fn ignored_signals() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     parse_ignored(&status)

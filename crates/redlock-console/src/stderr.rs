@@ -1,5 +1,7 @@
-//! Writes to stderr that neither fail nor block. A reader may have closed stderr or stopped reading, and a
-//! disk may be full; none of these may delay a lock.
+//! Non-blocking, infallible writes to stderr, through a bounded queue and a writer thread.
+//!
+//! The reader may have closed stderr or stopped reading, or the disk may be full. None of these may
+//! delay a lock.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -7,26 +9,26 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// Texts that may be queued for the writer thread. Texts beyond this limit are dropped.
+/// The capacity of the writer thread's queue. Further messages are dropped.
 const WAITING_MAX: usize = 1024;
-/// How long the end of the process waits for a reader: once for room in the queue, and once for the queue to
-/// be written.
+/// How long an exiting process waits for a slow reader. It may wait this long twice: for space in
+/// the queue, and for the queue to be written.
 const FLUSH_LIMIT: Duration = Duration::from_millis(250);
 const FLUSH_PAUSE: Duration = Duration::from_millis(5);
 const FLUSH_TRIES: u32 = 50;
 
 static TEXTS: OnceLock<SyncSender<Text>> = OnceLock::new();
-/// Whether the log is written. Locked while a line is queued, so that no line is queued after [`end_log`] has
-/// returned.
+/// Whether logging is enabled. The mutex is held while a line is queued, so that no line is queued
+/// after [`end_log`] has returned.
 static LOG: Mutex<bool> = Mutex::new(true);
 
 enum Text {
     Bytes(Vec<u8>),
-    /// Acknowledged when everything before it has been written.
+    /// A marker that is acknowledged once everything before it has been written.
     Flush(SyncSender<()>),
 }
 
-/// The log's writer. Accepts everything at once.
+/// The log subscriber's writer. It queues its input, and never blocks or fails.
 #[derive(Clone, Copy, Debug)]
 pub struct Stderr;
 
@@ -43,19 +45,19 @@ impl Write for Stderr {
     }
 }
 
-/// Queues a text and returns at once.
+/// Queues a message for stderr, and returns immediately.
 pub fn say(bytes: Vec<u8>) {
     match texts().try_send(Text::Bytes(bytes)) {
-        // With the queue full the text is dropped.
+        // If the queue is full, the message is dropped.
         Ok(()) | Err(TrySendError::Full(_) | TrySendError::Disconnected(Text::Flush(_))) => {}
-        // The thread could not be started. Why a command has failed is worth the risk of a stderr that nobody
-        // reads.
+        // The writer thread could not be started. Write directly: reporting a failure is worth the
+        // risk of blocking.
         Err(TrySendError::Disconnected(Text::Bytes(bytes))) => drop(io::stderr().write_all(&bytes)),
     }
 }
 
-/// Drops every later line of the log. The tasks of the client log until the process ends; the last word comes
-/// last.
+/// Discards all further log lines. The client's tasks log until the process exits, and the final
+/// error message should come last.
 pub fn end_log() {
     *LOG.lock().unwrap_or_else(PoisonError::into_inner) = false;
 }

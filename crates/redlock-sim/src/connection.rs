@@ -1,11 +1,12 @@
-//! One client's connection as the server sees it.
+//! The server-side state of one client connection.
 
 use std::collections::BTreeSet;
 
 use crate::settings::DEFAULT_USER;
 use redlock_resp::{Limits, Protocol, Reply, Request, read_request};
 
-/// A connection to a server, from [`Server::connect`](crate::Server::connect); never used again.
+/// Identifies a connection to a server. Ids come from [`Server::connect`](crate::Server::connect),
+/// and are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub(crate) u64);
 
@@ -13,7 +14,8 @@ pub struct ConnectionId(pub(crate) u64);
 pub(crate) struct Connection {
     input: Vec<u8>,
     output: Vec<u8>,
-    /// Messages to itself, which since 7.2 follow the reply.
+    /// Messages that this connection has published to itself. Since Redis 7.2 they follow the
+    /// reply.
     deferred: Vec<Reply>,
     pub(crate) protocol: Protocol,
     pub(crate) db: usize,
@@ -34,7 +36,7 @@ impl Connection {
         }
     }
 
-    /// Takes bytes in, and returns the requests that are whole now.
+    /// Buffers `bytes`, and returns the requests that are now complete.
     pub(crate) fn receive(&mut self, bytes: &[u8]) -> Vec<Request> {
         self.input.extend_from_slice(bytes);
         let mut requests = Vec::new();
@@ -53,7 +55,7 @@ impl Connection {
         reply.write(self.protocol, &mut self.output);
     }
 
-    /// A message to whoever is being answered.
+    /// Queues a push message to be sent after the reply to the current command.
     pub(crate) fn defer(&mut self, message: Reply) {
         self.deferred.push(message);
     }

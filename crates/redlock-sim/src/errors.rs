@@ -1,4 +1,5 @@
-//! What servers say when they refuse. The library goes by the codes, and by the first words of some texts.
+//! The error replies of Redis. The library classifies errors by their codes, and some by their
+//! first words.
 
 use crate::commands::Sender;
 use redlock_resp::Reply;
@@ -14,7 +15,8 @@ pub(crate) fn error(text: impl Into<String>) -> Reply {
     Reply::Error(text.into())
 }
 
-/// What the simulation lacks is never mistaken for what a server refuses.
+/// Returns the error for a feature that the simulation lacks. It is distinct from every real error,
+/// so the two cannot be confused.
 pub(crate) fn not_simulated(what: &str) -> Reply {
     error(format!("ERR not simulated: {what}"))
 }

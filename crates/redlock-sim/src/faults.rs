@@ -1,4 +1,5 @@
-//! What happens to a server: crashes, restarts, replicas, memory, and what a test looks at.
+//! Fault injection and inspection for a [`Server`]: crashes, restarts, replication, memory
+//! pressure, and read access to keys for tests.
 
 use std::time::Duration;
 
@@ -8,31 +9,34 @@ use crate::settings::{Persistence, Settings};
 use crate::state::{Process, Replication, State, digest};
 use crate::time::WallTime;
 
-/// What a server finds when it is started again.
+/// The data that a server has after a restart.
 #[derive(Clone, Debug)]
 pub enum Data {
-    /// All that a killed process leaves on its disk: everything, or nothing with [`Persistence::None`].
+    /// The data that the killed process had persisted: everything, or nothing with
+    /// [`Persistence::None`].
     Kept,
-    /// The same without the changes of the last second before the crash. With [`Persistence::Always`] the
-    /// disk has lied.
+    /// The persisted data without the changes of the last second before the crash. With
+    /// [`Persistence::Always`], this models a disk that ignores `fsync`.
     LostLastSecond,
-    /// Nothing.
+    /// No data at all.
     Wiped,
-    /// What was there once.
+    /// The data of an earlier snapshot, as after restoring a backup.
     Saved(Snapshot),
 }
 
-/// What the last second is.
+/// The period whose changes [`Data::LostLastSecond`] discards.
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Server {
-    /// Kills the process: its connections, its scripts and all that is not on the disk are gone.
+    /// Kills the server process, which loses its connections, its cached scripts and all
+    /// unpersisted data.
     pub fn crash(&mut self, now: WallTime) {
         self.state.connections.clear();
         self.crashed = Some(now);
     }
 
-    /// Starts a process again, with a run id of its own. One that runs is killed first.
+    /// Starts a new server process with a new run id. Kills the current process first if it is
+    /// running.
     pub fn restart(&mut self, now: WallTime, data: Data) {
         if self.crashed.is_none() {
             self.crash(now);
@@ -58,26 +62,26 @@ impl Server {
         state.is_full = false;
     }
 
-    /// Whether it runs.
+    /// Whether the server process is running.
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.crashed.is_none()
     }
 
-    /// The `run_id` of the server's last process.
+    /// Returns the `run_id` of the server's most recent process.
     #[must_use]
     pub fn run_id(&self) -> &str {
         &self.state.process.run_id
     }
 
-    /// All that it holds.
+    /// Returns a copy of all the server's data.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         self.state.keyspace.snapshot()
     }
 
-    /// Starts a server that copies this one, and is as it is configured. The first replica of a process gives
-    /// it another replication id, as real servers do when they begin to keep a backlog.
+    /// Starts a replica of this server, with the same settings. The first replica changes the
+    /// master's replication id, as on a real server that creates its backlog.
     #[must_use]
     pub fn attach_replica(&mut self, name: &str, now: WallTime) -> Self {
         let State {
@@ -96,12 +100,13 @@ impl Server {
         replica
     }
 
-    /// A replica has gone.
+    /// Records that one replica has disconnected.
     pub fn detach_replica(&mut self) {
         self.state.replication.replicas = self.state.replication.replicas.saturating_sub(1);
     }
 
-    /// Copies a master, as it was some time ago by its own clock.
+    /// Makes this server a replica of `master`, with the data that the master had `behind` ago by
+    /// its own clock.
     pub fn follow(&mut self, master: &Self, behind: Duration, master_now: WallTime) {
         self.state.keyspace = master.state.keyspace.clone();
         self.state.keyspace.undo_after(master_now.before(behind));
@@ -114,7 +119,7 @@ impl Server {
         };
     }
 
-    /// Makes a master of a replica.
+    /// Promotes this replica to a master.
     pub fn promote(&mut self) {
         let State {
             name,
@@ -131,17 +136,17 @@ impl Server {
         replication.is_replica = false;
     }
 
-    /// Makes a replica of a master; it refuses writes from now on. Clients stay connected.
+    /// Demotes this master to a replica, which refuses writes. Clients stay connected.
     pub fn demote(&mut self) {
         self.state.replication.is_replica = true;
     }
 
-    /// Whether memory is full: then nothing that needs more is done.
+    /// Sets whether memory is full. While it is, commands that need more memory are refused.
     pub fn set_full(&mut self, is_full: bool) {
         self.state.is_full = is_full;
     }
 
-    /// Evicts a key, if it is there.
+    /// Evicts a key if it exists, and counts the eviction.
     pub fn evict(&mut self, db: usize, key: &[u8], now: WallTime) {
         let place = Place::new(db, key);
         let evict = |entry: &mut Option<Entry>| entry.take().is_some();
@@ -150,12 +155,12 @@ impl Server {
         }
     }
 
-    /// The configuration, to be changed while it runs.
+    /// Returns the server's settings, which may be changed while it runs.
     pub fn settings_mut(&mut self) -> &mut Settings {
         &mut self.state.settings
     }
 
-    /// The keys of a database that are alive.
+    /// Returns the unexpired keys of a database.
     pub fn keys(&mut self, db: usize, now: WallTime) -> Vec<Vec<u8>> {
         let keyspace = &mut self.state.keyspace;
         let mut keys: Vec<_> = keyspace.keys(db).cloned().collect();
@@ -163,7 +168,7 @@ impl Server {
         keys
     }
 
-    /// The value of a string that is alive.
+    /// Returns the value of a string key, or `None` if it is missing, expired or of another type.
     pub fn text(&mut self, db: usize, key: &[u8], now: WallTime) -> Option<Vec<u8>> {
         let entry = self.state.keyspace.get(&Place::new(db, key), now)?;
         match &entry.value {
@@ -172,7 +177,8 @@ impl Server {
         }
     }
 
-    /// The members of a sorted set that is alive whose scores are milliseconds in the future.
+    /// Returns the members of a sorted set whose scores, read as Unix times in milliseconds, are in
+    /// the future.
     pub fn members_alive(&mut self, db: usize, key: &[u8], now: WallTime) -> Vec<Vec<u8>> {
         let entry = self.state.keyspace.get(&Place::new(db, key), now);
         match entry.map(|entry| &entry.value) {
@@ -184,7 +190,7 @@ impl Server {
         }
     }
 
-    /// Whether it is a replica of another server.
+    /// Whether the server is a replica.
     #[must_use]
     pub fn is_replica(&self) -> bool {
         self.state.replication.is_replica

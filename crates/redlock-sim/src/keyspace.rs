@@ -1,4 +1,4 @@
-//! What a server holds, and how it was before.
+//! A server's keys and values, with a journal for undoing recent changes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -7,11 +7,11 @@ use std::time::Duration;
 use crate::sorted_set::SortedSet;
 use crate::time::WallTime;
 
-/// For how long a change can be undone: longer than what a crash loses and than a replica is behind its
-/// master.
+/// How long changes stay in the journal. This must exceed both the period that a crash loses and
+/// the lag of a replica.
 const UNDONE_AT_MOST: Duration = Duration::from_secs(5);
 
-/// A key in one of the databases.
+/// The full address of a key: its database number and its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     pub(crate) db: usize,
@@ -21,11 +21,12 @@ pub(crate) struct Place {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Entry {
     pub(crate) value: Value,
-    /// When it expires, in milliseconds of the server's wall clock.
+    /// The expiry time, in milliseconds of the server's wall clock.
     pub(crate) expires: Option<i64>,
 }
 
-/// The fields of a hash. The journal shares their bytes.
+/// The fields of a hash. Names and values are reference-counted, so that the journal can share
+/// them.
 pub(crate) type Fields = BTreeMap<Arc<[u8]>, Arc<[u8]>>;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -35,7 +36,7 @@ pub(crate) enum Value {
     Sorted(SortedSet),
 }
 
-/// All keys, with a journal of the latest changes. Keys expire when they are looked at.
+/// All keys of a server, with a journal of the recent changes. Keys expire lazily, on access.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keyspace {
     entries: BTreeMap<Place, Entry>,
@@ -49,7 +50,7 @@ struct Change {
     before: Option<Entry>,
 }
 
-/// All that a server held at some time, to be found again after a [restart](crate::Data::Saved).
+/// A copy of a server's data, which a [restart](crate::Data::Saved) can load.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot(BTreeMap<Place, Entry>);
 
@@ -61,7 +62,7 @@ impl Place {
 }
 
 impl Entry {
-    /// Does not expire.
+    /// Creates an entry without an expiry.
     pub(crate) fn new(value: Value) -> Self {
         let expires = None;
         Self { value, expires }
@@ -91,7 +92,8 @@ impl Keyspace {
         self.entries.get(place)
     }
 
-    /// Changes, makes or removes an entry. One without members is removed.
+    /// Lets `change` create, modify or remove an entry. A hash or sorted set that ends up empty is
+    /// removed.
     pub(crate) fn change<T>(
         &mut self,
         place: &Place,
@@ -110,7 +112,7 @@ impl Keyspace {
         answer
     }
 
-    /// All keys of a database, those that have expired unnoticed included.
+    /// Returns all keys of a database, including expired keys that have not been removed yet.
     pub(crate) fn keys(&self, db: usize) -> impl Iterator<Item = &Vec<u8>> {
         let first = Place { db, key: vec![] };
         self.entries
@@ -120,7 +122,7 @@ impl Keyspace {
             .map(|p| &p.key)
     }
 
-    /// Takes the latest changes back, up to the first that was made at `limit` or before.
+    /// Undoes the changes that were made after `limit`, newest first.
     pub(crate) fn undo_after(&mut self, limit: WallTime) {
         while self.journal.back().is_some_and(|change| change.at > limit)
             && let Some(Change { place, before, .. }) = self.journal.pop_back()
@@ -143,8 +145,8 @@ impl Keyspace {
         };
     }
 
-    /// Whether the journal has what the place held before this moment. A script changes a hash field by
-    /// field.
+    /// Whether the journal already has the key's value from before `now`. This avoids one journal
+    /// entry per field when a script updates a hash.
     fn is_recorded(&self, place: &Place, now: WallTime) -> bool {
         self.journal
             .iter()

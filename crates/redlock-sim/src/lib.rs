@@ -1,13 +1,13 @@
-//! A simulated Redis server, for tests that have to be the same twice.
+//! A simulated Redis server for deterministic tests.
 //!
-//! A [`Server`] is a standalone master as the library meets it: requests in RESP come in as bytes, replies
-//! and messages go out as bytes. It does no IO, starts no threads, and reads neither a clock nor random
-//! numbers: [`WallTime`] is an argument of each call. Lua scripts run as they are, in an embedded Lua 5.1
-//! (feature `lua`), or have a stand-in in Rust.
+//! A [`Server`] behaves like a standalone master: it consumes RESP requests as bytes, and produces
+//! replies and push messages as bytes. It does no IO, starts no threads, and uses neither a clock
+//! nor random numbers: the caller passes a [`WallTime`] to each call. Lua scripts either run
+//! unmodified in an embedded Lua 5.1 (feature `lua`), or are replaced by Rust implementations.
 //!
-//! The commands are those that the library and its scripts send; others are unknown. An option that is not
-//! simulated answers `ERR not simulated`, so that it is never mistaken for a refusal. `tests/differential`
-//! holds all of it to real servers.
+//! Only the commands that the library and its scripts send are supported. An option that is not
+//! simulated returns `ERR not simulated`, so that it cannot be confused with a real error.
+//! `tests/differential.rs` compares the simulation with real servers.
 
 mod commands;
 mod connection;

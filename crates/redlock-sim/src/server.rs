@@ -1,4 +1,4 @@
-//! A server and its connections.
+//! The simulated [`Server`], and its interface for connections and bytes.
 
 use crate::commands::{self, Sender};
 use crate::connection::{Connection, ConnectionId};
@@ -8,8 +8,8 @@ use crate::time::WallTime;
 
 /// A simulated standalone server: a state machine over the bytes of its connections.
 ///
-/// The caller says at each call what the server's wall clock shows, carries the bytes to and fro, and decides
-/// which faults there are. The same calls have the same answers.
+/// The caller supplies the server's wall-clock time with each call, moves the bytes in both
+/// directions, and injects faults. The same sequence of calls always produces the same output.
 ///
 /// # Examples
 ///
@@ -25,12 +25,12 @@ use crate::time::WallTime;
 #[derive(Debug)]
 pub struct Server {
     pub(crate) state: State,
-    /// When it was killed, while it is down.
+    /// The time of the crash, while the server is down.
     pub(crate) crashed: Option<WallTime>,
 }
 
 impl Server {
-    /// Starts a server without data. Servers of the same name have the same ids.
+    /// Starts a server without data. Its run ids and replication ids are derived from `name`.
     #[must_use]
     pub fn new(name: &str, settings: Settings, now: WallTime) -> Self {
         Self {
@@ -50,8 +50,8 @@ impl Server {
         Some(id)
     }
 
-    /// Takes bytes in and carries out every request that is whole now. Bytes of a connection that is gone are
-    /// lost.
+    /// Feeds bytes to a connection, and executes every request that is now complete. Bytes for a
+    /// closed connection are discarded.
     pub fn receive(&mut self, id: ConnectionId, bytes: &[u8], now: WallTime) {
         let Some(connection) = self.state.connections.get_mut(&id) else {
             return;
@@ -69,26 +69,26 @@ impl Server {
         }
     }
 
-    /// Takes what the server has to say on a connection.
+    /// Removes and returns the pending output of a connection.
     pub fn take_output(&mut self, id: ConnectionId) -> Vec<u8> {
         let connection = self.state.connections.get_mut(&id);
         connection.map(Connection::take_output).unwrap_or_default()
     }
 
-    /// The connections on which the server has something to say.
+    /// Returns the connections that have pending output.
     pub fn with_output(&self) -> impl Iterator<Item = ConnectionId> {
         let connections = self.state.connections.iter();
         let speaking = connections.filter(|(_, connection)| connection.has_output());
         speaking.map(|(id, _)| *id)
     }
 
-    /// Whether the server still listens on a connection.
+    /// Whether the connection is still open on the server's side.
     #[must_use]
     pub fn is_open(&self, id: ConnectionId) -> bool {
         self.state.connections.contains_key(&id)
     }
 
-    /// The client has gone.
+    /// Closes a connection, as when its client disconnects.
     pub fn disconnect(&mut self, id: ConnectionId) {
         self.state.connections.remove(&id);
     }

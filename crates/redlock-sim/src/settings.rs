@@ -1,4 +1,4 @@
-//! What a simulated server is configured to be.
+//! The configuration of a simulated server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,38 +6,39 @@ use crate::scripts::Native;
 use crate::state::digest;
 use crate::version::Version;
 
-/// When a write is on the disk.
+/// When a write reaches the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Persistence {
-    /// Before the answer: `appendonly yes`, `appendfsync always`.
+    /// Writes are persisted before the reply: `appendonly yes`, `appendfsync always`.
     Always,
-    /// Within a second: `appendfsync everysec`.
+    /// Writes are persisted within a second: `appendfsync everysec`.
     EverySec,
-    /// Never: no file is written.
+    /// Writes are never persisted.
     None,
 }
 
 /// The configuration of a simulated server.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Redis 7.0 by default.
+    /// The server software to imitate; Redis 7.0 by default.
     pub version: Version,
-    /// [`Persistence::Always`] by default.
+    /// The persistence mode; [`Persistence::Always`] by default.
     pub persistence: Persistence,
-    /// `maxmemory` in bytes; 0, the default, is no limit. How much is used is not counted: see
+    /// `maxmemory` in bytes; the default 0 means no limit. Memory usage is not tracked: see
     /// [`Server::set_full`](crate::Server::set_full).
     pub max_memory: u64,
     /// `maxmemory-policy`; `noeviction` by default.
     pub max_memory_policy: String,
-    /// The users by name, each with any password. By default `default` alone, who may do everything.
+    /// The ACL users by name. Any password is accepted. By default there is only `default`, with
+    /// all permissions.
     pub users: BTreeMap<String, User>,
-    /// Scripts that run in Rust, by the hashes of the texts for which they stand. None by default; if there
-    /// are any, no other scripts run.
+    /// Rust implementations of scripts, keyed by the SHA-1 of the Lua text that they replace. Empty
+    /// by default. If there are any, Lua scripts do not run.
     pub scripts: BTreeMap<String, Native>,
 }
 
 impl Settings {
-    /// Runs a script in Rust whenever a client asks for this text.
+    /// Registers `script` to run whenever a client calls the Lua script `text`.
     pub fn stand_in(&mut self, text: &str, script: Native) {
         self.scripts.insert(digest(text.as_bytes()), script);
     }
@@ -56,12 +57,12 @@ impl Default for Settings {
     }
 }
 
-/// The user of whoever does not log in.
+/// The user of connections that do not authenticate.
 pub(crate) const DEFAULT_USER: &str = "default";
 
-/// A user.
+/// An ACL user.
 #[derive(Clone, Debug, Default)]
 pub struct User {
-    /// Commands that are refused, in small letters: `pttl`, `config`.
+    /// The commands that the user may not run, in lowercase, such as `pttl` or `config`.
     pub denied: BTreeSet<String>,
 }

@@ -1,9 +1,9 @@
-//! Sorted sets.
+//! The sorted set data structure, and score ranges.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Members by name and by score.
+/// A Redis sorted set, indexed both by member and by score.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct SortedSet {
     scores: BTreeMap<Vec<u8>, f64>,
@@ -17,7 +17,7 @@ pub(crate) struct Range {
     max: Bound,
 }
 
-/// One end of it.
+/// The lower or upper bound of a [`Range`].
 #[derive(Clone, Copy, Debug)]
 struct Bound {
     score: f64,
@@ -58,7 +58,7 @@ impl SortedSet {
         self.order.insert((Score(score), member.to_vec()));
     }
 
-    /// Whether it was there.
+    /// Removes a member, and returns whether it was present.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         let Some(score) = self.scores.remove(member) else {
             return false;
@@ -75,7 +75,7 @@ impl SortedSet {
         self.scores.is_empty()
     }
 
-    /// By score, and by name among equals.
+    /// Iterates in ascending order of score. Members with equal scores are ordered by name.
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (Vec<u8>, f64)> {
         let members = self.order.iter();
         members.map(|(Score(score), member)| (member.clone(), *score))
@@ -111,7 +111,7 @@ impl Bound {
     }
 }
 
-/// A score as `strtod` reads it, but for hexadecimal ones.
+/// Parses a score like `strtod`, but without support for hexadecimal numbers.
 pub(crate) fn parse_score(text: &[u8]) -> Option<f64> {
     let score: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     (!score.is_nan()).then_some(score)

@@ -1,4 +1,4 @@
-//! What a server knows.
+//! The internal state of a simulated server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,15 +23,15 @@ pub(crate) struct State {
     pub(crate) is_full: bool,
 }
 
-/// One run of the server program.
+/// The state of one server process, which a restart resets.
 #[derive(Clone, Debug)]
 pub(crate) struct Process {
-    /// How many there have been.
+    /// How many processes this server has had, including this one.
     pub(crate) number: u64,
     pub(crate) run_id: String,
     pub(crate) started: WallTime,
     pub(crate) evicted_keys: u64,
-    /// The scripts that it has been told, by their hashes.
+    /// The script cache, keyed by hash.
     pub(crate) scripts: BTreeMap<String, Arc<[u8]>>,
 }
 
@@ -39,14 +39,14 @@ pub(crate) struct Process {
 pub(crate) struct Replication {
     pub(crate) is_replica: bool,
     pub(crate) id: String,
-    /// Whether it was promoted in this run.
+    /// Whether the server was promoted from a replica during this process's lifetime.
     pub(crate) was_replica: bool,
     pub(crate) replicas: u64,
     /// Whether a replica was ever attached to this process.
     pub(crate) has_backlog: bool,
 }
 
-/// One command with its arguments, the name first.
+/// One command invocation. The first argument is the command's name.
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     pub(crate) caller: ConnectionId,
@@ -74,7 +74,7 @@ impl State {
             .expect("whoever is answered is connected")
     }
 
-    /// Whether the caller's user may not run a command.
+    /// Whether the ACL denies `command` to the caller's user.
     pub(crate) fn forbids(&self, caller: ConnectionId, command: &str) -> bool {
         let name = self
             .connections
@@ -84,14 +84,14 @@ impl State {
         user.is_some_and(|user| user.denied.contains(command))
     }
 
-    /// The value of the key that an argument names.
+    /// Returns the value of the key that argument `index` names.
     pub(crate) fn value(&mut self, call: &Call<'_>, index: usize) -> Option<&Value> {
         let place = call.place(self, index);
         let entry = self.keyspace.get(&place, call.now);
         entry.map(|entry| &entry.value)
     }
 
-    /// Sends a message to all subscribers of a channel, and answers how many there are.
+    /// Sends a message to all subscribers of a channel, and returns their number.
     pub(crate) fn publish(&mut self, from: ConnectionId, channel: &[u8], message: &[u8]) -> usize {
         let version = self.settings.version;
         let mut heard = 0;
@@ -141,7 +141,7 @@ impl Call<'_> {
         self.arguments.get(index).map_or(&[], Vec::as_slice)
     }
 
-    /// The argument in small letters.
+    /// Returns argument `index` in lowercase.
     pub(crate) fn word(&self, index: usize) -> String {
         String::from_utf8_lossy(self.argument(index)).to_ascii_lowercase()
     }
@@ -155,7 +155,8 @@ impl Call<'_> {
     }
 }
 
-/// SHA-1 in forty digits: what scripts are called by, and ids that look random and are always the same.
+/// Returns the SHA-1 as forty hex digits. Used for script hashes, and for ids that look random but
+/// are deterministic.
 pub(crate) fn digest(of: &[u8]) -> String {
     Sha1::from(of).digest().to_string()
 }

@@ -2,30 +2,30 @@
 
 use std::time::Duration;
 
-/// What a server's wall clock says, in microseconds since 1970. The caller sets it at each call, so offsets,
-/// rates and steps are the caller's.
+/// A reading of a server's wall clock, in microseconds since the Unix epoch. The caller passes it
+/// to each call, and so controls clock offsets, rates and steps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WallTime(pub u64);
 
 impl WallTime {
-    /// In whole milliseconds, as Redis counts times to live.
+    /// Returns the time in whole milliseconds, the unit of Redis expiry times.
     pub(crate) fn millis(self) -> i64 {
         i64::try_from(self.0 / 1000).unwrap_or(i64::MAX)
     }
 
-    /// The time `duration` earlier, or 1970.
+    /// Returns the time `duration` earlier, saturating at the Unix epoch.
     #[must_use]
     pub fn before(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(micros(duration)))
     }
 
-    /// The time `duration` later.
+    /// Returns the time `duration` later.
     #[must_use]
     pub fn after(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(micros(duration)))
     }
 
-    /// Whole seconds since `start`; negative where the clock was set back.
+    /// Returns the whole seconds since `start`, which are negative if the clock was set back.
     pub(crate) fn seconds_since(self, start: Self) -> i64 {
         let seconds = |time: Self| i64::try_from(time.0 / 1_000_000).unwrap_or(i64::MAX);
         seconds(self) - seconds(start)

@@ -1,6 +1,6 @@
-//! The servers that are simulated, and where their answers differ.
+//! The server versions that can be simulated, and the differences in their behaviour.
 
-/// A server program.
+/// The server software and version to simulate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
     /// Redis 6.2.
@@ -16,7 +16,8 @@ pub enum Version {
 }
 
 impl Version {
-    /// The version closest to what `INFO` of a real server says of itself.
+    /// Returns the simulated version that is closest to a real server, given that server's `INFO`
+    /// output.
     #[must_use]
     pub fn of_info(info: &str) -> Self {
         let field = |name: &str| {
@@ -34,7 +35,8 @@ impl Version {
         }
     }
 
-    /// From Redis 7.2 on, a client that publishes to itself reads the reply before the message.
+    /// Whether the server behaves like Redis 7.2 or later, where a client that publishes to itself
+    /// receives the reply before the message.
     pub(crate) fn is_since_7_2(self) -> bool {
         match self {
             Self::Redis6 | Self::Redis7 => false,
@@ -42,7 +44,7 @@ impl Version {
         }
     }
 
-    /// From Redis 8.6 on nobody can subscribe while memory is full.
+    /// Whether the server is Redis 8.6, which refuses `SUBSCRIBE` while memory is full.
     pub(crate) fn is_8_6(self) -> bool {
         self == Self::Redis86
     }

@@ -28,7 +28,7 @@ pub(super) enum News {
     Started(i32),
     /// The command's process could not be spawned. Holds the OS error number.
     NotStarted(i32),
-    /// The command has ended with this status, in the format of `waitpid`. Its descendants may still run.
+    /// The command has exited with this raw `waitpid` status. Its descendants may still be running.
     Ended(i32),
     /// The command left these processes running, and the guardian is terminating them.
     Left(Vec<String>),

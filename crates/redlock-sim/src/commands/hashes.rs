@@ -1,4 +1,4 @@
-//! Hashes. Their fields are in the order of their names; a real server has another one.
+//! Hash commands. Fields are returned sorted by name, which differs from a real server.
 
 use crate::errors::{WRONG_TYPE, error};
 use crate::keyspace::{Entry, Fields, Value};

@@ -1,4 +1,4 @@
-//! Commands about keys of any type.
+//! Commands that apply to keys of any type.
 
 use crate::errors::{NOT_AN_INTEGER, error, not_simulated};
 use crate::keyspace::Place;
@@ -20,7 +20,7 @@ pub(super) fn exists(state: &mut State, call: &Call<'_>) -> Reply {
     Reply::count(found.count())
 }
 
-/// -2 of a key that is not there, -1 of one that does not expire.
+/// `PTTL`. Returns -2 for a missing key, and -1 for a key without an expiry.
 pub(super) fn pttl(state: &mut State, call: &Call<'_>) -> Reply {
     let place = call.place(state, 1);
     let entry = state.keyspace.get(&place, call.now);
@@ -31,7 +31,7 @@ pub(super) fn pttl(state: &mut State, call: &Call<'_>) -> Reply {
     })
 }
 
-/// A time that has passed removes the key.
+/// `PEXPIRE`. A TTL of zero or less deletes the key.
 pub(super) fn pexpire(state: &mut State, call: &Call<'_>) -> Reply {
     let Some(ttl) = number(call.argument(2)) else {
         return error(NOT_AN_INTEGER);
@@ -49,8 +49,8 @@ pub(super) fn pexpire(state: &mut State, call: &Call<'_>) -> Reply {
     })
 }
 
-/// Keys in the order of a hash, so that a cursor stays good whatever is added or removed: it is the least
-/// hash that has not been shown.
+/// `SCAN`. Keys are returned in the order of their hashes, and the cursor is the smallest hash not
+/// yet returned. So a cursor stays valid when keys are added or removed.
 pub(super) fn scan(state: &mut State, call: &Call<'_>) -> Reply {
     let cursor = String::from_utf8_lossy(call.argument(1));
     let Ok(cursor) = cursor.parse::<u64>() else {
@@ -80,7 +80,7 @@ pub(super) fn scan(state: &mut State, call: &Call<'_>) -> Reply {
     Reply::Array(vec![Reply::text(&next.to_string()), Reply::Array(page)])
 }
 
-/// Whether a name fits a pattern of which stars and backslashes are understood.
+/// Whether `name` matches a glob pattern. Only `*` and backslash escapes are supported.
 pub(super) fn matches(pattern: &[u8], name: &[u8]) -> bool {
     match pattern {
         [] => name.is_empty(),
@@ -91,7 +91,7 @@ pub(super) fn matches(pattern: &[u8], name: &[u8]) -> bool {
     }
 }
 
-/// FNV-1a; never 0, which is the cursor of the beginning and of the end.
+/// The FNV-1a hash of a key, but never 0, because cursor 0 marks the start and the end of a scan.
 fn hash(key: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     key.iter().fold(0xcbf2_9ce4_8422_2325, step) | 1

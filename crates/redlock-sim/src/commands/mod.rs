@@ -1,4 +1,5 @@
-//! The commands that the library sends, by hand or from its scripts, and what has to be so before they run.
+//! The command table and dispatcher: the commands that the library and its scripts send, and the
+//! checks that precede their execution.
 
 mod hashes;
 mod keys;
@@ -11,10 +12,10 @@ use crate::scripts;
 use crate::state::{Call, State};
 use redlock_resp::Reply;
 
-/// A command.
+/// An entry of the command table.
 struct Command {
     name: &'static str,
-    /// How many arguments it has at least, its name included.
+    /// The minimum number of arguments, including the command's name.
     least: usize,
     effect: Effect,
     run: fn(&mut State, &Call<'_>) -> Reply,
@@ -24,17 +25,18 @@ struct Command {
 enum Effect {
     Reads,
     Removes,
-    /// Needs memory.
+    /// The command may allocate memory, so it is refused when memory is full.
     Adds,
-    /// Concerns a connection or the server. No script may run it.
+    /// The command affects the connection or the server, and is not allowed in scripts.
     Outside,
 }
 
-/// Who sends a command.
+/// Whether a command comes directly from a client or from a script.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sender {
     Client,
-    /// `has_written`: then memory is no matter any more, because a script is not stopped half way.
+    /// A script. Once it `has_written`, the memory limit is ignored, because Redis does not abort a
+    /// script halfway.
     Script {
         has_written: bool,
     },
@@ -98,12 +100,12 @@ fn find(name: &str) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| command.name == name)
 }
 
-/// Whether the command of this name may change keys.
+/// Whether the command called `name` may modify keys.
 pub(crate) fn writes(name: &str) -> bool {
     find(name).is_some_and(|command| matches!(command.effect, Removes | Adds))
 }
 
-/// Carries out a command, or answers why not.
+/// Executes a command, or returns the error with which a server would refuse it.
 pub(crate) fn run(state: &mut State, call: &Call<'_>, sender: Sender) -> Reply {
     let name = call.word(0);
     let Some(command) = find(&name) else {
@@ -121,7 +123,7 @@ pub(crate) fn run(state: &mut State, call: &Call<'_>, sender: Sender) -> Reply {
         return no_permission(&name, sender);
     }
     if state.replication.is_replica {
-        // A replica leaves memory to its master.
+        // A replica leaves the memory limit to its master.
         if writes(&name) {
             return error(READ_ONLY);
         }
@@ -133,7 +135,7 @@ pub(crate) fn run(state: &mut State, call: &Call<'_>, sender: Sender) -> Reply {
 
 fn needs_memory(command: &Command, state: &State, sender: Sender) -> bool {
     let has_written = matches!(sender, Sender::Script { has_written: true });
-    // From Redis 8.6 on nobody can subscribe while memory is full.
+    // Since Redis 8.6, `SUBSCRIBE` is refused while memory is full.
     let is_subscription = command.name == "subscribe" && state.settings.version.is_8_6();
     is_subscription || command.effect == Adds && !has_written
 }

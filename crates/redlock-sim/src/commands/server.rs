@@ -1,4 +1,4 @@
-//! What a server says of itself, and who hears what.
+//! Connection, introspection and Pub/Sub commands.
 
 use super::keys::matches;
 use crate::errors::{error, not_simulated};
@@ -8,10 +8,10 @@ use crate::time::WallTime;
 use crate::version::Version;
 use redlock_resp::{Protocol, Reply, number};
 
-/// `databases` of redis.conf, by default.
+/// The default of `databases` in redis.conf.
 const DATABASES: usize = 16;
 
-/// Any password will do.
+/// `HELLO`. Supports only RESP3, and accepts any password.
 pub(super) fn hello(state: &mut State, call: &Call<'_>) -> Reply {
     if call.argument(1) != b"3" {
         return not_simulated("HELLO but for RESP3");
@@ -88,7 +88,7 @@ pub(super) fn config(state: &mut State, call: &Call<'_>) -> Reply {
     Reply::Map(pairs.collect())
 }
 
-/// The fields that the library reads, whatever sections it asks for.
+/// `INFO`. Returns the fields that the library reads, regardless of the requested sections.
 pub(super) fn info(state: &mut State, call: &Call<'_>) -> Reply {
     let State {
         settings,

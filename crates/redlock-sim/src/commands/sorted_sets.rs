@@ -1,4 +1,4 @@
-//! Sorted sets.
+//! Sorted set commands.
 
 use crate::errors::{NOT_A_FLOAT, NOT_AN_INTEGER, WRONG_TYPE, error, not_simulated};
 use crate::keyspace::{Entry, Value};
@@ -118,7 +118,8 @@ fn members(members: impl Iterator<Item = (Vec<u8>, f64)>, has_scores: bool) -> R
     Reply::Array(members.map(|(member, _)| Reply::Bulk(member)).collect())
 }
 
-/// Servers show fractions in their own ways; the library has whole numbers alone.
+/// Converts a score to a reply. Real servers differ in how they format fractions, but the library
+/// uses only whole numbers.
 fn shown(score: f64) -> Reply {
     Reply::Double(score.to_string())
 }

@@ -1,4 +1,4 @@
-//! `SET`, `GET`, `MGET`.
+//! String commands: `SET`, `GET` and `MGET`.
 
 use crate::errors::{NOT_AN_INTEGER, WRONG_TYPE, error, not_simulated};
 use crate::keyspace::{Entry, Value};

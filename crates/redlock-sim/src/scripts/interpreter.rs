@@ -1,5 +1,8 @@
-//! The interpreter of a thread, which all its servers share: a script leaves nothing behind in Lua. Setting
-//! up, compiling, and making `redis.call` anew for each script took a good part of a simulation.
+//! The embedded Lua interpreter.
+//!
+//! All servers on a thread share one interpreter, which is safe because scripts leave no state in
+//! Lua. Setting up Lua, compiling, and creating `redis.call` for each script would take a large
+//! part of a simulation's time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,19 +19,19 @@ use crate::state::{Call, State};
 use crate::time::WallTime;
 use crate::version::Version;
 
-/// With so many scripts it forgets them and begins anew.
+/// The capacity of the cache of compiled scripts. A full cache is cleared.
 const SCRIPTS_MAX: usize = 64;
 
-/// Lua, and the scripts that it has compiled, by their hashes.
+/// A Lua state with its cache of compiled scripts, keyed by hash.
 struct Interpreter {
     lua: Lua,
     running: Rc<RefCell<Running>>,
     compiled: RefCell<BTreeMap<String, Function>>,
 }
 
-/// The script under way. Between scripts, nobody's.
+/// The context of the script that is running. Holds a placeholder between scripts.
 struct Running {
-    /// The server's own, for as long as the script runs.
+    /// The calling server's state, swapped in while the script runs.
     state: State,
     caller: ConnectionId,
     now: WallTime,
@@ -39,7 +42,7 @@ thread_local! {
     static INTERPRETER: Interpreter = Interpreter::new().expect("an interpreter can be set up");
 }
 
-/// Runs a script for a server, with `KEYS` and `ARGV`.
+/// Runs a script against a server's state. `words` holds `KEYS` and `ARGV`.
 pub(super) fn run(
     hash: &str,
     text: &[u8],
@@ -60,7 +63,8 @@ pub(super) fn run(
 }
 
 impl Interpreter {
-    /// Lua with what scripts find there, and without global variables of their own.
+    /// Creates a Lua state with the libraries that scripts use, in which scripts cannot define
+    /// global variables.
     fn new() -> mlua::Result<Self> {
         let libraries = StdLib::MATH | StdLib::STRING | StdLib::TABLE;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
@@ -72,7 +76,7 @@ impl Interpreter {
             has_written: false,
         }));
         lua.globals().raw_set("redis", redis(&lua, &running)?)?;
-        // Random numbers of C would be those of the whole process.
+        // Remove `math.random`, because the state of C's generator is shared by the whole process.
         let guard = "
             math.random, math.randomseed = nil, nil
             setmetatable(_G, {
@@ -136,13 +140,13 @@ impl Interpreter {
 fn list(lua: &Lua, words: &[Vec<u8>]) -> mlua::Result<Table> {
     let texts = words.iter().map(|word| std::str::from_utf8(word));
     match texts.collect::<Result<Vec<_>, _>>() {
-        // Text goes to Lua in one step; bytes need a handle each.
+        // A `&str` is passed to Lua in one step, whereas each byte string needs a handle.
         Ok(texts) => lua.create_sequence_from(texts),
         Err(_) => lua.create_sequence_from(words.iter().map(|word| mlua::BString::from(&word[..]))),
     }
 }
 
-/// The table `redis`.
+/// Builds the Lua table `redis`, with `call` and `pcall`.
 fn redis(lua: &Lua, running: &Rc<RefCell<Running>>) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
     let its = Rc::clone(running);
@@ -162,7 +166,7 @@ fn redis(lua: &Lua, running: &Rc<RefCell<Running>>) -> mlua::Result<Table> {
 }
 
 impl Running {
-    /// Carries out a command of the script.
+    /// Executes a Redis command on behalf of the script.
     fn command(&mut self, arguments: MultiValue) -> Reply {
         let Some(arguments) = values::arguments(arguments) else {
             return error("ERR Lua redis lib command arguments must be strings or integers");
@@ -180,7 +184,8 @@ impl Running {
     }
 }
 
-/// What the client of a script is told that ended with an error: that of a command, or of Lua itself.
+/// Returns the error text that the client receives for a failed script. The error comes from a
+/// Redis command or from Lua itself.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the enum is not ours, and the others are never met"

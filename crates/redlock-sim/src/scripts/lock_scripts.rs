@@ -1,22 +1,25 @@
-//! The scripts of `redlock-quorum` in Rust, for nodes within the process, which have no Lua. Each does what the Lua file
-//! of its name does; a test of the library compares the two.
+//! Rust implementations of the Lua scripts of `redlock-quorum`, for in-process nodes without Lua.
+//!
+//! Each script function mirrors the Lua file of the same name. A test in the library compares the
+//! two.
 
 use super::native::{Native, Redis};
 use redlock_resp::Reply;
 
-/// As in `notify.lua`.
+/// This constant and the next two mirror those in `notify.lua`.
 const GONE_MAX: usize = 100;
 const ALL_LOOK: i64 = 10_000;
 const LAST_TICKET: i64 = 1 << 53;
 
-/// What stands for the script that the library calls by this name. Both have one version, and so the same scripts.
+/// Returns the Rust implementation of the library's script called `name`. This crate and the
+/// library have the same version, and therefore the same scripts.
 #[must_use]
 pub fn lock_script(name: &str) -> Native {
     match name {
         "ACQUIRE_MANY" => acquire_many,
         "ACQUIRE_SHARED" => acquire_shared,
         "ACQUIRE_SLOT" => acquire_slot,
-        // These nodes are declared new from the beginning.
+        // In-process nodes count as declared new from the start.
         "DECLARE" => |_| Reply::Bulk(b"again".to_vec()),
         "EXTEND" => extend,
         "EXTEND_SHARED" => extend_shared,
@@ -59,7 +62,8 @@ fn acquire_many(redis: &mut Redis<'_>) -> Reply {
     all_or_each(answers)
 }
 
-/// Sets a free key, or extends one of the same token.
+/// Sets the key if it is free, or extends it. The caller has checked that an existing key holds
+/// `token`.
 fn take(redis: &mut Redis<'_>, key: &[u8], token: &[u8], ttl: &[u8]) {
     if exists(redis, key) {
         prolong(redis, key, number(ttl));
@@ -117,7 +121,8 @@ fn acquire_slot(redis: &mut Redis<'_>) -> Reply {
     all_or_each(answers)
 }
 
-/// A digit for each slot, which is 1 for a free one. `slot` is the key of one of them.
+/// Returns one ASCII digit for each slot: `1` if it is free, and `0` otherwise. `slot` is the key
+/// of any of the slots.
 fn free_slots(redis: &mut Redis<'_>, slot: &[u8], count: i64) -> Vec<u8> {
     let name = String::from_utf8_lossy(slot);
     let (first, rest) = name
@@ -246,7 +251,7 @@ fn release_shared(redis: &mut Redis<'_>) -> Reply {
     notified_of_each(redis, removed)
 }
 
-/// Removes a key if it has this owner. Returns how many were removed.
+/// Deletes the key if it belongs to `owner`. Returns the number of deleted keys.
 fn remove(redis: &mut Redis<'_>, key: &[u8], owner: &[u8]) -> i64 {
     if is_of(redis, key, owner) {
         count(redis, &[b"DEL", key])
@@ -255,7 +260,7 @@ fn remove(redis: &mut Redis<'_>, key: &[u8], owner: &[u8]) -> i64 {
     }
 }
 
-/// The answers to several releases, after a notification for each lock that is absent.
+/// Notifies a waiter of each lock that is now free, and builds the reply to a batch of releases.
 fn notified_of_each(redis: &mut Redis<'_>, removed: Vec<i64>) -> Reply {
     let grace = &redis.arguments[0];
     let mut removed = removed.into_iter();
@@ -277,8 +282,8 @@ fn notified_of_each(redis: &mut Redis<'_>, removed: Vec<i64>) -> Reply {
     Reply::Bulk(answers.into_iter().flat_map(digits).collect())
 }
 
-/// Notifies the next waiter of a key that is free, unless one is expected. Returns 2 if somebody was
-/// notified.
+/// Notifies the next waiter if the key is free, unless a notified waiter is still expected. Returns
+/// 2 if a waiter was notified, and 0 otherwise.
 fn notified(redis: &mut Redis<'_>, queue: &[u8], key: &[u8], removed: i64, grace: &[u8]) -> i64 {
     let is_notified = exists(redis, queue)
         && !exists(redis, key)
@@ -357,7 +362,7 @@ fn clients_ahead(redis: &mut Redis<'_>, ticket: &[u8]) -> Vec<Vec<u8>> {
     )
 }
 
-/// Removes the clients that are gone at the front of the queue, and directly behind the caller.
+/// Removes disconnected clients from the front of the queue, and from directly behind the caller.
 fn remove_gone(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, ticket: &Vec<u8>) {
     let queue = &redis.keys[1];
     publish_to_first(redis, queue, b"", Some(me), Some(ticket));
@@ -368,13 +373,13 @@ fn remove_gone(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, ticket: &Vec<u8>
     }
 }
 
-/// Whether a reader may join those who read. Others give no intent.
+/// Whether the caller may join the lock's current readers. Only readers pass an `intent` key.
 fn may_read(redis: &mut Redis<'_>, lock: &[u8], intent: &[u8]) -> bool {
     !intent.is_empty() && last_reader(redis, lock).is_some() && !exists(redis, intent)
 }
 
-/// Gives a free lock to the next client. Returns for how long the caller has to wait for it: 0 if it is the
-/// caller.
+/// Offers a free lock to the next client in the queue. Returns how many milliseconds the caller
+/// must wait, or 0 if it is the caller's turn.
 fn take_turn(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, grace: i64) -> i64 {
     let queue = &redis.keys[1];
     let expected = expected_for(redis, queue, grace);
@@ -397,7 +402,8 @@ fn take_turn(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, grace: i64) -> i64
     }
 }
 
-/// The owner of a lock, and 1 if that is a reader, 2 if the key is no lock.
+/// Returns the lock's owner and a type code: 1 for a reader, 2 for a key that is not a lock, and 0
+/// otherwise.
 fn holder(redis: &mut Redis<'_>, lock: &[u8]) -> (Vec<u8>, i64) {
     if redis.keys.len() > 2 {
         return (Vec::new(), 0);
@@ -500,8 +506,8 @@ fn write_record(redis: &mut Redis<'_>) -> Reply {
     Reply::Int(1)
 }
 
-/// What a script does for each key with the two arguments that belong to it. Those of all keys come behind
-/// the first `common` arguments.
+/// Calls `answer` for each key with that key's two arguments. The per-key arguments follow the
+/// first `common` arguments.
 fn of_each<T>(
     redis: &mut Redis<'_>,
     common: usize,
@@ -513,7 +519,8 @@ fn of_each<T>(
         .collect()
 }
 
-/// The answers of a script that serves several callers: 1 if each is.
+/// Builds the reply of a batched script: the integer 1 if every result is 1, and otherwise the
+/// array of results.
 fn all_or_each(answers: Vec<Reply>) -> Reply {
     if answers.iter().all(|answer| *answer == Reply::Int(1)) {
         Reply::Int(1)
@@ -522,7 +529,7 @@ fn all_or_each(answers: Vec<Reply>) -> Reply {
     }
 }
 
-// The functions of `notify.lua`.
+// Ports of the functions in `notify.lua`.
 
 fn expected_for(redis: &mut Redis<'_>, queue: &[u8], grace: i64) -> i64 {
     let called: [&[u8]; 8] = [
@@ -551,13 +558,13 @@ fn new_ticket(redis: &mut Redis<'_>, queue: &[u8]) -> Vec<u8> {
     digits(micros(redis).max(if after >= LAST_TICKET { 0 } else { after }))
 }
 
-/// For how long the lock is held, and its key; -2 if it is free. Of several slots, the one that is free
-/// first.
+/// Returns the lock's remaining TTL (-2 if it is free) and its key. For a semaphore, uses the slot
+/// that becomes free first.
 fn held_for(redis: &mut Redis<'_>, lock: &[u8]) -> (i64, Vec<u8>) {
     let slots = redis.keys.get(2..).filter(|slots| !slots.is_empty());
     let slots = slots.map_or_else(|| vec![lock.to_vec()], <[_]>::to_vec);
     let held = slots.into_iter().map(|key| (pttl(redis, &key), key));
-    // A free one comes first, and one that never expires last.
+    // A free slot sorts first, and a slot without an expiry last.
     let first = held.min_by_key(|(ttl, _)| if *ttl == -1 { i64::MAX } else { *ttl });
     first.unwrap_or((-2, lock.to_vec()))
 }
@@ -566,14 +573,14 @@ fn last_reader(redis: &mut Redis<'_>, lock: &[u8]) -> Option<Vec<u8>> {
     reader(redis, lock).filter(|_| pttl(redis, lock) != -1)
 }
 
-/// The member of a sorted set that stays longest, if it is a reader.
+/// Returns the sorted set's member that expires last, if it has the format of a reader's token.
 fn reader(redis: &mut Redis<'_>, key: &[u8]) -> Option<Vec<u8>> {
     texts(redis, &[b"ZREVRANGE", key, b"0", b"0"])
         .pop()
         .filter(|last| last.iter().rev().nth(32) == Some(&b':'))
 }
 
-/// The highest score of a sorted set; 0 if there is none.
+/// Returns the highest score of a sorted set, or 0 if the set is empty.
 fn last_score(redis: &mut Redis<'_>, key: &[u8]) -> i64 {
     texts(redis, &[b"ZREVRANGE", key, b"0", b"0", b"WITHSCORES"])
         .pop()
@@ -640,9 +647,9 @@ fn publish_to_first(
     None
 }
 
-// What Lua has by itself.
+// Helpers for operations that are built into Lua.
 
-/// The texts that a command answers; none if it has failed.
+/// Runs a command, and returns the strings in its reply. Empty if the command fails.
 fn texts(redis: &mut Redis<'_>, command: &[&[u8]]) -> Vec<Vec<u8>> {
     let reply = redis.call(command);
     let items = if let Reply::Bulk(_) | Reply::Double(_) = reply {
@@ -660,7 +667,7 @@ fn text_of(item: &Reply) -> Option<Vec<u8>> {
     item.bulk().map(<[u8]>::to_vec)
 }
 
-/// The number that a command answers; 0 if it has failed.
+/// Runs a command, and returns its integer reply, or 0 if it fails.
 fn count(redis: &mut Redis<'_>, command: &[&[u8]]) -> i64 {
     if let Reply::Int(number) = redis.call(command) {
         number
@@ -669,7 +676,7 @@ fn count(redis: &mut Redis<'_>, command: &[&[u8]]) -> i64 {
     }
 }
 
-/// The value of a key; `None` also for a key of another type.
+/// Returns the value of a string key, or `None` if the key is missing or has another type.
 fn text(redis: &mut Redis<'_>, key: &[u8]) -> Option<Vec<u8>> {
     texts(redis, &[b"GET", key]).pop()
 }
@@ -690,7 +697,7 @@ fn pexpire(redis: &mut Redis<'_>, key: &[u8], millis: i64) {
     redis.call(&[b"PEXPIRE", key, &digits(millis)]);
 }
 
-/// Has a key live at least this time from now on.
+/// Raises the key's TTL to at least `millis`.
 fn prolong(redis: &mut Redis<'_>, key: &[u8], millis: i64) {
     if pttl(redis, key) < millis {
         pexpire(redis, key, millis);
@@ -707,7 +714,8 @@ fn millis(redis: &mut Redis<'_>) -> i64 {
     micros(redis) / 1000
 }
 
-/// The whole part of a number. Only numbers that are larger than any time have an exponent.
+/// Parses the integer part of a number. Exponents are not supported, because only numbers larger
+/// than any timestamp have one.
 fn number(text: &[u8]) -> i64 {
     let whole = text.split(|byte| *byte == b'.').next().unwrap_or(text);
     std::str::from_utf8(whole)

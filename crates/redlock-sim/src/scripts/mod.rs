@@ -1,8 +1,8 @@
-//! Lua scripts, run as they are in Lua 5.1, the language of Redis; without the feature `lua`, those alone for
-//! which there is one in Rust.
+//! Script commands. Scripts run unmodified in Lua 5.1, the version that Redis uses. Without the
+//! feature `lua`, only scripts with a Rust implementation can run.
 //!
-//! One thing differs from a real server: an error of `redis.call` that a script catches by Lua's own `pcall`
-//! is not a table. By `redis.pcall` it is.
+//! There is one difference from a real server: if a script catches an error of `redis.call` with
+//! Lua's own `pcall`, the error is not a table. With `redis.pcall` it is.
 
 #[cfg(feature = "lua")]
 mod interpreter;
@@ -32,7 +32,7 @@ pub(crate) fn load(state: &mut State, call: &Call<'_>) -> Reply {
     Reply::text(&remember(state, call.argument(2)))
 }
 
-/// Returns the script's hash.
+/// Adds a script to the script cache, and returns its hash.
 fn remember(state: &mut State, text: &[u8]) -> String {
     let hash = digest(text);
     state.process.scripts.insert(hash.clone(), text.into());

@@ -1,17 +1,17 @@
-//! Scripts in Rust, which stand for Lua where there is none.
+//! The interface for Rust functions that replace Lua scripts.
 
 use crate::commands::{self, Sender};
 use crate::state::{Call, State};
 use redlock_resp::Reply;
 
-/// A script in Rust; see [`Settings::scripts`](crate::Settings::scripts).
+/// A Rust implementation of a script; see [`Settings::scripts`](crate::Settings::scripts).
 pub type Native = fn(&mut Redis<'_>) -> Reply;
 
-/// The server as a script sees it.
+/// The context of a [`Native`] script: its keys and arguments, and access to the server.
 pub struct Redis<'a> {
-    /// `KEYS`.
+    /// The script's `KEYS`.
     pub keys: &'a [Vec<u8>],
-    /// `ARGV`.
+    /// The script's `ARGV`.
     pub arguments: &'a [Vec<u8>],
     state: &'a mut State,
     call: Call<'a>,
@@ -32,7 +32,7 @@ impl<'a> Redis<'a> {
         }
     }
 
-    /// `redis.pcall`: an error is an answer like others.
+    /// Runs a command like `redis.pcall`: an error is returned as an ordinary reply.
     pub fn call(&mut self, command: &[&[u8]]) -> Reply {
         let arguments: Vec<_> = command.iter().map(|argument| argument.to_vec()).collect();
         let call = Call {
