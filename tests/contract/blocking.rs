@@ -1,4 +1,5 @@
-//! Locks for threads without an async runtime, and what the async API says there.
+//! The blocking API for threads without an async runtime, and how the async API behaves on such
+//! threads.
 
 use std::thread;
 

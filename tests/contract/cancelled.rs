@@ -1,4 +1,5 @@
-//! Waiters that leave at any moment, or whose settings cannot be met. The next waiter gets the lock at once.
+//! Waiters that are cancelled at any point, or whose settings cannot be met. The next waiter gets
+//! the lock immediately.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The clock guard: only nodes vote whose clocks cannot have ended a lock early.
+//! The clock guard: a node votes only if its clock cannot have expired a lock early.
 
 use std::time::Duration;
 

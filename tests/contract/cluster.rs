@@ -1,5 +1,5 @@
-//! A node that is a Redis Cluster: its master changes, by vote and by force, and its keys move. `cases.rs`
-//! runs on clusters as well.
+//! A node that is a Redis Cluster: automatic and forced failovers, and key migration.
+//! `common_cases.rs` runs on clusters as well.
 
 use std::time::Duration;
 

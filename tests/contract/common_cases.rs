@@ -1,4 +1,5 @@
-//! Promises that hold in every topology and for every kind of lock, as long as a quorum lives.
+//! Guarantees that hold in every topology and for every kind of lock, as long as a quorum is
+//! available.
 
 use std::future::poll_fn;
 use std::pin::pin;

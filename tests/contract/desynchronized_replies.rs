@@ -1,4 +1,5 @@
-//! Servers whose replies are out of step, as those of Valkey 9.0 are behind a torn message.
+//! Servers whose replies are out of sync with the requests, as those of Valkey 9.0 are after a torn
+//! message.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! Elections: one leader at a time, terms that grow, and what others see of it.
+//! Elections: one leader at a time, increasing terms, and what observers see.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

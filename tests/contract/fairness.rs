@@ -1,5 +1,5 @@
-//! Who gets a lock how often, and how many go first. Nodes within the process and paused time: only turns are
-//! counted.
+//! Fairness: how often each waiter gets a lock, and how many others go first. The tests use
+//! in-process nodes and paused time, and count only turns.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

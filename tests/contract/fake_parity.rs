@@ -1,5 +1,5 @@
-//! One suite for real servers and for those within the process, so that a test of a service sees what its
-//! users would see.
+//! One suite that runs against both real and in-process servers, so that a service's tests see the
+//! same behaviour as production.
 
 use std::time::Duration;
 

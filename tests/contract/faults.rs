@@ -1,4 +1,4 @@
-//! Nodes that die, hang and come back.
+//! Nodes that crash, hang and recover.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Implementations that cannot run here, represented by the keys and values that they write with default
-//! settings, and by what their commands do. See `docs/key-formats.md`.
+//! Compatibility with Redlock implementations that cannot run here. Each is represented by the keys
+//! and values that it writes with default settings, and by the effect of its commands. See
+//! `docs/key-formats.md`.
 
 use redlock_quorum::testing::Reply;
 use redlock_quorum::{KeyContent, LockState, Removal};

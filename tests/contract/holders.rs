@@ -1,4 +1,4 @@
-//! Who holds a lock, as others are told. Each test is of a bug.
+//! How a lock's holder is reported to other clients. Each test is a regression test.
 
 use std::time::Duration;
 

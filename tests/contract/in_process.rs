@@ -1,5 +1,5 @@
-//! The cluster within the process, on which services test their own logic. Time is paused, so that no test
-//! waits. What it has in common with real servers is in `doubles.rs`.
+//! The in-process cluster, on which services test their own logic. Time is paused, so no test
+//! waits. `fake_parity.rs` tests the behaviour that it shares with real servers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Leases that are kept alive, and the ways in which their holders learn of a loss.
+//! Automatically renewed leases, and the ways in which their holders learn of a loss.
 
 use std::time::Duration;
 

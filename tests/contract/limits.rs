@@ -1,4 +1,4 @@
-//! The bounds of every setting, and the end of a client.
+//! The bounds of every setting, and client shutdown.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The kinds of locks that keep the promises of a mutex: each case of [`crate::cases`] runs with each of
-//! them.
+//! The kinds of locks that give the guarantees of a mutex. Each case of [`crate::common_cases`]
+//! runs with each kind.
 
 use std::time::Duration;
 

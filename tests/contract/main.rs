@@ -1,7 +1,8 @@
-//! The promises of the lock, tested with real servers through the public API alone.
+//! The lock's guarantees, tested against real servers through the public API alone.
 //!
-//! [`cases`] run over the topologies of [`topology`]; the other modules are single scenarios. If a test
-//! stands for a bug of another Redlock implementation, its comment names both.
+//! The tests in [`common_cases`] run on each topology of [`topology`]. The other modules are
+//! individual scenarios. If a test covers a bug of another Redlock implementation, its comment
+//! names both.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 

@@ -1,4 +1,4 @@
-//! The node list changes while locks are held.
+//! Membership changes while locks are held.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

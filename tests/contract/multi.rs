@@ -1,4 +1,4 @@
-//! Several resources at once: all of them or none, in any order, and without a circle of waiters.
+//! Locks on several resources: all or none, in any order, and without deadlock.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Waiting in FIFO order while queue nodes die, and notifications are lost or forbidden. Waiters get slower,
-//! but nothing else happens.
+//! FIFO waiting while queue nodes crash, and notifications are lost or forbidden. The only effect
+//! is that waiters get slower.
 
 use std::time::Duration;
 

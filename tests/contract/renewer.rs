@@ -1,4 +1,5 @@
-//! The keeper, the task that keeps leases alive: when it begins and ends, and what it needs.
+//! The renewer, the task that renews a client's leases: when it starts and stops, and what it
+//! needs.
 
 use std::time::Duration;
 

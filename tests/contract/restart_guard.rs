@@ -1,4 +1,4 @@
-//! The restart guard: only nodes that cannot have forgotten a lock vote.
+//! The restart guard: a node votes only if it cannot have lost a lock.
 
 use std::time::Duration;
 

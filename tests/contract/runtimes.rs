@@ -1,5 +1,6 @@
-//! Clients that are used in another tokio runtime than the one in which they were connected, like a static
-//! client in several `#[tokio::test]`s. Connections and keeper live in the first runtime, and end with it.
+//! Clients that are used outside the tokio runtime in which they connected, such as a static client
+//! in several `#[tokio::test]`s. The connections and the renewer live in the first runtime, and end
+//! with it.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Semaphores: at most so many holders, each in a slot of its own.
+//! Semaphores: a bounded number of holders, each in its own slot.
 
 use std::time::Duration;
 

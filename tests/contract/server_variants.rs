@@ -1,5 +1,4 @@
-//! Differences in the words of servers of different makes and versions, which must make no difference in the
-//! result.
+//! Server products and versions word their replies differently, which must not affect the result.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Servers that refuse, unusual names, and secrets that stay secret.
+//! Servers that refuse commands, unusual names, and redaction of secrets.
 
 use std::time::Duration;
 

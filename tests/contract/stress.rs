@@ -1,5 +1,5 @@
-//! Everything at once and at random: drops, cancellations and extensions, while nodes hang, die and come
-//! back.
+//! Randomized stress tests: drops, cancellations and extensions, while nodes hang, crash and
+//! recover.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

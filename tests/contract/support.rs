@@ -1,4 +1,4 @@
-//! Observing servers, waiting with a bound, and seeded randomness.
+//! Test helpers: inspecting servers, bounded waits, and seeded randomness.
 
 use std::hash::{BuildHasher, Hasher};
 use std::panic::Location;

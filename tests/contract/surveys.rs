@@ -1,4 +1,4 @@
-//! What a survey of the nodes costs.
+//! The cost of a survey of the nodes.
 
 use std::time::Duration;
 

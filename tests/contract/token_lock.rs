@@ -1,4 +1,4 @@
-//! Locks that belong to whoever has their token.
+//! Locks that are owned by any caller that has their token.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The clusters on which cases run, and the kinds of locks with which they do.
+//! The cluster topologies and the kinds of locks with which the common cases run.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Whose votes count while some nodes, or some clients, are not as they should be.
+//! Which votes count while some nodes or clients are faulty or misconfigured.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! Waiting in FIFO order: nobody polls, nobody is forgotten, and no key is left behind.
+//! FIFO waiting: waiters do not poll, no waiter is lost, and no key is left behind.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

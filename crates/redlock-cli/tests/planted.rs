@@ -1,5 +1,5 @@
-//! Clients with deliberate bugs: `redlock chaos` finds each bug, for the right reason. Three of the bugs are
-//! settings that weaken the lock; the others are planted in the library, in the build of `make planted`.
+//! Planted bugs: `redlock chaos` must find each one, for the right reason. Three of the bugs are
+//! settings that weaken the lock. The others are planted in the library by `make planted`.
 
 #![cfg(redlock_planted)]
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]

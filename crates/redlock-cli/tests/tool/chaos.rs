@@ -1,4 +1,5 @@
-//! `redlock chaos` as its users run it: a short run with all kinds of faults, interruptions, and mistakes.
+//! `redlock chaos` as users run it: a short run with all kinds of faults, interruptions, and
+//! invalid input.
 
 use std::sync::Mutex;
 

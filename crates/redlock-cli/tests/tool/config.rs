@@ -1,4 +1,4 @@
-//! `redlock config` reports all mistakes at once, and explains the settings.
+//! `redlock config` reports all errors at once, and explains the settings.
 
 use std::fs;
 

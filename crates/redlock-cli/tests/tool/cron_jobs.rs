@@ -1,4 +1,4 @@
-//! Jobs that many hosts start by cron: nobody misses a run without a word.
+//! Jobs that cron starts on many hosts: no run is missed silently.
 
 use rustix::process::Signal;
 use serde_json::json;

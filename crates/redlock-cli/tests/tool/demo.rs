@@ -1,5 +1,5 @@
-//! `redlock demo` as a newcomer runs it: clean with the lock, not clean without it, and without leftovers
-//! when interrupted.
+//! `redlock demo` as a newcomer runs it: it passes with the lock, fails without the lock, and
+//! leaves nothing behind when interrupted.
 
 use std::sync::Mutex;
 

@@ -1,4 +1,4 @@
-//! Files for other programs in the pages of `docs/`, read as those programs read them.
+//! The configuration snippets for other programs in `docs/`, parsed as those programs parse them.
 
 use std::fs;
 

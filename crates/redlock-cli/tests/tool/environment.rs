@@ -1,4 +1,5 @@
-//! The variables that `redlock run` sets for its command, and what clients under it make of them.
+//! The environment variables that `redlock run` sets for its command, and how nested clients
+//! interpret them.
 
 use crate::support::{Ended, Scene, shell};
 

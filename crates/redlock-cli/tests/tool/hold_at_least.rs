@@ -1,4 +1,4 @@
-//! `--hold-at-least`: the lock is kept for longer than the command and the tool run.
+//! `--hold-at-least`: the lock stays held after the command and the tool have exited.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! Incidents as the person on call meets them: what `redlock doctor` says, as in the table of
-//! docs/operations.md, and that locks can be taken again after the repair.
+//! Incidents as an on-call operator sees them: `redlock doctor` reports what the table in
+//! docs/operations.md says, and locks can be acquired again after the repair.
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Inheritance of `redlock run`: ignored signals, a terminal, orphans.
+//! Process state that `redlock run` inherits: ignored signals, a terminal, and orphans.
 
 use rustix::process::Signal;
 

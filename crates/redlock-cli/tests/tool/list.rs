@@ -1,4 +1,4 @@
-//! `redlock list`, and what `inspect` says of times and of clients that wait.
+//! `redlock list`, and the hold times and waiters that `inspect` reports.
 
 use redlock_testing::Data;
 use serde_json::json;

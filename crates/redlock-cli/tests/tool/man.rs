@@ -1,4 +1,4 @@
-//! Texts that the tool generates: completions, manual pages, help. docs/tool.md must agree with them.
+//! Generated texts: completions, manual pages and help. docs/tool.md must agree with them.
 
 use crate::released::{LINES, WITHOUT_A_QUORUM};
 use crate::support::{Ended, Scene, assert_like, shell};

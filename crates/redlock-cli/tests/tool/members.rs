@@ -1,4 +1,4 @@
-//! `redlock members` through a change of node lists.
+//! `redlock members` during a membership change.
 
 use redlock_testing::Data;
 use serde_json::{Value, json};

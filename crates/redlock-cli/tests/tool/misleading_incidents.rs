@@ -1,4 +1,4 @@
-//! Incidents in which people on call were once sent the wrong way.
+//! Regression tests for incidents in which the tool's diagnosis misled on-call operators.
 
 use std::time::Duration;
 

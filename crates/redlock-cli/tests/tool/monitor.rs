@@ -1,4 +1,4 @@
-//! A monitor beside jobs.
+//! Read-only subcommands, run by a monitor alongside jobs.
 
 use crate::support::Scene;
 

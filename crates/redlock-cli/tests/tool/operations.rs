@@ -1,4 +1,4 @@
-//! The commands of docs/nodes.md and docs/operations.md, played from top to bottom on new nodes.
+//! The commands of docs/nodes.md and docs/operations.md, run in order against new nodes.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! What docs/safety.md shows: a plain Redlock and this library under the same faults, and a second judge
-//! of their histories.
+//! The comparison in docs/safety.md: a plain Redlock and this library under the same faults, with
+//! an independent linearizability check of their histories.
 
 #[path = "../../examples/second_judge.rs"]
 mod second_judge;

@@ -1,4 +1,4 @@
-//! Observes processes.
+//! Test helpers for inspecting processes.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! Every way in which `redlock run` can end, as in the table of docs/tool.md: the fate of the command, of its
-//! descendants, and of the lock.
+//! Every way in which `redlock run` can end, as in the table of docs/tool.md: what happens to the
+//! command, its descendants and the lock.
 
 use std::thread;
 

@@ -1,4 +1,5 @@
-//! When `redlock run` does not run the command: another holder, the caller's own lock, other clients' nodes.
+//! Cases in which `redlock run` refuses to run the command: another holder, a nested run with the
+//! same lock, or a conflicting node list.
 
 use crate::support::{Scene, assert_like};
 

@@ -1,4 +1,4 @@
-//! The tool in a PID namespace of its own, as below bwrap, firejail or in a container.
+//! The tool in its own PID namespace, as under bwrap or firejail, or in a container.
 
 use rustix::process::Signal;
 

@@ -1,4 +1,4 @@
-//! `redlock serve`, as programs that know one Redis see it.
+//! `redlock serve`, as seen by programs that are written for a single Redis server.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -1,5 +1,5 @@
-//! `redlock run` with a stderr that is closed, full, or not read. The bug: the log panicked or blocked in the
-//! tasks that keep the lock.
+//! `redlock run` with a stderr that is closed, full, or not read. Logging must not panic or block
+//! in the tasks that renew the lock.
 
 use std::thread;
 

@@ -1,4 +1,4 @@
-//! A cluster, a directory, and tools that run in it.
+//! Test fixtures: a local cluster, a temporary directory, and helpers that run the tool in it.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _, Write as _};

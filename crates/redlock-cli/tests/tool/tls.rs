@@ -1,4 +1,4 @@
-//! TLS settings that only a process of its own can be given.
+//! TLS settings that can only be tested in a separate process.
 
 use redlock_testing::LocalCluster;
 

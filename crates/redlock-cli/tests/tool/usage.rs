@@ -1,4 +1,4 @@
-//! Wrong command lines, and the tool's messages about them.
+//! Invalid command lines, and the tool's error messages for them.
 
 use crate::support::{Ended, shell};
 
