@@ -253,7 +253,7 @@ impl Table {
         self.rows.push(cells);
     }
 
-    /// Renders the table. Where the table is wider than the terminal, the remaining columns follow below,
+    /// Renders the table. If it is wider than the terminal, the remaining columns follow below,
     /// with the first column repeated.
     pub fn render(&self, medium: Medium) -> String {
         let Medium::Terminal { width, .. } = medium else {
