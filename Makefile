@@ -109,12 +109,12 @@ matrix: servers ## run the tests on each of these servers, and write the table i
 	@TESTED="$(TESTED)" $(HEARING) sh scripts/matrix.sh $(SERVERS)
 
 model: ## search the models of fencing, of the guards and of a changing node list to their full bounds; prints the numbers of states
-	$(CARGO) test --release --locked -p redlock-quorum --lib proof::models -- --nocapture --test-threads 1
+	$(CARGO) test --release --locked -p redlock-quorum --lib verification::models -- --nocapture --test-threads 1
 
 SCHEDULES ?= 4000
 schedules: ## explore the orders in which threads take their steps: all of small tests, SCHEDULES (4000) of others; prints the numbers
 	RUSTFLAGS="--cfg redlock_shuttle" SCHEDULES=$(SCHEDULES) \
-		sh scripts/planted.sh $(CARGO) test --locked -p redlock-quorum --lib schedules::
+		sh scripts/planted.sh $(CARGO) test --locked -p redlock-quorum --lib shuttle_tests::
 
 # Coverage without cargo-fuzz and without a nightly compiler: the flags that it would pass, for the target alone.
 FUZZ_SECONDS ?= 30

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Runs a command in a copy of the sources in which deliberate bugs can be planted: tests/planted.patch has the bugs, and
-# src/proof/planted.rs their names. Later runs build only what has changed.
+# src/verification/planted.rs their names. Later runs build only what has changed.
 #
 #   scripts/planted.sh COMMAND...
 #   scripts/planted.sh --edit        plants the bugs here, to mend the patch after a change of the code around them; then:

@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 
 use crate::config::Settings;
+use crate::eligibility::OtherClients;
 use crate::error::{NodeFailure, SettingOrigin, SettingsError, Votes};
 use crate::monitoring::{KeyContent, NodeInspection, NodeResult, NodeStatus, Removal};
 use crate::protocol::Retry;
-use crate::roster::OtherClients;
 
 /// [`NodeResult`] of a removal.
 #[deprecated(note = "is `NodeResult<Removal>`")]

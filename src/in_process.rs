@@ -16,8 +16,8 @@ use crate::Redlock;
 use crate::clock::{Machine, START, Sleeper};
 use crate::config::{NodeUrl, RedlockBuilder, check_runtime};
 use crate::error::{NodeFailure, SettingsError};
+use crate::group::Network;
 use crate::node::{Connector, Opened, Stream, stand_in};
-use crate::nodes::Network;
 use crate::types::sync::Mutex;
 use crate::types::{Ambient, Moment, Timer};
 

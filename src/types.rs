@@ -1,19 +1,19 @@
 //! The domain's types: names, tokens, times.
 
+mod bit_set;
 mod claim;
-mod ended;
-mod found;
-mod guarding;
-mod leader;
+mod ended_label;
+mod guard_settings;
+mod leader_label;
+mod lock_value;
 mod logging;
 mod login;
 mod published;
 mod resource;
 #[cfg(feature = "serde")]
 pub(crate) mod serialize;
-mod set;
 pub(crate) mod sync;
-mod waiting;
+mod wait_messages;
 
 use std::fmt;
 use std::ops::Add;
@@ -23,18 +23,18 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 
+pub(crate) use bit_set::{NodeSet, Set};
 pub(crate) use claim::{Claim, KEYS_MAX, KeySet};
-pub(crate) use ended::EndedLabel;
-pub(crate) use found::FoundValue;
-pub use guarding::QuarantineCause;
-pub(crate) use guarding::{Eviction, Guarding, NewNodes};
-pub(crate) use leader::{LeaderLabel, leader_label};
+pub(crate) use ended_label::EndedLabel;
+pub use guard_settings::QuarantineCause;
+pub(crate) use guard_settings::{Eviction, Guarding, NewNodes};
+pub(crate) use leader_label::{LeaderLabel, leader_label};
+pub(crate) use lock_value::FoundValue;
 pub(crate) use logging::{is_thread_muted, log, mute_thread};
 pub use login::Login;
 pub(crate) use published::Published;
 pub(crate) use resource::{Resource, name_of, slot_of};
-pub(crate) use set::{NodeSet, Set};
-pub(crate) use waiting::{
+pub(crate) use wait_messages::{
     Channel, ForWhom, Notifies, Precedence, QueueReply, Registered, Subscription, Ticket,
 };
 
@@ -378,37 +378,4 @@ impl fmt::Debug for Secret {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_begin_with_the_prefix() {
-        let prefix = KeyPrefix::parse("größe:").unwrap();
-        let resource = Resource::parse(&prefix, "job").unwrap();
-        assert_eq!((resource.name(), resource.key()), ("job", "größe:job"));
-        for good in ["", "redlock:", "redlock:app:"] {
-            assert!(KeyPrefix::parse(good).is_some(), "{good:?}");
-        }
-        for bad in [
-            "a\n",
-            "redlock-quorum:",
-            "redlock-quorum:x",
-            &"x".repeat(PREFIX_BYTES_MAX + 1),
-        ] {
-            assert_eq!(KeyPrefix::parse(bad), None, "{bad:?}");
-        }
-    }
-
-    #[test]
-    fn ttl_rounds_down() {
-        assert_eq!(
-            Ttl::from_duration(Duration::from_micros(10_999)).as_millis(),
-            10
-        );
-    }
-
-    #[test]
-    fn secrets_do_not_print() {
-        assert_eq!(format!("{:?}", Secret::new("hunter2".into())), "***");
-    }
-}
+mod tests;

@@ -14,26 +14,41 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &["types"]),
     ("error", &["protocol", "types"]),
     ("config", &["error", "protocol", "types"]),
-    ("roster", &["error", "protocol", "types"]),
-    ("node", &["counts", "error", "protocol", "roster", "types"]),
-    ("counts", &["error", "protocol", "types"]),
+    ("eligibility", &["error", "protocol", "types"]),
     (
-        "nodes",
+        "node",
+        &["counters", "eligibility", "error", "protocol", "types"],
+    ),
+    ("counters", &["error", "protocol", "types"]),
+    (
+        "group",
         &[
-            "config", "counts", "error", "node", "protocol", "roster", "types",
+            "config",
+            "counters",
+            "eligibility",
+            "error",
+            "node",
+            "protocol",
+            "types",
         ],
     ),
     (
         "monitoring",
         &[
-            "config", "error", "node", "nodes", "protocol", "roster", "types",
+            "config",
+            "eligibility",
+            "error",
+            "group",
+            "node",
+            "protocol",
+            "types",
         ],
     ),
-    ("queues", &["error", "node", "nodes", "protocol", "types"]),
+    ("wait", &["error", "group", "node", "protocol", "types"]),
     (
         "lease",
         &[
-            "clock", "config", "error", "node", "nodes", "protocol", "queues", "types",
+            "clock", "config", "error", "group", "node", "protocol", "types", "wait",
         ],
     ),
     ("lock", &["config", "error", "lease", "protocol", "types"]),
@@ -54,7 +69,7 @@ fn parts_name_only_what_they_may() {
         let Some((_, allowed)) = ARROWS.iter().find(|(known, _)| *known == part) else {
             continue;
         };
-        if file.to_string_lossy().ends_with("_tests.rs") {
+        if file.to_string_lossy().ends_with("tests.rs") {
             // Tests beside the code use the testing kit.
             continue;
         }
@@ -69,45 +84,47 @@ fn parts_name_only_what_they_may() {
 
 /// The files that name each other in a circle, by their directory. No file may join them.
 const CIRCLES: &[(&str, &[&str])] = &[
-    ("config", &["nodes", "settings", "sources", "table", "tls"]),
     (
-        "protocol::memory",
-        &["clock_peers", "node_list", "quarantine", "record"],
+        "config",
+        &["nodes", "registry", "settings", "sources", "tls"],
+    ),
+    (
+        "protocol::eligibility",
+        &["clock_offsets", "membership", "quarantine", "record"],
     ),
 ];
 
 /// Within a directory, that is. Its `mod.rs` has what the files share, and a directory within counts as one file.
 #[test]
 fn no_further_files_name_each_other_in_a_circle() {
-    let mut rooms = BTreeMap::<String, Arrows>::new();
+    let mut modules = BTreeMap::<String, Arrows>::new();
     for file in sources(&source_dir()) {
         let path = file.strip_prefix(source_dir()).unwrap().with_extension("");
         let path: Vec<_> = path.iter().map(|name| name.to_str().unwrap()).collect();
-        if path[0] == "proof" || path[path.len() - 1].ends_with("_tests") {
+        if path[0] == "verification" || path[path.len() - 1].ends_with("tests") {
             continue;
         }
         let text = fs::read_to_string(&file).unwrap();
-        let code = text.split("#[cfg(test)]\nmod ").next().unwrap();
         for depth in (1..path.len()).filter(|depth| path[*depth] != "mod") {
-            let room = path[..depth].join("::");
-            let mut named = named_after(code, &format!("crate::{room}::"));
+            let module = path[..depth].join("::");
+            let mut named = named_after(&text, &format!("crate::{module}::"));
             if path[depth + 1..].iter().all(|name| *name == "mod") {
-                named.extend(named_after(code, "super::"));
+                named.extend(named_after(&text, "super::"));
             }
-            let arrows = rooms.entry(room).or_default();
+            let arrows = modules.entry(module).or_default();
             arrows
                 .entry(path[depth].to_owned())
                 .or_default()
                 .extend(named);
         }
     }
-    let circles = rooms
+    let circles = modules
         .iter()
-        .map(|(room, arrows)| (room.as_str(), in_circles(arrows)));
+        .map(|(module, arrows)| (module.as_str(), in_circles(arrows)));
     let circles: Vec<_> = circles.filter(|(_, files)| !files.is_empty()).collect();
     let known: Vec<_> = CIRCLES
         .iter()
-        .map(|(room, files)| (*room, files.to_vec()))
+        .map(|(module, files)| (*module, files.to_vec()))
         .collect();
     assert_eq!(circles, known);
 }
@@ -152,12 +169,12 @@ fn named_after(code: &str, path: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn the_lower_rooms_of_a_node_know_nothing_of_locks() {
-    for room in ["bytes", "finding"] {
-        for file in sources(&source_dir().join("node").join(room)) {
+fn the_lower_modules_of_a_node_know_nothing_of_locks() {
+    for module in ["connection", "transport"] {
+        for file in sources(&source_dir().join("node").join(module)) {
             let text = fs::read_to_string(&file).unwrap();
             let mut named = named_after(&text, "crate::node::");
-            named.retain(|name| name != "bytes");
+            named.retain(|name| name != "connection");
             assert!(named.is_empty(), "{}: {named:?}", file.display());
             assert!(!named_parts(&text).contains(&"protocol".to_owned()));
         }

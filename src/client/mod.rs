@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use crate::clock::Machine;
 use crate::config::{NodeOptions, RedlockBuilder, Settings, check, check_runtime};
-use crate::counts::Stats;
+use crate::counters::Stats;
 #[cfg(feature = "config")]
 use crate::error::SettingOrigin;
 use crate::error::{LockError, ReadyError, SettingsError};
+use crate::group::{Internet, Network};
 use crate::lease::Coordinator;
 use crate::lock::{Election, Guard, Lock, Multi, Mutex, RwLock, Semaphore};
 use crate::monitoring::{
     Declared, Holder, Inspection, LockState, NodeResult, NodeStatus, NodeSurvey, Removal,
 };
-use crate::nodes::{Internet, Network};
 use crate::types::{Ambient, Claim, FoundValue};
 
 pub use token_lock::{Taking, TokenLock};

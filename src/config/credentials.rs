@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 
-#[cfg(feature = "config")]
-use super::files::Rereadable;
 use super::nodes::for_all;
+#[cfg(feature = "config")]
+use super::secret_files::Rereadable;
 use crate::error::SettingsError;
 use crate::types::{Login, Secret};
 

@@ -14,16 +14,16 @@
 mod credentials;
 #[cfg(feature = "serde")]
 mod deserialize;
-#[cfg(any(feature = "config", feature = "tls"))]
-mod files;
-mod mistakes;
 mod node_url;
 mod nodes;
+mod origins;
+#[cfg(feature = "config")]
+mod registry;
+#[cfg(any(feature = "config", feature = "tls"))]
+mod secret_files;
 mod settings;
 #[cfg(feature = "config")]
 mod sources;
-#[cfg(feature = "config")]
-mod table;
 #[cfg(feature = "tls")]
 mod tls;
 
@@ -38,14 +38,14 @@ use crate::error::{SettingOrigin, SettingsError};
 use crate::protocol::{LONGEST_LEASE, Quorum, QuorumSize, Retry};
 use crate::types::{Eviction, Guarding, Login, NewNodes, Ttl};
 
-use mistakes::{Mistakes, SettingOrigins};
 use nodes::{ConnectOptions, Parsed, setters};
+use origins::{Mistakes, SettingOrigins};
 use settings::Values;
 
 pub use nodes::NodeOptions;
-pub use settings::{Fencing, Settings};
 #[cfg(feature = "config")]
-pub use table::Setting;
+pub use registry::Setting;
+pub use settings::{Fencing, Settings};
 
 pub(crate) use credentials::{Credentials, Password};
 pub(crate) use node_url::{Address, Location, NodeUrl};
@@ -544,44 +544,4 @@ impl RedlockBuilder {
 
 /// Settings that are not valid together are in `tests/bad_input.rs`.
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const MS: fn(u64) -> Duration = Duration::from_millis;
-
-    fn three() -> RedlockBuilder {
-        RedlockBuilder::new().nodes(["redis://a", "redis://b", "redis://c"])
-    }
-
-    #[test]
-    fn defaults_hold_together() {
-        let settings = three().validate().unwrap();
-        assert_eq!((settings.quorum.nodes(), settings.quorum.needed()), (3, 2));
-        let terms = settings
-            .lease_terms(settings.ttl.as_duration(), None)
-            .unwrap();
-        assert_eq!(terms.min_validity, MS(2500));
-    }
-
-    /// The bug: a builder in a log was a page of fields without the hosts.
-    #[test]
-    fn a_builder_in_a_log_is_one_line_with_its_hosts() {
-        let named = NodeOptions::new("redis://c")
-            .name("third")
-            .password("hunter2");
-        let builder = RedlockBuilder::new()
-            .nodes([
-                NodeOptions::new("redis://:hunter2@a:7001"),
-                "rediss://b/hunter2".into(),
-                named,
-            ])
-            .password("hunter2");
-        let shown = r#"{ nodes: ["a:7001", invalid URL, "third"], .. }"#;
-        assert_eq!(format!("{builder:?}"), format!("RedlockBuilder {shown}"));
-        let settings = three().validate().unwrap();
-        assert_eq!(
-            format!("{settings:?}"),
-            r#"Settings { nodes: ["a:6379", "b:6379", "c:6379"], .. }"#
-        );
-    }
-}
+mod tests;

@@ -4,8 +4,8 @@ use std::fmt::{self, Display};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::mistakes::Mistakes;
 use super::node_url::Scheme;
+use super::origins::Mistakes;
 use super::settings::{check, check_label};
 #[cfg(feature = "tls")]
 use super::tls::{TlsClient, TlsClients};

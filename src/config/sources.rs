@@ -10,11 +10,11 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use tracing::warn;
 
-use super::files::{Rereadable, SECRET_BYTES_MAX, read_text, without_line_end};
-use super::mistakes::value_of;
 use super::nodes::for_all;
+use super::origins::value_of;
+use super::registry::{PREFIX, Setting};
+use super::secret_files::{Rereadable, SECRET_BYTES_MAX, read_text, without_line_end};
 use super::settings::SHOWN_CHARS;
-use super::table::{PREFIX, Setting};
 use super::{NodeOptions, Password, RedlockBuilder, check};
 use crate::error::{SettingOrigin, SettingsError};
 use crate::types::Secret;
@@ -638,5 +638,4 @@ impl<'a> Given<'a> {
 }
 
 #[cfg(test)]
-#[path = "sources_tests.rs"]
 mod tests;

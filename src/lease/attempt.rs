@@ -10,12 +10,12 @@ use tracing::{Instrument as _, debug};
 
 use super::Coordinator;
 use super::denials::{Again, AttemptFailure, any_slot, failure, owners_disagree, to_notify};
-use super::held::{HeldLease, handle_acquired};
+use super::shared::{HeldLease, handle_acquired};
 use crate::clock::Sleeper;
 use crate::config::{Keep, LeaseTerms};
 use crate::error::{LockError, NodeVote};
+use crate::group::{Acquiring, Fanout, Nodes, vote_of};
 use crate::node::{Acquired, Denial, acquire as acquire_keys, raise_fence};
-use crate::nodes::{Acquiring, Fanout, Nodes, vote_of};
 use crate::protocol::{Attempt, Decision, Fence, Next, NodeSet, Retry, Round, RoundFailure};
 use crate::types::{Claim, FencingToken, Moment, Notifies, Timer as _, Token, leader_label};
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures::future::FutureExt as _;
 
-use super::held::HeldLease;
 use super::loss::{not_extended, over};
+use super::shared::HeldLease;
 use crate::error::{ExtendError, Released};
 use crate::node::{extend, leave_taken};
 use crate::protocol::Decision;
-use crate::queues::Notifying;
 use crate::types::{Claim, EndedLabel, KeySet, Token, Ttl};
+use crate::wait::Notifying;
 
 impl HeldLease {
     /// Asks every connected node to keep our key for `ttl` from now.

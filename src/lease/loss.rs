@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Coordinator;
 use crate::error::{ExtendError, Loss, NodeFailure, NodeVote};
-use crate::nodes::Nodes;
+use crate::group::Nodes;
 use crate::protocol::{End, Hold, Vote};
 use crate::types::{Claim, Moment, NodeId};
 

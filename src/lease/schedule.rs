@@ -235,5 +235,4 @@ fn take_due<T>(timers: &mut BTreeMap<(Moment, u64), T>, now: Moment, limit: usiz
 }
 
 #[cfg(test)]
-#[path = "schedule_tests.rs"]
 mod tests;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Guard;
 use super::guard::is_a_guard;
 use super::leader::{LeaderState, LeaderWatch};
-use super::locking::{Locking, lock_settings};
+use super::options::{Locking, lock_settings};
 use super::run::until_lost;
 use crate::config::{Fencing, check};
 use crate::error::{LockError, SettingsError};

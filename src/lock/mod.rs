@@ -1,19 +1,19 @@
 //! The locks that users work with, and the [`Guard`] of a lock that is held.
 
-mod awaited;
 mod election;
+mod future;
 mod guard;
 mod leader;
 mod lease;
-mod locking;
 mod multi;
 mod mutex;
+mod options;
 mod run;
 mod rwlock;
 mod semaphore;
 
-pub use awaited::Lock;
 pub use election::{Election, Leadership};
+pub use future::Lock;
 pub use guard::Guard;
 pub use leader::{Leader, LeaderState, LeaderWatch};
 pub use lease::Lease;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::locking::{Locking, lock_methods};
+use super::options::{Locking, lock_methods};
 use crate::error::SettingsError;
 use crate::lease::Coordinator;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Guard;
 use super::guard::is_a_guard;
-use super::locking::{Locking, lock_settings};
+use super::options::{Locking, lock_settings};
 use crate::config::check;
 use crate::error::{LockError, SettingsError};
 use crate::lease::Coordinator;

@@ -10,10 +10,10 @@ use futures::stream::FuturesUnordered;
 
 use super::{Inspection, LockState, NodeInspection, NodeResult, vote};
 use crate::error::{NodeFailure, Votes};
+use crate::group::Nodes;
 use crate::node::{
     FoundKey, KeyReply, KeySnapshot, Link, delete_key, inspect_holder, inspect_key, scan_keys,
 };
-use crate::nodes::Nodes;
 use crate::types::{Claim, FoundValue, NodeId, name_of};
 
 /// The number of names after which a search ends, because people read the result.

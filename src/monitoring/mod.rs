@@ -12,13 +12,13 @@ use std::sync::Arc;
 use futures::future::join_all;
 
 use crate::error::{NodeFailure, NodeVote};
+use crate::group::Nodes;
 use crate::node::{Command, Link};
-use crate::nodes::Nodes;
 use crate::types::NodeId;
 
+pub use crate::eligibility::{ListInUse, OtherClients};
 pub use crate::node::{Certificate, Declared, NodeFacts};
 pub use crate::protocol::ChangeProgress;
-pub use crate::roster::{ListInUse, OtherClients};
 pub use crate::types::{Persistence, QuarantineCause};
 pub use inspection::{Holder, Inspection, KeyContent, LockState, NodeInspection, Waiter, WorkEnd};
 pub use locks::Removal;

@@ -8,10 +8,10 @@ use std::time::Duration;
 #[cfg(feature = "serde")]
 use serde::ser::SerializeStruct as _;
 
+use crate::eligibility::{ListInUse, OtherClients};
 use crate::error::NodeFailure;
 use crate::node::{Certificate, NodeFacts};
 use crate::protocol::ClockReading;
-use crate::roster::{ListInUse, OtherClients};
 
 /// One node as the client sees it. `Display` says whether it votes, or why not.
 #[derive(Clone, Debug, PartialEq, Eq)]

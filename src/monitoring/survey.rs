@@ -12,8 +12,8 @@ use super::status::{Measured, NodeResult, NodeStatus, NodeSurvey};
 use super::vote;
 use crate::config::Fencing;
 use crate::error::{NodeFailure, NodeVote, Votes};
+use crate::group::Nodes;
 use crate::node::{Declared, Link, count_clients, declare, list_clients, read_clock, try_write};
-use crate::nodes::Nodes;
 use crate::protocol::{ClockReading, ORDINARY_TTL};
 use crate::types::micros;
 

@@ -6,11 +6,11 @@ use std::sync::atomic::AtomicU32;
 use redis::ProtocolVersion;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::bytes::{CLUSTER, WatchedStream};
+use super::connection::{CLUSTER, WatchedStream};
 use super::facts::not_standalone;
-use super::finding::{Certificate, MemberOfCluster, Opened, TaggedStream, log_in};
+use super::multiplexer::Wire;
 use super::reconnect::Peer;
-use super::wire::Wire;
+use super::transport::{Certificate, MemberOfCluster, Opened, TaggedStream, log_in};
 use super::{NodeConfig, failure};
 use crate::error::{FailureCause, NodeFailure};
 use crate::types::sync::Mutex;

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::facts::NodeFacts;
-use super::finding::Certificate;
-use super::wire::Wire;
-use super::{NodeConfig, record};
+use super::multiplexer::Wire;
+use super::transport::Certificate;
+use super::{NodeConfig, record_codec};
 use crate::error::NodeFailure;
 use crate::protocol::Record;
 use crate::types::{Epoch, Subscription};
@@ -63,6 +63,6 @@ impl Link {
 
     /// Removes what clients have announced to the node.
     pub(crate) async fn forget_clients(self: Arc<Self>) -> Result<(), NodeFailure> {
-        record::change(&self.wire, Record::without_clients).await
+        record_codec::change(&self.wire, Record::without_clients).await
     }
 }

@@ -7,8 +7,8 @@ use futures::future::join;
 use redis::{PushInfo, PushKind, Value};
 use tracing::warn;
 
-use super::bytes::{Question, Shape, failure};
-use super::wire::Wire;
+use super::connection::{Question, Shape, failure};
+use super::multiplexer::Wire;
 use crate::types::{Channel, Claim, KeySet, NodeId, Subscription};
 
 /// Who is told what nodes say about those who wait.

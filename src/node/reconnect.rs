@@ -185,5 +185,4 @@ impl ConnectionLog {
 }
 
 #[cfg(test)]
-#[path = "reconnect_tests.rs"]
 mod tests;

@@ -103,5 +103,4 @@ impl<T: fmt::Debug> fmt::Debug for Published<T> {
 }
 
 #[cfg(all(test, redlock_shuttle))]
-#[path = "published_schedules_tests.rs"]
-mod schedules;
+mod shuttle_tests;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use redis::{FromRedisValue, RedisResult, Value};
 
 use super::ABSENT_KEY;
-use super::part::{Part, push_call};
+use super::script_call::{Part, push_call};
 use super::scripts::Uncached;
 use crate::error::NodeFailure;
-use crate::node::bytes::{
+use crate::node::connection::{
     Argument as _, Pipeline, Question, Shape, answer, closed, failure, parse,
 };
 use crate::protocol::{ClockReading, Raise};

@@ -7,7 +7,7 @@ use redis::Value;
 
 use super::command::Command;
 use crate::error::NodeFailure;
-use crate::node::bytes::{self, Pipeline, Question, Shape, read_time, wall_micros};
+use crate::node::connection::{self, Pipeline, Question, Shape, read_time, wall_micros};
 use crate::types::{Claim, Resource, internal_key};
 
 /// The internal key of the sorted set in which a node keeps the highest fencing token of each lock, by the
@@ -84,7 +84,7 @@ pub(super) fn make_skip_list() -> Pipeline {
 
 /// Parses the reply of `ZSCORE`; 0 where there is no score.
 pub(crate) fn score(reply: &Value) -> Result<f64, NodeFailure> {
-    let score: Option<f64> = bytes::parse("ZSCORE", reply)?;
+    let score: Option<f64> = connection::parse("ZSCORE", reply)?;
     Ok(score.unwrap_or(0.0))
 }
 

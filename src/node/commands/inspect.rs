@@ -7,10 +7,12 @@ use redis::{RedisError, Value};
 
 use super::command::{Command, Replies};
 use super::fencing::{FENCES, read_score, score};
-use super::queue::queue_key;
+use super::wait_queue::queue_key;
 use crate::error::NodeFailure;
-use crate::node::bytes::{self, Info, Pipeline, Question, Shape, failure, read_time, wall_micros};
-use crate::node::finding::CLIENT;
+use crate::node::connection::{
+    self, Info, Pipeline, Question, Shape, failure, read_time, wall_micros,
+};
+use crate::node::transport::CLIENT;
 use crate::types::{Channel, Claim, FoundValue, Resource, internal_key};
 
 /// How many readers are read at most, those that stay longest.
@@ -131,7 +133,7 @@ fn snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
         failure::of_reply(commands, &Value::Array(replies))
     })?;
     let mut key = plain_key(value)?;
-    let ttl_ms = u64::try_from(bytes::parse::<i64>("PTTL", &ttl)?).ok();
+    let ttl_ms = u64::try_from(connection::parse::<i64>("PTTL", &ttl)?).ok();
     let clock = wall_micros(&time)?;
     if key == FoundKey::Other && ttl_ms.is_some() {
         let readers = readers_of(readers.extract_error(), clock)?;
@@ -145,7 +147,7 @@ fn snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
         key,
         ttl_ms,
         score: score(&fence)?,
-        permits: bytes::parse("GET", &permits).ok(),
+        permits: connection::parse("GET", &permits).ok(),
         waiters: waiters.collect(),
         clock_ms: clock / 1000,
         is_forgetful: false,
@@ -185,7 +187,7 @@ fn readers_of(
 
 /// The clients of a reply to `ZRANGEBYSCORE`; none if the user may not read the queue.
 fn waiters_of(reply: &Value, now_micros: u64) -> Vec<Waiting> {
-    let waiters: Vec<(String, f64)> = bytes::parse("ZRANGEBYSCORE", reply).unwrap_or_default();
+    let waiters: Vec<(String, f64)> = connection::parse("ZRANGEBYSCORE", reply).unwrap_or_default();
     let waiters = waiters.into_iter().map(|(channel, ticket)| {
         let since = Duration::try_from_secs_f64(ticket / 1e6).unwrap_or_default();
         Waiting {

@@ -6,14 +6,14 @@ use std::time::Duration;
 use redis::Value;
 
 use super::command::{Command, Packed, Replies, SetKeys, hash};
-use super::part::Part;
-use super::queue::{intent_key, queue_key};
+use super::script_call::Part;
 use super::scripts::{
     ACQUIRE_MANY, ACQUIRE_SHARED, ACQUIRE_SLOT, EXTEND, EXTEND_SHARED, LEAVE_TAKEN, OF_VALUE,
     RELEASE, RELEASE_MANY, RELEASE_SHARED,
 };
+use super::wait_queue::{intent_key, queue_key};
 use crate::error::NodeFailure;
-use crate::node::bytes::{Argument, failure};
+use crate::node::connection::{Argument, failure};
 use crate::protocol::{ClockReading, Raise};
 use crate::types::{
     Claim, FencingToken, FoundValue, KEYS_MAX, KeySet, Precedence, Token, Ttl, millis,
@@ -388,5 +388,4 @@ fn of_value(claim: &Claim, token: &Token, ttl_ms: u64) -> Part {
 }
 
 #[cfg(all(test, unix))]
-#[path = "lock_tests.rs"]
 mod tests;

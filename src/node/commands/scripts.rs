@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use redis::Script;
 
-use crate::node::bytes::{Pipeline, Question, Shape};
+use crate::node::connection::{Pipeline, Question, Shape};
 
 /// One script.
 pub(crate) struct Lua {
@@ -156,9 +156,7 @@ pub(crate) fn is_acquire(script: &str) -> bool {
 }
 
 #[cfg(all(test, unix))]
-#[path = "scripts_tests.rs"]
 mod tests;
 
 #[cfg(all(test, feature = "testing"))]
-#[path = "scripts/native_tests.rs"]
 mod native_tests;

@@ -244,5 +244,4 @@ impl fmt::Display for Quorum {
 }
 
 #[cfg(test)]
-#[path = "quorum_tests.rs"]
 mod tests;

@@ -11,7 +11,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use redlock_sim::{ConnectionId, Server, Settings, WallTime};
 
 use super::*;
-use crate::proof::servers::words;
+use crate::verification::support::words;
 
 /// A day of 2027.
 const BEGUN: WallTime = WallTime(1_800_000_000_000_000);

@@ -1,0 +1,33 @@
+use super::*;
+use crate::error::SettingOrigin;
+
+#[test]
+fn a_table_is_read_as_a_file_is() {
+    let read =
+        |text| serde_json::from_str::<RedlockBuilder>(text).map_err(|mistake| mistake.to_string());
+    let settings = read(
+        r#"{"nodes": ["redis://a", {"url": "redis://b", "name": "second"}, "redis://c"],
+                "ttl": "5s", "clock_drift_factor": 0.02, "keep_alive": false, "retry": {"strategy": "fixed"}}"#,
+    );
+    let settings = settings.unwrap().settings().unwrap();
+    let effective = |name| {
+        let (_, value, origin) = settings
+            .effective()
+            .find(|(setting, ..)| setting.name() == name)
+            .unwrap();
+        assert_eq!(*origin, SettingOrigin::Code);
+        value
+    };
+    let given = ["ttl", "clock_drift_factor", "keep_alive", "retry.strategy"].map(effective);
+    assert_eq!(given, ["5s", "0.02", "false", "fixed"]);
+    // As a configuration has them that is made of variables: `APP_LOCKS__NODES=redis://a,redis://b`.
+    let settings =
+        read(r#"{"nodes": "redis://a,redis://b,redis://c", "quorum": "3", "keep_alive": "false"}"#);
+    let settings = settings.unwrap().settings().unwrap();
+    assert_eq!((settings.nodes(), settings.quorum()), (3, 3));
+    assert_eq!(
+        read(r#"{"nodes": 3, "tll": "5s", "ttl": 5}"#).unwrap_err(),
+        "nodes: 3; must be a list of URLs or of tables with a url; tll: no such setting; did you mean ttl?; \
+             ttl: 5; must be a duration with its unit, such as 10s, 250ms or 1m30s"
+    );
+}

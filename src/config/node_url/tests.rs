@@ -1,0 +1,140 @@
+use super::*;
+
+#[test]
+fn urls_are_parsed() {
+    let url = |text| NodeUrl::parse(1, text).unwrap();
+    assert_eq!(&*url("redis://Example.org").name, "example.org:6379");
+    assert_eq!(&*url("redis://10.0.0.1:7001/2").name, "10.0.0.1:7001/2");
+    let ipv6 = url("redis://[::1]:7001");
+    assert_eq!(&*ipv6.name, "[::1]:7001");
+    assert_eq!(
+        ipv6.location,
+        Location::Fixed(Address {
+            host: "::1".into(),
+            port: 7001
+        })
+    );
+    let node = url("redis://al%20ice:p%40ss@h");
+    assert_eq!(node.credentials.username.as_deref(), Some("al ice"));
+    assert_eq!(
+        node.credentials
+            .password
+            .as_ref()
+            .map(Password::reveal)
+            .as_deref(),
+        Some("p@ss")
+    );
+    assert!(!format!("{node:?}").contains("p@ss"));
+}
+
+#[test]
+fn a_master_may_be_named_by_its_sentinels() {
+    let node = NodeUrl::parse(
+        1,
+        "rediss+sentinel://u:p%40ss@S1,10.0.0.2:7000,[::1]/locks-a/3",
+    )
+    .unwrap();
+    let address = |host: &str, port| Address {
+        host: host.into(),
+        port,
+    };
+    let sentinels = vec![
+        address("s1", 26379),
+        address("10.0.0.2", 7000),
+        address("::1", 26379),
+    ];
+    assert_eq!(
+        node.location,
+        Location::Sentinel {
+            sentinels,
+            service: "locks-a".into()
+        }
+    );
+    assert_eq!(
+        (&*node.name, node.db, node.scheme),
+        ("locks-a@s1:26379/3", 3, Scheme::Tls)
+    );
+    assert_eq!(
+        node.credentials
+            .password
+            .as_ref()
+            .map(Password::reveal)
+            .as_deref(),
+        Some("p@ss")
+    );
+    let other = NodeUrl::parse(1, "redis+sentinel://10.0.0.2:7000/locks-a").unwrap();
+    assert!(node.location.is_same_server(&other.location));
+    let other = NodeUrl::parse(1, "redis+sentinel://10.0.0.2:7000/locks-b").unwrap();
+    assert!(!node.location.is_same_server(&other.location));
+}
+
+#[test]
+fn no_error_shows_a_password() {
+    for url in [
+        "http://u:hunter2@h",
+        "redis://u:hunter2@",
+        "redis://u:hunter2@h:x",
+        "redis://u:hun@ter2@h/x",
+        "u:hunter2@h",
+        "redis+sentinel://u:hunter2@",
+        "redis+sentinel://u:hunter2@h",
+        "redis+sentinel://u:hun/ter2@h/service",
+        "redis+sentinel://u:hunter2@h:x/service",
+        "http+sentinel://u:hunter2@h/service",
+        "redis+sentinel://u:hunter2@h/ser vice",
+        "redis+sentinel://u:hunter2@h/service/x",
+        "redis+sentinel://u:hunter2@h/service?hunter2",
+        "redis://u:p@hunter2#x",
+        "redis://u:p@hunter2/x",
+    ] {
+        let error = NodeUrl::parse(1, url).unwrap_err();
+        for text in [error.to_string(), format!("{error:?}")] {
+            assert!(
+                !text.contains("hunter2") && !text.contains("ter2"),
+                "{text}"
+            );
+        }
+    }
+}
+
+/// The order of events: digits before a `#`, `/` or `?` were taken for a port, and so the beginning of
+/// the password for an address, which the error then named.
+#[test]
+fn a_password_that_is_not_encoded_is_not_taken_for_an_address() {
+    for scheme in [
+        "redis",
+        "rediss",
+        "http",
+        "redis+sentinel",
+        "rediss+sentinel",
+    ] {
+        for password in [
+            "2024#Winter",
+            "2024/Winter",
+            "2024?Winter",
+            "2024/1",
+            "20@24#Winter",
+            "#",
+            "Winter/2024",
+        ] {
+            for user in ["", "locks"] {
+                let error =
+                    NodeUrl::parse(7, &format!("{scheme}://{user}:{password}@host/service"))
+                        .unwrap_err();
+                let text = format!("{error} {error:?}");
+                for part in [
+                    "URL number 7",
+                    "# as %23",
+                    "/ as %2F",
+                    "? as %3F",
+                    "@ as %40",
+                ] {
+                    assert!(text.contains(part), "{part:?} is not in: {text}");
+                }
+                for part in ["locks", "20", "24", "Winter", "//host"] {
+                    assert!(!text.contains(part), "{part:?} is in: {text}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,411 @@
+//! Which source wins, and what is said of mistakes.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use super::super::*;
+use super::{PREFIX, parse};
+
+const NODES: &str = "nodes = [\"redis://a\", \"redis://b\", \"redis://c\"]\n";
+
+fn toml(text: impl AsRef<str>) -> RedlockBuilder {
+    let mut builder = RedlockBuilder::new();
+    parse(&mut builder, "r.toml", Path::new(""), text.as_ref());
+    builder
+}
+
+/// After three nodes.
+fn toml_of(text: &str) -> RedlockBuilder {
+    toml(format!("{NODES}{text}"))
+}
+
+impl RedlockBuilder {
+    /// Reads variables, each given as `NAME=value`.
+    fn of_environment<const N: usize>(self, variables: [&str; N]) -> Self {
+        self.with_prefix(PREFIX, variables)
+    }
+
+    fn with_prefix<const N: usize>(self, prefix: &str, variables: [&str; N]) -> Self {
+        let variables = variables.map(|variable| {
+            let (name, value) = variable.split_once('=').unwrap();
+            (OsString::from(name), OsString::from(value))
+        });
+        self.variables(prefix, variables.into_iter())
+    }
+
+    fn mistakes_told(self) -> Vec<String> {
+        let mistakes = self.settings().unwrap_err();
+        mistakes.iter().map(ToString::to_string).collect()
+    }
+}
+
+impl Settings {
+    /// A value and where it is from; empty if it does not apply.
+    fn shown(&self, name: &str) -> [String; 2] {
+        let mut all = self.effective();
+        let found = all.find(|(setting, ..)| setting.name() == name);
+        found.map_or_else(Default::default, |(_, value, origin)| {
+            [value, origin.to_string()]
+        })
+    }
+
+    fn first_password(&self) -> String {
+        let credentials = &self.nodes[0].credentials;
+        credentials.password.as_ref().unwrap().reveal()
+    }
+}
+
+#[test]
+fn the_example_file_describes_each_setting_in_the_order_of_the_table() {
+    let text = Setting::example_file();
+    let mut rest = text.as_str();
+    for setting in Setting::all() {
+        let [default, example] = [setting.default_text(), setting.example()];
+        let name = setting.name().trim_start_matches("retry.");
+        let [what, unit] = [setting.what(), setting.unit()];
+        let [range, change] = [setting.bounds(), setting.why()];
+        let given = if name == "nodes" { "" } else { "# " };
+        let described = format!(
+            "\n# {what}\n#   default: {default}\n#   unit:    {unit}\n#   range:   {range}\n#   change:  {change}\n\
+             {given}{name} = {example}\n"
+        );
+        let (before, after) = rest.split_once(&described).expect(name);
+        let is_next = !before.contains("#   default: ");
+        assert!(is_next, "no setting has the description before {name}");
+        rest = after;
+    }
+    let settings = toml(&text).settings().unwrap();
+    for (setting, _, origin) in settings.effective() {
+        let is_default = *origin == SettingOrigin::Default;
+        assert_eq!(is_default, setting.name() != "nodes");
+    }
+}
+
+/// Each line of the example file, alone and without its `#`, is accepted. A line that claims to be the
+/// default changes nothing.
+#[test]
+fn each_line_of_the_example_file_is_the_default() {
+    let mut checked = 0;
+    for setting in Setting::all() {
+        let name = setting.name();
+        let [example, default] = [setting.example(), setting.default_text()];
+        // Their defaults are no values that a file could give.
+        if default.starts_with("none") || ["owner", "next_quorum"].contains(&name) {
+            continue;
+        }
+        let is_of_fixed = setting.bounds().contains("only for \"fixed\"");
+        let base = if is_of_fixed {
+            "retry.strategy = \"fixed\"\n"
+        } else {
+            ""
+        };
+        let given = toml_of(&format!("{base}{name} = {example}")).settings();
+        let [value, origin] = given.unwrap().shown(name);
+        assert!(origin.starts_with("r.toml:"), "{origin}");
+        let [by_default, _] = toml_of(base).settings().unwrap().shown(name);
+        assert_eq!(value, by_default, "{name}");
+        if !default.contains(' ') {
+            assert_eq!(example.trim_matches('"'), default, "{name}");
+        }
+        checked += 1;
+    }
+    assert!(checked > 20, "{checked}");
+}
+
+/// A method of the builder without a row in the table of settings could not be used from files.
+#[test]
+fn every_method_of_the_builder_is_a_setting() {
+    let text = include_str!("../mod.rs");
+    let body = &text[text.find("impl RedlockBuilder {").unwrap()..];
+    let lines = body[..body.find("\n}\n").unwrap()].lines().map(str::trim);
+    let methods: Vec<_> = lines
+        .filter_map(|line| match line.strip_prefix("pub fn ") {
+            Some(method) => Some(method).filter(|method| method.contains("-> Self")),
+            // A row of `setters!`.
+            None => Some(line).filter(|row| row.contains(") => ") && row.ends_with(';')),
+        })
+        .map(|method| method.split(['(', '<']).next().unwrap())
+        // A file cannot give a provider of credentials, and the program knows whether it only looks.
+        .filter(|method| !method.ends_with("credentials") && *method != "only_looks")
+        .collect();
+    assert!(methods.len() > 25, "{methods:?}");
+    for method in methods {
+        let is_of_method = |setting: &Setting| setting.name().split('.').any(|part| part == method);
+        let has_row = Setting::all().any(is_of_method);
+        assert!(has_row, "{method} has no row in config/registry.rs");
+    }
+}
+
+#[test]
+fn later_sources_win_and_each_value_knows_its_own() {
+    let settings =
+        toml_of("ttl = \"5s\"\nnode_timeout = \"1s\"\nquorum = 3\n[retry]\nfirst = \"1ms\"")
+            .of_environment([
+                "REDLOCK_NODE_TIMEOUT=2s",
+                "REDLOCK_QUORUM=2",
+                "REDLOCK_RETRY__LONGEST=1s",
+            ])
+            .flag("--quorum", "quorum", "3")
+            .max_wait(Duration::ZERO)
+            .settings()
+            .unwrap();
+    let nodes = "redis://a:6379, redis://b:6379, redis://c:6379";
+    for (name, value, origin) in [
+        ("nodes", nodes, "r.toml:1:9"),
+        ("ttl", "5s", "r.toml:2:7"),
+        ("max_ttl", "20s", "default"),
+        ("min_validity", "1s250ms", "default"),
+        ("node_timeout", "2s", "REDLOCK_NODE_TIMEOUT"),
+        ("quorum", "3", "--quorum"),
+        ("max_wait", "0s", "code"),
+        ("retry.first", "1ms", "r.toml:6:9"),
+        ("retry.longest", "1s", "REDLOCK_RETRY__LONGEST"),
+        // It does not apply.
+        ("retry.delay", "", ""),
+    ] {
+        assert_eq!(settings.shown(name), [value, origin], "{name}");
+    }
+}
+
+#[test]
+fn all_mistakes_are_told_at_once_in_the_order_of_the_file() {
+    let text = "nodes = [\"redis://a\", \"redis://b:x\", { url = \"redis://c\", nme = \"c\" }]\n\
+                tll = \"5s\"\n  quorum = \"two\"\nttl = 10\nmax_wait = \"30\"\nmax_clock_skew = \"0s\"\n";
+    assert_eq!(
+        toml(text).mistakes_told(),
+        [
+            "r.toml:1:23: nodes: URL number 2: invalid port number; expected redis://[user:password@]host[:port][/db]",
+            "r.toml:1:59: nodes.nme: no such setting; did you mean nodes.name?",
+            "r.toml:2:1: tll: no such setting; did you mean ttl?",
+            "r.toml:3:12: quorum: \"two\"; must be a whole number",
+            "r.toml:4:7: ttl: 10; must be a duration with its unit, such as 10s, 250ms or 1m30s",
+            "r.toml:5:12: max_wait: \"30\"; must be a duration with its unit, such as 10s, 250ms or 1m30s",
+            "r.toml:6:18: max_clock_skew: 0ns; must be above zero",
+        ]
+    );
+}
+
+#[test]
+fn what_only_follows_from_a_mistake_is_not_told() {
+    // The default ttl replaces the wrong one, and the node_timeout is too long for it.
+    let wrong_ttl = toml_of("ttl = 60\nmax_ttl = \"2m\"\nnode_timeout = \"20s\"");
+    assert_eq!(wrong_ttl.mistakes_told().len(), 1);
+    let wrong_node = toml("nodes = [1]\nquorum = 3");
+    assert_eq!(wrong_node.mistakes_told().len(), 1);
+    // A default that does not fit is told where its cause is.
+    let told = "r.toml:2:7: node_timeout: 250ms (the default); must be above zero and below the ttl of 200ms";
+    assert_eq!(toml_of("ttl = \"200ms\"").mistakes_told(), [told]);
+}
+
+#[test]
+fn a_node_on_both_lists_is_one_node() {
+    let text = "nodes = [\"redis://a\", \"redis://b\", \"redis://:own@c\"]\nquorum = 3\n\
+                next_nodes = [\"redis://d\", \"redis://c\", \"redis://e\", \"redis://f\"]\n";
+    let settings = toml(text).settings().unwrap();
+    let names = settings.nodes.iter().map(|node| &*node.name);
+    let names: Vec<_> = names.collect();
+    assert_eq!(names.join(" "), "a:6379 b:6379 c:6379 d:6379 e:6379 f:6379");
+    assert_eq!(settings.nodes(), 6);
+    assert_eq!(settings.quorum(), 5);
+    assert_eq!(settings.tolerated_failures(), 0);
+    let shown = |name| {
+        let [value, _] = settings.shown(name);
+        value
+    };
+    let next = "redis://:***@c:6379, redis://d:6379, redis://e:6379, redis://f:6379";
+    assert_eq!(shown("next_nodes"), next);
+    assert_eq!([shown("quorum"), shown("next_quorum")], ["3", "3"]);
+    // The same nodes with another quorum are a change as well.
+    let same = toml_of(&format!("next_{NODES}next_quorum = 3"));
+    assert_eq!(same.settings().unwrap().quorum(), 3);
+    let none = toml_of("next_nodes = []").settings().unwrap();
+    assert!(none.quorum.next().is_none());
+}
+
+#[test]
+fn nodes_may_be_tables_and_share_credentials() {
+    let text = "username = \"locks\"\npassword = \"common\"\n[[nodes]]\nurl = \"redis://a\"\nname = \"first\"\n\
+                [[nodes]]\nurl = \"redis://u:own@b/1\"\n[[nodes]]\nurl = \"redis://c\"\npassword = \"other\"\n";
+    let settings = toml(text).settings().unwrap();
+    let nodes = settings.nodes.iter().map(|node| {
+        let Credentials { username, password } = &node.credentials;
+        let username = username.as_deref().unwrap();
+        let password = password.as_ref().unwrap().reveal();
+        format!("{} {username} {password}", node.name)
+    });
+    let expected = ["first locks common", "b:6379/1 u own", "c:6379 locks other"];
+    assert_eq!(nodes.collect::<Vec<_>>(), expected);
+    let [shown, _] = settings.shown("nodes");
+    let expected =
+        "first = redis://locks:***@a:6379, redis://u:***@b:6379/1, redis://locks:***@c:6379";
+    assert_eq!(shown, expected);
+}
+
+#[test]
+fn passwords_come_from_files_and_the_environment() {
+    let directory = tempfile::tempdir().unwrap();
+    let secret = directory.path().join("secret");
+    std::fs::write(&secret, "from a file\n").unwrap();
+    let file = directory.path().join("redlock.toml");
+    std::fs::write(&file, format!("{NODES}password_file = \"secret\"\n")).unwrap();
+    let builder = || RedlockBuilder::new().file(&file);
+    let settings = builder().settings().unwrap();
+    assert_eq!(settings.first_password(), "from a file");
+    let typed = builder().of_environment(["REDLOCK_PASSWORD=typed"]);
+    let settings = typed.settings().unwrap();
+    assert_eq!(settings.shown("password"), ["***", "REDLOCK_PASSWORD"]);
+    // Another one counts.
+    assert_eq!(settings.shown("password_file"), ["", ""]);
+    // PATH is certainly set, whatever its value.
+    let settings = builder()
+        .of_environment(["REDLOCK_PASSWORD_ENV=PATH"])
+        .settings();
+    assert!(!settings.unwrap().first_password().is_empty());
+    // As editors on Windows save it.
+    std::fs::write(&secret, "\u{feff}typed\r\n").unwrap();
+    let settings = builder().settings().unwrap();
+    assert_eq!(settings.first_password(), "typed");
+}
+
+/// What people were told of a wrong port, of `retry.delay`, and of a wrong password.
+#[test]
+fn small_slips_are_forgiven_or_called_by_their_name() {
+    for nodes in [
+        "REDLOCK_NODES=redis://a,redis://b,",
+        "REDLOCK_NODES=,redis://a, ,redis://b , ,",
+        "REDLOCK_NODES=redis://a\r\n\r\nredis://b\r\n",
+        "REDLOCK_NODES=redis://a,\r\nredis://b",
+    ] {
+        let settings = RedlockBuilder::new().of_environment([nodes]).settings();
+        assert_eq!(settings.unwrap().nodes(), 2, "{nodes}");
+    }
+    let quoted = RedlockBuilder::new().of_environment(["REDLOCK_NODES=\"redis://a,redis://b\""]);
+    let quoted = quoted.mistakes_told().remove(0);
+    let says_why = quoted.contains("must be URLs without quotes around them");
+    assert!(says_why, "{quoted}");
+    // A service in Docker and one under systemd held the same lock, and nobody was told.
+    for (prefix, warnings) in [("app:", 0), ("'", 0), ("\"app:\"", 1), ("'app:'", 1)] {
+        let prefixed = toml("nodes = ['redis://a', 'redis://b', 'redis://c']");
+        let prefixed = prefixed.of_environment([&*format!("REDLOCK_KEY_PREFIX={prefix}")]);
+        let found = prefixed.settings().unwrap().warnings();
+        assert_eq!(found.len(), warnings, "{prefix}: {found:?}");
+    }
+    let added = toml_of("[retry]\nstrategy = 'fixed'\nttl = '5s'\n").mistakes_told();
+    let told =
+        "r.toml:4:1: retry.ttl: no such setting; did you mean ttl, before the line of [retry]?";
+    assert_eq!(added[0], told);
+}
+
+/// While the nodes change. The bug: both lists were counted together.
+#[test]
+fn each_list_of_nodes_is_warned_of_by_itself() {
+    for (next, warnings) in [("'redis://d'", 0), ("'redis://d', 'redis://e'", 1)] {
+        let [now, next] =
+            ["'redis://c'", next].map(|rest| format!("['redis://a', 'redis://b', {rest}]"));
+        let settings = toml(format!("nodes = {now}\nnext_nodes = {next}\n")).settings();
+        assert_eq!(settings.unwrap().warnings().len(), warnings, "{next}");
+    }
+}
+
+/// A file as people save and paste it.
+#[test]
+fn a_file_is_read_as_it_was_meant() {
+    let plain = "nodes = ['redis://a', 'redis://b', 'redis://c']\nttl = '5s'\nretry.strategy = 'fixed'\nquorum = 3\n";
+    let pasted = plain
+        .replace(" = ", "\u{a0}= ")
+        .replace("'fixed'", "'FIXED'")
+        .replace("= 3", "= '3'");
+    let pasted = format!("```toml\n{pasted}fencing = 'True'\nowner = 'a\u{a0}b'\n```\n");
+    let [plain, pasted] = [plain, &pasted].map(|text| toml(text).settings().unwrap());
+    for name in ["nodes", "ttl", "retry.strategy", "quorum", "fencing"] {
+        assert_eq!(plain.shown(name)[0], pasted.shown(name)[0], "{name}");
+    }
+    assert_eq!(pasted.shown("owner")[0], "a\u{a0}b");
+    // A file without a mistake is not changed.
+    let quoted = toml_of("owner = \"a\\\"\u{a0}b\"").settings().unwrap();
+    assert_eq!(quoted.shown("owner")[0], "a\"\u{a0}b");
+    let told = "r.toml:1:7: not TOML: a typographic quote; write \" in its place";
+    assert_eq!(toml("ttl = “5s”").mistakes_told(), [told]);
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = "nodes = ['redis://a']\nowner = 'ü'\n";
+    let little = || text.encode_utf16().flat_map(u16::to_le_bytes);
+    let big = || text.encode_utf16().flat_map(u16::to_be_bytes);
+    for bytes in [
+        little().collect(),
+        big().collect(),
+        [0xff, 0xfe].into_iter().chain(little()).collect(),
+        [0xfe, 0xff].into_iter().chain(big()).collect(),
+        [b"\xef\xbb\xbf", text.replace('\n', "\r\n").as_bytes()].concat(),
+    ] {
+        std::fs::write(file.path(), &bytes).unwrap();
+        let settings = RedlockBuilder::new().file(file.path()).settings();
+        assert_eq!(settings.unwrap().shown("owner")[0], "ü", "{bytes:?}");
+    }
+}
+
+#[test]
+fn what_others_put_into_the_environment_is_left_alone() {
+    let others = toml(NODES).of_environment([
+        "REDLOCK_CONFIG=x",
+        "REDLOCK_RESOURCE=x",
+        "REDLOCK_FENCING_TOKEN=7",
+        "REDLOCK_HELD=[]",
+        "REDLOCK_SLOT=0",
+        "REDLOCK_NODE_IMAGE=redis",
+        "REDLOCK_NODE_NET=172.30.77",
+        "REDLOCK_NODE_PORTS=1700",
+        "REDLOCK_TEST_SEED=1",
+        "REDLOCK_A_SERVICE_HOST=10.0.0.1",
+        "REDLOCK_A_SERVICE_PORT_REDIS=6379",
+        "REDLOCK_A_PORT=tcp://10.0.0.1:6379",
+        "REDLOCK_A_PORT_6379_TCP_ADDR=10.0.0.1",
+        "REDLOCK_TTL=",
+        "PATH=/bin",
+    ]);
+    assert_eq!(others.settings().unwrap().ttl(), Duration::from_secs(10));
+}
+
+/// The order of events: `redlock run --slots` set `REDLOCK_SLOT`, and its command, a client of the same
+/// version, took the variable for a setting and did not start.
+#[test]
+fn a_variable_is_a_mistake_only_if_a_setting_was_meant() {
+    let unlike = toml(NODES).of_environment([
+        "REDLOCK_COLOUR_OF_THE_SHED=red",
+        "REDLOCKRUN_SLOT=0",
+        "REDLOCK_=x",
+    ]);
+    assert!(unlike.settings().is_ok());
+    let alike = toml(NODES).of_environment([
+        "REDLOCK_KEEP_ALIVES=no",
+        "REDLOCK_MAXTTL=5s",
+        "REDLOCK_SHED=red",
+        "REDLOCK_ttl=5s",
+    ]);
+    assert_eq!(
+        alike.mistakes_told(),
+        [
+            "REDLOCK_KEEP_ALIVES: no such setting; did you mean REDLOCK_KEEP_ALIVE?",
+            "REDLOCK_MAXTTL: no such setting; did you mean REDLOCK_MAX_TTL?",
+            "REDLOCK_ttl: no such setting; did you mean REDLOCK_TTL?",
+        ]
+    );
+}
+
+#[test]
+fn variables_may_have_a_prefix_of_ones_own() {
+    let given = [
+        "BILLING_LOCK_TTL=5s",
+        "REDLOCK_TTL=7s",
+        "BILLING_LOCK_TTTL=5s",
+    ];
+    let mut builder = toml(NODES).with_prefix("BILLING_LOCK_", given);
+    let unknown = builder.mistakes.pop().unwrap().to_string();
+    let told = "BILLING_LOCK_TTTL: no such setting; did you mean BILLING_LOCK_TTL?";
+    assert_eq!(unknown, told);
+    let settings = builder.settings().unwrap();
+    assert_eq!(settings.shown("ttl"), ["5s", "BILLING_LOCK_TTL"]);
+    let of_all = toml(NODES).environment_with_prefix("").mistakes_told();
+    let told = "prefix of the environment: \"\"; must be one character or more";
+    assert!(of_all[0].starts_with(told), "{of_all:?}");
+}

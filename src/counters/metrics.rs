@@ -1,0 +1,172 @@
+//! Counters and durations on the `metrics` facade. Without the feature, all functions are empty.
+//!
+//! No label contains a resource name: there may be millions, and each would be a time series of its own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Every metric with its kind and description. Tests compare `docs/operations.md` and the dashboard with
+/// this table.
+#[cfg(any(feature = "metrics", test))]
+pub(super) const METRICS: [(&str, Kind, &str); 14] = [
+    (
+        "redlock_attempts_total",
+        Kind::Counter,
+        "Attempts at locks, by outcome",
+    ),
+    (
+        "redlock_attempt_seconds",
+        Kind::Histogram,
+        "How long an attempt takes, by outcome",
+    ),
+    (
+        "redlock_wait_seconds",
+        Kind::Histogram,
+        "How long lock() takes in all, by outcome",
+    ),
+    (
+        "redlock_waiting",
+        Kind::Gauge,
+        "Calls of lock() that are under way now",
+    ),
+    (
+        "redlock_hold_seconds",
+        Kind::Histogram,
+        "How long locks are held",
+    ),
+    (
+        "redlock_leases_held",
+        Kind::Gauge,
+        "Locks that are held now",
+    ),
+    (
+        "redlock_losses_total",
+        Kind::Counter,
+        "Locks that were lost while somebody held them, by reason",
+    ),
+    (
+        "redlock_votes_total",
+        Kind::Counter,
+        "Votes in attempts, by node and vote, and why one is unknown",
+    ),
+    (
+        "redlock_renewals_total",
+        Kind::Counter,
+        "Renewals of leases, by node and vote",
+    ),
+    (
+        "redlock_restored_total",
+        Kind::Counter,
+        "Keys that were set again on a node that had lost them, by node",
+    ),
+    (
+        "redlock_round_trip_seconds",
+        Kind::Histogram,
+        "From the first bytes of a command to the first of an answer, by node",
+    ),
+    (
+        "redlock_node_connected",
+        Kind::Gauge,
+        "Clients with a usable connection, by node: 1 or 0 where there is one client",
+    ),
+    (
+        "redlock_releases_pending",
+        Kind::Gauge,
+        "Releases that a node has not answered yet, by node",
+    ),
+    (
+        "redlock_disconnects_total",
+        Kind::Counter,
+        "Connections that were lost, by node and reason",
+    ),
+];
+
+/// The deprecated name of `redlock_restored_total`, for dashboards that use it. Both count the same.
+pub(super) const HEALED: (&str, Kind, &str) = (
+    "redlock_healed_total",
+    Kind::Counter,
+    "Deprecated name of `redlock_restored_total`",
+);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    not(feature = "metrics"),
+    allow(dead_code, reason = "nobody describes metrics")
+)]
+pub(super) enum Kind {
+    Counter,
+    Gauge,
+    Histogram,
+}
+
+/// A change of a metric.
+#[derive(Clone, Copy)]
+#[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "nobody reads it"))]
+pub(super) enum Update {
+    /// Of a counter.
+    Count(usize),
+    /// Of a gauge.
+    Level(f64),
+    /// Of a histogram.
+    Took(Duration),
+}
+
+/// The labels of a metric, beside its node.
+pub(super) type Labels<'a> = &'a [(&'static str, &'static str)];
+
+/// Changes a metric. Each metric is looked up whenever it changes, because a recorder may drop an idle metric, and a
+/// stored handle would not notice. A gauge must not be dropped: it has the sum of its changes.
+#[cfg_attr(
+    not(feature = "metrics"),
+    expect(unused_variables, reason = "nobody is told")
+)]
+pub(super) fn change(
+    name: &'static str,
+    node: Option<&Arc<str>>,
+    labels: Labels<'_>,
+    change: Update,
+) {
+    // A program has a recorder for one of the versions of the facade, and a change that is told to the other alone would
+    // be lost without a word.
+    #[cfg(feature = "metrics")]
+    macro_rules! tell {
+        ($($facade:ident)+) => {$({
+            let node = node.map(|node| $facade::Label::new("node", Arc::clone(node)));
+            let labels = labels.iter().map(|(key, value)| $facade::Label::from_static_parts(key, value));
+            let labels: Vec<_> = node.into_iter().chain(labels).collect();
+            match change {
+                Update::Count(by) => $facade::counter!(name, labels).increment(by as u64),
+                Update::Level(by) => $facade::gauge!(name, labels).increment(by),
+                Update::Took(time) => $facade::histogram!(name, labels).record(time),
+            }
+        })+};
+    }
+    #[cfg(feature = "metrics")]
+    if !crate::types::is_thread_muted() {
+        tell!(metrics metrics_0_24);
+    }
+}
+
+/// Describes all metrics to the recorder. Repeated for each client, because the recorder may have been installed since
+/// the previous one connected.
+pub(super) fn describe() {
+    #[cfg(feature = "metrics")]
+    macro_rules! tell {
+        ($($facade:ident)+) => {$(
+            for (name, kind, text) in METRICS.into_iter().chain([HEALED]) {
+                match kind {
+                    Kind::Counter => $facade::describe_counter!(name, text),
+                    Kind::Gauge => $facade::describe_gauge!(name, text),
+                    Kind::Histogram => $facade::describe_histogram!(name, $facade::Unit::Seconds, text),
+                }
+            }
+        )+};
+    }
+    #[cfg(feature = "metrics")]
+    if !crate::types::is_thread_muted() {
+        tell!(metrics metrics_0_24);
+    }
+}
+
+#[cfg(test)]
+mod tests;

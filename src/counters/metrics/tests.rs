@@ -1,0 +1,47 @@
+use super::*;
+
+const DOCUMENT: &str = include_str!("../../../docs/operations.md");
+const DASHBOARD: &str = include_str!("../../../docs/grafana-dashboard.json");
+
+#[test]
+fn every_metric_is_documented() {
+    for (name, kind, text) in METRICS.into_iter().chain([HEALED]) {
+        let row = DOCUMENT
+            .lines()
+            .find(|line| line.contains(&format!("`{name}`")))
+            .unwrap_or(name);
+        let kind = format!("{kind:?}").to_lowercase();
+        assert!(
+            row.contains(&kind) && row.contains(text),
+            "{name} in docs/operations.md: {row}"
+        );
+    }
+}
+
+#[test]
+fn the_dashboard_shows_metrics_that_exist_and_no_others() {
+    let mut shown = 0;
+    for (at, _) in DASHBOARD.match_indices("redlock_") {
+        let word: String = DASHBOARD[at..]
+            .chars()
+            .take_while(|c| c.is_ascii_alphanumeric() || *c == '_')
+            .collect();
+        // Those of the tool are compared beside the code that prints them.
+        if word.starts_with("redlock_doctor_") {
+            continue;
+        }
+        let known = METRICS.iter().any(|(name, kind, _)| match kind {
+            Kind::Counter | Kind::Gauge => word == *name,
+            Kind::Histogram => ["_bucket", "_sum", "_count"]
+                .iter()
+                .any(|end| word == format!("{name}{end}")),
+        });
+        assert!(known, "{word}");
+        shown += 1;
+    }
+    let missing: Vec<_> = METRICS
+        .iter()
+        .filter(|(name, ..)| !DASHBOARD.contains(name))
+        .collect();
+    assert!(shown > 0 && missing.is_empty(), "{missing:?}");
+}

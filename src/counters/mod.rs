@@ -1,0 +1,294 @@
+//! All counting of a client in one place, for [`Stats`] and for the `metrics` feature. Counting takes no lock
+//! and never waits.
+
+mod metrics;
+mod node;
+mod stats;
+
+use std::borrow::Borrow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::error::{LockError, Loss, NodeFailure, NodeVote};
+use crate::types::{Ambient, Moment, NodeId};
+
+use metrics::{Update, change};
+pub(crate) use node::NodeCounts;
+pub use stats::{Attempts, Losses, NodeStats, Renewals, Stats, VoteCounts};
+
+/// How an attempt or a wait ended, in the order of the fields of [`Attempts`].
+#[derive(Clone, Copy, Debug)]
+enum Outcome {
+    Won,
+    Contended,
+    NoQuorum,
+    TooLate,
+    Refused,
+    Cancelled,
+}
+
+impl Outcome {
+    const ALL: [Self; 6] = [
+        Self::Won,
+        Self::Contended,
+        Self::NoQuorum,
+        Self::TooLate,
+        Self::Refused,
+        Self::Cancelled,
+    ];
+
+    fn of_error(error: &LockError) -> Self {
+        match error {
+            LockError::Contended { .. } => Self::Contended,
+            LockError::NoQuorum { .. } => Self::NoQuorum,
+            LockError::TooLate { .. } => Self::TooLate,
+            LockError::Timeout { last, .. } => Self::of_error(last),
+            LockError::ClockSkew { .. }
+            | LockError::FenceTooHigh { .. }
+            | LockError::OtherPermits { .. }
+            | LockError::Invalid(_)
+            | LockError::Lost(_)
+            | LockError::NotExtended(_)
+            | LockError::NotReleased(_)
+            | LockError::NotReady(_)
+            | LockError::OnlyLooks
+            | LockError::ShutDown
+            | LockError::RuntimeEnded => Self::Refused,
+        }
+    }
+
+    fn label(self) -> &'static str {
+        match self {
+            Self::Won => "won",
+            Self::Contended => "contended",
+            Self::NoQuorum => "no quorum",
+            Self::TooLate => "too late",
+            Self::Refused => "refused",
+            Self::Cancelled => "cancelled",
+        }
+    }
+}
+
+pub(crate) struct Counts {
+    pub(crate) ambient: Arc<dyn Ambient>,
+    totals: Totals,
+    nodes: Box<[NodeCounts]>,
+}
+
+/// The counters that concern all nodes.
+#[derive(Default)]
+struct Totals {
+    attempts: [AtomicU64; Outcome::ALL.len()],
+    waiting: AtomicI64,
+    /// Signed, because the end of a lease may be counted before its beginning.
+    held: AtomicI64,
+    released: AtomicU64,
+    expired: AtomicU64,
+    stood_still: AtomicU64,
+    denied: AtomicU64,
+    max_hold: AtomicU64,
+    shut_down: AtomicU64,
+    runtime_ended: AtomicU64,
+}
+
+impl Counts {
+    pub(crate) fn new(names: &[Arc<str>], ambient: Arc<dyn Ambient>) -> Self {
+        metrics::describe();
+        // First values, so that an alert on an increase sees the first loss of the process.
+        for reason in Loss::KINDS {
+            let labels = [("reason", reason)];
+            change("redlock_losses_total", None, &labels, Update::Count(0));
+        }
+        for outcome in Outcome::ALL {
+            let labels = [("outcome", outcome.label())];
+            change("redlock_attempts_total", None, &labels, Update::Count(0));
+        }
+        Self {
+            ambient,
+            totals: Totals::default(),
+            nodes: names.iter().map(NodeCounts::new).collect(),
+        }
+    }
+
+    pub(crate) fn node(&self, node: NodeId) -> &NodeCounts {
+        &self.nodes[node.0]
+    }
+
+    /// Runs an attempt and counts how it ends. An attempt that is dropped counts as cancelled.
+    pub(crate) async fn attempt<T, E: Borrow<LockError>>(
+        &self,
+        attempt: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let mut counting = Counting::start(self, Self::observe_attempt);
+        let result = attempt.await;
+        counting.handle_ended(&result);
+        result
+    }
+
+    fn observe_attempt(&self, outcome: Outcome, took: Duration) {
+        add(&self.totals.attempts[outcome as usize], 1);
+        let labels = [("outcome", outcome.label())];
+        change("redlock_attempts_total", None, &labels, Update::Count(1));
+        change("redlock_attempt_seconds", None, &labels, Update::Took(took));
+    }
+
+    /// Starts counting a wait for a lock, which may take one attempt or many.
+    pub(crate) fn start_wait(&self) -> Counting<'_> {
+        self.totals.waiting.fetch_add(1, Ordering::Relaxed);
+        change("redlock_waiting", None, &[], Update::Level(1.0));
+        Counting::start(self, Self::observe_wait)
+    }
+
+    fn observe_wait(&self, outcome: Outcome, took: Duration) {
+        self.totals.waiting.fetch_sub(1, Ordering::Relaxed);
+        change("redlock_waiting", None, &[], Update::Level(-1.0));
+        change(
+            "redlock_wait_seconds",
+            None,
+            &[("outcome", outcome.label())],
+            Update::Took(took),
+        );
+    }
+
+    /// Counts the votes of a decided attempt.
+    pub(crate) fn observe_votes(&self, votes: &[NodeVote]) {
+        for (node, vote) in self.nodes.iter().zip(votes) {
+            node.observe_vote(vote);
+        }
+    }
+
+    /// The counters so far. `failures` are those of the nodes, in their order.
+    pub(crate) fn stats(&self, failures: impl Iterator<Item = Option<NodeFailure>>) -> Stats {
+        let totals = &self.totals;
+        let [won, contended, no_quorum, too_late, refused, cancelled] =
+            totals.attempts.each_ref().map(get);
+        Stats {
+            attempts: Attempts {
+                won,
+                contended,
+                no_quorum,
+                too_late,
+                refused,
+                cancelled,
+            },
+            waiting: above_zero(&totals.waiting),
+            leases_held: above_zero(&totals.held),
+            released: get(&totals.released),
+            lost: Losses {
+                expired: get(&totals.expired),
+                stood_still: get(&totals.stood_still),
+                denied: get(&totals.denied),
+                max_hold: get(&totals.max_hold),
+                shut_down: get(&totals.shut_down),
+                runtime_ended: get(&totals.runtime_ended),
+            },
+            nodes: self
+                .nodes
+                .iter()
+                .zip(failures)
+                .map(|(node, failure)| node.stats(failure))
+                .collect(),
+        }
+    }
+
+    /// How many attempts have ended.
+    #[cfg(test)]
+    pub(crate) fn ended_attempts(&self) -> u64 {
+        self.totals.attempts.iter().map(get).sum()
+    }
+
+    pub(crate) fn observe_held(&self) {
+        self.totals.held.fetch_add(1, Ordering::Relaxed);
+        change("redlock_leases_held", None, &[], Update::Level(1.0));
+    }
+
+    /// Counts the end of a lock, which was released unless there is a loss.
+    pub(crate) fn observe_end(&self, loss: Option<&Loss>, held: Duration) {
+        let totals = &self.totals;
+        totals.held.fetch_sub(1, Ordering::Relaxed);
+        change("redlock_leases_held", None, &[], Update::Level(-1.0));
+        change("redlock_hold_seconds", None, &[], Update::Took(held));
+        match loss {
+            Some(loss) => self.observe_loss(loss),
+            None => add(&totals.released, 1),
+        }
+    }
+
+    /// A lease that counted as released had been lost before.
+    pub(crate) fn observe_lost_before_release(&self, loss: &Loss) {
+        self.totals.released.fetch_sub(1, Ordering::Relaxed);
+        self.observe_loss(loss);
+    }
+
+    fn observe_loss(&self, loss: &Loss) {
+        let totals = &self.totals;
+        change(
+            "redlock_losses_total",
+            None,
+            &[("reason", loss.kind())],
+            Update::Count(1),
+        );
+        if loss.stood_still().is_some() {
+            add(&totals.stood_still, 1);
+        }
+        let count = match loss {
+            Loss::Released { .. } => &totals.released,
+            Loss::Expired { .. } => &totals.expired,
+            Loss::Denied { .. } => &totals.denied,
+            Loss::MaxHold { .. } => &totals.max_hold,
+            Loss::ShutDown { .. } => &totals.shut_down,
+            Loss::RuntimeEnded { .. } => &totals.runtime_ended,
+        };
+        add(count, 1);
+    }
+}
+
+/// A running attempt or wait. If `Counting` is dropped before [`handle_ended`](Self::handle_ended), the
+/// attempt or wait was cancelled.
+pub(crate) struct Counting<'a> {
+    counts: &'a Counts,
+    observe: fn(&Counts, Outcome, Duration),
+    began: Moment,
+    outcome: Outcome,
+}
+
+impl<'a> Counting<'a> {
+    fn start(counts: &'a Counts, observe: fn(&Counts, Outcome, Duration)) -> Self {
+        Self {
+            counts,
+            observe,
+            began: counts.ambient.now(),
+            outcome: Outcome::Cancelled,
+        }
+    }
+
+    pub(crate) fn handle_ended<T>(&mut self, result: &Result<T, impl Borrow<LockError>>) {
+        self.outcome = match result {
+            Ok(_) => Outcome::Won,
+            Err(error) => Outcome::of_error(error.borrow()),
+        };
+    }
+}
+
+impl Drop for Counting<'_> {
+    fn drop(&mut self) {
+        (self.observe)(
+            self.counts,
+            self.outcome,
+            self.began.until(self.counts.ambient.now()),
+        );
+    }
+}
+
+fn add(counter: &AtomicU64, count: usize) {
+    counter.fetch_add(count as u64, Ordering::Relaxed);
+}
+
+fn get(counter: &AtomicU64) -> u64 {
+    counter.load(Ordering::Relaxed)
+}
+
+fn above_zero(counter: &AtomicI64) -> u64 {
+    u64::try_from(counter.load(Ordering::Relaxed)).unwrap_or(0)
+}

@@ -1,0 +1,197 @@
+//! The counters of one node.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::metrics::{self, Labels, Update};
+use super::{NodeStats, Renewals, VoteCounts, add, get};
+use crate::error::{NodeFailure, NodeVote};
+use crate::protocol::Vote;
+use crate::types::Moment;
+
+/// The last round trip has a weight of 1/8 in the mean, as in TCP's estimate (RFC 6298).
+const ROUND_TRIPS: u64 = 8;
+/// What was slow for this long before is forgotten with the first answer that is faster than the mean. A node
+/// that stood still is not late.
+const SLOW_LASTS: Duration = Duration::from_millis(250);
+
+/// The labels of votes, in the order of [`Vote`].
+const VOTES: [&str; 3] = ["granted", "denied", "unknown"];
+
+#[derive(Default)]
+pub(crate) struct NodeCounts {
+    name: Arc<str>,
+    /// By vote, as in [`VOTES`].
+    votes: [AtomicU64; VOTES.len()],
+    renewals: [AtomicU64; VOTES.len()],
+    restored: AtomicU64,
+    connected: AtomicU64,
+    releases_pending: AtomicU64,
+    /// When the first unanswered bytes were written: nanoseconds of our clock, 0 if everything is answered.
+    asked_at: AtomicU64,
+    /// When the bytes were written that were answered last.
+    asked_before: AtomicU64,
+    /// The mean round trip in nanoseconds; 0 before the first.
+    round_trip: AtomicU64,
+}
+
+impl NodeCounts {
+    pub(crate) fn new(name: &Arc<str>) -> Self {
+        let this = Self {
+            name: Arc::clone(name),
+            ..Self::default()
+        };
+        // A first value, so that a node that was never reached has a time series too.
+        this.change("redlock_node_connected", &[], Update::Level(0.0));
+        this
+    }
+
+    fn change(&self, metric: &'static str, labels: Labels<'_>, by: Update) {
+        metrics::change(metric, Some(&self.name), labels, by);
+    }
+
+    pub(crate) fn observe_vote(&self, vote: &NodeVote) {
+        let (vote, reason) = match vote {
+            NodeVote::Granted => (0, ""),
+            NodeVote::Denied => (1, ""),
+            NodeVote::Unknown(failure) => (2, failure.kind()),
+            NodeVote::NotAwaited => return,
+        };
+        add(&self.votes[vote], 1);
+        self.change(
+            "redlock_votes_total",
+            &[("vote", VOTES[vote]), ("reason", reason)],
+            Update::Count(1),
+        );
+    }
+
+    /// Counts the answers to one command that was to renew leases.
+    pub(crate) fn observe_renewals(&self, votes: &[Vote]) {
+        let mut renewals = [0; VOTES.len()];
+        votes.iter().for_each(|vote| renewals[*vote as usize] += 1);
+        for ((count, vote), leases) in self.renewals.iter().zip(VOTES).zip(renewals) {
+            if leases > 0 {
+                add(count, leases);
+                self.change(
+                    "redlock_renewals_total",
+                    &[("vote", vote)],
+                    Update::Count(leases),
+                );
+            }
+        }
+    }
+
+    pub(crate) fn observe_restored(&self, vote: Vote) {
+        match vote {
+            Vote::Granted => {
+                add(&self.restored, 1);
+                for name in ["redlock_restored_total", metrics::HEALED.0] {
+                    self.change(name, &[], Update::Count(1));
+                }
+            }
+            Vote::Denied | Vote::Unknown => {}
+        }
+    }
+
+    pub(crate) fn observe_up(&self) {
+        add(&self.connected, 1);
+        self.change("redlock_node_connected", &[], Update::Level(1.0));
+    }
+
+    pub(crate) fn observe_down(&self, failure: &NodeFailure) {
+        self.change("redlock_node_connected", &[], Update::Level(-1.0));
+        self.change(
+            "redlock_disconnects_total",
+            &[("reason", failure.kind())],
+            Update::Count(1),
+        );
+        // Answers that were still expected will not arrive.
+        self.asked_at.store(0, Ordering::Relaxed);
+    }
+
+    /// The client was dropped.
+    pub(crate) fn observe_finished(&self) {
+        self.change("redlock_node_connected", &[], Update::Level(-1.0));
+    }
+
+    pub(crate) fn observe_pending(&self, releases: usize) {
+        let before = self
+            .releases_pending
+            .swap(releases as u64, Ordering::Relaxed);
+        if before != releases as u64 {
+            // No node keeps 2^53 releases.
+            let by = releases as f64 - before as f64;
+            self.change("redlock_releases_pending", &[], Update::Level(by));
+        }
+    }
+
+    /// Bytes are about to be written to the node. Like [`observe_read`](Self::observe_read), only called by the
+    /// connection's one task.
+    pub(crate) fn observe_written(&self, now: Moment) {
+        if get(&self.asked_at) == 0 {
+            self.asked_at.store(now.as_nanos(), Ordering::Relaxed);
+        }
+    }
+
+    /// Bytes were read from the node. The time since the first unanswered bytes counts as one round trip,
+    /// even if nobody awaits the answer. Measuring only the answers that decide attempts would leave out the
+    /// slowest node.
+    pub(crate) fn observe_read(&self, now: Moment) {
+        let asked_at = get(&self.asked_at);
+        if asked_at == 0 {
+            return;
+        }
+        self.asked_at.store(0, Ordering::Relaxed);
+        let nanos = now.as_nanos().saturating_sub(asked_at);
+        let asked_before = self.asked_before.swap(asked_at, Ordering::Relaxed);
+        let mean = match get(&self.round_trip) {
+            0 => nanos,
+            mean => mean - mean / ROUND_TRIPS + nanos / ROUND_TRIPS,
+        };
+        let is_over = Duration::from_nanos(asked_at.saturating_sub(asked_before)) >= SLOW_LASTS;
+        let mean = if is_over { mean.min(nanos) } else { mean };
+        self.round_trip.store(mean.max(1), Ordering::Relaxed);
+        self.change(
+            "redlock_round_trip_seconds",
+            &[],
+            Update::Took(Duration::from_nanos(nanos)),
+        );
+    }
+
+    /// How long the node takes for an answer, on average; zero before the first one.
+    pub(crate) fn round_trip(&self) -> Duration {
+        Duration::from_nanos(get(&self.round_trip))
+    }
+
+    /// The counters of the node. `failure`: why the node's vote is lost now.
+    pub(crate) fn stats(&self, failure: Option<NodeFailure>) -> NodeStats {
+        let round_trip = get(&self.round_trip);
+        let restored = get(&self.restored);
+        let [granted, denied, unknown] = self.votes.each_ref().map(get);
+        let [renewed, not_renewed, unanswered] = self.renewals.each_ref().map(get);
+        #[allow(deprecated, reason = "`healed` is the deprecated name of `restored`")]
+        NodeStats {
+            name: self.name.to_string(),
+            failure,
+            votes: VoteCounts {
+                granted,
+                denied,
+                unknown,
+            },
+            renewals: Renewals {
+                granted: renewed,
+                denied: not_renewed,
+                unknown: unanswered,
+            },
+            restored,
+            healed: restored,
+            connected: get(&self.connected),
+            releases_pending: get(&self.releases_pending),
+            round_trip: (round_trip > 0).then_some(Duration::from_nanos(round_trip)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

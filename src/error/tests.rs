@@ -1,0 +1,190 @@
+use super::*;
+use crate::protocol::QuorumSize;
+use crate::types::QuarantineCause;
+
+/// `docs/messages.md` has each of them, as it is printed.
+#[test]
+fn every_error_is_in_the_table_of_messages() {
+    let votes = || {
+        let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
+        Votes::new(quorum, [("…".into(), NodeVote::NotAwaited)])
+    };
+    let job = || "job".to_owned();
+    let second = Duration::from_secs(1);
+    let taken = |owner: &str, is_this_client| {
+        let taken = vec![Taken {
+            resource: job(),
+            owner: owner.to_owned(),
+            nodes: 1,
+            is_this_client,
+        }];
+        LockError::Contended {
+            resource: job(),
+            votes: votes(),
+            taken,
+        }
+    };
+    let errors: [Box<dyn std::error::Error>; 23] = [
+        LockError::Contended {
+            resource: job(),
+            votes: votes(),
+            taken: Vec::new(),
+        }
+        .into(),
+        taken("web-1:12", false).into(),
+        taken("web-1:12", true).into(),
+        taken("", false).into(),
+        LockError::NoQuorum {
+            resource: job(),
+            needed: 2,
+            votes: votes(),
+        }
+        .into(),
+        LockError::TooLate {
+            resource: job(),
+            left: second,
+            min_validity: second * 2,
+            votes: votes(),
+        }
+        .into(),
+        LockError::ClockSkew {
+            skew: second,
+            max: second / 2,
+        }
+        .into(),
+        LockError::FenceTooHigh {
+            resource: job(),
+            key: "…".to_owned(),
+            member: job(),
+            score: 9_007_199_254_740_993.0,
+        }
+        .into(),
+        LockError::OtherPermits {
+            resource: job(),
+            permits: 3,
+            others: 2,
+            votes: votes(),
+        }
+        .into(),
+        LockError::OnlyLooks.into(),
+        LockError::ShutDown.into(),
+        LockError::RuntimeEnded.into(),
+        Loss::Expired {
+            resource: job(),
+            votes: votes(),
+        }
+        .into(),
+        Loss::Denied {
+            resource: job(),
+            votes: votes(),
+            quarantined: Vec::new(),
+        }
+        .into(),
+        Loss::MaxHold {
+            resource: job(),
+            max_hold: second * 60,
+        }
+        .into(),
+        Loss::ShutDown { resource: job() }.into(),
+        Loss::RuntimeEnded { resource: job() }.into(),
+        Loss::Released { resource: job() }.into(),
+        ExtendError::Lost {
+            resource: job(),
+            votes: votes(),
+        }
+        .into(),
+        ExtendError::NoQuorum {
+            resource: job(),
+            left: second,
+            votes: votes(),
+        }
+        .into(),
+        ReleaseError::Unconfirmed {
+            resource: job(),
+            votes: votes(),
+        }
+        .into(),
+        ReleaseError::UnknownToken {
+            resource: job(),
+            votes: votes(),
+        }
+        .into(),
+        LockError::Timeout {
+            max_wait: second * 5,
+            last: Box::new(LockError::ShutDown),
+        }
+        .into(),
+    ];
+    let table = include_str!("../../docs/messages.md");
+    for error in errors {
+        let text = error.to_string().replace("…: not awaited", "…");
+        let text = text.replace("5s: the client is shut down", "5s: …");
+        assert!(
+            table.contains(&format!("\n| {text} | ")),
+            "docs/messages.md lacks: {text}"
+        );
+    }
+}
+
+#[test]
+fn a_quarantine_counts_where_it_is_what_keeps_a_quorum_away() {
+    let quarantined = |left| {
+        let left = Duration::from_secs(left);
+        NodeVote::Unknown(NodeFailure::Quarantined {
+            left,
+            cause: QuarantineCause::NewOrWiped,
+        })
+    };
+    let down = || NodeVote::Unknown(NodeFailure::Connecting);
+    let quarantine = |votes: [NodeVote; 5]| {
+        let quorum = Quorum::new(5, QuorumSize::Majority).unwrap();
+        let votes = Votes::new(quorum, votes.into_iter().map(|vote| ("n".into(), vote)));
+        LockError::NoQuorum {
+            resource: "r".into(),
+            needed: 3,
+            votes,
+        }
+        .quarantine()
+    };
+    let granted = || NodeVote::Granted;
+    let table = [
+        // Two nodes granted, so the first of the three quarantines to end completes the quorum.
+        (
+            [
+                granted(),
+                granted(),
+                quarantined(9),
+                quarantined(5),
+                quarantined(7),
+            ],
+            Some(5),
+        ),
+        (
+            [
+                quarantined(1),
+                quarantined(9),
+                quarantined(5),
+                quarantined(7),
+                quarantined(3),
+            ],
+            Some(5),
+        ),
+        (
+            [granted(), granted(), down(), down(), quarantined(7)],
+            Some(7),
+        ),
+        (
+            [granted(), down(), down(), quarantined(5), quarantined(7)],
+            Some(7),
+        ),
+        ([granted(), down(), down(), down(), quarantined(7)], None),
+        ([granted(), granted(), down(), down(), down()], None),
+    ];
+    for (votes, expected) in table {
+        assert_eq!(
+            quarantine(votes.clone()),
+            expected.map(Duration::from_secs),
+            "{votes:?}"
+        );
+    }
+}

@@ -1,0 +1,200 @@
+//! Builds a node's connector and login from its configuration.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, FutureExt};
+use tokio::sync::Semaphore;
+
+#[cfg(any(feature = "config", feature = "tls"))]
+use super::file_reload::Reread;
+use super::watchdog_thread;
+use crate::config::{self, Address, Credentials, Location, NodeUrl, Password};
+use crate::error::NodeFailure;
+use crate::node::{self, Ask, AtAddress, Connector, Majority, Sentinels, Server, Tcp};
+use crate::types::Login;
+
+/// What connects to the nodes. A simulation puts its own nodes behind it.
+pub(crate) trait Network {
+    /// `limit` is for a connection to become usable.
+    fn connector(&self, node: &NodeUrl, limit: Duration) -> Arc<dyn Connector>;
+
+    /// Where the watchdog runs; `None` if the nodes stop together with the client's runtime.
+    fn side_runtime(&self) -> Option<Arc<dyn SideRuntime>> {
+        None
+    }
+}
+
+/// A runtime that keeps running, and can reach the nodes, while the client's runtime is blocked.
+pub(crate) trait SideRuntime: Network + Send + Sync {
+    fn spawn(&self, task: BoxFuture<'static, ()>);
+
+    /// Limits how many watchdogs of the process start a takeover at the same time.
+    fn takeovers(&self) -> &Semaphore;
+}
+
+/// A process that is overloaded by thousands of clients is late for all of them, and new connections
+/// for all of them at once would keep it overloaded.
+pub(crate) const TAKEOVERS_MAX: usize = 8;
+
+/// The real one.
+pub(crate) struct Internet;
+
+/// The real one, for clients whose locks a test renews itself.
+#[cfg(test)]
+pub(crate) struct Unwatched;
+
+#[cfg(test)]
+impl Network for Unwatched {
+    fn connector(&self, node: &NodeUrl, limit: Duration) -> Arc<dyn Connector> {
+        Internet.connector(node, limit)
+    }
+}
+
+impl SideRuntime for Internet {
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        watchdog_thread::spawn(task);
+    }
+
+    fn takeovers(&self) -> &Semaphore {
+        static TAKEOVERS: Semaphore = Semaphore::const_new(TAKEOVERS_MAX);
+        &TAKEOVERS
+    }
+}
+
+impl Network for Internet {
+    fn side_runtime(&self) -> Option<Arc<dyn SideRuntime>> {
+        Some(Arc::new(Self))
+    }
+
+    fn connector(&self, node: &NodeUrl, limit: Duration) -> Arc<dyn Connector> {
+        // All connections of a node share one transport, because they use the same TLS files.
+        let transport = transport(&node.transport, limit);
+        match &node.location {
+            Location::Fixed(Address { host, port }) => {
+                let tcp = Tcp {
+                    host: host.clone(),
+                    port: *port,
+                    transport,
+                };
+                Arc::new(AtAddress::new(
+                    tcp,
+                    login(&node.name, &node.credentials, limit),
+                    limit,
+                ))
+            }
+            Location::Sentinel { sentinels, service } => {
+                let login = login(&node.name, &node.sentinel, limit);
+                let majority = Majority::new(
+                    Sentinels {
+                        service: service.clone(),
+                    },
+                    transport,
+                    login,
+                    limit,
+                );
+                let sentinels = sentinels.iter();
+                let servers =
+                    sentinels.map(|address| Server::at(address.host.clone(), address.port));
+                majority.set_voters(&servers.collect::<Vec<_>>());
+                Arc::new(majority)
+            }
+        }
+    }
+}
+
+/// Where the credentials for `node` come from. `limit` as for [`Network::connector`].
+pub(super) fn login(node: &Arc<str>, credentials: &Credentials, limit: Duration) -> Ask<Login> {
+    let username = credentials.username.clone();
+    let password = match &credentials.password {
+        None => None,
+        Some(Password::Known(password)) => Some(password.clone()),
+        #[cfg(feature = "config")]
+        Some(Password::InFile(file)) => {
+            let read = file.clone();
+            let password = Arc::new(Reread::new(file.name(), limit / 2, move || read.secret()));
+            return Arc::new(move || {
+                let username = username.clone();
+                let password = Arc::clone(&password);
+                let login = async move {
+                    let password = Some(password.read().await?);
+                    Ok(Login { username, password })
+                };
+                login.boxed()
+            });
+        }
+        Some(Password::Provided(provider)) => {
+            let node = Arc::clone(node);
+            let provider = provider.clone();
+            // A provider has no limit of its own: the limit of the whole connection attempt applies.
+            let _ = limit;
+            return Arc::new(move || {
+                let node = Arc::clone(&node);
+                let provider = provider.clone();
+                ask(username.clone(), move || provider.0(node)).boxed()
+            });
+        }
+    };
+    let login = Login { username, password };
+    Arc::new(move || std::future::ready(Ok(login.clone())).boxed())
+}
+
+/// Asks a provider for credentials. A panic of the provider becomes an error, because a panic would end the
+/// node's task.
+async fn ask(
+    username: Option<String>,
+    provider: impl FnOnce() -> BoxFuture<'static, Result<Login, String>>,
+) -> Result<Login, NodeFailure> {
+    let answer = AssertUnwindSafe(async move { provider().await })
+        .catch_unwind()
+        .await;
+    let answer = answer.unwrap_or_else(|_| Err("the provider panicked".to_owned()));
+    match answer {
+        Ok(login) => Ok(Login {
+            username: login.username.or(username),
+            ..login
+        }),
+        Err(said) => Err(NodeFailure::Credentials {
+            detail: node::detail(said),
+        }),
+    }
+}
+
+#[cfg_attr(
+    not(feature = "tls"),
+    expect(unused_variables, reason = "files are those of TLS")
+)]
+fn transport(transport: &config::Transport, limit: Duration) -> node::Transport {
+    match transport {
+        config::Transport::Plain => node::Transport::Plain,
+        #[cfg(feature = "tls")]
+        config::Transport::Tls(config::TlsClient { files, server_name }) => {
+            let files = Arc::clone(files);
+            let config: Ask<_> = match files.first() {
+                None => {
+                    // Without files there is nothing to read again, so the configuration is built once.
+                    let config = files.read().map_err(|mistake| NodeFailure::Refused {
+                        detail: mistake.to_string(),
+                    });
+                    Arc::new(move || std::future::ready(config.clone()).boxed())
+                }
+                Some(first) => {
+                    let read = Arc::clone(&files);
+                    let config =
+                        Arc::new(Reread::new(first.name(), limit / 2, move || read.read()));
+                    Arc::new(move || {
+                        let config = Arc::clone(&config);
+                        async move { config.read().await }.boxed()
+                    })
+                }
+            };
+            node::Transport::Tls(node::TlsClient {
+                config,
+                server_name: server_name.clone(),
+                // In this order, because `connect_timeout` may be the longest time that there is.
+                limit: limit / 4 * 3,
+            })
+        }
+    }
+}

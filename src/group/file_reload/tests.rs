@@ -1,0 +1,39 @@
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
+
+use super::*;
+
+const LIMIT: Duration = Duration::from_millis(20);
+
+#[tokio::test]
+async fn a_file_that_hangs_holds_up_one_thread_and_is_named() {
+    let started = Arc::new(AtomicUsize::new(0));
+    let (go_on, gone_on) = mpsc::channel::<usize>();
+    let gone_on = Arc::new(std::sync::Mutex::new(gone_on));
+    let counted = Arc::clone(&started);
+    let reread = Reread::new(("password_file", "/slow"), LIMIT, move || {
+        counted.fetch_add(1, Ordering::SeqCst);
+        Ok(gone_on.lock().unwrap().recv().unwrap())
+    });
+    for _ in 0..5 {
+        let failure = reread.read().await.unwrap_err();
+        assert_eq!(
+            failure.to_string(),
+            "password_file: cannot read /slow: not read within 20ms"
+        );
+    }
+    // The thread may start late on a busy machine.
+    while started.load(Ordering::SeqCst) == 0 {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(started.load(Ordering::SeqCst), 1);
+    go_on.send(1).unwrap();
+    go_on.send(2).unwrap();
+    // The first read may have finished by now; its result is then outdated and not used.
+    let reread = Reread {
+        limit: Duration::from_secs(10),
+        ..reread
+    };
+    assert!(reread.read().await.is_ok());
+    assert!(started.load(Ordering::SeqCst) <= 2);
+}

@@ -1,0 +1,44 @@
+//! A client whose own clock stands still, as on a machine that its host has frozen.
+
+#![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+
+use crate::Redlock;
+use crate::testing::LocalCluster;
+use crate::verification::support::WrongClock;
+
+const TTL: Duration = Duration::from_secs(8);
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Each of several attempts sees the gain, and it counts once. New locks wait for as long as a lease of
+/// another client may outlast its keys. The bug: the clock of the client was put forward once for each
+/// attempt that shared a reading. Leases ended early, and so did the quarantine of a node that had forgotten
+/// locks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_short_standstill_costs_no_lock_and_delays_others_by_its_length() {
+    let cluster = LocalCluster::start(3).unwrap();
+    let clock = WrongClock::default();
+    let builder = Redlock::builder()
+        .nodes(cluster.urls())
+        .ttl(TTL)
+        .max_ttl(TTL)
+        .node_timeout(TTL * 3 / 4)
+        .connect_timeout(TTL * 2)
+        .keep_alive(false);
+    let redlock = builder.connect_with(Arc::new(clock.clone())).await.unwrap();
+    let guard = redlock.lock("job").await.unwrap();
+    // Nothing reaches the client meanwhile, because the nodes stand still, too.
+    (0..3).for_each(|node| cluster.pause(node).unwrap());
+    clock.stop();
+    tokio::time::sleep(PAUSE).await;
+    clock.go_on();
+    let attempts = join_all((0..40).map(|i| redlock.lock(format!("other-{i}"))));
+    let resumed = async { (0..3).for_each(|node| cluster.resume(node).unwrap()) };
+    let (locked, ()) = join(attempts, resumed).await;
+    assert!(locked.iter().all(Result::is_ok), "{locked:?}");
+    assert!(guard.is_valid(), "its lease is shorter by the pause only");
+}

@@ -1,0 +1,112 @@
+use super::*;
+use crate::error::Votes;
+use crate::protocol::QuorumSize;
+use crate::types::{KeyPrefix, Resource};
+
+fn resource(name: &str) -> Resource {
+    Resource::parse(&KeyPrefix::default(), name).unwrap()
+}
+
+fn claim() -> Claim {
+    Claim::many(["a", "b", "c"].map(resource).into()).unwrap()
+}
+
+/// What one node says: the taken keys and their owners.
+type Says = &'static [(usize, &'static str)];
+
+/// The error after these nodes have denied, each with the keys that are taken there and their owners.
+fn error(nodes: &[Says]) -> LockError {
+    let denials = nodes.iter().map(|node| {
+        let taken = node.iter().map(|(key, value)| TakenKey {
+            key: *key,
+            value: FoundValue::new(value.as_bytes()),
+        });
+        Denial::Taken(taken.collect())
+    });
+    let taken = taken(&claim(), &denials.collect::<Vec<_>>(), |_| false);
+    LockError::Contended {
+        resource: "a, b, c".into(),
+        votes: no_votes(),
+        taken,
+    }
+}
+
+fn no_votes() -> Votes {
+    Votes::new(Quorum::new(3, QuorumSize::Majority).unwrap(), [])
+}
+
+fn keys(keys: &[usize]) -> KeySet {
+    keys.iter().copied().collect()
+}
+
+#[test]
+fn the_first_that_most_nodes_denied_is_waited_for() {
+    let table: [(&[Says], _); 5] = [
+        (&[&[(1, "x")], &[(1, "x")]], Some(1)),
+        (&[&[(1, "x"), (2, "x")], &[(1, "x"), (2, "x")]], Some(1)),
+        (&[&[(0, "y")], &[(2, "x")], &[(2, "z")]], Some(2)),
+        (&[&[(2, "x")], &[(0, "y")]], Some(0)),
+        (&[], None),
+    ];
+    for (nodes, expected) in table {
+        let error = error(nodes);
+        assert_eq!(to_wait_for(&claim(), &error), expected, "{error}");
+        let others = claim().all().without(expected.into_iter().collect());
+        assert_eq!(to_notify(&claim(), &error.into()), others);
+    }
+}
+
+#[test]
+fn one_resource_notifies_nobody_while_it_is_waited_for() {
+    let one = Claim::Exclusive { key: resource("a") };
+    assert_eq!(to_notify(&one, &error(&[]).into()), KeySet::EMPTY);
+    let no_quorum = LockError::NoQuorum {
+        resource: "a".into(),
+        needed: 2,
+        votes: no_votes(),
+    };
+    assert_eq!(to_notify(&one, &no_quorum.into()), keys(&[0]));
+}
+
+#[test]
+fn owners_are_listed_by_resource() {
+    let LockError::Contended { taken, .. } =
+        error(&[&[(2, "x"), (0, "y")], &[(2, "z")], &[(2, "z")]])
+    else {
+        unreachable!()
+    };
+    let taken: Vec<_> = taken
+        .iter()
+        .map(|taken| (&*taken.resource, &*taken.owner, taken.nodes))
+        .collect();
+    assert_eq!(taken, [("a", "y", 1), ("c", "z", 2), ("c", "x", 1)]);
+}
+
+#[test]
+fn the_slot_that_most_nodes_have_free_is_tried_next() {
+    let quorum = Quorum::new(5, QuorumSize::Majority).unwrap();
+    let best = |nodes: &[&[usize]], start| {
+        let free: Vec<_> = nodes.iter().map(|free| keys(free)).collect();
+        best_slot(&free, quorum, 4, start)
+    };
+    assert_eq!(best(&[&[1, 2], &[2, 3], &[2]], 0), Some(2));
+    assert_eq!(best(&[&[], &[], &[]], 0), None, "all are taken");
+    assert_eq!(
+        best(&[&[1], &[], &[]], 0),
+        Some(1),
+        "it may be free on the others"
+    );
+    assert_eq!(
+        best(&[&[1], &[], &[], &[]], 0),
+        None,
+        "three nodes have it taken"
+    );
+    for start in 0..4 {
+        assert_eq!(
+            best(&[&[0, 1, 2, 3], &[0, 1, 2, 3], &[0, 1, 2, 3]], start),
+            Some(start)
+        );
+    }
+    assert_eq!(best(&[&[0, 2], &[0, 2], &[0, 2]], 1), Some(2));
+    assert_eq!(best(&[], 1), None);
+}

@@ -1,0 +1,470 @@
+//! Fencing tokens on real servers: clients whose clocks disagree, nodes whose scores disagree, keys that
+//! vanish.
+
+#![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use crate::clock::Machine;
+use crate::error::LockError;
+use crate::testing::support::eventually;
+use crate::testing::{ClockStep, ClusterMode, Data, InProcessCluster, LocalCluster, NodeState};
+use crate::types::Ambient as _;
+use crate::verification::support::{WrongClock, calls, run};
+use crate::{Fencing, Redlock, RedlockBuilder, Retry};
+
+/// In microseconds.
+const SECOND: u64 = 1_000_000;
+
+fn builder(cluster: &LocalCluster) -> RedlockBuilder {
+    // Longer than the machine stands still, because a node that answers in time must never count as silent.
+    let patience = Duration::from_secs(4);
+    Redlock::builder()
+        .nodes(cluster.urls())
+        .node_timeout(patience)
+        .connect_timeout(patience)
+}
+
+/// A client whose wall clock is ahead by so many seconds.
+async fn connect(cluster: &LocalCluster, ahead: i64) -> Redlock {
+    connect_by(builder(cluster), ahead).await
+}
+
+async fn connect_by(builder: RedlockBuilder, ahead: i64) -> Redlock {
+    let clock = Arc::new(WrongClock::ahead(ahead));
+    builder.connect_with(clock).await.unwrap()
+}
+
+async fn lock_once(redlock: &Redlock) -> u64 {
+    let guard = redlock.lock("once").await.unwrap();
+    let token = guard.fencing_token().get();
+    guard.release().await.unwrap();
+    token
+}
+
+/// The highest token of a lock on a node.
+fn score(cluster: &LocalCluster, node: usize, lock: &str) -> Option<String> {
+    let score = run(
+        cluster,
+        node,
+        format!("ZSCORE redlock-quorum:fences {lock}"),
+    );
+    score.text().map(str::to_owned)
+}
+
+fn set_score(cluster: &LocalCluster, node: usize, lock: &str, score: u64) {
+    run(
+        cluster,
+        node,
+        format!("ZADD redlock-quorum:fences {score} {lock}"),
+    );
+}
+
+/// Sets the scores of so many names that a client removes them if they are old.
+fn set_scores(cluster: &LocalCluster, node: usize, name: &str, score: u64) {
+    let members = (0..100).map(|i| format!(" {score} {name}-{i}"));
+    let members: String = members.collect();
+    run(
+        cluster,
+        node,
+        format!("ZADD redlock-quorum:fences{members}"),
+    );
+}
+
+/// The bug that this excludes: the token of a leader names the term that was proposed, and not the one that
+/// was won. The clocks are seconds apart, and candidates that are denied raise the scores between the steps
+/// of others.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leaders_token_names_its_term_whatever_its_clock_says() {
+    let cluster = &LocalCluster::start(3).unwrap();
+    let highest = &AtomicU64::new(0);
+    let candidates = [0, -20, -10, -30].map(|ahead| async move {
+        let redlock = connect(cluster, ahead).await;
+        let eager = Retry::exponential(Duration::from_micros(500), Duration::from_millis(2));
+        let election = redlock.election("job").unwrap().retry(eager);
+        for _ in 0..50 {
+            let leadership = election.campaign().await.unwrap();
+            let term = leadership.term().get();
+            let label = format!("leader:{term}:");
+            assert!(leadership.token().starts_with(&label), "{leadership:?}");
+            let before = highest.swap(term, Ordering::SeqCst);
+            assert!(before < term, "{leadership:?} after {before}");
+            leadership.release().await.unwrap();
+        }
+    });
+    join_all(candidates).await;
+}
+
+/// The bug: each attempt that lost a round against others doubled its margin. Two hundred readers of one name
+/// used up the tokens of 85 years within seconds, and nobody could lock that name.
+#[tokio::test(start_paused = true)]
+async fn a_crowd_of_readers_uses_few_more_tokens_than_its_time() {
+    let cluster = InProcessCluster::new();
+    cluster.delay(Duration::from_millis(20));
+    let clients = join_all((0..10).map(|_| cluster.connect())).await;
+    let nodes = &clients[0].coordinator.nodes;
+    let before = lock_once(&clients[0]).await;
+    let began = nodes.now();
+    let readers = (0..50).map(|reader| {
+        let lock = clients[reader % clients.len()].rwlock("once").unwrap();
+        async move {
+            let mut token = 0;
+            for _ in 0..3 {
+                let guard = lock.read().await.unwrap();
+                token = guard.fencing_token().get();
+                guard.release().await.unwrap();
+            }
+            token
+        }
+    });
+    let highest = join_all(readers).await.into_iter().max();
+    let used = Duration::from_micros(highest.unwrap() - before);
+    assert!(used < 20 * began.until(nodes.now()), "{used:?}");
+}
+
+/// 12 clients with wall clocks up to 22 s apart lock on 3 nodes whose scores disagree. Keys vanish as if by
+/// expiry or a clock step, so mutual exclusion is broken on purpose; the order of the tokens must still hold.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tokens_are_unique_and_grow_in_real_time_whatever_the_clocks_say() {
+    let cluster = &LocalCluster::start(3).unwrap();
+    set_score(cluster, 0, "fenced", 5);
+    set_score(cluster, 1, "fenced", 1_900_000_000 * SECOND);
+    set_score(cluster, 2, "fenced", 1_700_000_000 * SECOND);
+    // The largest token returned so far. An attempt that starts afterwards must get a larger one.
+    let returned = &AtomicU64::new(0);
+    let clients = (0..12).map(|client| async move {
+        let redlock = connect(cluster, client * 2 - 20).await;
+        let lock = redlock.mutex("fenced").unwrap().ttl(Duration::from_secs(2));
+        let mut tokens = Vec::new();
+        for i in 0..60 {
+            let before = returned.load(Ordering::SeqCst);
+            let guard = lock.lock().await.unwrap();
+            let token = guard.fencing_token().get();
+            assert!(token > before, "{token} after {before}");
+            returned.fetch_max(token, Ordering::SeqCst);
+            tokens.push(token);
+            if (i + client) % 7 == 0 {
+                // As if the lease had expired on one node, or on all, while its holder continues.
+                let nodes = if i % 3 == 0 { 0..3 } else { 1..2 };
+                for node in nodes {
+                    run(cluster, node, "DEL fenced");
+                }
+            }
+            guard.release().await.unwrap();
+        }
+        tokens
+    });
+    let tokens = join_all(clients).await.concat();
+    let different: BTreeSet<_> = tokens.into_iter().collect();
+    assert_eq!(different.len(), 12 * 60);
+}
+
+#[tokio::test]
+async fn a_clock_that_lags_costs_one_round_trip_once() {
+    let cluster = LocalCluster::start(3).unwrap();
+    let first = lock_once(&connect(&cluster, 30).await).await;
+    let behind = connect(&cluster, -10).await;
+    let mut last = first;
+    for _ in 0..5 {
+        let token = lock_once(&behind).await;
+        assert!(token > last);
+        last = token;
+    }
+    // Each of the six locks reads the floor. Once the score and the floor are read for another token, which is raised.
+    let reads = calls(&cluster, 0)["zscore"];
+    assert!(reads <= 6 + 3, "{reads} reads on one node");
+    assert!(last < first + SECOND, "no faster than they must");
+}
+
+#[tokio::test]
+async fn a_clock_that_is_far_off_is_refused() {
+    let cluster = LocalCluster::start(3).unwrap();
+    for ahead in [61, -61] {
+        let redlock = connect(&cluster, ahead).await;
+        let error = redlock.lock("far").await.unwrap_err();
+        assert!(matches!(error, LockError::ClockSkew { .. }), "{error}");
+    }
+    assert!(cluster.keys(0).unwrap().is_empty());
+}
+
+/// The bug: fewer nodes than a quorum judged our clock. With one wrong clock among them, an outage became a
+/// clock error that ended every wait.
+#[tokio::test]
+async fn fewer_nodes_than_a_quorum_have_no_say_about_our_clock() {
+    let cluster = LocalCluster::start(3).unwrap();
+    cluster.kill(0).unwrap();
+    cluster.kill(1).unwrap();
+    let redlock = connect(&cluster, 61).await;
+    let error = redlock.try_lock("outage").await.unwrap_err();
+    assert!(matches!(error, LockError::NoQuorum { .. }), "{error}");
+}
+
+/// The nodes' clocks were read when we connected, and our clock counts on from there. The result is wrong if
+/// those clocks were corrected since, or if our clock did not count a suspend.
+#[tokio::test]
+async fn the_nodes_are_asked_again_before_our_clock_is_refused() {
+    let cluster = LocalCluster::start(3).unwrap();
+    let clock = WrongClock::default();
+    let builder = builder(&cluster);
+    let redlock = builder.connect_with(Arc::new(clock.clone())).await.unwrap();
+    clock.jump(Duration::from_secs(61));
+    assert!(lock_once(&redlock).await > 0);
+}
+
+/// The bug: a client remembered the score that an operator removed, and would have written it again.
+#[tokio::test]
+async fn a_removed_score_is_gone_for_a_client_that_has_met_it() {
+    const POISON: u64 = 4_503_599_627_370_000;
+    let cluster = LocalCluster::start(3).unwrap();
+    (0..3).for_each(|node| set_score(&cluster, node, "once", POISON));
+    let redlock = connect(&cluster, 0).await;
+    assert!(lock_once(&redlock).await > POISON);
+    for node in 0..3 {
+        run(&cluster, node, "ZREM redlock-quorum:fences once");
+    }
+    let token = lock_once(&redlock).await;
+    assert!(token < Machine.wall_micros() + SECOND, "{token}");
+}
+
+#[tokio::test]
+async fn a_score_that_cannot_be_exceeded_is_an_error_that_names_the_repair() {
+    let cluster = LocalCluster::start(3).unwrap();
+    (0..2).for_each(|node| set_score(&cluster, node, "full", 4_503_599_627_370_496));
+    let redlock = connect(&cluster, 0).await;
+    let error = redlock.lock("full").await.unwrap_err();
+    assert!(matches!(error, LockError::FenceTooHigh { .. }), "{error}");
+    let repair = "ZREM redlock-quorum:fences full";
+    assert!(error.to_string().contains(repair), "{error}");
+    redlock.shutdown().await;
+    let is_clean = (0..3).all(|node| cluster.keys(node).unwrap().is_empty());
+    assert!(is_clean, "nothing is left behind");
+}
+
+/// Somebody has set it: removal never does.
+#[tokio::test]
+async fn a_floor_that_cannot_be_exceeded_is_named_as_well() {
+    const FLOOR: &str = "redlock-quorum:floor";
+    let cluster = LocalCluster::start(3).unwrap();
+    let redlock = connect(&cluster, 0).await;
+    (0..2).for_each(|node| set_score(&cluster, node, FLOOR, 4_503_599_627_370_496));
+    let error = redlock.lock("once").await.unwrap_err();
+    let repair = format!("ZREM redlock-quorum:fences {FLOOR}`");
+    assert!(error.to_string().contains(&repair), "{error}");
+    for node in 0..2 {
+        run(
+            &cluster,
+            node,
+            format!("ZREM redlock-quorum:fences {FLOOR}"),
+        );
+    }
+    let token = lock_once(&redlock).await;
+    assert!(token < Machine.wall_micros() + SECOND, "{token}");
+}
+
+#[tokio::test]
+async fn the_repair_that_an_error_names_works_on_a_redis_cluster() {
+    let cluster = LocalCluster::builder().nodes(1);
+    let cluster = cluster.cluster_mode(ClusterMode::Alone);
+    let cluster = cluster.start().unwrap();
+    let redlock = connect(&cluster, 0).await;
+    for member in ["once", "{redlock-quorum}redlock-quorum:floor"] {
+        let fences = "{redlock-quorum}redlock-quorum:fences";
+        run(
+            &cluster,
+            0,
+            format!("ZADD {fences} 4503599627370496 {member}"),
+        );
+        let error = redlock.lock("once").await.unwrap_err().to_string();
+        let repair = error.split('`').nth(1).unwrap();
+        assert_eq!(run(&cluster, 0, repair).int(), Some(1), "{error}");
+    }
+    lock_once(&redlock).await;
+}
+
+/// The floors are above the clocks, as after all clocks have gone back.
+#[tokio::test]
+async fn a_client_that_has_met_a_floor_exceeds_it_at_once() {
+    let cluster = LocalCluster::start(3).unwrap();
+    let floor = Machine.wall_micros() + 60 * 60 * SECOND;
+    (0..3).for_each(|node| set_score(&cluster, node, "redlock-quorum:floor", floor));
+    let redlock = connect(&cluster, 0).await;
+    assert!(lock_once(&redlock).await > floor);
+    let reads = || calls(&cluster, 0)["zscore"];
+    let before = reads();
+    let other = redlock.lock("other").await.unwrap();
+    assert!(other.fencing_token().get() > floor);
+    assert_eq!(reads(), before + 1, "one round");
+}
+
+#[tokio::test]
+async fn without_fencing_nothing_is_stored_and_the_token_is_0() {
+    let cluster = LocalCluster::start(3).unwrap();
+    let builder = builder(&cluster).fencing(Fencing::Off);
+    let redlock = builder.connect().await.unwrap();
+    assert_eq!(lock_once(&redlock).await, 0);
+    assert_eq!(score(&cluster, 0, "once"), None);
+}
+
+#[tokio::test]
+async fn release_and_extension_leave_the_token_alone() {
+    let cluster = LocalCluster::start(3).unwrap();
+    let redlock = connect(&cluster, 0).await;
+    let guard = redlock.lock("kept").await.unwrap();
+    let token = guard.fencing_token();
+    guard.extend(Duration::from_secs(15)).await.unwrap();
+    assert_eq!(guard.fencing_token(), token);
+    guard.release().await.unwrap();
+    redlock.shutdown().await;
+    let scores = [0, 1, 2].map(|node| score(&cluster, node, "kept"));
+    let kept = scores
+        .iter()
+        .filter(|score| **score == Some(token.to_string()));
+    assert!(kept.count() >= 2, "{scores:?}");
+}
+
+/// The bug: the clock of a host with a node and a client stepped 8 days ahead. The client could not propose
+/// tokens, but it removed the token of a lock, which the node also took for older than a week. The next lock
+/// of that name got a lower token.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_client_and_a_node_that_agree_on_a_wrong_time_forget_no_token() {
+    const STEP: u64 = 8 * 24 * 60 * 60;
+    // The quarantines of stepped clocks and wiped nodes last for as long as the longest lease.
+    const TTL: Duration = Duration::from_secs(5);
+    // With two clocks only, one right and one wrong, the median cannot tell which is wrong.
+    for third in [NodeState::Running, NodeState::Stopped] {
+        let cluster = LocalCluster::builder().nodes(3).adjustable_clocks();
+        let cluster = cluster.start().unwrap();
+        let short = || builder(&cluster).ttl(TTL).max_ttl(TTL);
+        cluster.kill(2).unwrap();
+        let first = connect_by(short(), 39).await;
+        let token = lock_once(&first).await;
+        first.shutdown().await;
+
+        let step = Duration::from_secs(STEP);
+        cluster.step_clock(0, ClockStep::Forward(step)).unwrap();
+        if third == NodeState::Running {
+            cluster.restart(2, Data::Kept).unwrap();
+        }
+        let wrong = connect_by(short(), STEP.cast_signed()).await;
+        // The survey waits for 50 answers of each node, so that the trimming that starts with the connection
+        // is done.
+        drop(wrong.survey().await);
+        wrong.shutdown().await;
+        let kept = score(&cluster, 0, "once");
+        assert_eq!(kept, Some(token.to_string()), "third node {third:?}");
+
+        cluster.step_clock(0, ClockStep::Backward(step)).unwrap();
+        cluster.kill(1).unwrap();
+        if third == NodeState::Stopped {
+            cluster.restart(2, Data::Kept).unwrap();
+        }
+        let last = connect_by(short().dangerous_no_restart_guard(), 0).await;
+        assert!(lock_once(&last).await > token, "third node {third:?}");
+    }
+}
+
+/// The bug: one node that agreed with the client was enough to remove tokens.
+#[tokio::test]
+async fn old_tokens_are_forgotten_once_a_quorum_of_nodes_is_met() {
+    const RETENTION: u64 = 2 * 60 * 60;
+    let cluster = LocalCluster::start(3).unwrap();
+    let oldest = Machine.wall_micros() - RETENTION * SECOND;
+    set_scores(&cluster, 0, "old", oldest - 60 * SECOND);
+    // Old only by the clock of the client, which is 50 s ahead.
+    set_scores(&cluster, 0, "young", oldest + 40 * SECOND);
+    cluster.kill(1).unwrap();
+    cluster.kill(2).unwrap();
+    // Clients without tokens remove those that others have left.
+    let builder = builder(&cluster).fencing(Fencing::Off);
+    let builder = builder.fence_retention(Duration::from_secs(RETENTION));
+    let redlock = connect_by(builder, 50).await;
+    drop(redlock.survey().await);
+    let has = |lock| score(&cluster, 0, lock).is_some();
+    assert!(has("old-0"));
+    cluster.restart(1, Data::Kept).unwrap();
+    let limit = Duration::from_secs(20);
+    eventually(limit, "two of three agree", || !has("old-0")).await;
+    assert!(has("young-0"));
+}
+
+/// The token is removed, and then all clocks go back behind it. Without the floor, the next one is lower.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_removed_token_is_exceeded_after_all_clocks_have_gone_back() {
+    const HOUR: u64 = 60 * 60;
+    const TTL: Duration = Duration::from_secs(5);
+    for has_floor in [true, false] {
+        let cluster = LocalCluster::builder().nodes(3).adjustable_clocks();
+        let cluster = cluster.start().unwrap();
+        let short = || {
+            let builder = builder(&cluster).ttl(TTL).max_ttl(TTL);
+            builder
+                .dangerous_no_restart_guard()
+                .dangerous_no_clock_guard()
+        };
+        let step = |step| (0..3).for_each(|node| cluster.step_clock(node, step).unwrap());
+        let first = connect_by(short(), 0).await;
+        let token = lock_once(&first).await;
+        first.shutdown().await;
+        (0..3).for_each(|node| set_scores(&cluster, node, "beside", token));
+
+        step(ClockStep::Forward(Duration::from_secs(HOUR)));
+        let second = connect_by(short(), HOUR.cast_signed()).await;
+        let is_gone = || (0..3).all(|node| score(&cluster, node, "once").is_none());
+        eventually(Duration::from_secs(20), "it is old", is_gone).await;
+        second.shutdown().await;
+
+        step(ClockStep::Backward(Duration::from_secs(2 * HOUR)));
+        if !has_floor {
+            (0..3).for_each(|node| {
+                run(
+                    &cluster,
+                    node,
+                    "ZREM redlock-quorum:fences redlock-quorum:floor",
+                );
+            });
+        }
+        let last = connect_by(short(), -HOUR.cast_signed()).await;
+        let later = lock_once(&last).await;
+        assert_eq!(later > token, has_floor, "{token} {later}");
+    }
+}
+
+/// Removal catches up with the tokens that become old. If it rests for ten seconds then, the names of this time are left.
+#[tokio::test(start_paused = true)]
+async fn names_that_are_used_once_leave_nothing() {
+    const NAMES: usize = 1000;
+    let cluster = InProcessCluster::new();
+    let redlock = cluster.connect().await;
+    for name in 0..NAMES {
+        let guard = redlock.lock(format!("job:{name}")).await.unwrap();
+        guard.release().await.unwrap();
+        tokio::time::sleep(Duration::from_millis(17)).await;
+    }
+    tokio::time::sleep(Duration::from_secs(10 * 60 + 2)).await;
+    let mut left = 0;
+    for name in 0..NAMES {
+        let state = redlock.inspect(format!("job:{name}")).await.unwrap();
+        left += usize::from(state.nodes().any(|node| node.fence().is_some()));
+    }
+    assert!(left < 200, "{left}");
+}
+
+/// A few names are left, so that the sorted set stays, and nobody locks anything.
+#[tokio::test]
+async fn the_hash_table_of_removed_names_is_freed() {
+    const FILL: &str = "for name = 1, 30050 do redis.call('ZADD', KEYS[1], name, name) end";
+    const FENCES: &str = "redlock-quorum:fences";
+    let cluster = LocalCluster::start(1).unwrap();
+    cluster.command(0, &["EVAL", FILL, "1", FENCES]).unwrap();
+    let _redlock = connect(&cluster, 0).await;
+    let bytes = || run(&cluster, 0, format!("MEMORY USAGE {FENCES}")).int();
+    let is_freed = || bytes().unwrap() < 100_000;
+    eventually(Duration::from_secs(90), "it has shrunk", is_freed).await;
+}

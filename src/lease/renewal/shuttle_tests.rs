@@ -1,0 +1,120 @@
+//! Schedules of answers to renewals beside the end of the lease.
+
+use shuttle::thread;
+
+use super::*;
+use crate::lease::shared::shuttle_tests::{NODE, hold, watch};
+use crate::protocol::End;
+use crate::verification::planted::Fault;
+use crate::verification::shuttle_harness::{explore, finds_planted, with_client};
+
+/// The answer to a command that was sent at this time comes as the lease expires, while the holder looks.
+fn expire_beside(answer: fn(Arc<HeldLease>, Moment)) {
+    with_client(|coordinator, clock| {
+        let lease = hold(&coordinator).unwrap();
+        let ttl = lease.ttl.as_duration();
+        let sent_at = coordinator.nodes.now() + ttl / 2;
+        let answered = Arc::clone(&lease);
+        for thread in [
+            watch(&lease),
+            thread::spawn(move || answer(answered, sent_at)),
+            thread::spawn(move || clock.advance(ttl)),
+        ] {
+            thread.join().unwrap();
+        }
+        lease.end(End::Released);
+    });
+}
+
+fn renewed(lease: Arc<HeldLease>, sent_at: Moment) {
+    let batch = Batch {
+        leases: vec![lease],
+        is_shared: false,
+    };
+    let request = Request {
+        node: NODE,
+        sent_at,
+        counts: true,
+    };
+    batch.handle_reply(request, Ok(vec![KeyReply::Yes]));
+}
+
+/// The node has said that it lacks the key, and sets it again.
+fn restored(lease: Arc<HeldLease>, sent_at: Moment) {
+    lease.update(|hold, now| hold.handle_restored(NODE, sent_at, Vote::Granted, now));
+}
+
+/// The bug: an answer that waited for the lock of the lease was handled with the time from before. A lease
+/// that its holder had seen end was valid again.
+#[test]
+fn a_lease_that_is_over_is_never_valid_again() {
+    explore(|| expire_beside(renewed));
+}
+
+#[test]
+fn a_lease_that_is_revived_is_found() {
+    finds_planted(Fault::Revival, "a lease is valid again", || {
+        expire_beside(renewed);
+    });
+}
+
+#[test]
+fn a_lease_that_is_restored_too_late_stays_over() {
+    explore(|| expire_beside(restored));
+}
+
+/// A lease is renewed while others do something with it, and is not lost by that.
+fn renew_beside<const N: usize>(others: [fn(&Arc<HeldLease>); N]) {
+    with_client(|coordinator, clock| {
+        let lease = hold(&coordinator).unwrap();
+        let others = others.map(|other| {
+            let lease = Arc::clone(&lease);
+            thread::spawn(move || other(&lease))
+        });
+        clock.advance(lease.ttl.as_duration() / 3);
+        renewed(Arc::clone(&lease), coordinator.nodes.now());
+        for other in others {
+            other.join().unwrap();
+        }
+        lease.end(End::Released);
+        let stats = coordinator.nodes.counts.stats(std::iter::empty());
+        assert_eq!((stats.released, stats.lost.expired), (1, 0));
+    });
+}
+
+/// The bug: whoever had read the clock before the renewal, and got the lock of the lease after it, took the lease
+/// for over.
+#[test]
+fn a_lease_that_is_renewed_beside_a_look_goes_on() {
+    explore(|| {
+        renew_beside([
+            |lease| assert!(lease.loss().is_none() && !lease.cancellation_token().is_cancelled()),
+            |lease| {
+                let now = lease.coordinator.nodes.now();
+                lease.check(NodeSet::EMPTY, now);
+            },
+        ]);
+    });
+}
+
+/// The runtime runs again while the watch renews its locks.
+#[test]
+fn a_lease_that_keeper_and_watch_renew_goes_on() {
+    explore(|| {
+        renew_beside([
+            |lease| {
+                lease.renew_again(NodeSet::first(1));
+                renewed(Arc::clone(lease), lease.coordinator.nodes.now());
+            },
+            |lease| {
+                let now = lease.coordinator.nodes.now();
+                lease.check(NodeSet::first(1), now);
+            },
+        ]);
+    });
+}
+
+#[test]
+fn a_lease_that_is_renewed_beside_its_release_is_not_lost() {
+    explore(|| renew_beside([|lease| lease.end(End::Released)]));
+}

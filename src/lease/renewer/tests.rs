@@ -1,0 +1,27 @@
+//! A keeper whose runtime has ended.
+
+use super::*;
+use crate::clock::Machine;
+use crate::lease::shared::tests::{unconnected, won};
+
+/// The bug: the runtime dropped the task before its first poll, but the keeper took the task for running.
+#[test]
+fn a_lease_that_is_won_as_the_runtime_ends_is_refused() {
+    let (home, coordinator) = unconnected(Machine);
+    drop(home);
+    for _ in 0..2 {
+        let held = keep(
+            &won(&coordinator, "job"),
+            coordinator.nodes.settings.values.keep,
+        );
+        assert_eq!(held, Err(LockError::RuntimeEnded));
+    }
+    assert_eq!(
+        coordinator
+            .nodes
+            .counts
+            .stats(std::iter::empty())
+            .leases_held,
+        0
+    );
+}

@@ -1,0 +1,165 @@
+//! Locks that no lease of ours keeps: their keys stay on the nodes until they expire, and whoever has the
+//! token extends or releases them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Coordinator;
+use super::attempt::{LockRequest, attempt};
+use super::loss::{not_extended, over};
+use super::release::{send_releases, unconfirmed};
+use crate::config::LeaseTerms;
+use crate::error::{ExtendError, LockError, ReleaseError, Released};
+use crate::group::HUNG_AFTER_NODE_TIMEOUTS;
+use crate::node::{Command, KeyReply, Release, delete_of_value};
+use crate::protocol::{Attempt, Decision, Round, SetStatus};
+use crate::types::{Claim, FencingToken, FoundValue, KeySet, Token, Ttl};
+
+/// Makes one attempt. The keys are left to whoever has the token.
+///
+/// # Cancel safety
+///
+/// When the future is dropped, every node that may hold the key is asked to remove it.
+pub(crate) async fn take(
+    coordinator: &Arc<Coordinator>,
+    request: &LockRequest<'_>,
+) -> Result<(Token, FencingToken), LockError> {
+    let nodes = &coordinator.nodes;
+    let single = Attempt {
+        names_holder: false,
+        ..Attempt::single(nodes.settings.node_timeout())
+    };
+    let lease = attempt(coordinator, request, single).await?;
+    nodes.see_through(std::mem::take(&mut lease.lock().late_answers));
+    Ok((lease.token().clone(), lease.fencing_token()))
+}
+
+/// The keys of a token, whoever took them.
+pub(crate) struct TokenKeys<'a> {
+    pub(crate) coordinator: &'a Coordinator,
+    pub(crate) claim: &'a Claim,
+    pub(crate) token: Token,
+}
+
+impl TokenKeys<'_> {
+    /// Has a quorum keep the keys for `min_validity` from the moment that this returns. `how` says what becomes
+    /// of keys that would live longer.
+    ///
+    /// A quorum that has the keys has had them since the lock was taken, so nobody else has held it
+    /// meanwhile. Nodes that have loaded older data since then are left out, because a released key may be back
+    /// on them.
+    ///
+    /// # Cancel safety
+    ///
+    /// When the future is dropped, some nodes may have extended the keys.
+    pub(crate) async fn extend(
+        &self,
+        terms: LeaseTerms,
+        how: fn(&Claim, &Token, Ttl) -> Command<KeyReply>,
+    ) -> Result<(), ExtendError> {
+        let nodes = &self.coordinator.nodes;
+        let quorum = nodes.settings.quorum;
+        let sent_at = nodes.now();
+        let deadline = sent_at + nodes.settings.values.drift.validity(terms.ttl);
+        // Who knows the value alone does not know the time.
+        let taken_ms = FoundValue::new(self.token.as_bytes()).since_ms();
+        let rolled_back = nodes.roster.rolled_back_since(taken_ms.unwrap_or(0) * 1000);
+        if !quorum.is_met_without(rolled_back) {
+            return Err(over(nodes, self.claim));
+        }
+        let asked = quorum.all().without(rolled_back);
+        let command = how(self.claim, &self.token, terms.ttl);
+        let mut fanout = nodes.extend(asked, &command, sent_at, |_, _| {});
+        let limit = sent_at.until(deadline).saturating_sub(terms.min_validity);
+        let round = fanout.confirm(limit, |_, _| {}).await;
+        nodes.see_through(fanout.answers);
+        let left = nodes.now().until(deadline);
+        let left = match round.decision() {
+            Decision::Won if left >= terms.min_validity => return Ok(()),
+            Decision::Won => Some(left),
+            // How long the keys live is not known.
+            Decision::Failed | Decision::Pending => (!round.is_denied()).then_some(Duration::ZERO),
+        };
+        Err(not_extended(nodes, self.claim, left, fanout.votes))
+    }
+
+    /// Removes the keys. [`Released::InTime`] says that a quorum had them until then.
+    ///
+    /// # Cancel safety
+    ///
+    /// When the future is dropped after its first poll, the release continues in the background.
+    pub(crate) async fn release(&self) -> Result<Released, ReleaseError> {
+        let Coordinator { nodes, queues, .. } = self.coordinator;
+        let notifying = queues.notifying(self.claim, self.claim.all());
+        let mut fanout = send_releases(nodes, KeySet::EMPTY, |node| {
+            Some(self.release_of(&self.token, notifying.on(node)))
+        });
+        let round = fanout.confirm(self.release_limit(), |_, _| {}).await;
+        released(&round).ok_or_else(|| unconfirmed(nodes, self.claim, fanout.votes))
+    }
+
+    /// As [`release`](Self::release), for a lock that was taken with the value of the token, whose random part is
+    /// unknown. [`ReleaseError::UnknownToken`] says that nothing is repeated, because no node has named the token.
+    ///
+    /// # Cancel safety
+    ///
+    /// When the future is dropped, some nodes may have removed the key.
+    pub(crate) async fn release_of_value(&self) -> Result<Released, ReleaseError> {
+        let Coordinator { nodes, queues, .. } = self.coordinator;
+        let notifying = queues.notifying(self.claim, self.claim.all());
+        let command = delete_of_value(self.claim, &self.token);
+        let mut fanout = nodes.ask(nodes.settings.quorum.all(), &command);
+        let mut removed = Vec::new();
+        let round = fanout.confirm(self.release_limit(), |node, reply| {
+            if let Ok(Some(token)) = reply {
+                removed.push((node, token.clone()));
+            }
+        });
+        let released = released(&round.await);
+        nodes.see_through(fanout.answers);
+        let Some((_, token)) = removed.first() else {
+            return released.ok_or_else(|| ReleaseError::UnknownToken {
+                resource: self.claim.name().to_owned(),
+                votes: nodes.votes(fanout.votes),
+            });
+        };
+        // The rest is released by the token. That is repeated where a node does not answer, which would end
+        // later locks of this value.
+        for node in nodes.ids() {
+            let notify = notifying.on(node);
+            let is_removed = removed.iter().any(|(on, of)| *on == node && of == token);
+            if !is_removed || !notify.is_empty() {
+                nodes.node(node).release(self.release_of(token, notify));
+            }
+        }
+        released.ok_or_else(|| unconfirmed(nodes, self.claim, fanout.votes))
+    }
+
+    fn release_of(&self, token: &Token, notify: KeySet) -> Release {
+        let nodes = &self.coordinator.nodes;
+        let ttl = nodes.settings.max_ttl;
+        Release {
+            claim: self.claim.clone(),
+            token: token.clone(),
+            // A `SET` that a stopped node has yet to read is not waited for. Its key keeps others from that
+            // node until it expires.
+            set_status: SetStatus::Answered,
+            notify,
+            ttl,
+            expires: nodes.now() + ttl.as_duration(),
+        }
+    }
+
+    /// The caller cannot ask again: a second release finds nothing to remove.
+    fn release_limit(&self) -> Duration {
+        self.coordinator.nodes.settings.node_timeout() * HUNG_AFTER_NODE_TIMEOUTS
+    }
+}
+
+/// What the answers to a release say; `None` if they are too few. No deadline vouches for the nodes that are silent.
+fn released(round: &Round) -> Option<Released> {
+    if round.decision() == Decision::Won {
+        return Some(Released::InTime);
+    }
+    round.is_denied().then_some(Released::AlreadyExpired)
+}

@@ -1,0 +1,214 @@
+//! The watchdog: a task outside of the client's runtime that renews the client's leases while
+//! synchronous work blocks that runtime. It runs as long as the keeper does.
+//!
+//! A tokio worker that starts long synchronous work can leave sockets and timers unattended while
+//! other workers are idle. So the watchdog first spawns an empty task, the heartbeat, which wakes an
+//! idle worker. If a renewal is late all the same, the watchdog takes over: it connects to every
+//! node with a second supervisor, and renews and restores keys with the keeper's own code.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, FutureExt as _};
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::{sleep, timeout};
+
+use super::Coordinator;
+use super::renewal::{Work, by_node};
+use super::shared::HeldLease;
+use crate::group::{Nodes, SideRuntime};
+use crate::node::Node;
+use crate::types::sync::{AtomicBool, spawn_thread};
+use crate::types::{Moment, NodeId};
+
+/// The interval at which the watchdog checks the schedule.
+const TICK: Duration = Duration::from_millis(100);
+
+/// The keeper retries an unanswered renewal within this time.
+const RETRY_MAX: Duration = Duration::from_millis(500);
+
+/// How long a takeover continues after the runtime has recovered. Longer than [`RETRY_MAX`], so that
+/// an outage of the nodes causes one takeover, and not one for each retry.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// A runtime that has run no task for this long is deadlocked. Its leases are left to expire, so
+/// that other clients get the locks.
+const DEAD_AFTER: Duration = Duration::from_secs(10 * 60);
+
+/// Starts the client's watchdog unless it is running.
+pub(super) fn watch(coordinator: &Arc<Coordinator>) {
+    let Some(side) = &coordinator.side_runtime else {
+        return;
+    };
+    if !coordinator
+        .schedule
+        .is_watched
+        .swap(true, Ordering::Relaxed)
+    {
+        side.spawn(run(Arc::downgrade(coordinator), Arc::clone(side)).boxed());
+    }
+}
+
+async fn run(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
+    let mut heartbeat = Heartbeat::default();
+    let mut takeover: Option<Takeover> = None;
+    while let Some(coordinator) = client.upgrade() {
+        let now = coordinator.nodes.now();
+        let Some(overdue) = overdue(&coordinator, now) else {
+            break;
+        };
+        let blocked_for = if overdue.is_empty() && takeover.is_none() {
+            Duration::ZERO
+        } else {
+            heartbeat.send(&coordinator.nodes, now)
+        };
+        if blocked_for > DEAD_AFTER {
+            give_up(&coordinator, blocked_for);
+            break;
+        }
+        let is_late = overdue.iter().any(|lease| lease.is_late(now));
+        // Held until the next tick.
+        let mut permit = None;
+        if let Some(takeover) = &mut takeover {
+            takeover.work.renew_again(&coordinator, &overdue);
+            if is_late || !blocked_for.is_zero() {
+                takeover.ends = now + LINGER;
+            }
+            if !blocked_for.is_zero() {
+                warn_of_blocking(&coordinator, now);
+            }
+        } else if is_late {
+            permit = side.takeovers().try_acquire().ok();
+            takeover = (permit.is_some()).then(|| Takeover::start(&coordinator, &*side, &overdue));
+        }
+        takeover.take_if(|takeover| takeover.ends <= now && takeover.work.len() == 0);
+        drop(overdue);
+        drop(coordinator);
+        // On a grid, so that the thread wakes once for all clients of the process.
+        let tick = now.until((now + TICK * 3 / 2).align_down(TICK));
+        match &mut takeover {
+            Some(takeover) => drop(timeout(tick, takeover.serve()).await),
+            None => sleep(tick).await,
+        }
+        drop(permit);
+    }
+    // A key that is being restored may still need its release.
+    if let Some(Takeover { mut work, .. }) = takeover {
+        while work.len() > 0 {
+            work.next_answer().await;
+        }
+    }
+}
+
+/// The leases that the keeper has not checked or renewed in time; `None` if the keeper has ended.
+fn overdue(coordinator: &Coordinator, now: Moment) -> Option<Vec<Arc<HeldLease>>> {
+    let schedule = &coordinator.schedule;
+    // The keeper can be running while the tasks of its connections are stuck behind blocking work.
+    if schedule.is_any_late.swap(false, Ordering::Relaxed) {
+        schedule.due_before(now + RETRY_MAX)
+    } else {
+        schedule.due_before(now.ago(TICK))
+    }
+}
+
+/// Has the client's runtime log a warning when it runs again.
+fn warn_of_blocking(coordinator: &Coordinator, now: Moment) {
+    if coordinator.busy_warning.is_due(now) {
+        let locks = coordinator.schedule.len();
+        coordinator.nodes.spawn(async move {
+            tracing::warn!(
+                locks,
+                "the client's runtime was too busy to renew its locks, so a thread of the library did; call synchronous work by \
+                 spawn_blocking"
+            );
+        });
+    }
+}
+
+/// Stops watching a deadlocked runtime. The client's next lock starts another watchdog.
+fn give_up(coordinator: &Coordinator, dead_for: Duration) {
+    let schedule = &coordinator.schedule;
+    schedule.is_watched.store(false, Ordering::Relaxed);
+    let locks = schedule.len();
+    // Neither the runtime nor the watchdog thread can log this.
+    let _ = spawn_thread(move || {
+        tracing::error!(
+            locks,
+            ?dead_for,
+            "no thread of the client's runtime runs; its locks are not renewed any more"
+        );
+    });
+}
+
+/// An empty task on the client's runtime. It wakes an idle worker, and shows whether any worker runs.
+#[derive(Default)]
+struct Heartbeat {
+    is_pending: Arc<AtomicBool>,
+    sent_at: Moment,
+}
+
+impl Heartbeat {
+    /// Spawns the task unless the last one has yet to run. Returns for how long that one has waited.
+    fn send(&mut self, nodes: &Nodes, now: Moment) -> Duration {
+        if !self.is_pending.swap(true, Ordering::Relaxed) {
+            self.sent_at = now;
+            let is_pending = Arc::clone(&self.is_pending);
+            nodes.spawn(async move { is_pending.store(false, Ordering::Relaxed) });
+        }
+        self.sent_at.until(now)
+    }
+}
+
+/// The side connections of one client, and the renewals on them.
+struct Takeover {
+    side_nodes: Arc<[Node]>,
+    /// The first connection attempt to each node, with the leases that were overdue at the start.
+    connecting: FuturesUnordered<BoxFuture<'static, (NodeId, Vec<Arc<HeldLease>>)>>,
+    work: Work,
+    ends: Moment,
+}
+
+impl Takeover {
+    fn start(
+        coordinator: &Coordinator,
+        side: &dyn SideRuntime,
+        overdue: &[Arc<HeldLease>],
+    ) -> Self {
+        let nodes = &coordinator.nodes;
+        let side_nodes = nodes.start_side_nodes(side);
+        let all = nodes.settings.quorum.all();
+        let asked = by_node(overdue, side_nodes.len(), |lease| lease.renew_again(all));
+        let connecting = nodes.ids().zip(asked).map(|(node, leases)| {
+            let side_nodes = Arc::clone(&side_nodes);
+            let tried = async move {
+                side_nodes[node.0].tried().await;
+                (node, leases)
+            };
+            tried.boxed()
+        });
+        Self {
+            connecting: connecting.collect(),
+            work: Work::over(Arc::clone(&side_nodes)),
+            side_nodes,
+            ends: nodes.now() + LINGER,
+        }
+    }
+
+    /// Sends each node its first renewals as soon as it is connected, and handles replies. Never
+    /// returns. Cancel safe.
+    async fn serve(&mut self) {
+        loop {
+            tokio::select! {
+                biased;
+                () = self.work.next_answer() => {}
+                Some((node, mut leases)) = self.connecting.next() => {
+                    leases.retain(|lease| lease.deadline().is_some());
+                    if let (Ok(link), Some(lease)) = (self.side_nodes[node.0].link(), leases.first()) {
+                        self.work.renew(node, &link, &leases, lease.coordinator.nodes.now());
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Locks in one line: what is awaited is made, set and locked at once.
+
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use super::Guard;
+use super::options::{Locking, setters};
+use crate::error::{LockError, SettingsError};
+
+/// A lock that is taken when it is awaited. [`Redlock::lock`](crate::Redlock::lock) and similar methods make
+/// one. Settings come before the `.await`.
+///
+/// The future owns what it needs, so that it can be spawned, kept in a struct, and used in `select!`.
+///
+/// # Errors
+///
+/// The future always fails with a [`LockError`], also if the name or a setting cannot be used.
+/// [`Mutex::lock`](crate::Mutex::lock) lists the reasons.
+///
+/// # Cancel safety
+///
+/// As [`Mutex::lock`](crate::Mutex::lock): dropping the future leaves nothing behind.
+#[must_use = "the lock is taken when this is awaited"]
+pub struct Lock<T = Guard> {
+    locking: Result<Locking, SettingsError>,
+    begin: fn(Locking) -> Taking<T>,
+    taking: Option<Taking<T>>,
+}
+
+type Taking<T> = Pin<Box<dyn Future<Output = Result<T, LockError>> + Send>>;
+
+impl Lock {
+    pub(crate) fn new(lock: Result<impl Into<Locking>, SettingsError>) -> Self {
+        Self {
+            locking: lock.map(Into::into),
+            begin: |locking| Box::pin(async move { locking.lock().await }),
+            taking: None,
+        }
+    }
+
+    /// The same without waiting, and `None` if somebody else has the lock.
+    pub(crate) fn if_free(self) -> Lock<Option<Guard>> {
+        let lock = Lock {
+            locking: self.locking,
+            begin: |locking| Box::pin(async move { locking.lock_if_free().await }),
+            taking: None,
+        };
+        lock.max_wait(Duration::ZERO)
+    }
+}
+
+impl<T> Lock<T> {
+    fn set(mut self, set: impl FnOnce(&mut Locking)) -> Self {
+        if let Ok(locking) = &mut self.locking {
+            set(locking);
+        }
+        self
+    }
+
+    setters!();
+}
+
+impl<T> Future for Lock<T> {
+    type Output = Result<T, LockError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        if self.taking.is_none() {
+            let locking = self.locking.clone()?;
+            self.taking = Some((self.begin)(locking));
+        }
+        let taking = self.taking.as_mut().expect("it has just begun");
+        taking.as_mut().poll(cx)
+    }
+}
+
+impl<T> fmt::Debug for Lock<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.locking {
+            Ok(locking) => locking.fmt_as("Lock", f),
+            Err(mistake) => f.debug_tuple("Lock").field(mistake).finish(),
+        }
+    }
+}
+
+#[cfg(all(test, feature = "testing"))]
+mod tests;

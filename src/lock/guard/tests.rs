@@ -1,0 +1,11 @@
+use super::*;
+
+/// A `&Guard` that a spawned task holds across an await needs `Sync`.
+#[test]
+fn a_guard_can_be_shared_and_sent() {
+    fn assert_send_and_sync<T: Send + Sync + 'static>() {}
+    assert_send_and_sync::<Guard>();
+    assert_send_and_sync::<Lease>();
+    assert_send_and_sync::<crate::Mutex>();
+    assert_send_and_sync::<crate::Redlock>();
+}

@@ -1,0 +1,368 @@
+//! Locking: the settings of a lock, and how it is locked. All kinds of locks share both.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Guard;
+use crate::config::Keep;
+use crate::error::LockError;
+use crate::lease::{Coordinator, LockRequest, TokenLabel, lock, try_lock};
+use crate::protocol::Retry;
+use crate::types::Claim;
+
+/// How many node timeouts may pass while attempts are in each other's way.
+const IN_THE_WAY_FOR: u32 = 4;
+
+/// A claim with the settings for it.
+#[derive(Clone)]
+pub(crate) struct Locking {
+    pub(super) coordinator: Arc<Coordinator>,
+    pub(super) claim: Claim,
+    pub(super) ttl: Duration,
+    pub(super) min_validity: Option<Duration>,
+    pub(super) max_wait: Duration,
+    pub(super) retry: Retry,
+    pub(super) keep: Keep,
+    /// The value of a candidate for leader.
+    pub(super) leads_as: Option<Arc<str>>,
+}
+
+impl Locking {
+    /// Takes the client's defaults.
+    pub(super) fn new(coordinator: Arc<Coordinator>, claim: Claim) -> Self {
+        let settings = coordinator.settings();
+        Self {
+            claim,
+            ttl: settings.ttl.as_duration(),
+            min_validity: None,
+            max_wait: settings.values.max_wait,
+            retry: settings.values.retry,
+            keep: settings.values.keep,
+            leads_as: None,
+            coordinator,
+        }
+    }
+
+    /// The same for a reader.
+    pub(super) fn for_reader(&self) -> Self {
+        let claim = Claim::Shared {
+            key: self.claim.first().clone(),
+        };
+        Self {
+            claim,
+            ..self.clone()
+        }
+    }
+
+    pub(super) async fn lock(&self) -> Result<Guard, LockError> {
+        self.connected().await?;
+        let held = lock(&self.coordinator, &self.request()?).await?;
+        Ok(Guard { held })
+    }
+
+    pub(super) async fn try_lock(&self) -> Result<Guard, LockError> {
+        self.connected().await?;
+        let held = try_lock(&self.coordinator, &self.request()?).await?;
+        Ok(Guard { held })
+    }
+
+    /// Locks, but returns `None` if somebody else has the lock until `max_wait` is over.
+    ///
+    /// An attempt is also refused by others that get the lock as little as this one does. Such attempts are
+    /// repeated, because a job that is started on all hosts would otherwise run on none.
+    pub(super) async fn lock_if_free(&self) -> Result<Option<Guard>, LockError> {
+        let nodes = &self.coordinator.nodes;
+        if !self.max_wait.is_zero() {
+            match self.lock().await {
+                Err(error) if error.is_contended() => {
+                    // Of many permits one is always changing hands.
+                    if self.claim.as_slot().is_some() || nodes.is_taken(&self.claim).await {
+                        return Ok(None);
+                    }
+                }
+                locked => return locked.map(Some),
+            }
+        }
+        let timeouts = if self.max_wait.is_zero() {
+            IN_THE_WAY_FOR
+        } else {
+            1
+        };
+        let give_up = nodes.now() + nodes.settings.node_timeout() * timeouts;
+        let mut attempt = 0;
+        loop {
+            let refusal = match self.try_lock().await {
+                Err(error) if error.is_contended() => error,
+                locked => return locked.map(Some),
+            };
+            if nodes.is_taken(&self.claim).await {
+                return Ok(None);
+            }
+            if give_up <= nodes.now() {
+                return Err(refusal);
+            }
+            nodes.pause(attempt).await;
+            attempt += 1;
+        }
+    }
+
+    /// Returns when the nodes can be asked. Fails without a runtime, and after a fork.
+    async fn connected(&self) -> Result<(), LockError> {
+        self.coordinator.settings().check_runtime()?;
+        self.coordinator.nodes.observed().await;
+        Ok(())
+    }
+
+    fn request(&self) -> Result<LockRequest<'_>, LockError> {
+        if self.coordinator.settings().values.only_looks {
+            return Err(LockError::OnlyLooks);
+        }
+        self.keep.check()?;
+        Ok(LockRequest {
+            claim: &self.claim,
+            terms: self
+                .coordinator
+                .settings()
+                .lease_terms(self.ttl, self.min_validity)?,
+            keep: self.keep,
+            retry: self.retry,
+            max_wait: self.max_wait,
+            label: self
+                .leads_as
+                .as_deref()
+                .map_or(TokenLabel::Client, TokenLabel::Leader),
+        })
+    }
+
+    /// The `Debug` of a lock.
+    pub(super) fn fmt_as(&self, lock: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct(lock)
+            .field("resource", &self.claim.name())
+            .field("ttl", &self.ttl)
+            .field("max_wait", &self.max_wait)
+            .field("retry", &self.retry)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The settings that all locks have. The lock has a method `set`, which changes its [`Locking`].
+macro_rules! setters {
+    () => {
+        /// Time to live of the lease, instead of the client's default: 10 ms to `max_ttl`, rounded down to
+        /// whole milliseconds. Locking fails with [`LockError::Invalid`](crate::LockError::Invalid) for a
+        /// value out of these bounds.
+        pub fn ttl(self, ttl: std::time::Duration) -> Self {
+            self.set(|locking| locking.ttl = ttl)
+        }
+
+        /// How much of the lease must be left when the lock is acquired, instead of the client's default.
+        /// Must be below the TTL minus its drift; otherwise locking fails with
+        /// [`LockError::Invalid`](crate::LockError::Invalid).
+        pub fn min_validity(self, min_validity: std::time::Duration) -> Self {
+            self.set(|locking| locking.min_validity = Some(min_validity))
+        }
+
+        /// Longest time to wait for the lock in all, instead of the client's default. Zero means a single
+        /// attempt.
+        #[doc(alias = "timeout")]
+        pub fn max_wait(self, max_wait: std::time::Duration) -> Self {
+            self.set(|locking| locking.max_wait = max_wait)
+        }
+
+        /// Whether the client renews the lease as long as its guard lives, instead of the client's default.
+        /// Without renewal, the lease expires a TTL after it was acquired or
+        /// [extended](crate::Guard::extend).
+        pub fn keep_alive(self, keep_alive: bool) -> Self {
+            self.set(|locking| locking.keep.alive = keep_alive)
+        }
+
+        /// Longest time that the lock may be held, at least 10 ms, instead of the client's default. The
+        /// client then releases the lock, and the holder sees a loss
+        /// ([`Loss::MaxHold`](crate::Loss::MaxHold)).
+        pub fn max_hold(self, max_hold: std::time::Duration) -> Self {
+            self.set(|locking| locking.keep.max_hold = Some(max_hold))
+        }
+
+        /// How to wait for the lock, instead of the client's default.
+        pub fn retry(self, retry: crate::Retry) -> Self {
+            self.set(|locking| locking.retry = retry)
+        }
+    };
+}
+pub(super) use setters;
+
+/// What all kinds of locks share. The lock is a struct with the field `locking`.
+macro_rules! lock_settings {
+    ($lock:ident) => {
+        impl $lock {
+            fn set(mut self, set: impl FnOnce(&mut super::options::Locking)) -> Self {
+                set(&mut self.locking);
+                self
+            }
+
+            super::options::setters!();
+        }
+
+        impl From<$lock> for super::options::Locking {
+            fn from(lock: $lock) -> Self {
+                lock.locking
+            }
+        }
+
+        impl std::fmt::Debug for $lock {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                self.locking.fmt_as(stringify!($lock), f)
+            }
+        }
+    };
+}
+pub(super) use lock_settings;
+
+/// The settings, and the methods of the locks that one owner at a time can hold.
+macro_rules! lock_methods {
+    ($lock:ident) => {
+        super::options::lock_settings!($lock);
+
+        impl $lock {
+            /// Waits until the lock is acquired, for at most `max_wait`.
+            ///
+            /// Nodes that are down or in quarantine count as lost votes. The wait continues through an
+            /// outage, because nodes come back. A wait for the end of a quarantine is logged once, as a
+            /// warning.
+            ///
+            /// # Errors
+            ///
+            /// - [`LockError::Timeout`](crate::LockError::Timeout): `max_wait` has passed; the error contains
+            ///   the last attempt's error.
+            /// - [`LockError::Contended`](crate::LockError::Contended),
+            ///   [`LockError::NoQuorum`](crate::LockError::NoQuorum),
+            ///   [`LockError::TooLate`](crate::LockError::TooLate): the last attempt that the
+            ///   [`Retry`](crate::Retry) strategy allows failed with this error. With
+            ///   [`Retry::fifo`](crate::Retry::fifo), a waiter whose TTL or `min_validity` leaves the nodes
+            ///   too little time to answer goes to the end of the wait queue.
+            /// - [`LockError::Invalid`](crate::LockError::Invalid): a setting of this lock is out of its
+            ///   bounds.
+            /// - [`LockError::ClockSkew`](crate::LockError::ClockSkew),
+            ///   [`LockError::FenceTooHigh`](crate::LockError::FenceTooHigh): there is no valid fencing
+            ///   token; waiting does not help.
+            /// - [`LockError::OnlyLooks`](crate::LockError::OnlyLooks): the client takes no locks.
+            /// - [`LockError::ShutDown`](crate::LockError::ShutDown): the client is shut down.
+            /// - [`LockError::RuntimeEnded`](crate::LockError::RuntimeEnded): the runtime in which the client
+            ///   was connected has ended.
+            ///
+            /// # Cancel safety
+            ///
+            /// Cancel safe. When the future is dropped, every node that may have set the key is asked to
+            /// remove it, and the next waiter continues at once. A future that is kept but not
+            /// polled, as by a `select!` in a loop, loses its place one `node_timeout` after it was
+            /// woken, and waits at the end of the queue when it is polled again. If it stops in the
+            /// middle of an attempt, its keys stay until it is polled or dropped, or their TTL ends.
+            pub async fn lock(&self) -> Result<crate::Guard, crate::LockError> {
+                self.locking.lock().await
+            }
+
+            /// Makes one attempt, of at most `node_timeout`; never waits for another owner. A lock for which
+            /// others wait counts as taken, also in the moment in which it passes from one to the next.
+            ///
+            /// # Errors
+            ///
+            /// As `lock`, without `Timeout`. [`LockError::Contended`](crate::LockError::Contended) is the
+            /// ordinary result when another owner holds the lock.
+            ///
+            /// # Cancel safety
+            ///
+            /// Cancel safe. When the future is dropped, every node that may have set the key is asked to
+            /// remove it.
+            pub async fn try_lock(&self) -> Result<crate::Guard, crate::LockError> {
+                self.locking.try_lock().await
+            }
+
+            /// Acquires the lock as `lock` does, runs `body` while the lock is held, and releases the lock.
+            /// When the lease is lost, the body is dropped at the await that it has reached: the body is
+            /// never polled after the deadline.
+            ///
+            /// The body's value is returned even if fewer nodes than a quorum confirm the release; the
+            /// release then continues in the background.
+            ///
+            /// Nothing interrupts a thread: work in `spawn_blocking` goes on after a loss, unless it asks
+            /// [`Lease::check`](crate::Lease::check) before each step.
+            ///
+            /// If your function returns `anyhow::Error` or a boxed error, use [`run_flat`](Self::run_flat):
+            /// then `downcast_ref` finds a [`LockError`](crate::LockError), or a [`Loss`](crate::Loss). After `run`
+            /// it finds only the whole [`RunError`](crate::RunError).
+            ///
+            /// # Errors
+            ///
+            /// - [`RunError::NotAcquired`](crate::RunError::NotAcquired): as `lock`; the body was not called.
+            /// - [`RunError::Lost`](crate::RunError::Lost): the lease was lost before the body ended.
+            /// - [`RunError::Body`](crate::RunError::Body): the body's own error, and the result of the
+            ///   release.
+            ///
+            /// # Cancel safety
+            ///
+            /// When the future is dropped, the body is dropped, and the lock is released in the background.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn charge(token: u64) -> Result<u64, std::io::Error> { Ok(token) }
+            /// # async fn example(redlock: redlock_quorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+            /// let total = redlock
+            ///     .mutex("invoice:42")?
+            ///     .run(async |lease| charge(lease.fencing_token().get()).await)
+            ///     .await?;
+            /// # Ok(())
+            /// # }
+            /// ```
+            pub async fn run<T, E, F>(&self, body: F) -> Result<T, crate::RunError<E>>
+            where
+                F: AsyncFnOnce(&crate::Guard) -> Result<T, E>,
+            {
+                super::run::run(self.locking.lock().await?, body).await
+            }
+
+            /// As `run`, but every error has the type of the body's error. `?` has to turn a
+            /// [`LockError`](crate::LockError) and a [`Loss`](crate::Loss) into this type: `anyhow::Error`,
+            /// `Box<dyn Error>`, or an enum with `#[from]` for both. The error of the body is returned
+            /// unchanged.
+            ///
+            /// If `?` follows the call, the compiler asks for the type of the error. The body can name it:
+            /// `Ok::<_, Error>(value)`.
+            ///
+            /// # Errors
+            ///
+            /// As `run`, without how the release ended after an error of the body.
+            ///
+            /// # Cancel safety
+            ///
+            /// As `run`.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # type Error = Box<dyn std::error::Error + Send + Sync>;
+            /// # async fn charge(token: u64) -> Result<u64, std::io::Error> { Ok(token) }
+            /// async fn charge_once(redlock: &redlock_quorum::Redlock) -> Result<u64, Error> {
+            ///     redlock
+            ///         .mutex("invoice:42")?
+            ///         .run_flat(async |lease| Ok(charge(lease.fencing_token().get()).await?))
+            ///         .await
+            /// }
+            /// ```
+            pub async fn run_flat<T, E, F>(&self, body: F) -> Result<T, E>
+            where
+                F: AsyncFnOnce(&crate::Guard) -> Result<T, E>,
+                E: From<crate::LockError> + From<crate::Loss>,
+            {
+                self.run(body).await.map_err(crate::RunError::flatten)
+            }
+
+            super::run::run_methods! { try_lock(crate::Guard) => try_run, try_run_flat; }
+        }
+    };
+}
+pub(super) use lock_methods;
+
+#[cfg(all(test, feature = "testing"))]
+mod tests;

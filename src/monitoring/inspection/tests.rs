@@ -1,0 +1,184 @@
+use super::*;
+use crate::node::Waiting;
+use crate::protocol::QuorumSize;
+use crate::types::{KeyPrefix, Resource};
+
+fn claim() -> Claim {
+    Claim::Exclusive {
+        key: Resource::parse(&KeyPrefix::default(), "r").unwrap(),
+    }
+}
+
+fn seen(token: &str, ttl_ms: u64) -> Result<KeySnapshot, NodeFailure> {
+    let value = FoundValue::new(token.as_bytes());
+    Ok(KeySnapshot {
+        ttl_ms: Some(ttl_ms),
+        ..saw(FoundKey::Plain(value))
+    })
+}
+
+fn saw(key: FoundKey) -> KeySnapshot {
+    KeySnapshot {
+        key,
+        ttl_ms: None,
+        score: 0.0,
+        permits: None,
+        waiters: Vec::new(),
+        clock_ms: 0,
+        is_forgetful: false,
+    }
+}
+
+fn state(nodes: Vec<Result<KeySnapshot, NodeFailure>>) -> LockState {
+    let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
+    Inspection::new(
+        claim(),
+        quorum,
+        Holders::of(quorum),
+        nodes
+            .into_iter()
+            .map(|seen| NodeInspection {
+                name: "n".into(),
+                seen,
+            })
+            .collect(),
+    )
+    .state()
+}
+
+fn held(owner: &str, remaining: u64) -> LockState {
+    let remaining = Some(Duration::from_millis(remaining));
+    LockState::Held(Holder::new(
+        &FoundValue::new(owner.as_bytes()),
+        remaining,
+        0,
+    ))
+}
+
+#[test]
+fn only_a_quorum_makes_a_holder_and_for_as_long_as_it_is_one() {
+    assert_eq!(
+        state(vec![seen("a", 9), seen("b", 5), seen("a", 7)]),
+        held("a", 7)
+    );
+    let three = state(vec![seen("a", 9), seen("a", 5), seen("a", 7)]);
+    assert_eq!(three, held("a", 7), "the second largest of three");
+}
+
+#[test]
+fn a_client_in_several_queues_waits_once_and_the_longest_is_first() {
+    let in_queue = |waiters: &[(&str, u64)]| {
+        let waiter = |(name, millis): &(&str, u64)| Waiting {
+            channel: (*name).to_owned(),
+            owner: Some((*name).to_owned()),
+            waited: Duration::from_millis(*millis),
+        };
+        seen("a", 9).map(|seen| KeySnapshot {
+            waiters: waiters.iter().map(waiter).collect(),
+            ..seen
+        })
+    };
+    let nodes = [
+        in_queue(&[("x", 5), ("y", 7)]),
+        in_queue(&[("x", 9)]),
+        Err(NodeFailure::Connecting),
+    ];
+    let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
+    let waiters = Inspection::new(
+        claim(),
+        quorum,
+        Holders::of(quorum),
+        nodes
+            .map(|seen| NodeInspection {
+                name: "n".into(),
+                seen,
+            })
+            .into(),
+    )
+    .waiters();
+    let told: Vec<_> = waiters
+        .iter()
+        .map(|waiter| (waiter.owner().unwrap(), waiter.waited().as_millis()))
+        .collect();
+    assert_eq!(told, [("x", 9), ("y", 7)]);
+}
+
+#[test]
+fn each_reader_needs_a_quorum() {
+    let read = |readers: &[(&str, u64)]| {
+        let reader = |(token, left): &(&str, u64)| {
+            (
+                FoundValue::new(token.as_bytes()),
+                Duration::from_millis(*left),
+            )
+        };
+        let readers = readers.iter().map(reader).collect();
+        Ok(saw(FoundKey::Readers(readers)))
+    };
+    let silent = || Err(NodeFailure::Connecting);
+    let holder = |owner: &str, left| {
+        Holder::new(
+            &FoundValue::new(owner.as_bytes()),
+            Some(Duration::from_millis(left)),
+            0,
+        )
+    };
+    let both = state(vec![
+        read(&[("a", 9), ("b", 7)]),
+        read(&[("a", 8), ("b", 6), ("c", 5)]),
+        read(&[("a", 4)]),
+    ]);
+    assert_eq!(
+        both,
+        LockState::HeldByReaders(vec![holder("a", 8), holder("b", 6)])
+    );
+    assert_eq!(
+        state(vec![read(&[("a", 9)]), silent(), seen("b", 5)]),
+        LockState::Unknown
+    );
+    assert_eq!(
+        state(vec![read(&[("a", 9)]), read(&[("b", 9)]), seen("c", 5)]),
+        LockState::NotHeld
+    );
+}
+
+#[test]
+fn a_node_that_did_not_answer_may_make_the_difference() {
+    let silent = || Err(NodeFailure::Connecting);
+    let absent = || Ok(saw(FoundKey::Absent));
+    let other = || Ok(saw(FoundKey::Other));
+    let is_other_data = |nodes: Vec<Result<KeySnapshot, NodeFailure>>| {
+        let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
+        let seen = nodes
+            .into_iter()
+            .map(|seen| NodeInspection {
+                name: "n".into(),
+                seen,
+            })
+            .collect();
+        Inspection::new(claim(), quorum, Holders::of(quorum), seen).is_other_data()
+    };
+    assert!(is_other_data(vec![other(), other(), absent()]));
+    assert!(
+        !is_other_data(vec![other(), absent(), absent()]),
+        "the others are enough"
+    );
+    let table = [
+        (vec![absent(), absent(), silent()], LockState::NotHeld),
+        (vec![absent(), silent(), silent()], LockState::Unknown),
+        (vec![seen("a", 9), absent(), silent()], LockState::Unknown),
+        (vec![seen("a", 9), absent(), other()], LockState::NotHeld),
+        (
+            vec![seen("a", 9), seen("b", 5), seen("c", 5)],
+            LockState::NotHeld,
+        ),
+        (
+            vec![seen("a", 9), seen("b", 5), silent()],
+            LockState::Unknown,
+        ),
+        (vec![seen("a", 9), seen("a", 5), silent()], held("a", 5)),
+    ];
+    for (nodes, expected) in table {
+        assert_eq!(state(nodes.clone()), expected, "{nodes:?}");
+    }
+}

@@ -1,0 +1,242 @@
+//! The load-balancer probe: detects an address that leads to several masters, as that of a load
+//! balancer or of a Kubernetes Service may. Two clients of such an address could hold one lock. A
+//! connection sees only one of the masters, so the probe opens further connections.
+//!
+//! These connections cost a node more than the lock of a short job does. So one client probes and
+//! stores the result on the server, and other clients of the same address use that result. A client
+//! that is routed to a different master finds no result there, and probes itself.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt};
+use redis::Value;
+
+use super::NodeConfig;
+use super::commands::RECORD;
+use super::connection::{Pipeline, Question, Shape, read_time};
+use super::dial::Dialer;
+use super::facts::NodeFacts;
+use super::multiplexer::Wire;
+use crate::types::{Login, Moment, internal_key};
+
+/// How many connections a probe opens, all at once. If a balancer picks one of two masters at
+/// random, one probe in 256 misses the second master.
+const PROBE_CONNECTIONS: usize = 8;
+/// The round trips of a probe connection: TCP, two for TLS, the login and the request.
+const ROUND_TRIPS: usize = 5;
+/// After a probe has found a second master, this many probes in a row must find none. A single probe
+/// can miss the second master by chance, and the client reconnects every few seconds.
+pub(super) const CLEAN_PROBES_MIN: u32 = 3;
+
+/// The key that makes every client of the server run a probe of its own.
+const SUSPICION_KEY: &str = "several";
+/// The value of a [`result_key`] after a probe has found one master. While a probe is running, the
+/// value is empty.
+const ONE_MASTER: &str = "1";
+/// The TTL of a suspicion and of a stored result.
+const RESULT_TTL_MS: u32 = 10 * 60 * 1000;
+/// How long other clients wait for a running probe before one of them starts the next.
+const RUNNING_TTL_MS: u32 = 2000;
+/// The bounds of the interval at which a client polls for the result of another client's probe.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// By how much a restarted server may seem older than the loss of our connection. A server rounds
+/// its uptime to whole seconds, and a busy client notices the loss late.
+const RESTART_MARGIN: Duration = Duration::from_secs(3);
+
+/// The server to which an address led until the connection was lost.
+#[derive(Clone)]
+pub(super) struct LastServer {
+    run_id: String,
+    until: Moment,
+}
+
+impl LastServer {
+    pub(super) fn new(facts: &NodeFacts, until: Moment) -> Self {
+        Self {
+            run_id: facts.run_id().to_owned(),
+            until,
+        }
+    }
+
+    /// Whether the server with these facts started after the connection was lost, so that it may be
+    /// the last server after a restart.
+    pub(super) fn may_have_restarted_as(&self, facts: &NodeFacts, now: Moment) -> bool {
+        facts.uptime() <= self.until.until(now) + RESTART_MARGIN
+    }
+}
+
+impl Dialer {
+    /// Whether the address also leads to another master than the one behind `connection`. A server
+    /// whose record has the same id is not another master: it is a replica, or the successor.
+    ///
+    /// Probe connections may be refused or hang, so they have a timeout. The timeout grows with the
+    /// time since `began`, when `connection` was opened, because a busy server is as slow for each.
+    pub(super) async fn has_several_masters(
+        &self,
+        login: &Login,
+        connection: &Wire,
+        facts: &NodeFacts,
+        last: Option<&LastServer>,
+        began: Moment,
+    ) -> bool {
+        let NodeConfig {
+            roster,
+            node,
+            connector,
+            connect_timeout,
+            ..
+        } = &*self.config;
+        let Some(address) = connector.probed_address() else {
+            return false;
+        };
+        if last.is_some_and(|last| last.run_id == facts.run_id()) {
+            return false;
+        }
+        let key = result_key(&address);
+        let only_looks = roster.terms.only_looks;
+        let took = began.until(self.config.ambient.now());
+        let is_suspicious = self.clean_probes_needed.load(Ordering::Relaxed) > 0;
+        if !only_looks
+            && !is_suspicious
+            && self
+                .is_probed_by_another_client(connection, &key, facts, last, began)
+                .await
+        {
+            return false;
+        }
+        let id = roster.id(*node);
+        let probes = (0..PROBE_CONNECTIONS).map(|_| self.reaches_another_master(login, &id));
+        // In the order of completion, because one connection may lead to a master that hangs.
+        let mut probes: FuturesUnordered<_> = probes.collect();
+        let mut has_connected = false;
+        let probing = async {
+            while let Some(is_another) = probes.next().await {
+                has_connected |= is_another.is_some();
+                if is_another == Some(true) {
+                    return true;
+                }
+            }
+            false
+        };
+        // A connection that hangs may have reached another one of several masters.
+        let found = tokio::select! {
+            biased;
+            found = probing => Some(found),
+            () = probe_timeout(connection, *connect_timeout / 2 + took * 2) => None,
+        };
+        let has_several = found.unwrap_or(is_suspicious);
+        if only_looks {
+            return has_several;
+        }
+        if has_several {
+            store(connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
+        } else if has_connected {
+            store(connection, &key, ONE_MASTER, RESULT_TTL_MS).await;
+        } else if found.is_some() {
+            // The server refuses further connections. The suspicion makes the waiting clients try at
+            // once, and not one after the other.
+            store(connection, SUSPICION_KEY, "", RUNNING_TTL_MS).await;
+        }
+        has_several
+    }
+
+    /// Whether this client can rely on another client's probe of the address. A new client waits for
+    /// the result. A client whose server has restarted does not, because its locks need the node.
+    async fn is_probed_by_another_client(
+        &self,
+        connection: &Wire,
+        key: &str,
+        facts: &NodeFacts,
+        last: Option<&LastServer>,
+        began: Moment,
+    ) -> bool {
+        if let Some(last) = last {
+            return last.may_have_restarted_as(facts, self.config.ambient.now())
+                && claim_probe(connection, key).await != ProbeState::Ours;
+        }
+        loop {
+            match claim_probe(connection, key).await {
+                ProbeState::OneMaster => return true,
+                ProbeState::Ours | ProbeState::Unknown => return false,
+                ProbeState::Running => {}
+            }
+            // A probe takes about as long as this connection has taken so far.
+            let interval = began.until(self.config.ambient.now()) / 2;
+            tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
+        }
+    }
+
+    /// Whether a new connection reaches a master with another id than `id`; `None` if it fails.
+    async fn reaches_another_master(&self, login: &Login, id: &str) -> Option<bool> {
+        let dialed = self.dial(login).await.ok()?;
+        let ask = Question::new("HMGET", Shape::ListOf(1)).arg(internal_key(RECORD));
+        let reply = dialed.connection.ask(&ask.arg("id")).await;
+        let Ok(Value::Array(ids)) = reply else {
+            return None;
+        };
+        let is_another = !matches!(&ids[..], [Value::BulkString(other)] if other == id.as_bytes());
+        if is_another && !self.config.roster.terms.only_looks {
+            store(&dialed.connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
+        }
+        Some(is_another)
+    }
+}
+
+/// The key with the state of the probe of `address`. A server can have several addresses, and a
+/// probe of its own address says nothing about a load balancer in front of it.
+fn result_key(address: &str) -> String {
+    format!("probed:{address}")
+}
+
+/// Waits for `limit`, and then for as many round trips as a probe takes. A fixed time is too short
+/// when many clients start at once: the first client connects quickly, and its probe connections
+/// queue up behind all other clients.
+async fn probe_timeout(connection: &Wire, limit: Duration) {
+    tokio::time::sleep(limit).await;
+    for _ in 0..ROUND_TRIPS {
+        let _ = connection.ask(&read_time()).await;
+    }
+}
+
+/// Stores a value for the other clients of this server. An error is ignored: it only changes how
+/// often other clients probe.
+async fn store(connection: &Wire, key: &str, value: &str, ttl_ms: u32) {
+    let set = Question::new("SET", Shape::Okay).arg(internal_key(key));
+    let _ = connection.ask(&set.arg(value).arg("PX").arg(ttl_ms)).await;
+}
+
+/// The state of the probe of one address, as stored on one server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ProbeState {
+    /// This client has to probe: no other client does, or the server is under suspicion.
+    Ours,
+    /// Another client is probing.
+    Running,
+    /// Another client has probed the address, and has found only this master.
+    OneMaster,
+    /// The server refused the commands.
+    Unknown,
+}
+
+/// Reads the state of a probe, and claims the probe for this client if there is none.
+async fn claim_probe(connection: &Wire, key: &str) -> ProbeState {
+    let read = |key| Question::new("GET", Shape::TextOrNil).arg(internal_key(key));
+    let claim = Question::new("SET", Shape::OkayOrNil).arg(internal_key(key));
+    let claim = claim.arg("").arg("NX").arg("PX").arg(RUNNING_TTL_MS);
+    let mut pipeline = Pipeline::default();
+    pipeline
+        .ask(&read(SUSPICION_KEY))
+        .ask(&claim)
+        .ask(&read(key));
+    match &connection.ask_all(pipeline).await.unwrap_or_default()[..] {
+        [Value::BulkString(_), ..] | [_, Value::Okay, _] => ProbeState::Ours,
+        [Value::Nil, _, Value::BulkString(found)] if found == ONE_MASTER.as_bytes() => {
+            ProbeState::OneMaster
+        }
+        [Value::Nil, Value::Nil, Value::BulkString(_) | Value::Nil] => ProbeState::Running,
+        _ => ProbeState::Unknown,
+    }
+}

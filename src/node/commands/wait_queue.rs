@@ -1,0 +1,185 @@
+//! The commands of clients that wait for a lock: its queue on a node, which `scripts/notify.lua` explains,
+//! and the intent of a writer, which keeps new readers out.
+
+use std::time::Duration;
+
+use redis::Value;
+
+use super::command::{Command, Replies};
+use super::script_call::Part;
+use super::scripts::{INTEND, LEAVE, Lua, REGISTER};
+use crate::error::NodeFailure;
+use crate::node::connection::{Question, Shape, failure};
+use crate::protocol::{QUEUE_TTL, SLOW_QUEUE_TTL, SLOW_RANK};
+use crate::types::{
+    Channel, ForWhom, FoundValue, INTERNAL_PREFIX, Notifies, QueueReply, Registered, Resource,
+    Subscription, Ticket, Token, millis, slot_of,
+};
+
+/// A call of a script with the keys of a lock.
+fn lock_call(script: &'static Lua, resource: &Resource) -> Part {
+    let part = Part::new(script, 256)
+        .key(resource.key())
+        .key(&queue_key(resource));
+    resource
+        .slots()
+        .iter()
+        .fold(part, |part, slot| part.key(&**slot))
+}
+
+/// Adds this client to the queue of a lock, and reads the state of the lock. `grace` is how long a notified
+/// waiter has for its attempt.
+pub(crate) fn register(
+    resource: &Resource,
+    for_whom: ForWhom,
+    channel: &Channel,
+    subscription: Subscription,
+    ticket: Option<&Ticket>,
+    notifies: Notifies,
+    grace: Duration,
+) -> Command<Registered> {
+    let notifies = match notifies {
+        Notifies::Next => "eager",
+        Notifies::Nobody => "patient",
+    };
+    let part = lock_call(&REGISTER, resource)
+        .arg(channel.as_str())
+        .arg(ticket.map_or("", Ticket::as_str));
+    let intent = match for_whom {
+        ForWhom::Owner => String::new(),
+        ForWhom::Reader => intent_key(resource),
+    };
+    let subscribed = match subscription {
+        Subscription::Active => "subscribed",
+        Subscription::Absent => "",
+    };
+    let part = part
+        .arg(notifies)
+        .arg(millis(grace))
+        .arg(&intent)
+        .arg(millis(QUEUE_TTL))
+        .arg(SLOW_RANK)
+        .arg(millis(SLOW_QUEUE_TTL))
+        .arg(subscribed);
+    Command::new(part, registered)
+}
+
+fn registered(mut replies: Replies) -> Result<Registered, NodeFailure> {
+    let reply = replies.answer()?;
+    if let Value::Array(parts) = &reply
+        && let [
+            Value::Int(wait),
+            Value::BulkString(ticket),
+            Value::BulkString(key),
+            Value::Int(ahead),
+            Value::BulkString(holder),
+            Value::Int(readers),
+        ] = parts.as_slice()
+        && let Ok(ticket) = std::str::from_utf8(ticket)
+    {
+        let slot = std::str::from_utf8(key).ok().and_then(slot_of);
+        // A key that is no lock has no owner.
+        let is_held = !holder.is_empty() || *readers == 2;
+        return Ok(Registered {
+            reply: queue_reply(*wait, *ahead),
+            ticket: Ticket::new(ticket),
+            slot: slot.map(|(slot, _)| slot),
+            ahead: usize::try_from(*ahead).ok(),
+            holder: is_held.then(|| FoundValue::new(holder)),
+            is_read: *readers == 1,
+        });
+    }
+    Err(failure::of_reply("EVALSHA", &reply))
+}
+
+fn queue_reply(wait: i64, ahead: i64) -> QueueReply {
+    match u64::try_from(wait) {
+        Ok(0) => QueueReply::Ours,
+        Ok(wait) if ahead < 0 => QueueReply::Expected(Duration::from_millis(wait)),
+        Ok(wait) => QueueReply::Others(Duration::from_millis(wait)),
+        Err(_) if wait == -2 => QueueReply::Free,
+        Err(_) => QueueReply::Endless,
+    }
+}
+
+/// Removes this client from the queue of a lock, and notifies the next waiter if the lock is free.
+pub(crate) fn leave(
+    resource: &Resource,
+    for_whom: ForWhom,
+    channel: &Channel,
+    grace: Duration,
+) -> Command<()> {
+    leave_for(resource, for_whom, channel.as_str(), None, grace)
+}
+
+/// Only notifies the next waiter. Used by a client that is not in the queue.
+pub(crate) fn notify_next(resource: &Resource, for_whom: ForWhom, grace: Duration) -> Command<()> {
+    leave_for(resource, for_whom, "", None, grace)
+}
+
+/// As [`leave`], but notifies only clients that came after this ticket. Used by a client that has no use for
+/// a slot, and that registers again with its ticket.
+pub(crate) fn pass_on(
+    slot: &Resource,
+    channel: &Channel,
+    ticket: Option<&Ticket>,
+    grace: Duration,
+) -> Command<()> {
+    leave_for(slot, ForWhom::Owner, channel.as_str(), ticket, grace)
+}
+
+fn leave_for(
+    resource: &Resource,
+    for_whom: ForWhom,
+    channel: &str,
+    behind: Option<&Ticket>,
+    grace: Duration,
+) -> Command<()> {
+    let reads = match for_whom {
+        ForWhom::Owner => "",
+        ForWhom::Reader => "reads",
+    };
+    let part = lock_call(&LEAVE, resource)
+        .arg(channel)
+        .arg(millis(grace))
+        .arg(reads);
+    // The answer does not matter: either something was done, or there was nothing to do.
+    Command::new(
+        behind
+            .into_iter()
+            .fold(part, |part, ticket| part.arg(ticket.as_str())),
+        is_done,
+    )
+}
+
+fn is_done(mut replies: Replies) -> Result<(), NodeFailure> {
+    replies.answer().map(drop)
+}
+
+/// Keeps new readers of a lock out for a while, because somebody waits to have it alone. `wait` is a token of
+/// this wait alone: a writer that goes must not let readers in while another one waits. A writer that has
+/// died is waited for at most this long. Without a time, the writer waits no more.
+pub(crate) fn intend(key: &Resource, wait: &Token, lasts: Option<Duration>) -> Command<()> {
+    let key = intent_key(key);
+    let Some(lasts) = lasts else {
+        let withdraw = Question::new("HDEL", Shape::Number(0, 1));
+        return Command::new(&withdraw.arg(key).arg(wait.as_str()), is_done);
+    };
+    // As text: a call by hash would be repeated after `NOSCRIPT`, and could run behind its removal.
+    let eval = Question::new("EVAL", INTEND.answer(1, 1)).arg(INTEND.text());
+    let eval = eval.arg(1).arg(key).arg(wait.as_str());
+    Command::new(&eval.arg(millis(lasts)), is_done)
+}
+
+/// The key of a lock's queue.
+pub(crate) fn queue_key(resource: &Resource) -> String {
+    [INTERNAL_PREFIX, "queue:", resource.key()].concat()
+}
+
+/// The key that exists while a writer waits for a lock.
+pub(crate) fn intent_key(key: &Resource) -> String {
+    [INTERNAL_PREFIX, "intent:", key.key()].concat()
+}
+
+#[cfg(all(test, unix))]
+mod tests;

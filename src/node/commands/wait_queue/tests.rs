@@ -1,0 +1,386 @@
+//! The scripts that handle a lock's queue, on a real server.
+
+#![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
+
+use std::time::Duration;
+
+use crate::Redlock;
+use crate::node::commands::scripts::{LEAVE, REGISTER, RELEASE};
+use crate::protocol::Message;
+use crate::testing::{ClockStep, LocalCluster, Reply};
+use crate::types::Resource;
+use crate::verification::support::{Server, Subscriber, calls};
+
+const QUEUE: &str = "redlock-quorum:queue:job";
+const GRACE: &str = "60000";
+
+/// A server with a clock of its own.
+fn with_a_clock() -> Server {
+    let cluster = LocalCluster::builder().nodes(1).adjustable_clocks();
+    Server(cluster.start().unwrap())
+}
+
+/// What clients do about the lock `job`.
+impl Server {
+    /// `me` has the lock, and these clients wait for it, in this order.
+    fn with_waiting(self, clients: &str) -> (Self, Subscriber) {
+        let subscriber = self.subscribe(clients);
+        self.lock("me");
+        for (i, client) in clients.split(' ').enumerate() {
+            self.register(&format!("{client} {}", i + 1));
+        }
+        (self, subscriber)
+    }
+
+    fn lock(&self, token: &str) {
+        self.run(format!("SET job {token} PX 30000"));
+    }
+
+    fn release(&self, token: &str) -> i64 {
+        let arguments = format!("{token} {GRACE} {QUEUE}");
+        let released = self.eval(RELEASE.text(), "job", arguments);
+        released.int().unwrap()
+    }
+
+    /// Registers a client with its ticket. Returns for how long it has to wait.
+    fn register(&self, client: &str) -> i64 {
+        self.answer(&format!("{client} eager {GRACE}"))[0]
+    }
+
+    /// For how long a client has to wait, and how many wait before it.
+    fn answer(&self, registration: &str) -> [i64; 2] {
+        self.poll(registration, "''")
+    }
+
+    /// The rank of a client that is subscribed, and so removes clients that are gone.
+    fn rank(&self, client: &str) -> i64 {
+        self.poll(&format!("{client} eager {GRACE}"), "subscribed")[1]
+    }
+
+    fn poll(&self, registration: &str, subscribed: &str) -> [i64; 2] {
+        let keys = format!("job {QUEUE}");
+        let arguments = format!("{registration} '' 10000 3 20000 {subscribed}");
+        let reply = self.eval(REGISTER.text(), &keys, arguments);
+        let Reply::Array(parts) = &reply else {
+            panic!("{reply:?}")
+        };
+        [0, 3].map(|part| parts[part].int().unwrap())
+    }
+
+    fn leave(&self, client: &str) -> i64 {
+        let keys = format!("job {QUEUE}");
+        let left = self.eval(LEAVE.text(), &keys, format!("{client} {GRACE} ''"));
+        left.int().unwrap()
+    }
+
+    fn set_clock_back(&self) {
+        let step = ClockStep::Backward(Duration::from_secs(3600));
+        self.0.step_clock(0, step).unwrap();
+    }
+
+    /// The clients in the queue.
+    fn queue(&self) -> String {
+        let reply = self.run(format!("ZRANGE {QUEUE} 0 -1 WITHSCORES"));
+        let Reply::Array(parts) = reply else {
+            panic!("{reply:?}")
+        };
+        let client = |pair: &[Reply]| {
+            let name = pair[0].text().unwrap();
+            if pair[1].text().unwrap().starts_with('-') {
+                format!("called {name}")
+            } else {
+                name.to_owned()
+            }
+        };
+        let clients: Vec<_> = parts.chunks(2).map(client).collect();
+        clients.join(", ")
+    }
+}
+
+#[test]
+fn a_release_calls_the_one_that_came_first() {
+    let server = Server::start();
+    let mut clients = server.subscribe("a b");
+    server.lock("me");
+    let wait = server.register("b 200");
+    assert!((1..=30_000).contains(&wait), "the TTL is told: {wait}");
+    assert!(server.register("a 100") > 0);
+    assert_eq!(server.queue(), "a, b");
+    assert_eq!(server.release("me"), 3, "removed, and called");
+    clients.hears("a", "job");
+    assert_eq!(server.queue(), "called a, b");
+
+    server.lock("of-a");
+    assert_eq!(server.release("of-a"), 3);
+    assert_eq!(server.queue(), "called b", "its release takes `a` away");
+    server.lock("of-b");
+    assert_eq!(server.release("of-b"), 1);
+    assert_eq!(server.queue(), "");
+}
+
+#[test]
+fn a_client_that_is_gone_is_dropped_and_the_next_called() {
+    let (server, gone) = Server::start().with_waiting("gone here");
+    drop(gone);
+    // The server notices the end of a connection with some delay.
+    while server.run("PUBSUB CHANNELS gone") != Reply::Array(vec![]) {}
+    let _here = server.subscribe("here");
+    assert_eq!(server.release("me"), 3);
+    assert_eq!(server.queue(), "called here");
+}
+
+#[test]
+fn polls_remove_clients_that_are_gone_while_the_lock_is_held() {
+    let server = Server::start();
+    let mut clients = server.subscribe("a b");
+    server.lock("me");
+    for client in ["u 1", "v 2", "a 3", "w 4", "x 5", "b 6", "y 7"] {
+        server.register(client);
+    }
+    let all = "u, v, a, w, x, b, y";
+    assert_eq!(server.queue(), all, "callers without a subscription");
+    assert_eq!(server.rank("b 6"), 3);
+    assert_eq!(server.queue(), "a, w, x, b");
+    clients.hears("a", "\njob");
+    assert_eq!(server.rank("a 3"), 0);
+    assert_eq!(server.queue(), "a, b");
+    server.run("ACL SETUSER default -publish");
+    server.register("z 8");
+    assert_eq!(server.rank("b 6"), 1);
+    assert_eq!(server.queue(), "a, b, z", "a refused probe proves nothing");
+}
+
+/// A standby is killed and restarted again and again while the lock is held. The bug: its entries
+/// added up, and the release gave up before it reached the only live waiter.
+#[test]
+fn a_waiter_in_a_crash_loop_leaves_nothing_before_a_live_one() {
+    let server = Server::start();
+    let mut clients = server.subscribe("live");
+    server.lock("me");
+    for crash in 0..150 {
+        server.rank(&format!("crashed-{crash} ''"));
+    }
+    assert_eq!(server.rank("live ''"), 0);
+    assert_eq!(server.release("me"), 3);
+    clients.hears("live", "job");
+}
+
+/// The load of a queue in docs/nodes.md is this number times the rate of polls.
+#[test]
+fn a_poll_is_nine_commands() {
+    let (server, _clients) = Server::start().with_waiting("a b c");
+    let commands = || {
+        let mut calls = calls(&server.0, 0);
+        calls.remove("info");
+        calls.values().sum::<usize>()
+    };
+    let before = commands();
+    assert_eq!(server.rank("b 2"), 1);
+    assert_eq!(commands() - before, 9);
+}
+
+#[test]
+fn a_release_of_nothing_calls_too_but_not_over_again() {
+    let (server, _clients) = Server::start().with_waiting("a b");
+    assert_eq!(server.release("other"), 0, "it is somebody else's");
+    assert_eq!(server.queue(), "a, b");
+    server.run("DEL job");
+    assert_eq!(server.release("other"), 2);
+    assert_eq!(server.release("other"), 0, "a is about to come");
+    assert_eq!(server.queue(), "called a, b");
+}
+
+#[test]
+fn nobody_comes_before_those_that_wait() {
+    let (server, _clients) = Server::start().with_waiting("a b");
+    server.release("me");
+    assert!(server.register("late ''") > 0, "a is about to come");
+    assert_eq!(server.queue(), "called a, b, late");
+}
+
+/// A host stands still with two waiters, and the node takes their connections for alive. The bug: each of them
+/// was notified in vain, and kept the lock free until somebody looked again.
+#[test]
+fn where_a_notified_client_does_not_come_the_lock_is_for_whoever_asks() {
+    let (server, _clients) = Server::start().with_waiting("a b alive");
+    server.release("me");
+    while server.answer("alive 3 eager 1")[0] != 0 {}
+    assert_eq!(server.queue(), "called alive, b");
+}
+
+#[test]
+fn the_turn_is_told_to_whoever_asks_first_of_all() {
+    let server = Server::start();
+    let _clients = server.subscribe("a b");
+    assert_eq!(server.register("b 2"), 0, "free, and nobody else is there");
+    assert_eq!(server.queue(), "called b");
+    assert!(server.register("a 1") > 0);
+    // The attempt failed against a holder whose key is not on this node: the client is back in the queue, as
+    // patient.
+    let patient = server.answer(&format!("b 2 patient {GRACE}"));
+    assert_eq!(patient[0], -2);
+    assert_eq!(server.queue(), "a, b");
+    let wait = server.register("b 2");
+    assert!(
+        wait > 0,
+        "an expired lock is for the first, whoever finds it"
+    );
+    assert_eq!(server.queue(), "called a, b");
+}
+
+#[test]
+fn whoever_leaves_passes_the_call_on() {
+    let (server, mut clients) = Server::start().with_waiting("a b c");
+    assert_eq!(server.leave("c"), 0, "the lock is held");
+    server.release("me");
+    assert_eq!(server.leave("a"), 1);
+    clients.hears("b", "job");
+    assert_eq!(server.leave("b"), 0, "nobody is left");
+    assert_eq!(server.queue(), "");
+}
+
+/// A queue that is broken, or forbidden to our user, must not affect the lock.
+#[test]
+fn a_release_releases_whatever_the_queue_is() {
+    let (server, _clients) = Server::start().with_waiting("a");
+    server.run("ACL SETUSER default resetchannels -publish -time");
+    assert_eq!(server.release("me"), 3);
+    assert_eq!(server.queue(), "called a", "it looks again by itself");
+    assert!(!server.has("job"));
+    server.run(format!("SET {QUEUE} text"));
+    server.lock("me");
+    assert_eq!(server.release("me"), 1);
+}
+
+#[test]
+fn where_nobody_can_be_called_the_first_is_waited_for() {
+    let (server, _clients) = Server::start().with_waiting("a b");
+    server.run("ACL SETUSER default -publish");
+    assert_eq!(server.release("me"), 3);
+    assert!(server.register("b 2") > 0, "a looks soon");
+    assert_eq!(server.register("a 1"), 0);
+    server.lock("of-a");
+    assert_eq!(server.release("of-a"), 3);
+    assert_eq!(server.queue(), "called b", "and its release takes it out");
+}
+
+/// The bug: a notified client was expected for an hour and a grace, because the time since its notification
+/// was negative.
+#[test]
+fn a_call_of_the_future_keeps_nobody_waiting() {
+    type Find = fn(&Server) -> i64;
+    let register: Find = |server| server.register("late ''");
+    let leave: Find = |server| server.leave("late");
+    let release: Find = |server| server.release("nobody");
+    for (find, answer, queue) in [
+        (register, 0, "called late, next"),
+        (leave, 1, "called next"),
+        (release, 2, "called next"),
+    ] {
+        let (server, _clients) = with_a_clock().with_waiting("gone next");
+        assert_eq!(server.release("me"), 3);
+        server.set_clock_back();
+        assert_eq!(find(&server), answer);
+        assert_eq!(server.queue(), queue);
+    }
+}
+
+/// The bug: clients that waited already stood behind all that came within the hour.
+#[test]
+fn nobody_is_overtaken_when_the_clock_is_set_back() {
+    let server = with_a_clock();
+    server.lock("me");
+    server.register("a ''");
+    server.set_clock_back();
+    server.register("b ''");
+    server.register("c ''");
+    assert_eq!(server.queue(), "a, b, c");
+}
+
+/// Scores of any value, written by anyone.
+#[test]
+fn scores_out_of_range_keep_nobody_waiting() {
+    let server = Server::start();
+    let _clients = server.subscribe("a b");
+    for score in ["-inf", "-9e300", "-9007199254740993", "-1"] {
+        server.run(format!("ZADD {QUEUE} {score} called-long-ago-or-never"));
+        assert_eq!(server.register("a ''"), 0, "{score}");
+        server.run(format!("DEL {QUEUE}"));
+    }
+    server.lock("me");
+    for score in ["+inf", "9e300", "9007199254740993"] {
+        server.run(format!("DEL {QUEUE}"));
+        server.run(format!("ZADD {QUEUE} {score} of-no-time"));
+        server.register("a ''");
+        server.register("b ''");
+        assert_eq!(server.queue(), "a, b, of-no-time", "{score}");
+    }
+    // The order also holds where our user may not ask for the time.
+    server.run("ACL SETUSER default -time");
+    for left in ["called a, b, of-no-time", "called b, of-no-time"] {
+        server.lock("me");
+        server.release("me");
+        assert_eq!(server.queue(), left);
+    }
+}
+
+/// Clients of earlier versions may poll after minutes, where a thousand wait.
+#[test]
+fn a_queue_ends_by_itself_and_nobody_shortens_its_life() {
+    let (server, _clients) = Server::start().with_waiting("a");
+    let left = || server.run(format!("PTTL {QUEUE}")).int().unwrap();
+    assert!((1..=10_000).contains(&left()));
+    server.run(format!("PEXPIRE {QUEUE} 250000"));
+    server.register("a 1");
+    assert!((200_000..=250_000).contains(&left()));
+}
+
+/// Where many wait, they sleep for long, and nobody would keep readers out for a writer that has become the first.
+#[test]
+fn where_many_wait_the_first_is_told_so() {
+    let (server, mut clients) = Server::start().with_waiting("a b c");
+    server.leave("a");
+    assert_eq!(server.release("me"), 3);
+    clients.hears("b", "job");
+    server.lock("of-b");
+    for client in ["d 4", "e 5", "f 6"] {
+        server.register(client);
+    }
+    server.leave("b");
+    clients.hears("c", "\njob");
+    assert_eq!(server.release("of-b"), 3);
+    clients.hears("c", "job");
+}
+
+#[test]
+fn each_learns_whether_others_wait_before_it() {
+    let server = Server::start();
+    let _clients = server.subscribe("a b c");
+    let ahead = |client| server.answer(&format!("{client} eager {GRACE}"))[1];
+    server.lock("me");
+    assert_eq!(["a 1", "c 3", "b 2"].map(ahead), [0, 1, 1]);
+    assert_eq!(server.release("me"), 3);
+    assert_eq!(ahead("c 3"), -1, "the lock is free");
+    server.lock("of-a");
+    assert_eq!(ahead("b 2"), 0, "a client that was notified is not counted");
+}
+
+/// A writer gives up at once, on a node that has forgotten its scripts. The bug: the intent was sent
+/// again after `NOSCRIPT`, ran behind its removal, and kept readers out.
+#[tokio::test]
+async fn an_intent_does_not_run_behind_its_removal() {
+    let server = Server::start();
+    let redlock = Redlock::connect(server.0.urls()).await.unwrap();
+    redlock.ready(Duration::from_secs(30)).await.unwrap();
+    server.run("SCRIPT FLUSH");
+    redlock.coordinator.queues.change(|local| {
+        for lasts in [Some(Duration::from_secs(60)), None] {
+            let message = Message::Intend(1, lasts);
+            local.messages.push((Resource::named("job"), message));
+        }
+    });
+    // Two round trips, so that a repeated command has arrived.
+    let guard = redlock.lock("other").await.unwrap();
+    guard.finish().await.unwrap();
+    assert!(!server.has("redlock-quorum:intent:job"));
+}

@@ -1,0 +1,292 @@
+//! Cuts the bytes of a connection into replies, and decodes them.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use redis::{ErrorKind, FromRedisValue, RedisError, Value, VerbatimFormat};
+use tokio::io::{AsyncRead, ReadBuf};
+
+use super::failure;
+use super::request::{Question, Shape, TIME_MIN};
+use crate::error::NodeFailure;
+
+/// The room for one read. Almost all replies are short.
+const CHUNK: usize = 8 * 1024;
+/// A longer line is none of a server's: names and numbers, or the text of an error.
+const LINE_MAX: usize = 64 * 1024;
+/// A longer reply is none to our commands. The longest, that of `CLIENT LIST`, has some four megabytes for ten
+/// thousand clients.
+pub(crate) const REPLY_MAX: usize = 16 * 1024 * 1024;
+/// A reply of more values is none to our commands. The longest, that of `SCAN`, has some thousand. Each value takes
+/// more memory than its bytes, and all of them are decoded again when more of the reply has come.
+const VALUES_MAX: usize = 64 * 1024;
+
+/// Values within more others are none to our commands. The deepest reply, that to `HELLO`, has four levels.
+const DEPTH_MAX: u8 = 16;
+
+/// The bytes that were read and not yet taken as replies.
+#[derive(Default)]
+pub(crate) struct Inbound {
+    bytes: Vec<u8>,
+    /// Where the next reply begins, and where the bytes end that were read.
+    from: usize,
+    until: usize,
+}
+
+impl Inbound {
+    /// Reads once. An end of the stream is an error.
+    pub(crate) fn poll_fill(
+        &mut self,
+        cx: &mut Context<'_>,
+        stream: &mut (impl AsyncRead + Unpin),
+    ) -> Poll<Result<(), RedisError>> {
+        self.make_room()?;
+        let mut buffer = ReadBuf::new(&mut self.bytes[self.until..]);
+        ready!(Pin::new(stream).poll_read(cx, &mut buffer))?;
+        match buffer.filled().len() {
+            0 => Poll::Ready(Err(closed())),
+            read => {
+                self.until += read;
+                Poll::Ready(Ok(()))
+            }
+        }
+    }
+
+    fn make_room(&mut self) -> Result<(), RedisError> {
+        if self.from > 0 {
+            self.bytes.copy_within(self.from..self.until, 0);
+            self.until -= self.from;
+            self.from = 0;
+        }
+        if self.until > REPLY_MAX {
+            return Err(malformed("a reply of more than 16 MB"));
+        }
+        if self.bytes.len() < self.until + CHUNK / 2 {
+            self.bytes.resize((self.until * 2).max(CHUNK), 0);
+        }
+        Ok(())
+    }
+
+    /// Takes the next reply if all of it was read.
+    pub(crate) fn next(&mut self) -> Result<Option<Value>, RedisError> {
+        let bytes = &self.bytes[self.from..self.until];
+        let mut values_left = VALUES_MAX;
+        let Some((reply, rest)) = decode(bytes, DEPTH_MAX, &mut values_left)? else {
+            return Ok(None);
+        };
+        self.from = self.until - rest.len();
+        Ok(Some(reply))
+    }
+
+    /// Takes the reply to `TIME` as a number of microseconds, if it comes next in its usual form. As a list it costs three
+    /// allocations, for each lock and node.
+    pub(crate) fn next_time(&mut self) -> Option<Value> {
+        let rest = self.bytes[self.from..self.until].strip_prefix(b"*2\r\n$10\r\n")?;
+        let (seconds, rest) = rest.split_at_checked(10)?;
+        let [digits @ b'1'..=b'6', b'\r', b'\n', rest @ ..] = rest.strip_prefix(b"\r\n$")? else {
+            return None;
+        };
+        let (micros, rest) = rest.split_at_checked(usize::from(digits - b'0'))?;
+        let time = integer(seconds)? * 1_000_000 + integer(micros)?;
+        self.from = self.until - rest.strip_prefix(b"\r\n")?.len();
+        Some(Value::Int(time))
+    }
+}
+
+/// Decodes the first value, and returns the bytes behind it; `None` if the value is not complete.
+///
+/// redis-rs decodes the rare ones. For others it takes ten times as long: some 15,000 instructions for the
+/// reply to `TIME`, a tenth of what a whole lock and its release take on five nodes.
+///
+/// `depth` and `values_left` say how many levels and how many values the reply may still have.
+fn decode<'a>(
+    bytes: &'a [u8],
+    depth: u8,
+    values_left: &mut usize,
+) -> Result<Option<(Value, &'a [u8])>, RedisError> {
+    let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
+        if bytes.len() > LINE_MAX {
+            return Err(malformed("a line without an end"));
+        }
+        return Ok(None);
+    };
+    let (line, mut rest) = bytes.split_at(end + 1);
+    let Some((kind, text)) = line.strip_suffix(b"\r\n").and_then(<[u8]>::split_first) else {
+        return Err(malformed("no reply has such a line"));
+    };
+    let value = match kind {
+        b'+' if text == b"OK" => Some(Value::Okay),
+        b':' => Some(Value::Int(number(text)?)),
+        b'_' if text.is_empty() => Some(Value::Nil),
+        b'$' | b'*' if text == b"-1" => Some(Value::Nil),
+        // The floor of fencing tokens, with each write.
+        b',' => integer(text).map(|score| Value::Double(score as f64)),
+        b'+' | b'-' | b'#' | b'(' => None,
+        b'$' | b'=' | b'!' => {
+            let Some((blob, behind)) = rest.split_at_checked(length(text)? + 2) else {
+                return Ok(None);
+            };
+            rest = behind;
+            let blob = blob.strip_suffix(b"\r\n");
+            let blob = blob.ok_or_else(|| malformed("a blob of another length"))?;
+            match kind {
+                b'$' => Some(Value::BulkString(blob.to_vec())),
+                b'=' => plain_text(blob),
+                _ => None,
+            }
+        }
+        b'*' | b'%' | b'~' | b'>' | b'|' => {
+            let count = count(*kind, length(text)?);
+            let Some((values, behind)) = decode_many(rest, count, depth, values_left)? else {
+                return Ok(None);
+            };
+            rest = behind;
+            match kind {
+                b'*' => Some(Value::Array(values)),
+                b'%' => Some(Value::Map(pairs(values))),
+                _ => None,
+            }
+        }
+        _ => return Err(malformed("no reply has such a line")),
+    };
+    let value = match value {
+        Some(value) => value,
+        None => redis::parse_redis_value(&bytes[..bytes.len() - rest.len()])?,
+    };
+    Ok(Some((value, rest)))
+}
+
+/// The reply to `INFO`, with each connection.
+fn plain_text(blob: &[u8]) -> Option<Value> {
+    let text = str::from_utf8(blob.strip_prefix(b"txt:")?).ok()?.to_owned();
+    let format = VerbatimFormat::Text;
+    Some(Value::VerbatimString { format, text })
+}
+
+/// How many values are in one of this kind and length.
+fn count(kind: u8, length: usize) -> usize {
+    match kind {
+        b'%' => 2 * length,
+        // Attributes come before the value that they belong to.
+        b'|' => 2 * length + 1,
+        _ => length,
+    }
+}
+
+fn pairs(values: Vec<Value>) -> Vec<(Value, Value)> {
+    let mut values = values.into_iter();
+    std::iter::from_fn(|| Some((values.next()?, values.next()?))).collect()
+}
+
+/// As [`decode`], for this number of values.
+#[expect(clippy::type_complexity, reason = "as simple as `decode`")]
+fn decode_many<'a>(
+    mut bytes: &'a [u8],
+    count: usize,
+    depth: u8,
+    values_left: &mut usize,
+) -> Result<Option<(Vec<Value>, &'a [u8])>, RedisError> {
+    let depth = depth
+        .checked_sub(1)
+        .ok_or_else(|| malformed("values within too many others"))?;
+    *values_left = values_left
+        .checked_sub(count)
+        .ok_or_else(|| malformed("a reply of too many values"))?;
+    // Each value has at least three bytes.
+    let mut values = Vec::with_capacity(count.min(bytes.len() / 3));
+    for _ in 0..count {
+        let Some((value, rest)) = decode(bytes, depth, values_left)? else {
+            return Ok(None);
+        };
+        values.push(value);
+        bytes = rest;
+    }
+    Ok(Some((values, bytes)))
+}
+
+fn number(text: &[u8]) -> Result<i64, RedisError> {
+    let number = integer(text).or_else(|| std::str::from_utf8(text).ok()?.parse().ok());
+    number.ok_or_else(|| malformed("a number that is none"))
+}
+
+/// The length of a blob, or the number of values in another one.
+fn length(text: &[u8]) -> Result<usize, RedisError> {
+    let length = usize::try_from(number(text)?)
+        .ok()
+        .filter(|length| *length <= REPLY_MAX);
+    length.ok_or_else(|| malformed("an impossible length"))
+}
+
+/// As `str::parse`, which takes several times as long, for numbers that cannot overflow.
+fn integer(line: &[u8]) -> Option<i64> {
+    let digits = line.strip_prefix(b"-").unwrap_or(line);
+    if !(1..=18).contains(&digits.len()) {
+        return None;
+    }
+    let number = digits.iter().try_fold(0, |number, digit| {
+        digit
+            .is_ascii_digit()
+            .then(|| number * 10 + i64::from(digit - b'0'))
+    })?;
+    Some(if digits.len() < line.len() {
+        -number
+    } else {
+        number
+    })
+}
+
+/// Returns the reply, unless that is the error of a server.
+pub(crate) fn answer(reply: &Value) -> Result<&Value, NodeFailure> {
+    if let Value::ServerError(error) = reply {
+        return Err(failure::of_command(RedisError::from(error.clone())));
+    }
+    Ok(reply)
+}
+
+/// The reply to `command`, in another type.
+pub(crate) fn parse<T: FromRedisValue>(command: &str, reply: &Value) -> Result<T, NodeFailure> {
+    redis::from_redis_value_ref(answer(reply)?).map_err(|_| failure::of_reply(command, reply))
+}
+
+/// Asks for the server's wall clock.
+pub(crate) fn read_time() -> Question {
+    Question::new("TIME", Shape::Time)
+}
+
+/// Parses the reply to [`read_time`] into microseconds since 1970.
+pub(crate) fn wall_micros(time: &Value) -> Result<u64, NodeFailure> {
+    if let Value::Int(micros @ TIME_MIN..) = time {
+        return Ok(micros.unsigned_abs());
+    }
+    if let Value::Array(parts) = answer(time)?
+        && let [Value::BulkString(seconds), Value::BulkString(micros)] = parts.as_slice()
+        && let (Some(seconds), Some(micros)) = (integer(seconds), integer(micros))
+        && let (Ok(seconds), Ok(micros)) = (u64::try_from(seconds), u64::try_from(micros))
+    {
+        return Ok(seconds.saturating_mul(1_000_000).saturating_add(micros));
+    }
+    Err(failure::of_reply("TIME", time))
+}
+
+/// The error of a call on a connection that has ended, as redis-rs words it.
+pub(crate) fn closed() -> RedisError {
+    RedisError::from(io::Error::from(io::ErrorKind::BrokenPipe))
+}
+
+pub(crate) fn malformed(what: &'static str) -> RedisError {
+    RedisError::from((ErrorKind::Parse, what))
+}
+
+/// The error of a reply that its command never gives.
+#[cold]
+pub(crate) fn misplaced(reply: &Value) -> RedisError {
+    RedisError::from((
+        ErrorKind::Parse,
+        "a reply that belongs to another command",
+        format!("{reply:?}"),
+    ))
+}
+
+#[cfg(test)]
+mod tests;

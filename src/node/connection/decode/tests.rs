@@ -1,0 +1,79 @@
+use super::*;
+
+#[test]
+fn a_time_is_the_same_number_in_both_ways_and_only_when_it_is_complete() {
+    let inbound = |bytes: &[u8]| Inbound {
+        bytes: bytes.to_vec(),
+        from: 0,
+        until: bytes.len(),
+    };
+    for micros in ["0", "42", "999999"] {
+        let reply = format!(
+            "*2\r\n$10\r\n1800000000\r\n${}\r\n{micros}\r\n",
+            micros.len()
+        );
+        let list = inbound(reply.as_bytes()).next().unwrap().unwrap();
+        let mut two = inbound(reply.repeat(2).as_bytes());
+        for _ in 0..2 {
+            let number = two.next_time().unwrap();
+            assert!(Shape::Time.fits(&number));
+            assert_eq!(wall_micros(&number), wall_micros(&list));
+        }
+        for part in 0..reply.len() {
+            assert_eq!(inbound(&reply.as_bytes()[..part]).next_time(), None);
+        }
+    }
+    assert!(
+        !Shape::Time.fits(&Value::Int(1)),
+        "the reply to another command"
+    );
+}
+
+#[test]
+fn a_reply_is_what_redis_rs_would_make_of_it() {
+    let replies: [&[u8]; 20] = [
+        b"=7\r\ntxt:a\r\n\r\n",
+        b"=5\r\nmkd:a\r\n",
+        b"+OK\r\n",
+        b"_\r\n",
+        b"$-1\r\n",
+        b":7\r\n",
+        b":12\r\n",
+        b",1.800000000146306e15\r\n",
+        b",-1800000000146306\r\n",
+        b",inf\r\n",
+        b",x\r\n",
+        b"*2\r\n$10\r\n1800000015\r\n$6\r\n657251\r\n",
+        b"*2\r\n$0\r\n\r\n$3\r\na\r\n\r\n",
+        b"*0\r\n",
+        b"*-1\r\n",
+        b"*1\r\n$-1\r\n",
+        b"*2\r\n$1\r\na\r\n:5\r\n",
+        b"*5\r\n$1\r\na\r\n$1\r\na\r\n$1\r\na\r\n$1\r\na\r\n$1\r\na\r\n",
+        b"*1\r\n*1\r\n$1\r\na\r\n",
+        b"%1\r\n$1\r\na\r\n$1\r\nb\r\n",
+    ];
+    for reply in replies {
+        let expected = redis::parse_redis_value(reply);
+        let decoded = decode(reply, DEPTH_MAX, &mut 5)
+            .ok()
+            .flatten()
+            .map(|(value, _)| value);
+        assert_eq!(decoded, expected.ok(), "{}", reply.escape_ascii());
+    }
+    let broken: [&[u8]; 5] = [
+        b"*1\r\n$x\r\na\r\n",
+        b"*\r\n",
+        b"*1\r\n$1\r\nab\r\n",
+        // More than five values, of which the first have come.
+        b"*60000000\r\n:1\r\n",
+        b"*3\r\n*3\r\n:1\r\n",
+    ];
+    for broken in broken {
+        assert!(
+            decode(broken, DEPTH_MAX, &mut 5).is_err(),
+            "{}",
+            broken.escape_ascii()
+        );
+    }
+}

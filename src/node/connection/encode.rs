@@ -1,0 +1,63 @@
+//! Commands as bytes.
+
+/// Begins a command with this number of arguments, its name included.
+pub(crate) fn start(out: &mut Vec<u8>, args: usize) {
+    push_line(out, b'*', args as u64);
+}
+
+/// An argument of a command.
+pub(crate) trait Argument {
+    /// Appends the argument, encoded.
+    fn encode(self, out: &mut Vec<u8>);
+}
+
+impl<T: AsRef<[u8]> + ?Sized> Argument for &T {
+    fn encode(self, out: &mut Vec<u8>) {
+        let arg = self.as_ref();
+        push_line(out, b'$', arg.len() as u64);
+        out.extend_from_slice(arg);
+        out.extend_from_slice(b"\r\n");
+    }
+}
+
+impl Argument for u64 {
+    fn encode(self, out: &mut Vec<u8>) {
+        push_line(out, b'$', u64::from(self.checked_ilog10().unwrap_or(0)) + 1);
+        push_digits(out, self);
+        out.extend_from_slice(b"\r\n");
+    }
+}
+
+pub(crate) fn push_line(out: &mut Vec<u8>, kind: u8, number: u64) {
+    // Nearly all lengths have two digits at most.
+    match number {
+        0..10 => return out.extend_from_slice(&[kind, digit(number), b'\r', b'\n']),
+        10..100 => {
+            return out.extend_from_slice(&[kind, digit(number / 10), digit(number), b'\r', b'\n']);
+        }
+        100.. => {}
+    }
+    out.push(kind);
+    push_digits(out, number);
+    out.extend_from_slice(b"\r\n");
+}
+
+/// The last digit of a number.
+fn digit(number: u64) -> u8 {
+    b'0' + (number % 10) as u8
+}
+
+fn push_digits(out: &mut Vec<u8>, number: u64) {
+    let mut digits = [0; 20];
+    let mut at = digits.len();
+    let mut rest = number;
+    while rest > 0 || at == digits.len() {
+        at -= 1;
+        digits[at] = digit(rest);
+        rest /= 10;
+    }
+    out.extend_from_slice(&digits[at..]);
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,213 @@
+//! Translates errors of redis-rs, and what a server says or sends unasked, into [`NodeFailure`].
+
+use std::borrow::Borrow;
+use std::fmt::Display;
+use std::io;
+use std::time::Duration;
+
+use redis::{ErrorKind, RedisError, Value};
+use rustix::io::Errno;
+
+use crate::error::{FailureCause, NodeFailure, TlsCause};
+
+/// The number of characters of a server's text that an error repeats.
+const DETAIL_CHARS_MAX: usize = 200;
+
+/// What a server without a password says to other hosts.
+const PROTECTED: &str = "protected mode: its user default has no password, so it accepts only connections from its own \
+                         machine; give that user a password, or set protected-mode no in a network that you trust";
+/// What a server says that has no database but the first, as a cluster and many managed services.
+const ONE_DATABASE: &str =
+    "it has no such database; let the URL end without /1, and the like, or with /0";
+
+/// The first bytes of a TLS record from a server: an alert, or its greeting.
+const TLS_ANSWERS: [[u8; 2]; 2] = [[0x15, 3], [0x16, 3]];
+
+pub(crate) fn refused(detail: impl Display) -> NodeFailure {
+    NodeFailure::Refused {
+        detail: detail.to_string(),
+    }
+}
+
+pub(crate) fn unexpected(detail: impl Display) -> NodeFailure {
+    NodeFailure::Unexpected {
+        detail: detail.to_string(),
+    }
+}
+
+pub(crate) fn unreachable(detail: impl Display) -> NodeFailure {
+    NodeFailure::Unreachable {
+        detail: detail.to_string(),
+    }
+}
+
+/// Translates the error of a command on a connection that had been up.
+pub(crate) fn of_command(error: impl Borrow<RedisError>) -> NodeFailure {
+    let error = error.borrow();
+    of_server(error).unwrap_or_else(|| NodeFailure::ConnectionLost {
+        detail: detail(error),
+    })
+}
+
+/// Translates an error while we connect.
+pub(crate) fn of_connect(error: impl Borrow<RedisError>) -> NodeFailure {
+    let error = error.borrow();
+    of_server(error).unwrap_or_else(|| unreachable(detail(error)))
+}
+
+/// As [`of_connect`], for the first command. The error of the system, such as "broken pipe", would send people
+/// to their firewall.
+pub(crate) fn of_first_command(error: impl Borrow<RedisError>) -> NodeFailure {
+    if error.borrow().is_connection_dropped() {
+        return unreachable(FailureCause::ClosedAtOnce);
+    }
+    of_connect(error)
+}
+
+/// Translates the error of opening the socket.
+pub(crate) fn of_open(error: &io::Error) -> NodeFailure {
+    if let Some(failure) = of_tls(error) {
+        return failure;
+    }
+    let cause = match Errno::from_io_error(error) {
+        Some(Errno::CONNREFUSED) => FailureCause::ConnectionRefused,
+        Some(Errno::MFILE) => FailureCause::OpenFiles,
+        Some(_) | None => return unreachable(detail(error)),
+    };
+    let code = error.raw_os_error().unwrap_or_default();
+    unreachable(format_args!("{cause} (os error {code})"))
+}
+
+/// Translates a TLS error; `None` for any other error.
+#[cfg(feature = "tls")]
+pub(crate) fn of_tls(error: &io::Error) -> Option<NodeFailure> {
+    let (cause, text) = super::tls_failure::of_error(error)?;
+    let detail = detail(text);
+    Some(NodeFailure::Tls { cause, detail })
+}
+
+#[cfg(not(feature = "tls"))]
+pub(crate) fn of_tls(_: &io::Error) -> Option<NodeFailure> {
+    None
+}
+
+/// The failure that a server's very first bytes announce, if the server sends them unasked and then closes.
+pub(crate) fn of_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
+    if TLS_ANSWERS.iter().any(|answer| bytes.starts_with(answer)) {
+        return Some(NodeFailure::Tls {
+            cause: TlsCause::TlsOnly,
+            detail: "closed at the first plain byte".to_owned(),
+        });
+    }
+    let line = bytes
+        .strip_prefix(b"-")?
+        .split(|byte| *byte == b'\r')
+        .next()?;
+    let said = String::from_utf8_lossy(line);
+    if is_full(&said) {
+        return Some(NodeFailure::TooManyClients);
+    }
+    // The server's own text is longer than an error shows, and ends with the remedy.
+    said.starts_with("DENIED ").then(|| refused(PROTECTED))
+}
+
+pub(crate) fn of_hung_connection(after: Duration) -> NodeFailure {
+    NodeFailure::ConnectionLost {
+        detail: format!("the server stopped answering for {after:?}; reconnecting"),
+    }
+}
+
+pub(crate) fn of_reply(command: &str, reply: &Value) -> NodeFailure {
+    unexpected(detail(format_args!("{command} answered {reply:?}")))
+}
+
+/// Translates the server's own answer; `None` if the connection failed instead.
+fn of_server(error: &RedisError) -> Option<NodeFailure> {
+    if let ErrorKind::UnexpectedReturnType | ErrorKind::Parse = error.kind() {
+        return Some(unexpected(detail(error)));
+    }
+    let text = error.to_string();
+    Some(of_answer(error.code()?, error.detail().unwrap_or(&text)))
+}
+
+/// Translates a server's error, of which messages repeat the text.
+pub(crate) fn of_answer(code: &str, said: &str) -> NodeFailure {
+    if code == "ERR" {
+        of_plain_error(said)
+    } else {
+        of_code(code, detail(said))
+    }
+}
+
+/// Translates an error by its code, which may stand inside a script's error.
+fn of_code(code: &str, said: String) -> NodeFailure {
+    match code {
+        "NOAUTH" => NodeFailure::Authentication {
+            detail: "it wants a password, and got none".to_owned(),
+        },
+        "WRONGPASS" => NodeFailure::Authentication { detail: said },
+        "NOPERM" => NodeFailure::Permission { detail: said },
+        "READONLY" | "MASTERDOWN" => NodeFailure::ReadOnly { detail: said },
+        "BUSY" => refused(format_args!("{}: {said}", FailureCause::Busy)),
+        "MISCONF" => refused(FailureCause::DiskFails),
+        "NOREPLICAS" => refused(FailureCause::TooFewReplicas),
+        "OOM" => NodeFailure::OutOfMemory,
+        "LOADING" => NodeFailure::Loading,
+        "MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN" | "CROSSSLOT" => {
+            NodeFailure::Cluster { detail: said }
+        }
+        _ => refused(said),
+    }
+}
+
+/// Translates an error without a code of its own, which only its text tells apart.
+fn of_plain_error(said: &str) -> NodeFailure {
+    if is_full(said) {
+        return NodeFailure::TooManyClients;
+    }
+    // The server reports the refusal to the script, and the script to us. The first text is used up to
+    // 7.0, the second from 7.2 on.
+    if said.contains("The user executing the script") || said.contains("ACL failure in script") {
+        return NodeFailure::Permission {
+            detail: detail(said),
+        };
+    }
+    if let Some((unknown, _arguments)) = said.split_once(", with args beginning with") {
+        return refused(unknown);
+    }
+    if said.contains("SELECT is not allowed in cluster mode")
+        || said.contains("DB index is out of range")
+    {
+        return refused(ONE_DATABASE);
+    }
+    of_code(code_within(said).unwrap_or_default(), detail(said))
+}
+
+/// Whether the text says that the server accepts no more connections.
+fn is_full(said: &str) -> bool {
+    // The longer form of the text comes from nodes of a cluster, where links between nodes count as well.
+    said.contains("max number of clients")
+}
+
+/// Finds the code of an inner error. Redis 6.2 wraps the error of a command into the error of its script:
+/// `ERR Error running script (call to f_...): @user_script:7: @user_script: 7: -OOM command not allowed ...`.
+fn code_within(said: &str) -> Option<&str> {
+    let (_, within) = said.split_once("Error running script")?;
+    let (_, inner) = within.split_once(": -")?;
+    inner
+        .split(' ')
+        .next()
+        .filter(|code| code.bytes().all(|byte| byte.is_ascii_uppercase()))
+}
+
+/// Returns the text of a server as messages repeat it: short, and on one line.
+pub(crate) fn detail(text: impl Display) -> String {
+    text.to_string()
+        .chars()
+        .filter(|c| !c.is_control())
+        .take(DETAIL_CHARS_MAX)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,190 @@
+//! What is read from the answers of servers of all versions, and which of them may vote.
+
+use super::*;
+use crate::node::balancer_probe::LastServer;
+use crate::types::Moment;
+
+const INFO: &str = "\
+# Server
+redis_version:7.0.15
+redis_mode:standalone
+run_id:ab
+uptime_in_seconds:60
+role:master
+master_replid:cd
+second_repl_offset:-1
+connected_slaves:0
+maxmemory:0
+maxmemory_policy:allkeys-lru
+evicted_keys:0
+aof_enabled:1
+aof_last_write_status:ok
+aof_rewrite_in_progress:0
+aof_rewrite_scheduled:0
+aof_last_rewrite_time_sec:-1
+";
+
+fn text(text: &str) -> Value {
+    Value::BulkString(text.into())
+}
+
+/// The usual replies, one for each option.
+fn replies(info: Value, fsync: &str, lazy: &str) -> Vec<Value> {
+    let options = [("appendfsync", fsync), ("no-appendfsync-on-rewrite", lazy)];
+    let options = options.map(|(name, value)| Value::Array([name, value].map(text).into()));
+    [vec![info], options.into()].concat()
+}
+
+/// The facts from the usual replies, with some text replaced.
+fn facts(from: &str, to: &str) -> NodeFacts {
+    let info = text(&INFO.replace(from, to));
+    NodeFacts::parse(replies(info, "always", "no")).unwrap()
+}
+
+#[test]
+fn who_may_vote() {
+    let replica = NodeFailure::NotMaster {
+        role: "replica".into(),
+    };
+    assert_eq!(facts("role:master", "role:slave").check(), Err(replica));
+    for (from, to, is_good) in [
+        ("", "", true),
+        ("standalone", "cluster", true),
+        ("7.0.15", "6.1.9", false),
+        ("7.0.15", "6.2.0", true),
+        ("7.0.15", "7.2.4", true),
+        ("7.0.15", "10.0", true),
+        ("redis_mode", "server_mode", true),
+        ("redis_mode", "node_mode", false),
+    ] {
+        assert_eq!(facts(from, to).check().is_ok(), is_good, "{to}");
+    }
+    // Valkey 8 and 9 report a Redis version as well, for clients that read only that.
+    let valkey = facts("run_id", "server_name:valkey\nvalkey_version:9.1.2\nrun_id");
+    assert_eq!(valkey.check(), Ok(()));
+    assert_eq!((valkey.software(), valkey.version()), ("Valkey", "9.1.2"));
+}
+
+/// What managed services leave out.
+#[test]
+fn a_server_that_tells_less_votes_if_it_tells_of_lost_locks() {
+    // `CONFIG` is not known.
+    let of =
+        |from: &str, to: &str| NodeFacts::parse(vec![text(&INFO.replace(from, to)), Value::Nil]);
+    let quiet = of("aof_", "no_").unwrap();
+    assert_eq!(quiet.check(), Ok(()));
+    assert_eq!(quiet.persistence(), Persistence::NotTold);
+    assert!(!quiet.durability(Management::Direct).syncs);
+    for field in MARKS {
+        let detail = format!("INFO does not report {field}");
+        let failure = of(&format!("{field}:"), "other:");
+        assert_eq!(failure, Err(NodeFailure::Unexpected { detail }));
+    }
+    let enterprise = of("run_id", "rlec_version:7.4.2-54\nrun_id").unwrap_err();
+    let says_why = enterprise.to_string().contains("Azure Managed Redis");
+    assert!(says_why, "{enterprise}");
+}
+
+#[test]
+fn only_an_append_only_file_that_is_always_synced_is_durable() {
+    for (from, to, persistence) in [
+        ("", "", Persistence::Durable),
+        ("aof_enabled:1", "aof_enabled:0", Persistence::Weak),
+        ("status:ok", "status:err", Persistence::Weak),
+        // It answers before it syncs.
+        ("7.0.15", "8.2.0\nio_threads_active:1", Persistence::Weak),
+        ("7.0.15", "8.2.0\nio_threads_active:0", Persistence::Durable),
+        ("7.0.15", "8.0.5\nio_threads_active:1", Persistence::Durable),
+    ] {
+        assert_eq!(facts(from, to).persistence(), persistence, "{to}");
+    }
+    let of = |fsync, lazy| replies(text(INFO), fsync, lazy);
+    let mut by_resp3 = of("always", "yes");
+    let lazy = ("no-appendfsync-on-rewrite", "no");
+    by_resp3[2] = Value::Map(vec![(text(lazy.0), text(lazy.1))]);
+    let mut silent = of("always", "no");
+    silent[1] = Value::Array(vec![]);
+    for (replies, persistence) in [
+        (of("everysec", "no"), Persistence::Weak),
+        (of("always", "yes"), Persistence::Weak),
+        (by_resp3, Persistence::Durable),
+        (silent, Persistence::NotTold),
+    ] {
+        let facts = NodeFacts::parse(replies).unwrap();
+        assert_eq!(facts.persistence(), persistence);
+    }
+}
+
+#[test]
+fn a_node_that_may_evict_or_is_copied_or_chosen_by_others_is_not_durable() {
+    for (from, to, management, syncs) in [
+        ("", "", Management::Direct, true),
+        ("", "", Management::ByVote, false),
+        ("slaves:0", "slaves:1", Management::Direct, false),
+        ("maxmemory:0", "maxmemory:1", Management::Direct, false),
+    ] {
+        let durability = facts(from, to).durability(management);
+        assert_eq!(durability.syncs, syncs, "{to} {management:?}");
+    }
+    let rewriting = facts("in_progress:0", "in_progress:1").durability(Management::Direct);
+    assert!(rewriting.is_rewriting && !rewriting.was_rewritten);
+    let rewritten = facts("time_sec:-1", "time_sec:0").durability(Management::Direct);
+    assert!(rewritten.was_rewritten);
+
+    let evicts = facts("maxmemory:0", "maxmemory:1");
+    let refused = NodeFailure::MayEvict {
+        policy: "allkeys-lru".into(),
+    };
+    assert_eq!(evicts.check_eviction(Eviction::Refused), Err(refused));
+    assert_eq!(evicts.check_eviction(Eviction::Allowed), Ok(()));
+    assert_eq!(facts("", "").check_eviction(Eviction::Refused), Ok(()));
+}
+
+#[test]
+fn what_is_not_from_redis_is_no_fact() {
+    assert!(NodeFacts::parse(vec![]).is_err());
+    assert!(NodeFacts::parse(vec![text("hello")]).is_err());
+    let sentinel = NodeFacts::parse(vec![text("redis_mode:sentinel\nrun_id:ab\n")]);
+    assert_eq!(sentinel, Err(not_standalone("sentinel")));
+    // The bug: Redis 3.2 was called a proxy, because it lacks a field.
+    let old = INFO.replace("master_replid:cd\n", "");
+    let old = NodeFacts::parse(vec![text(&old.replace("7.0.15", "3.2.13"))]);
+    let version = "3.2.13".to_owned();
+    assert_eq!(old, Err(NodeFailure::TooOld { version }));
+}
+
+#[test]
+fn which_servers_tear_messages() {
+    for (server, tears) in [
+        ("valkey_version:9.0.0-rc1", true),
+        ("valkey_version:9.0.5", true),
+        ("valkey_version:9.0.6", false),
+        ("valkey_version:9.1.1", true),
+        ("valkey_version:9.1.2", false),
+        ("valkey_version:8.1.1", false),
+        ("redis_version:9.0.1", false),
+    ] {
+        let facts = facts("redis_version:7.0.15", server);
+        assert_eq!(facts.tears_messages(), tears, "{server}");
+    }
+}
+
+/// All clients connect at once to a server that has restarted. Only another one makes each look for several.
+#[test]
+fn a_server_that_has_restarted_is_no_other_one() {
+    let lost = Moment::from_nanos(1);
+    let last = LastServer::new(&facts("", ""), lost);
+    for (run, uptime, after, expected) in [
+        ("cd", 0, 0, true),
+        // It has started just before its clock reached the next second.
+        ("cd", 1, 0, true),
+        ("cd", 9, 10, true),
+        ("cd", 100, 10, false),
+    ] {
+        let info = format!("run_id:{run}\nuptime_in_seconds:{uptime}");
+        let facts = facts("run_id:ab\nuptime_in_seconds:60", &info);
+        let may_have_restarted =
+            last.may_have_restarted_as(&facts, lost + Duration::from_secs(after));
+        assert_eq!(may_have_restarted, expected, "{run} {uptime} {after}");
+    }
+}

@@ -1,0 +1,242 @@
+//! The task of a connection: writes what callers have queued, and hands them the replies.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use redis::{ErrorKind, PushInfo, PushKind, RedisResult, Value};
+use tokio::io::AsyncWrite;
+
+use super::{Client, Packed, Ready, Shared};
+use crate::node::commands::batch::Merger;
+use crate::node::connection::{Inbound, Silence, WatchedStream, closed};
+use crate::node::failure;
+
+/// How often a poll reads and writes before other tasks have their turn. A peer may send without end.
+const TURNS_MAX: usize = 16;
+
+/// A write takes no further commands once it has this number of bytes. They wait, and are withdrawn when
+/// their callers go: a node that hangs for a while must not receive a burst of commands that nobody awaits
+/// any more.
+const OUT_MAX: usize = 64 * 1024;
+
+/// Moves the bytes until the connection has ended. Dropped before, because the runtime ends, it leaves the
+/// stream to releases.
+pub(crate) struct Driver {
+    shared: Arc<Shared>,
+    client: Arc<dyn Client>,
+    merger: Merger,
+    /// `None` when the connection has ended.
+    stream: Option<WatchedStream>,
+    reading: Inbound,
+    silence: Silence,
+    /// As in the shared state, at the last write.
+    hung_after: Option<Duration>,
+    /// The replies that are handed over next, and who goes on then. Empty between polls.
+    replies: Vec<Value>,
+    ready: Vec<Ready>,
+    /// The calls that are written next. Empty between polls.
+    calls: Vec<(usize, Packed)>,
+    /// How many of the merger's bytes are written.
+    written: usize,
+    is_flushed: bool,
+    /// Whether the next write has waited for more commands. It does so once: callers that announce more again
+    /// and again do not hold up others.
+    has_waited: bool,
+}
+
+impl Drop for Driver {
+    /// Leaves the stream to releases if they can follow what was written: nothing can follow a part of a
+    /// command. A write that has not begun is withdrawn, because it may set locks.
+    fn drop(&mut self) {
+        let is_between_writes = self.written == 0 || self.written == self.merger.bytes.len();
+        let stream = self
+            .stream
+            .take()
+            .filter(|stream| is_between_writes && !stream.is_abandoned());
+        self.shared.close(closed(), stream);
+    }
+}
+
+impl Future for Driver {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(mut stream) = self.stream.take() else {
+            return Poll::Ready(());
+        };
+        let advanced = self.advance(&mut stream, cx);
+        let Err(cause) = advanced.and_then(|()| self.check_silence(&stream, cx)) else {
+            self.stream = Some(stream);
+            return Poll::Pending;
+        };
+        if cause.kind() == ErrorKind::Parse {
+            stream.handle_fault(failure::of_command(&cause));
+        }
+        self.shared.close(cause, None);
+        Poll::Ready(())
+    }
+}
+
+impl Driver {
+    pub(super) fn new(shared: Arc<Shared>, stream: WatchedStream, client: Arc<dyn Client>) -> Self {
+        Self {
+            shared,
+            client,
+            merger: Merger::new(),
+            stream: Some(stream),
+            reading: Inbound::default(),
+            silence: Silence::default(),
+            hung_after: None,
+            replies: Vec::new(),
+            ready: Vec::new(),
+            calls: Vec::new(),
+            written: 0,
+            is_flushed: true,
+            has_waited: false,
+        }
+    }
+
+    /// Calls every script by its hash, as a connection does that has used all of them.
+    #[cfg(test)]
+    pub(super) fn assume_cached_scripts(&mut self) {
+        self.merger.uncached = crate::node::commands::scripts::Uncached::none();
+    }
+
+    /// Reads and writes as much as goes now. Both advance in each turn: a peer that we do not read from may not read
+    /// from us.
+    fn advance(&mut self, stream: &mut WatchedStream, cx: &mut Context<'_>) -> RedisResult<()> {
+        let mut reads = true;
+        let mut writes = true;
+        for _ in 0..TURNS_MAX {
+            reads = reads && self.poll_read(stream, cx)?.is_ready();
+            writes = writes && self.poll_write(stream, cx)?.is_ready();
+            if !reads && !writes {
+                return Ok(());
+            }
+        }
+        cx.waker().wake_by_ref();
+        Ok(())
+    }
+
+    /// Gives the connection up if the server hangs.
+    fn check_silence(&mut self, stream: &WatchedStream, cx: &mut Context<'_>) -> RedisResult<()> {
+        if let Some(limit) = self.hung_after
+            && self.silence.poll_longer_than(limit, cx).is_ready()
+        {
+            stream.handle_fault(failure::of_hung_connection(limit));
+            stream.activity().abandon();
+            return Err(closed());
+        }
+        Ok(())
+    }
+
+    /// Reads once, and hands over the replies that are complete.
+    fn poll_read(
+        &mut self,
+        stream: &mut WatchedStream,
+        cx: &mut Context<'_>,
+    ) -> Poll<RedisResult<()>> {
+        ready!(self.reading.poll_fill(cx, stream))?;
+        self.silence.handle_read();
+        let received = self.client.now();
+        self.client.counts().observe_read(received);
+        loop {
+            if self.merger.awaits_time(self.replies.len())
+                && let Some(time) = self.reading.next_time()
+            {
+                self.replies.push(time);
+                continue;
+            }
+            match self.reading.next()? {
+                // The answer to `SUBSCRIBE` is a push as well.
+                Some(Value::Push { kind, data }) if kind != PushKind::Subscribe => {
+                    self.client.handle_push(PushInfo { kind, data });
+                }
+                Some(reply) => self.replies.push(reply),
+                None => break,
+            }
+        }
+        self.merger.check(&self.replies)?;
+        // Before the state is locked, because a reading may have consequences.
+        for reading in self.merger.readings(&self.replies, received) {
+            self.client.handle_reading(reading);
+        }
+        let mut state = self.shared.state.lock();
+        for reply in self.replies.drain(..) {
+            let (mut answers, calls) = self.merger.handle_reply(reply, received);
+            for (slot, keys) in calls {
+                let exchange = state.calls.get(slot);
+                answers.give(keys, &mut exchange.replies);
+                exchange.missing -= 1;
+                if exchange.missing == 0 {
+                    self.ready.push(state.handle_replied(slot));
+                }
+            }
+        }
+        drop(state);
+        self.ready.drain(..).for_each(Ready::hand_over);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Writes once. Pending if nothing is left, until a caller queues a command.
+    fn poll_write(
+        &mut self,
+        stream: &mut WatchedStream,
+        cx: &mut Context<'_>,
+    ) -> Poll<RedisResult<()>> {
+        if self.written == self.merger.bytes.len() {
+            if !self.is_flushed {
+                ready!(Pin::new(&mut *stream).poll_flush(cx))?;
+                self.is_flushed = true;
+            }
+            ready!(self.poll_commands(cx));
+        }
+        match ready!(Pin::new(stream).poll_write(cx, &self.merger.bytes[self.written..]))? {
+            0 => Poll::Ready(Err(closed())),
+            written => {
+                self.written += written;
+                self.is_flushed = false;
+                self.silence.handle_written();
+                Poll::Ready(Ok(()))
+            }
+        }
+    }
+
+    /// Encodes what callers have queued. Pending if there is nothing, or if more is about to come.
+    fn poll_commands(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut state = self.shared.state.lock();
+        if state.calls.is_any_queued()
+            && std::mem::take(&mut state.waits_for_more)
+            && !self.has_waited
+        {
+            drop(state);
+            self.has_waited = true;
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        self.has_waited = false;
+        let mut bytes = 0;
+        while bytes < OUT_MAX
+            && let Some((slot, exchange)) = state.calls.next(|call| call.packed.is_release())
+        {
+            bytes += exchange.packed.len();
+            self.calls.push((slot, exchange.packed.clone()));
+        }
+        if self.calls.is_empty() {
+            state.driver = Some(cx.waker().clone());
+            return Poll::Pending;
+        }
+        state.waits_for_more = self.calls.len() > 1;
+        self.hung_after = state.hung_after;
+        self.merger.delete = state.delete.take().unwrap_or(self.merger.delete);
+        drop(state);
+        let sent = self.client.now();
+        self.client.counts().observe_written(sent);
+        self.written = 0;
+        self.merger
+            .encode(self.calls.drain(..), sent, || self.client.step_along());
+        Poll::Ready(())
+    }
+}

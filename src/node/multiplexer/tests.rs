@@ -1,0 +1,413 @@
+//! A connection against a peer that the tests play.
+
+use std::future::poll_fn;
+
+use futures::future::{FutureExt, join};
+use redis::PushKind;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+use tokio::time::sleep;
+
+use super::*;
+use crate::node::commands::scripts::TRIM;
+use crate::node::connection::Shape;
+use crate::node::{acquire, delete_key};
+use crate::types::{Claim, KeySet, Precedence, Token, Ttl};
+
+/// The bytes that fit between us and the peer.
+const PIPE: usize = 64 * 1024;
+
+/// A wire, its driver, which does not run yet, and its peer.
+pub(super) fn wired(client: Arc<Still>) -> (Wire, Driver, DuplexStream) {
+    let (ours, peer) = duplex(PIPE);
+    let (wire, driver) = Wire::new(WatchedStream::new(Box::new(ours)), client);
+    (wire, driver, peer)
+}
+
+pub(super) fn connected() -> (Wire, DuplexStream) {
+    connected_by(Arc::default())
+}
+
+pub(super) fn connected_by(client: Arc<Still>) -> (Wire, DuplexStream) {
+    let (wire, driver, peer) = wired(client);
+    tokio::spawn(driver);
+    (wire, peer)
+}
+
+/// A client whose clock stands still.
+#[derive(Default)]
+pub(super) struct Still {
+    pub(super) has_old_tokens: bool,
+    pub(super) counts: NodeCounts,
+    pub(super) pushes: std::sync::Mutex<Vec<PushKind>>,
+}
+
+impl Client for Still {
+    fn now(&self) -> Moment {
+        Moment::from_nanos(1)
+    }
+
+    fn counts(&self) -> &NodeCounts {
+        &self.counts
+    }
+
+    fn handle_reading(&self, _: ClockReading) {}
+
+    fn handle_push(&self, push: PushInfo) {
+        self.pushes.lock().unwrap().push(push.kind);
+    }
+
+    fn step_along(&self) -> Option<Part> {
+        self.has_old_tokens.then(|| Part::new(&TRIM, 0))
+    }
+}
+
+/// Any command, to which any reply belongs.
+pub(super) fn echo(text: &str) -> Question {
+    Question::new("ECHO", Shape::Any).arg(text)
+}
+
+fn packed(text: &str) -> Packed {
+    Packed::from(&echo(text))
+}
+
+/// How many bytes the command has.
+fn length(text: &str) -> usize {
+    packed(text).len()
+}
+
+/// Reads so many bytes as the peer, and replies.
+async fn answer(peer: &mut DuplexStream, bytes: usize, reply: &str) -> String {
+    let mut read = vec![0; bytes];
+    peer.read_exact(&mut read).await.unwrap();
+    peer.write_all(reply.as_bytes()).await.unwrap();
+    String::from_utf8(read).unwrap()
+}
+
+/// Sends a command that the peer answers.
+async fn ask(wire: &Wire, peer: &mut DuplexStream, reply: &str) -> RedisResult<Value> {
+    let question = echo("a");
+    let answer = answer(peer, length("a"), reply);
+    join(wire.ask(&question), answer).await.0
+}
+
+fn is_closed(wire: &Wire) -> bool {
+    let reply = wire.ask(&echo("a")).now_or_never();
+    reply.is_some_and(|reply| reply.is_err())
+}
+
+#[tokio::test]
+async fn commands_go_out_in_order_and_replies_come_back_in_order() {
+    let (wire, mut peer) = connected();
+    let first = echo("a");
+    let mut pipeline = Pipeline::default();
+    pipeline.ask(&echo("b")).ask(&echo("c"));
+    let calls = join(wire.ask(&first), wire.ask_all(pipeline));
+    let answer = answer(&mut peer, 3 * length("a"), "+OK\r\n:1\r\n:2\r\n");
+    let ((first, others), sent) = join(calls, answer).await;
+    let order = ["\na\r", "\nb\r", "\nc\r"].map(|text| sent.find(text).unwrap());
+    assert!(order.is_sorted(), "{sent}");
+    assert_eq!(first.unwrap(), Value::Okay);
+    assert_eq!(others.unwrap(), [Value::Int(1), Value::Int(2)]);
+}
+
+#[tokio::test]
+async fn the_reply_to_a_call_that_was_dropped_goes_to_nobody_else() {
+    let (wire, mut peer) = connected();
+    let call = wire.call(packed("a"), None);
+    answer(&mut peer, length("a"), "").await;
+    drop(call);
+    let reply = ask(&wire, &mut peer, ":1\r\n:2\r\n").await;
+    assert_eq!(reply.unwrap(), Value::Int(2));
+    let state = wire.0.state.lock();
+    assert!(state.calls.slots().is_empty(), "a slot is lost");
+}
+
+#[tokio::test]
+async fn a_write_waits_for_the_command_that_is_expected() {
+    let (wire, mut peer) = connected();
+    let first_read = tokio::spawn(async move { peer.read(&mut [0; 100]).await.unwrap() });
+    tokio::task::yield_now().await;
+    wire.expect_more();
+    let _first = wire.call(packed("a"), None);
+    let _second = tokio::spawn(async move { wire.call(packed("b"), None).await });
+    assert_eq!(first_read.await.unwrap(), 2 * length("a"));
+}
+
+#[tokio::test]
+async fn a_write_waits_once_however_often_more_is_expected() {
+    let (wire, mut peer) = connected();
+    wire.expect_more();
+    let call = wire.call(packed("a"), None);
+    let mut turns = 0;
+    let restless = poll_fn(move |cx| {
+        wire.expect_more();
+        turns += 1;
+        cx.waker().wake_by_ref();
+        if peer.read(&mut [0; 100]).now_or_never().is_some() || turns == 50 {
+            Poll::Ready(turns)
+        } else {
+            Poll::Pending
+        }
+    });
+    assert!(tokio::spawn(restless).await.unwrap() < 10);
+    drop(call);
+}
+
+/// A peer that hangs is owed nothing that nobody awaits any more.
+#[tokio::test]
+async fn commands_that_have_not_left_are_withdrawn() {
+    let (wire, mut peer) = connected();
+    let long = "x".repeat(2 * PIPE);
+    let under_way = wire.call(packed(&long), None);
+    // The driver is stuck with the first command from here on.
+    tokio::task::yield_now().await;
+    for _ in 0..100 {
+        drop(wire.call(packed("withdrawn"), None));
+    }
+    let kept = echo("kept");
+    let bytes = length(&long) + length("kept");
+    let answer = answer(&mut peer, bytes, ":1\r\n:2\r\n");
+    let (reply, sent) = join(wire.ask(&kept), answer).await;
+    assert!(sent.ends_with("kept\r\n") && !sent.contains("withdrawn"));
+    assert_eq!(reply.unwrap(), Value::Int(2));
+    let first = under_way.await;
+    assert_eq!(first.unwrap().one().unwrap(), Value::Int(1));
+}
+
+#[tokio::test]
+async fn the_end_of_the_stream_ends_all_calls() {
+    let (wire, peer) = connected();
+    let question = echo("a");
+    let calls = join(wire.ask(&question), wire.ask(&question));
+    let ((one, other), ()) = join(calls, async { drop(peer) }).await;
+    assert!(one.is_err() && other.is_err() && is_closed(&wire));
+}
+
+#[tokio::test]
+async fn a_driver_that_is_dropped_with_its_runtime_ends_all_calls() {
+    let (wire, driver, _peer) = wired(Arc::default());
+    let question = echo("a");
+    let (reply, ()) = join(wire.ask(&question), async { drop(driver) }).await;
+    assert!(reply.is_err());
+}
+
+fn set(name: &str) -> Packed {
+    let claim = Claim::mutex(name);
+    let token = Token::new("me", 7);
+    let ttl = Ttl::from_millis(10_000);
+    acquire(&claim, Precedence::New, &token, ttl, None, false).packed
+}
+
+fn release(name: &str) -> Packed {
+    delete_key(&Claim::mutex(name), b"me", KeySet::EMPTY, Duration::ZERO).packed
+}
+
+/// Locks are set and released as their runtime ends: some before the driver is dropped, and some behind it.
+/// The bug: no release went out, and others waited for the whole TTL. A command that sets a lock must not go
+/// out either.
+#[tokio::test]
+async fn a_driver_that_is_dropped_lets_releases_out_and_nothing_else() {
+    let (wire, driver, mut peer) = wired(Arc::default());
+    let awaited = [set("awaited"), release("kept")].map(|packed| wire.call(packed, None));
+    for packed in [set("gone"), release("gone")] {
+        drop(wire.call(packed, None));
+    }
+    drop(driver);
+    for packed in [set("late"), release("late")] {
+        drop(wire.call(packed, None));
+    }
+    // The stream is closed with the last handle.
+    drop((awaited, wire));
+    let mut sent = String::new();
+    peer.read_to_string(&mut sent).await.unwrap();
+    let times = |text| sent.split("\r\n").filter(|word| *word == text).count();
+    assert_eq!(["kept", "gone", "late"].map(times), [1; 3], "{sent}");
+    assert_eq!(["awaited", "SET"].map(times), [0; 2], "{sent}");
+}
+
+/// The reply to a release may be `NOSCRIPT`, and is not read after the driver was dropped. So the
+/// release is repeated with the text of its script, which later releases can then call by hash.
+#[tokio::test]
+async fn a_driver_that_is_dropped_repeats_unanswered_releases_with_their_script() {
+    let (wire, mut driver, mut peer) = wired(Arc::default());
+    let mut written = vec![0; PIPE];
+    let answered = wire.call(release("answered"), None);
+    assert!((&mut driver).now_or_never().is_none());
+    assert!(peer.read(&mut written).await.unwrap() > 0);
+    peer.write_all(b":1\r\n").await.unwrap();
+    drop(wire.call(release("unanswered"), None));
+    assert!((&mut driver).now_or_never().is_none());
+    assert!(peer.read(&mut written).await.unwrap() > 0);
+    drop(driver);
+    drop(wire.call(release("late"), None));
+    drop((answered, wire));
+    let mut sent = String::new();
+    peer.read_to_string(&mut sent).await.unwrap();
+    let wanted = ["EVAL", "EVALSHA", "answered", "unanswered", "late"];
+    let words = sent.split("\r\n").filter(|word| wanted.contains(word));
+    let words: Vec<_> = words.collect();
+    assert_eq!(words, ["EVAL", "unanswered", "EVALSHA", "late"]);
+}
+
+/// What follows half of a command would be taken for its other half.
+#[tokio::test]
+async fn nothing_goes_out_behind_half_of_a_command() {
+    let (wire, mut driver, mut peer) = wired(Arc::default());
+    let under_way = wire.call(packed(&"x".repeat(2 * PIPE)), None);
+    assert!((&mut driver).now_or_never().is_none());
+    answer(&mut peer, PIPE / 2, "").await;
+    drop(wire.call(release("behind"), None));
+    drop((driver, under_way, wire));
+    let mut sent = String::new();
+    peer.read_to_string(&mut sent).await.unwrap();
+    assert_eq!(sent.len(), PIPE / 2);
+}
+
+#[tokio::test]
+async fn pushes_are_no_replies_but_those_of_subscriptions() {
+    let client = Arc::<Still>::default();
+    let (wire, mut peer) = connected_by(Arc::clone(&client));
+    let message = ">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nx\r\n";
+    let subscribed = ">3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n";
+    let said = format!("{message}{subscribed}{message}");
+    let reply = ask(&wire, &mut peer, &said).await.unwrap();
+    let Value::Push { kind, .. } = reply else {
+        panic!("{reply:?}")
+    };
+    assert_eq!(kind, PushKind::Subscribe);
+    tokio::task::yield_now().await;
+    assert_eq!(
+        *client.pushes.lock().unwrap(),
+        [PushKind::Message, PushKind::Message]
+    );
+}
+
+/// What redis-rs makes of a reply, however its bytes arrive.
+#[tokio::test]
+async fn replies_are_decoded_wherever_they_are_cut() {
+    for reply in [
+        "+OK\r\n",
+        "+PONG\r\n",
+        ":1\r\n",
+        ":-12\r\n",
+        "$-1\r\n",
+        "_\r\n",
+        "$5\r\na\r\nbc\r\n",
+        "$0\r\n\r\n",
+        "*-1\r\n",
+        "*0\r\n",
+        "*2\r\n$1\r\na\r\n*1\r\n:7\r\n",
+        "%1\r\n+k\r\n,1.5\r\n",
+        "~1\r\n#t\r\n",
+        "-ERR wrong\r\n",
+        "=5\r\ntxt:a\r\n",
+        "(12345678901234567890\r\n",
+        "!5\r\nERR x\r\n",
+    ] {
+        let expected = [redis::parse_redis_value(reply.as_bytes()).unwrap()];
+        for cut in 0..=reply.len() {
+            let (wire, mut peer) = connected();
+            let (before, after) = reply.split_at(cut);
+            let mut pipeline = Pipeline::default();
+            pipeline.ask(&echo("a"));
+            let answers = async {
+                answer(&mut peer, length("a"), before).await;
+                tokio::task::yield_now().await;
+                peer.write_all(after.as_bytes()).await.unwrap();
+            };
+            let (decoded, ()) = join(wire.ask_all(pipeline), answers).await;
+            assert_eq!(decoded.unwrap(), expected, "{reply:?} at {cut}");
+        }
+    }
+}
+
+/// A peer that is out of step might grant a lock by the reply to another command. Nobody knows which reply is
+/// the odd one.
+#[tokio::test]
+async fn a_reply_to_nothing_ends_the_connection() {
+    let (wire, mut peer) = connected();
+    let reply = ask(&wire, &mut peer, ":1\r\n:2\r\n").await;
+    assert_eq!(reply.unwrap_err().kind(), redis::ErrorKind::Parse);
+    assert!(is_closed(&wire));
+}
+
+#[tokio::test]
+async fn nonsense_ends_the_connection() {
+    for nonsense in [
+        "HTTP/1.1 400 Bad Request\r\n",
+        "\r\n",
+        "$x\r\n",
+        "$-2\r\n",
+        "*99999999999\r\n",
+        // A line that ends without a carriage return takes the next one for its own. What follows is no
+        // length.
+        "*2\r\n_\n$22\r\n*9223372036854775807\r\n\r\n",
+        "$5\r\nabcdefg\r\n",
+        ":x\r\n",
+    ] {
+        let (wire, mut peer) = connected();
+        let question = echo("a");
+        let calls = join(wire.ask(&question), wire.ask(&question));
+        let answer = answer(&mut peer, 2 * length("a"), nonsense);
+        let ((one, other), _) = join(calls, answer).await;
+        for reply in [one, other] {
+            assert_eq!(
+                reply.unwrap_err().kind(),
+                redis::ErrorKind::Parse,
+                "{nonsense:?}"
+            );
+        }
+    }
+}
+
+const LIMIT: Duration = Duration::from_secs(1);
+
+#[tokio::test(start_paused = true)]
+async fn a_single_unanswered_write_ends_the_connection_and_silence_after_an_answer_does_not() {
+    let (wire, mut peer) = connected();
+    wire.give_up_after(LIMIT);
+    ask(&wire, &mut peer, "+OK\r\n").await.unwrap();
+    sleep(LIMIT * 100).await;
+    assert!(!is_closed(&wire));
+    let mut call = wire.call(packed("a"), None);
+    sleep(LIMIT * 9 / 10).await;
+    assert!((&mut call).now_or_never().is_none());
+    sleep(LIMIT / 5).await;
+    assert!(call.now_or_never().unwrap().is_err());
+    let fault = wire.activity().fault();
+    assert_eq!(fault, Some(failure::of_hung_connection(LIMIT)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_answers_keep_the_connection_and_their_end_is_noticed_soon() {
+    let (wire, mut peer) = connected();
+    wire.give_up_after(LIMIT);
+    let _calls: Vec<_> = (0..50).map(|_| wire.call(packed("a"), None)).collect();
+    let mut more = Vec::new();
+    for _ in 0..50 {
+        sleep(LIMIT * 9 / 10).await;
+        answer(&mut peer, length("a"), "+OK\r\n").await;
+        more.push(wire.call(packed("a"), None));
+    }
+    assert!(!is_closed(&wire));
+    sleep(LIMIT * 3 / 2).await;
+    assert!(is_closed(&wire));
+}
+
+/// The bug: the driver waited behind thousands of tasks with the answer unread, while another task found the server silent.
+/// After a pause of the whole process, the timer may go off before the answer is seen.
+#[tokio::test(start_paused = true)]
+async fn a_driver_that_does_not_run_takes_no_server_for_hung() {
+    let (wire, mut driver, mut peer) = wired(Arc::default());
+    wire.give_up_after(LIMIT);
+    let call = wire.call(packed("a"), None);
+    for _ in 0..2 {
+        assert!((&mut driver).now_or_never().is_none());
+        sleep(LIMIT * 10).await;
+    }
+    answer(&mut peer, length("a"), "+OK\r\n").await;
+    tokio::spawn(driver);
+    assert!(call.await.is_ok());
+    sleep(LIMIT * 10).await;
+    assert!(!is_closed(&wire));
+}

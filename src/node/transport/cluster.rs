@@ -1,0 +1,300 @@
+//! A node that is a Redis Cluster. All keys of ours are in one slot, so that one master serves them at a
+//! time: the members of the cluster say which.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, FutureExt as _};
+use redis::Value;
+
+use super::connector::{Connector, MemberOfCluster, Opened};
+use super::hash_tag::SLOT;
+use super::login::{Ask, ask};
+use super::master_discovery::{Counts, Majority, Report, Server, Voters};
+use super::tcp::{Tcp, Transport};
+use crate::error::NodeFailure;
+use crate::node::connection::{self, Stream, failure};
+use crate::types::Login;
+
+/// What a server says that is no member.
+const NO_MEMBER: &str = "cluster support disabled";
+
+/// The node at an address: the server there, or the cluster that this server belongs to.
+pub(crate) struct AtAddress {
+    tcp: Tcp,
+    cluster: Majority<Members>,
+    is_cluster: AtomicBool,
+}
+
+impl AtAddress {
+    /// `limit` is the time in which a connection must become usable.
+    pub(crate) fn new(tcp: Tcp, login: Ask<Login>, limit: Duration) -> Self {
+        let has_tls = !matches!(tcp.transport, Transport::Plain);
+        let cluster = Majority::new(Members::new(has_tls), tcp.transport.clone(), login, limit);
+        Self {
+            tcp,
+            cluster,
+            is_cluster: AtomicBool::new(false),
+        }
+    }
+
+    /// What connects to the node, as far as we know.
+    fn present(&self) -> &dyn Connector {
+        if self.is_cluster.load(Ordering::Relaxed) {
+            &self.cluster
+        } else {
+            &self.tcp
+        }
+    }
+
+    /// Connects to the master of our slot. The server at the address says who belongs to the cluster. While
+    /// it is silent, those that were known before are asked.
+    async fn connect_to_master(&self) -> Result<Opened, NodeFailure> {
+        // Somebody may have given the permission since.
+        let may_ask_where = &self.cluster.voters.may_ask_where;
+        may_ask_where.store(true, Ordering::Relaxed);
+        let at_address = Server {
+            id: String::new(),
+            host: self.tcp.host.clone(),
+            port: self.tcp.port,
+            certified_as: None,
+        };
+        match self.cluster.ask_one(at_address).await {
+            Ok(report) => self.cluster.set_voters(&report.members),
+            // Another server may have taken the address, which is no member.
+            Err(NodeFailure::Refused { detail }) if detail.contains(NO_MEMBER) => {
+                self.is_cluster.store(false, Ordering::Relaxed);
+                return self.tcp.connect().await;
+            }
+            Err(failure) if !self.cluster.has_voters() => return Err(failure),
+            Err(_) => {}
+        }
+        self.cluster.connect().await
+    }
+}
+
+impl Connector for AtAddress {
+    fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>> {
+        if self.is_cluster.load(Ordering::Relaxed) {
+            self.connect_to_master().boxed()
+        } else {
+            self.tcp.connect()
+        }
+    }
+
+    fn superseded(&self) -> BoxFuture<'_, NodeFailure> {
+        self.present().superseded()
+    }
+
+    fn chosen(&self) -> Option<String> {
+        self.present().chosen()
+    }
+
+    fn addresses(&self) -> BoxFuture<'_, Vec<IpAddr>> {
+        self.tcp.addresses()
+    }
+
+    fn probed_address(&self) -> Option<String> {
+        self.present().probed_address()
+    }
+
+    fn handle_member(&self) -> MemberOfCluster {
+        if self.is_cluster.swap(true, Ordering::Relaxed) {
+            MemberOfCluster::IsNode
+        } else {
+            MemberOfCluster::LeadsToNode
+        }
+    }
+}
+
+/// The members of a cluster, masters and replicas.
+///
+/// All of them vote, although only masters elect. A master and the replica that replaces it are two masters
+/// in a row, and two majorities of masters, one with the former and one with the latter, may share none.
+/// Members stay the same in a failover.
+pub(crate) struct Members {
+    has_tls: bool,
+    /// Whether our user may ask where members are preferably reached.
+    may_ask_where: AtomicBool,
+}
+
+impl Members {
+    fn new(has_tls: bool) -> Self {
+        Self {
+            has_tls,
+            may_ask_where: AtomicBool::new(true),
+        }
+    }
+}
+
+impl Voters for Members {
+    async fn ask(
+        &self,
+        stream: &mut Box<dyn Stream>,
+        voter: &Server,
+    ) -> Result<Report, NodeFailure> {
+        let reply = ask(stream, redis::cmd("CLUSTER").arg("NODES")).await;
+        let reply = reply.map_err(failure::of_first_command)?;
+        let mut report = self.parse(
+            &connection::parse::<String>("CLUSTER NODES", &reply)?,
+            voter,
+        )?;
+        if self.may_ask_where.load(Ordering::Relaxed) {
+            match ask(stream, redis::cmd("CLUSTER").arg("SLOTS")).await {
+                Ok(slots) => {
+                    let mut endpoints = endpoints(&slots, &voter.host);
+                    // As in `parse`: of its own address a member may be wrong.
+                    endpoints.remove(&voter.id);
+                    report.prefer(&endpoints);
+                }
+                // Not with each check, because servers count what they refuse.
+                Err(_) => self.may_ask_where.store(false, Ordering::Relaxed),
+            }
+        }
+        Ok(report)
+    }
+
+    fn disagreement(
+        &self,
+        Counts {
+            knowing,
+            all,
+            majority,
+            ..
+        }: &Counts,
+    ) -> String {
+        if knowing < majority {
+            format!("{knowing} of {all} members tell who serves our keys, {majority} have to")
+        } else {
+            format!(
+                "its members disagree on who serves our keys, as during a failover; {majority} of {all} have to agree"
+            )
+        }
+    }
+
+    fn failure(&self, detail: String) -> NodeFailure {
+        NodeFailure::Cluster { detail }
+    }
+}
+
+impl Report {
+    /// Takes the hosts that are preferred, by the ids of the members.
+    fn prefer(&mut self, endpoints: &HashMap<String, String>) {
+        for server in self.members.iter_mut().chain([&mut self.master]) {
+            if let Some(endpoint) = endpoints.get(&server.id) {
+                server.host.clone_from(endpoint);
+            }
+        }
+    }
+}
+
+/// The preferred host of each member in a reply to `CLUSTER SLOTS`, by the members' ids. Each range of slots has
+/// its first and its last slot, and then its members as `[HOST, PORT, ID, ...]`. A member without a host is at the one
+/// that was asked.
+fn endpoints(slots: &Value, asked: &str) -> HashMap<String, String> {
+    let ranges: Vec<Vec<Value>> = redis::from_redis_value_ref(slots).unwrap_or_default();
+    let mut endpoints = HashMap::new();
+    for member in ranges.iter().flatten() {
+        let Value::Array(member) = member else {
+            continue;
+        };
+        let (host, id) = match &member[..] {
+            [Value::BulkString(host), _, Value::BulkString(id), ..] => (&host[..], id),
+            [Value::Nil, _, Value::BulkString(id), ..] => (asked.as_bytes(), id),
+            _ => continue,
+        };
+        // `?` stands for a name that was not set.
+        if !host.is_empty() && host != b"?" {
+            let [id, host] = [id, host].map(|text| String::from_utf8_lossy(text).into_owned());
+            endpoints.insert(id, host);
+        }
+    }
+    endpoints
+}
+
+/// A line of `CLUSTER NODES`.
+struct Line<'a> {
+    server: Server,
+    flags: &'a str,
+    epoch: u64,
+    serves_our_slot: bool,
+}
+
+impl Line<'_> {
+    fn has(&self, flag: &str) -> bool {
+        self.flags.split(',').any(|word| word == flag)
+    }
+}
+
+impl Members {
+    fn parse(&self, text: &str, voter: &Server) -> Result<Report, NodeFailure> {
+        let lines: Option<Vec<_>> = text
+            .lines()
+            .map(|line| self.parse_line(line, voter))
+            .collect();
+        let mut lines = lines.unwrap_or_default();
+        for line in &mut lines {
+            // A member that was given another address may still tell its old one. It has just answered at this
+            // one; the address of a URL may lead to any member.
+            if !voter.id.is_empty() && line.server.id == voter.id {
+                line.server = voter.clone();
+            }
+        }
+        // Those that somebody has only just introduced, or that are introduced in vain.
+        lines.retain(|line| !line.has("handshake"));
+        let Some(this) = lines.iter().find(|line| line.has("myself")) else {
+            let reply = Value::SimpleString(text.to_owned());
+            return Err(failure::of_reply("CLUSTER NODES", &reply));
+        };
+        if !voter.id.is_empty() && voter.id != this.server.id {
+            return Err(self.failure("another server has taken the address of a member".to_owned()));
+        }
+        let Some(master) = lines.iter().find(|line| line.serves_our_slot) else {
+            return Err(self.failure(format!("no master serves slot {SLOT}, where our keys are")));
+        };
+        Ok(Report {
+            master: master.server.clone(),
+            epoch: master.epoch,
+            voters: lines.len(),
+            members: lines.iter().map(|line| line.server.clone()).collect(),
+        })
+    }
+
+    /// Parses `ID HOST:PORT@BUS[,NAME] FLAGS MASTER PING PONG EPOCH LINK SLOTS...`.
+    fn parse_line<'a>(&self, line: &'a str, voter: &Server) -> Option<Line<'a>> {
+        let mut words = line.split(' ');
+        let id = words.next()?;
+        let address = words.next()?;
+        let flags = words.next()?;
+        let epoch = words.nth(3)?.parse().ok()?;
+        let (address, names) = address.split_once(',').unwrap_or((address, ""));
+        let (host, port) = address.split('@').next()?.rsplit_once(':')?;
+        // Certificates are for names.
+        let name = names.split(',').next();
+        let name = name.filter(|name| self.has_tls && !name.is_empty() && !name.contains('='));
+        // A member that nobody has met does not know its own address.
+        let host = if host.is_empty() { &voter.host } else { host };
+        let server = Server {
+            id: id.to_owned(),
+            host: name.unwrap_or(host).to_owned(),
+            port: port.parse().ok()?,
+            certified_as: name.map(str::to_owned),
+        };
+        let serves_our_slot = words.skip(1).any(|slots| {
+            let (first, last) = slots.split_once('-').unwrap_or((slots, slots));
+            // `[2643->-ID]` is a slot that moves.
+            matches!((first.parse::<u16>(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&SLOT))
+        });
+        Some(Line {
+            server,
+            flags,
+            epoch,
+            serves_our_slot,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,70 @@
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use socket2::{Domain, Socket, Type};
+use tokio::net::TcpListener;
+
+use super::*;
+
+/// A listener that drops all packets of further clients, because nobody accepts the first ones.
+fn full_listener() -> (Socket, SocketAddr, Vec<std::net::TcpStream>) {
+    let listener = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    listener
+        .bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())
+        .unwrap();
+    listener.listen(0).unwrap();
+    let address = listener.local_addr().unwrap().as_socket().unwrap();
+    let connect =
+        || std::net::TcpStream::connect_timeout(&address, Duration::from_millis(200)).ok();
+    let waiting = std::iter::from_fn(connect).collect();
+    (listener, address, waiting)
+}
+
+/// The bug: the first address had all the time that there was.
+#[tokio::test]
+async fn an_address_that_drops_packets_is_not_waited_for() {
+    let (_full, silent, _waiting) = full_listener();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let refusing = SocketAddr::from(([127, 0, 0, 1], 1));
+    let good = listener.local_addr().unwrap();
+    let stream = connect_to_any([silent, refusing, good].into_iter())
+        .await
+        .unwrap();
+    assert_eq!(stream.peer_addr().unwrap(), good);
+    let refused = connect_to_any([refusing].into_iter()).await.unwrap_err();
+    assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+    let nowhere = connect_to_any(std::iter::empty()).await.unwrap_err();
+    assert_eq!(nowhere.kind(), io::ErrorKind::NotFound);
+}
+
+/// The bug: every attempt to connect left another thread behind.
+#[tokio::test]
+async fn one_look_up_of_a_host_at_a_time() {
+    static ASKED: AtomicUsize = AtomicUsize::new(0);
+    static IS_SILENT: AtomicBool = AtomicBool::new(true);
+    let dns = |_: &str| {
+        ASKED.fetch_add(1, Ordering::Relaxed);
+        while IS_SILENT.load(Ordering::Relaxed) {
+            std::thread::yield_now();
+        }
+        Ok(vec![IpAddr::from([127, 0, 0, 1])])
+    };
+    for _ in 0..5 {
+        let asked = tokio::time::timeout(Duration::from_millis(5), look_up("silent.test", dns));
+        assert!(asked.await.is_err(), "DNS does not answer");
+    }
+    IS_SILENT.store(false, Ordering::Relaxed);
+    assert_eq!(
+        look_up("silent.test", dns).await.unwrap(),
+        [IpAddr::from([127, 0, 0, 1])]
+    );
+    assert!(
+        ASKED.load(Ordering::Relaxed) <= 2,
+        "one that hung, and perhaps a new one after its end"
+    );
+    assert!(
+        look_up("refused.test", |_| Err(io::Error::other("no such host")))
+            .await
+            .is_err()
+    );
+    assert!(!UNDER_WAY.lock().contains_key("refused.test"));
+}

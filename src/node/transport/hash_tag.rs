@@ -1,0 +1,234 @@
+//! The names of our keys on a cluster. All of them begin with one hash tag, so that they are in one slot: a
+//! script may use several, and the master that serves the slot serves all of them.
+//!
+//! The tag is put in front of names as the last thing before they leave the process, and taken away as the
+//! first thing when they come back, so that nothing else knows of it, and a plain master costs nothing more.
+
+use std::io;
+use std::ops::Range;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::node::connection::{Argument as _, REPLY_MAX, Stream, push_line, start};
+use crate::types::INTERNAL_PREFIX;
+
+/// The tag, a part of the format of keys.
+pub(crate) const TAG: &str = "{redlock-quorum}";
+/// The slot of all keys with the tag.
+pub(crate) const SLOT: u16 = 2643;
+
+/// How many bytes are read at once.
+const READ: usize = 4096;
+
+/// The stream to a server that is a member of a cluster.
+pub(crate) struct TaggedStream {
+    stream: Box<dyn Stream>,
+    /// Commands with tags, and how much of them is written.
+    commands: Vec<u8>,
+    written: usize,
+    /// What the next bytes are read into. Kept, because a new one would be filled with zeros each time.
+    buffer: Box<[u8; READ]>,
+    /// Replies as the server sends them, of which the last is not complete.
+    incoming: Vec<u8>,
+    /// Replies without tags, and how much of them was handed over.
+    replies: Vec<u8>,
+    read: usize,
+}
+
+impl TaggedStream {
+    pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
+        Self {
+            stream,
+            commands: Vec::new(),
+            written: 0,
+            buffer: Box::new([0; READ]),
+            incoming: Vec::new(),
+            replies: Vec::new(),
+            read: 0,
+        }
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.written < self.commands.len() {
+            match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.commands[self.written..]))?
+            {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.written += written,
+            }
+        }
+        self.commands.clear();
+        self.written = 0;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Stream for TaggedStream {
+    fn abandon(&mut self) {
+        self.stream.abandon();
+    }
+}
+
+impl AsyncWrite for TaggedStream {
+    /// Takes whole commands, as the driver writes them. What does not go out at once does so before the next.
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        commands: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        ready!(this.poll_send(cx))?;
+        tag(commands, &mut this.commands).ok_or(io::ErrorKind::InvalidInput)?;
+        match this.poll_send(cx) {
+            Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+            Poll::Ready(Ok(())) | Poll::Pending => Poll::Ready(Ok(commands.len())),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        ready!(this.poll_send(cx))?;
+        Pin::new(&mut this.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_shutdown(cx)
+    }
+}
+
+impl AsyncRead for TaggedStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        while this.read == this.replies.len() {
+            let mut bytes = ReadBuf::new(&mut *this.buffer);
+            ready!(Pin::new(&mut this.stream).poll_read(cx, &mut bytes))?;
+            if bytes.filled().is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            this.incoming.extend_from_slice(bytes.filled());
+            this.replies.clear();
+            this.read = 0;
+            let complete = untag(&this.incoming, &mut this.replies);
+            this.incoming.drain(..complete);
+            if this.incoming.len() > REPLY_MAX {
+                return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
+            }
+        }
+        let next = (this.replies.len() - this.read).min(buf.remaining());
+        buf.put_slice(&this.replies[this.read..this.read + next]);
+        this.read += next;
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Appends commands with the tag in front of each name; `None` if they are no whole commands.
+fn tag(mut commands: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    let mut args = Vec::new();
+    while !commands.is_empty() {
+        let (count, rest) = header(b'*', commands)?;
+        commands = rest;
+        args.clear();
+        for _ in 0..count {
+            let (length, rest) = header(b'$', commands)?;
+            args.push(rest.get(..length)?);
+            commands = rest.get(length + 2..)?;
+        }
+        start(out, count);
+        let keys = keys(&args)?;
+        for (i, arg) in args.iter().enumerate() {
+            let is_name = match &keys {
+                // Scripts get names among their other arguments as well. An owner that has chosen such a name
+                // is another one to the server, but always the same; and one with a tag gets a second.
+                Some(keys) => {
+                    keys.contains(&i)
+                        || arg.starts_with(INTERNAL_PREFIX.as_bytes())
+                        || arg.starts_with(TAG.as_bytes())
+                }
+                None => false,
+            };
+            if is_name {
+                push_joined(out, TAG.as_bytes(), arg);
+            } else {
+                arg.encode(out);
+            }
+        }
+    }
+    Some(())
+}
+
+/// The positions of keys among the arguments of a command, besides names of our own; `None` for a command
+/// without names.
+fn keys(args: &[&[u8]]) -> Option<Option<Range<usize>>> {
+    Some(match *args.first()? {
+        b"CLIENT" | b"CLUSTER" | b"CONFIG" | b"HELLO" | b"INFO" | b"SCRIPT" | b"TIME" => None,
+        b"PUBLISH" | b"SUBSCRIBE" => Some(0..0),
+        b"EVAL" | b"EVALSHA" => Some(3..3 + number(args.get(2)?)?),
+        // A pattern.
+        b"SCAN" => Some(3..4),
+        _ => Some(1..2),
+    })
+}
+
+/// Appends replies without tags. Returns how many of the bytes are complete.
+fn untag(replies: &[u8], out: &mut Vec<u8>) -> usize {
+    let mut complete = 0;
+    while let Some(end) = replies[complete..]
+        .windows(2)
+        .position(|end| end == b"\r\n")
+    {
+        let (line, rest) = replies[complete..].split_at(end + 2);
+        let text = match line[0] {
+            // Nil has a negative length. One that is too long is refused by those who read it.
+            b'$' | b'=' | b'!' => number(&line[1..end]).filter(|length| *length <= REPLY_MAX),
+            _ => None,
+        };
+        let Some(length) = text else {
+            out.extend_from_slice(line);
+            complete += line.len();
+            continue;
+        };
+        let Some(text) = rest.get(..length + 2) else {
+            break;
+        };
+        complete += line.len() + text.len();
+        let text = &text[..length];
+        // The news that a client is the first to wait begins with a line feed.
+        let (before, name) = text.split_at(usize::from(text.starts_with(b"\n")));
+        match name.strip_prefix(TAG.as_bytes()) {
+            Some(name) if line[0] == b'$' => push_joined(out, before, name),
+            Some(_) | None => {
+                out.extend_from_slice(line);
+                out.extend_from_slice(text);
+                out.extend_from_slice(b"\r\n");
+            }
+        }
+    }
+    complete
+}
+
+/// Appends an argument that has two parts.
+fn push_joined(out: &mut Vec<u8>, before: &[u8], rest: &[u8]) {
+    push_line(out, b'$', (before.len() + rest.len()) as u64);
+    [before, rest, b"\r\n"]
+        .iter()
+        .for_each(|part| out.extend_from_slice(part));
+}
+
+/// Splits off a line with a number, such as `*3`.
+fn header(kind: u8, bytes: &[u8]) -> Option<(usize, &[u8])> {
+    let end = bytes.iter().position(|byte| *byte == b'\r')?;
+    let digits = bytes[..end].strip_prefix(&[kind])?;
+    Some((number(digits)?, bytes.get(end + 2..)?))
+}
+
+fn number(digits: &[u8]) -> Option<usize> {
+    std::str::from_utf8(digits).ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,146 @@
+//! Questions to a server before its connection is shared, the login among them.
+//!
+//! A server that does not know `AUTH` or `HELLO` repeats the arguments in its error, the password among them.
+//! The error of a login therefore repeats only those words of a server that are known from here.
+
+use std::borrow::Borrow;
+use std::future::poll_fn;
+use std::sync::{Arc, LazyLock};
+
+use futures::future::BoxFuture;
+use redis::{Cmd, ProtocolVersion, RedisError, RedisResult, Value};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+
+use crate::error::NodeFailure;
+use crate::node::connection::{self, CLUSTER, Inbound, Info, failure};
+use crate::types::Login;
+
+/// A function that is asked each time for a value that may change.
+pub(crate) type Ask<T> = Arc<dyn Fn() -> BoxFuture<'static, Result<T, NodeFailure>> + Send + Sync>;
+
+/// What servers say to a login that they refuse, without arguments.
+const KNOWN_WORDS: [&str; 6] = [
+    "invalid username-password pair or user is disabled",
+    "unknown command",
+    "without any password configured",
+    "no password is set",
+    "HELLO must be called with the client already authenticated",
+    "max number of clients",
+];
+
+/// Sends a command on a stream that nobody else uses, and awaits its reply.
+pub(crate) async fn ask(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    command: &Cmd,
+) -> RedisResult<Value> {
+    // The answer is read also where the question could not be sent: a server that refuses us says why and
+    // closes at once, and our first bytes may meet the closed connection.
+    let _ = stream.write_all(&command.get_packed_command()).await;
+    let _ = stream.flush().await;
+    let mut inbound = Inbound::default();
+    loop {
+        poll_fn(|cx| inbound.poll_fill(cx, stream)).await?;
+        if let Some(reply) = inbound.next()? {
+            return reply.extract_error();
+        }
+    }
+}
+
+/// Logs in, with `HELLO` for RESP3, and chooses a database. Returns whether the server is a member of a
+/// cluster.
+pub(crate) async fn log_in(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    protocol: ProtocolVersion,
+    login: &Login,
+    db: i64,
+) -> Result<bool, NodeFailure> {
+    let mode = if protocol.supports_resp3() {
+        greet(stream, login).await?
+    } else {
+        authenticate(stream, login).await?;
+        None
+    };
+    if db != 0 {
+        let selected = ask(stream, redis::cmd("SELECT").arg(db)).await;
+        selected.map_err(failure::of_connect)?;
+    }
+    if let Some(mode) = mode {
+        return Ok(mode == CLUSTER);
+    }
+    let info = ask(stream, redis::cmd("INFO").arg("server")).await;
+    let info: String = connection::parse("INFO", &info.map_err(failure::of_connect)?)?;
+    Ok(Info::new(&info).mode() == Some(CLUSTER))
+}
+
+/// Logs in with `HELLO 3`, and gives the connection a name for `CLIENT LIST`. Returns the server's mode, if
+/// the server tells it.
+async fn greet(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    login: &Login,
+) -> Result<Option<String>, NodeFailure> {
+    let mut hello = redis::cmd("HELLO");
+    hello.arg(3);
+    if let Some(password) = &login.password {
+        hello
+            .arg("AUTH")
+            .arg(login.username.as_deref().unwrap_or("default"))
+            .arg(password.reveal());
+    }
+    // `CLIENT SETNAME` would need a permission.
+    let reply = ask(stream, hello.arg("SETNAME").arg(client_name())).await;
+    let reply = reply.map_err(of_login)?;
+    let mut fields = reply.as_map_iter().into_iter().flatten();
+    let mode = fields.find(|(name, _)| matches!(name, Value::BulkString(name) if name == b"mode"));
+    Ok(mode.and_then(|(_, mode)| redis::from_redis_value_ref(mode).ok()))
+}
+
+/// How the names of our connections begin.
+pub(crate) const CLIENT: &str = "redlock-quorum:";
+
+/// `redlock-quorum:PROGRAM:PID`, without what servers refuse in a name.
+fn client_name() -> String {
+    static PROGRAM: LazyLock<String> = LazyLock::new(|| {
+        let program = std::env::current_exe().unwrap_or_default();
+        let program = program.file_stem().unwrap_or_default().to_string_lossy();
+        program.replace(|c: char| !c.is_ascii_graphic(), "_")
+    });
+    format!("{CLIENT}{}:{}", *PROGRAM, std::process::id())
+}
+
+/// Logs in with `AUTH`, if there is a password.
+pub(crate) async fn authenticate(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    login: &Login,
+) -> Result<(), NodeFailure> {
+    let Some(password) = &login.password else {
+        return Ok(());
+    };
+    let mut auth = redis::cmd("AUTH");
+    auth.arg(login.username.as_deref()).arg(password.reveal());
+    let mut reply = ask(stream, &auth).await;
+    if let Err(error) = &reply
+        && error.to_string().contains("wrong number of arguments")
+    {
+        // Servers that have no users.
+        reply = ask(stream, redis::cmd("AUTH").arg(password.reveal())).await;
+    }
+    match reply.map_err(of_login) {
+        Ok(_) => Ok(()),
+        Err(NodeFailure::Refused { detail }) => Err(NodeFailure::Authentication { detail }),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Translates the error of a login.
+fn of_login(error: impl Borrow<RedisError>) -> NodeFailure {
+    let error = error.borrow();
+    let Some(code) = error.code() else {
+        return failure::of_first_command(error);
+    };
+    let said = error.detail().unwrap_or_default();
+    let known = KNOWN_WORDS.iter().find(|words| said.contains(**words));
+    failure::of_answer(code, known.unwrap_or(&"it refuses the login"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,150 @@
+//! What Redis Sentinels are asked about the master of a service, and what they answer.
+
+use std::collections::HashMap;
+use std::str::FromStr;
+
+use redis::{RedisError, Value};
+
+use super::login::ask;
+use super::master_discovery::{Counts, Report, Server, Voters};
+use crate::error::NodeFailure;
+use crate::node::connection::{self, Stream, failure};
+
+/// The values of `failover-state` before a replica is promoted. Until then, the sentinel that leads the
+/// failover has the old master under its own epoch. In the states that follow, `SENTINEL MASTER` shows the
+/// new epoch, but the address of the old master.
+const BEFORE_PROMOTION: [&str; 4] = [
+    "wait_start",
+    "select_slave",
+    "send_slaveof_noone",
+    "wait_promotion",
+];
+
+/// The sentinels of a service.
+pub(crate) struct Sentinels {
+    pub(crate) service: String,
+}
+
+/// The reply to `SENTINEL MASTER`.
+#[derive(Debug, PartialEq, Eq)]
+enum Named {
+    Master(Report),
+    /// The address is that of the old master, although the epoch is the new one.
+    OldMaster(Report),
+}
+
+impl Voters for Sentinels {
+    async fn ask(&self, stream: &mut Box<dyn Stream>, _: &Server) -> Result<Report, NodeFailure> {
+        let reply = self.ask_about(stream, "MASTER").await;
+        let reply = reply.map_err(failure::of_first_command)?;
+        match parse(&reply)? {
+            Named::Master(report) => Ok(report),
+            Named::OldMaster(report) => {
+                // The second question comes after the first, so that the master is never older than the
+                // epoch.
+                let reply = self.ask_about(stream, "GET-MASTER-ADDR-BY-NAME").await;
+                let master = parse_address(&reply.map_err(of_new_master)?)?;
+                Ok(Report { master, ..report })
+            }
+        }
+    }
+
+    fn disagreement(&self, counts: &Counts) -> String {
+        let Counts {
+            asked,
+            knowing,
+            all,
+            majority,
+        } = counts;
+        let service = &self.service;
+        if asked < all {
+            format!(
+                "the URL names {asked} of {all} sentinels; name all, and let them forget those that are gone (SENTINEL RESET)"
+            )
+        } else if knowing < majority {
+            format!("{knowing} of {all} know {service:?}, {majority} have to")
+        } else {
+            format!(
+                "they disagree on the master of {service:?}, as during a failover; {majority} of {all} have to agree"
+            )
+        }
+    }
+
+    fn failure(&self, detail: String) -> NodeFailure {
+        NodeFailure::Sentinel { detail }
+    }
+}
+
+impl Sentinels {
+    async fn ask_about(
+        &self,
+        stream: &mut Box<dyn Stream>,
+        subcommand: &str,
+    ) -> Result<Value, RedisError> {
+        ask(
+            stream,
+            redis::cmd("SENTINEL").arg(subcommand).arg(&self.service),
+        )
+        .await
+    }
+}
+
+/// Parses the reply to `SENTINEL MASTER`: names and values alternate.
+fn parse(reply: &Value) -> Result<Named, NodeFailure> {
+    let fields = redis::from_redis_value_ref(reply).unwrap_or_default();
+    let (Some(host), Some(port), Some(epoch), Some(others)) = (
+        field(&fields, "ip"),
+        field(&fields, "port"),
+        field(&fields, "config-epoch"),
+        field::<u16>(&fields, "num-other-sentinels"),
+    ) else {
+        return Err(failure::of_reply("SENTINEL MASTER", reply));
+    };
+    let report = Report {
+        master: resolved(host, port)?,
+        epoch,
+        voters: usize::from(others) + 1,
+        members: Vec::new(),
+    };
+    // The field exists only during a failover, and only at the sentinel that leads it.
+    Ok(match fields.get("failover-state") {
+        Some(state) if !BEFORE_PROMOTION.contains(&state.as_str()) => Named::OldMaster(report),
+        Some(_) | None => Named::Master(report),
+    })
+}
+
+fn field<T: FromStr>(fields: &HashMap<String, String>, name: &str) -> Option<T> {
+    fields.get(name)?.parse().ok()
+}
+
+/// Parses the reply to `SENTINEL GET-MASTER-ADDR-BY-NAME`.
+fn parse_address(reply: &Value) -> Result<Server, NodeFailure> {
+    let (host, port) = connection::parse("SENTINEL GET-MASTER-ADDR-BY-NAME", reply)?;
+    resolved(host, port)
+}
+
+/// A sentinel that has not resolved the master's host name yet has an empty address.
+fn resolved(host: String, port: u16) -> Result<Server, NodeFailure> {
+    if host.is_empty() {
+        return Err(failure::unexpected(
+            "the sentinel cannot resolve the master's host name",
+        ));
+    }
+    Ok(Server::at(host, port))
+}
+
+/// Translates the error of `SENTINEL GET-MASTER-ADDR-BY-NAME`, which only failovers need.
+fn of_new_master(error: RedisError) -> NodeFailure {
+    let failure = failure::of_connect(error);
+    if !matches!(failure, NodeFailure::Permission { .. }) {
+        return failure;
+    }
+    let detail =
+        "+sentinel|get-master-addr-by-name, to learn the new master before the failover has ended";
+    NodeFailure::Permission {
+        detail: detail.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

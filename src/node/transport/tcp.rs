@@ -1,0 +1,106 @@
+//! Connects to a server over TCP.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::TcpStream;
+
+use super::connector::{Connector, Opened};
+use super::dns;
+use crate::error::NodeFailure;
+use crate::node::connection::{Stream, failure};
+
+/// The interval of keepalive probes, which detect a vanished peer on an idle connection.
+const KEEPALIVE: Duration = Duration::from_secs(15);
+/// How long the kernel retransmits unacknowledged data before it gives up the connection.
+#[cfg(target_os = "linux")]
+const USER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Connects over TCP.
+#[derive(Clone)]
+pub(crate) struct Tcp {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) transport: Transport,
+}
+
+/// The transport over TCP.
+#[derive(Clone)]
+pub(crate) enum Transport {
+    Plain,
+    #[cfg(feature = "tls")]
+    Tls(super::tls::TlsClient),
+}
+
+impl Transport {
+    /// This transport to a server whose certificate has this name, unless the settings say another one.
+    pub(super) fn certified_as(&self, name: Option<&str>) -> Self {
+        #[cfg(feature = "tls")]
+        if let Self::Tls(tls) = self
+            && tls.server_name.is_none()
+        {
+            let name = name.and_then(|name| name.to_owned().try_into().ok());
+            return Self::Tls(super::tls::TlsClient {
+                server_name: name,
+                ..tls.clone()
+            });
+        }
+        #[cfg(not(feature = "tls"))]
+        let _ = name;
+        self.clone()
+    }
+}
+
+impl Connector for Tcp {
+    fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>> {
+        Box::pin(async {
+            match &self.transport {
+                Transport::Plain => Ok(self.open().await?.into()),
+                #[cfg(feature = "tls")]
+                Transport::Tls(tls) => {
+                    let config = (tls.config)().await?;
+                    tls.encrypt(config, &self.host, self.open().await?).await
+                }
+            }
+        })
+    }
+
+    fn addresses(&self) -> BoxFuture<'_, Vec<IpAddr>> {
+        Box::pin(async { dns::of(&self.host).await.unwrap_or_default() })
+    }
+
+    fn probed_address(&self) -> Option<String> {
+        Some(format!("{}:{}", self.host, self.port))
+    }
+}
+
+impl Tcp {
+    async fn open(&self) -> Result<TcpStream, NodeFailure> {
+        let opening = async {
+            let stream = dns::connect(&self.host, self.port).await?;
+            stream.set_nodelay(true)?;
+            let socket = SockRef::from(&stream);
+            socket.set_tcp_keepalive(
+                &TcpKeepalive::new()
+                    .with_time(KEEPALIVE)
+                    .with_interval(KEEPALIVE),
+            )?;
+            #[cfg(target_os = "linux")]
+            socket.set_tcp_user_timeout(Some(USER_TIMEOUT))?;
+            Ok(stream)
+        };
+        opening.await.map_err(|error| failure::of_open(&error))
+    }
+}
+
+impl Stream for TcpStream {
+    /// Sets linger to 0, so that the drop sends RST instead of FIN. A stopped peer's kernel then usually
+    /// discards the commands that it has not read, but not always. Releases are therefore repeated all the
+    /// same.
+    fn abandon(&mut self) {
+        // The call fails only on a socket that is already gone.
+        let _ = self.set_zero_linger();
+    }
+}

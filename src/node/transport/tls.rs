@@ -1,0 +1,104 @@
+//! TLS over TCP: the handshake, and the certificates on which it relies.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::{CertificateError, ClientConfig, Error as TlsError, RootCertStore};
+
+use super::connector::{Certificate, Opened};
+use super::login::Ask;
+use crate::error::{NodeFailure, TlsCause};
+use crate::node::connection::{Stream, failure};
+
+/// How to make TLS out of TCP.
+#[derive(Clone)]
+pub(crate) struct TlsClient {
+    /// The TLS configuration, asked for with each connection because files change.
+    pub(crate) config: Ask<Arc<ClientConfig>>,
+    /// The name that the certificate must have, if it differs from the host that is connected to.
+    pub(crate) server_name: Option<ServerName<'static>>,
+    /// The time limit for the server's greeting. One that does not speak TLS waits for more of ours.
+    pub(crate) limit: Duration,
+}
+
+impl TlsClient {
+    pub(super) async fn encrypt(
+        &self,
+        config: Arc<ClientConfig>,
+        host: &str,
+        stream: TcpStream,
+    ) -> Result<Opened, NodeFailure> {
+        let server_name = match &self.server_name {
+            Some(name) => name.clone(),
+            None => ServerName::try_from(host.to_owned()).map_err(|_| NodeFailure::Tls {
+                cause: TlsCause::WrongName,
+                detail: format!("no certificate can be for {host:?}"),
+            })?,
+        };
+        let own = config.client_auth_cert_resolver.resolve(&[], &[]);
+        let connector = TlsConnector::from(config);
+        let greeted = timeout(self.limit, connector.connect(server_name, stream)).await;
+        let Ok(greeted) = greeted else {
+            let limit = self.limit;
+            return Err(failure::unreachable(format_args!(
+                "the server did not answer within {limit:?} of connecting; if it does not speak TLS, use redis://"
+            )));
+        };
+        let stream = greeted.map_err(|error| failure::of_open(&error))?;
+        let theirs = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let ours = own.as_ref().map_or(&[][..], |own| &own.cert);
+        let chains = [(theirs, false), (ours, true)].into_iter();
+        let certificates = chains.flat_map(|(chain, is_ours)| {
+            let valid = chain.iter().filter_map(validity);
+            valid.map(move |valid| Certificate { is_ours, valid })
+        });
+        Ok(Opened {
+            certificates: certificates.collect(),
+            stream: Box::new(stream),
+        })
+    }
+}
+
+impl Stream for TlsStream<TcpStream> {
+    fn abandon(&mut self) {
+        self.get_mut().0.abandon();
+    }
+}
+
+/// rustls tells these times only with its errors, and looks at them before it looks for the CA.
+fn validity(certificate: &CertificateDer<'_>) -> Option<Range<SystemTime>> {
+    const LAST: Duration = Duration::from_secs(u32::MAX as u64 * 1000);
+    let certificate = ParsedCertificate::try_from(certificate).ok()?;
+    let from = match refusal(&certificate, Duration::ZERO) {
+        Some(CertificateError::NotValidYetContext { not_before, .. }) => system_time(not_before)?,
+        Some(_) | None => SystemTime::UNIX_EPOCH,
+    };
+    match refusal(&certificate, LAST) {
+        Some(CertificateError::ExpiredContext { not_after, .. }) => {
+            Some(from..system_time(not_after)?)
+        }
+        Some(_) | None => None,
+    }
+}
+
+/// What is wrong with the certificate at this time since 1970.
+fn refusal(certificate: &ParsedCertificate<'_>, at: Duration) -> Option<CertificateError> {
+    let roots = RootCertStore::empty();
+    let at = UnixTime::since_unix_epoch(at);
+    match verify_server_cert_signed_by_trust_anchor(certificate, &roots, &[], at, &[]) {
+        Err(TlsError::InvalidCertificate(refusal)) => Some(refusal),
+        Ok(()) | Err(_) => None,
+    }
+}
+
+fn system_time(time: UnixTime) -> Option<SystemTime> {
+    SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(time.as_secs()))
+}

@@ -1,0 +1,53 @@
+use super::*;
+
+fn nodes(nodes: &[usize]) -> NodeSet {
+    nodes.iter().copied().map(NodeId).collect()
+}
+
+/// The bugs: whoever had the former list, the next one or only some of the nodes was told that nobody
+/// held a held lock.
+#[test]
+fn keys_count_by_the_lists_that_clients_use() {
+    // The lists in use, the ids of our nodes, those with the key; and whether somebody holds it, or may.
+    type Row = (
+        &'static [&'static str],
+        &'static [&'static str],
+        &'static [usize],
+        [bool; 2],
+    );
+    let table: [Row; 11] = [
+        (&["2 of a b c"], &["a", "b", "c"], &[0, 2], [true, true]),
+        (&["2 of a b c"], &["a", "b", "c"], &[1], [false, false]),
+        (&["2 of a b c"], &["a", "b"], &[1], [false, true]),
+        (&["2 of a b c"], &["a", "b"], &[], [false, false]),
+        (&["2 of a b c"], &["a"], &[], [false, true]),
+        (&["2 of d e f"], &["a", "b", "c"], &[], [false, true]),
+        (
+            &["2 of a b c > 2 of c d e"],
+            &["a", "b", "c", "d", "e"],
+            &[3, 4],
+            [true, true],
+        ),
+        (
+            &["2 of a b c > 2 of c d e"],
+            &["a", "b", "c", "d", "e"],
+            &[0, 4],
+            [false, false],
+        ),
+        (
+            &["3 of a b c", "2 of a b c"],
+            &["a", "b", "c"],
+            &[0, 1],
+            [true, true],
+        ),
+        (&["2 of a b ~"], &["a", "b", ""], &[], [false, false]),
+        (&["2 of a b c"], &["a", "b", "c", "c"], &[], [false, false]),
+    ];
+    for (lists, ids, on, expected) in table {
+        let named: Vec<_> = lists.iter().copied().map(NamedNodes::from).collect();
+        let holders = Holders::by(named.iter(), ids).unwrap();
+        let found = [holders.hold_on(nodes(on)), holders.may_hold_on(nodes(on))];
+        assert_eq!(found, expected, "{lists:?} {ids:?} {on:?}");
+    }
+    assert!(Holders::by([].into_iter(), &["a"]).is_none());
+}

@@ -1,0 +1,475 @@
+use super::super::membership::LISTS_MAX;
+use super::*;
+
+const S: u64 = 1_000_000;
+
+/// For all tests.
+impl Durability {
+    pub(crate) const FULL: Self = Self {
+        syncs: true,
+        is_rewriting: false,
+        was_rewritten: false,
+    };
+}
+
+const WEAK: Durability = Durability {
+    syncs: false,
+    ..Durability::FULL
+};
+const REWRITING: Durability = Durability {
+    is_rewriting: true,
+    ..Durability::FULL
+};
+const REWRITTEN: Durability = Durability {
+    was_rewritten: true,
+    ..Durability::FULL
+};
+
+/// For all tests.
+impl Observation<'static> {
+    /// A client with leases of 20 s sees a server that keeps every write.
+    pub(crate) fn of_durable(now: u64) -> Self {
+        Self {
+            now,
+            run_id: "r1",
+            replication_id: "p",
+            durability: Durability::FULL,
+            new_id: "n".into(),
+            max_ttl: ttl(20),
+            ..Self::default()
+        }
+    }
+}
+
+fn ttl(seconds: u64) -> Ttl {
+    Ttl::from_millis(seconds * 1000)
+}
+
+fn look(seconds: u64, run_id: &'static str) -> Observation<'static> {
+    Observation {
+        run_id,
+        ..Observation::of_durable(seconds * S)
+    }
+}
+
+/// The client announces these nodes.
+fn tell(seconds: u64, list: &str) -> Observation<'static> {
+    Observation {
+        list: list.into(),
+        ..look(seconds, "r1")
+    }
+}
+
+impl Record {
+    fn then(&self, look: &Observation<'_>) -> Self {
+        Self::after(Some(self), look)
+    }
+
+    /// Since when the memory is unbroken, in seconds, and why not for longer.
+    fn memory(&self) -> (u64, MemoryBreak) {
+        (self.memory_since / S, self.broken_by)
+    }
+
+    fn list(&self, list: &str) -> ListUse {
+        self.lists[&NamedNodes::from(list)]
+    }
+}
+
+/// A record that was made at 10 s in process "r1" and declared.
+fn declared(durability: Durability) -> Record {
+    let look = Observation {
+        is_declared: true,
+        durability,
+        ..look(10, "r1")
+    };
+    Record::after(None, &look)
+}
+
+fn durable() -> Record {
+    declared(Durability::FULL)
+}
+
+fn change(run: &str, sequence: u64) -> RecordChange {
+    RecordChange {
+        run: run.into(),
+        sequence,
+    }
+}
+
+fn met(id: &str, sequence: u64) -> (String, RecordChange) {
+    (id.to_owned(), change("s1", sequence))
+}
+
+#[test]
+fn only_what_was_noted_as_durable_and_is_durable_is_kept() {
+    let all = [WEAK, REWRITING, Durability::FULL, REWRITTEN];
+    for (old, new) in all.iter().flat_map(|old| all.map(|new| (*old, new))) {
+        let look = Observation {
+            durability: new,
+            ..look(50, "r2")
+        };
+        let record = declared(old).then(&look);
+        let is_kept = old.syncs && !old.is_rewriting && new == Durability::FULL;
+        let memory = if is_kept {
+            (10, MemoryBreak::Made)
+        } else {
+            (50, MemoryBreak::Restarted)
+        };
+        assert_eq!(record.memory(), memory, "{old:?}, then {new:?}");
+        assert_eq!(record.is_declared, is_kept);
+    }
+}
+
+#[test]
+fn a_process_stays_durable_while_its_file_is_written_anew_but_does_not_become_so() {
+    let look = Observation {
+        durability: REWRITING,
+        ..look(50, "r1")
+    };
+    for (before, after) in [(Durability::FULL, true), (WEAK, false), (REWRITING, false)] {
+        let record = declared(before).then(&look);
+        assert_eq!(record.is_durable, after, "{before:?}");
+        assert_eq!(record.memory_since, 10 * S);
+    }
+}
+
+#[test]
+fn a_promotion_breaks_and_a_replica_that_attaches_does_not() {
+    for (was_replica, run, memory) in [
+        (false, "r1", (10, MemoryBreak::Made)),
+        (true, "r1", (50, MemoryBreak::Promoted)),
+        (true, "r2", (50, MemoryBreak::Promoted)),
+    ] {
+        let mut look = Observation {
+            replication_id: "q",
+            was_replica,
+            ..look(50, run)
+        };
+        let record = durable().then(&look);
+        assert_eq!(record.memory(), memory, "{was_replica} {run}");
+        // The same promotion breaks memory only once.
+        look.now = 60 * S;
+        assert_eq!(record.then(&look).memory(), memory);
+    }
+}
+
+/// The bug: after a failover people were told that a backup was loaded, as soon as a client told the node of
+/// the last changes of its former master.
+#[test]
+fn what_a_promoted_replica_lacks_is_no_rollback() {
+    let mut look = Observation {
+        replication_id: "q",
+        was_replica: true,
+        ..look(50, "r2")
+    };
+    let promoted = durable().then(&look);
+    look.now = 60 * S;
+    look.lacks = vec![change("r1", 6)];
+    let told = promoted.then(&look);
+    assert_eq!(told.memory(), (60, MemoryBreak::Promoted));
+    // Another process of it may have loaded anything.
+    look.run_id = "r3";
+    assert_eq!(promoted.then(&look).broken_by, MemoryBreak::RolledBack);
+}
+
+#[test]
+fn a_rollback_breaks_once() {
+    let old = durable();
+    let lacks = change("r2", 6);
+    assert!(!old.knows(&lacks) && old.knows(&old.change()));
+    let look = Observation {
+        lacks: vec![lacks.clone()],
+        ..look(50, "r3")
+    };
+    let record = old.then(&look);
+    assert_eq!(record.memory(), (50, MemoryBreak::RolledBack));
+    assert!(!record.is_declared);
+    assert!(record.knows(&lacks) && record.knows(&old.change()));
+    assert!(record.sequence > lacks.sequence);
+    // Later changes of an earlier process are unknown, because another process followed it.
+    assert!(!record.knows(&change("r1", old.sequence + 1)));
+}
+
+#[test]
+fn a_copy_is_another_node() {
+    let look = Observation {
+        is_copy: true,
+        ..look(50, "r2")
+    };
+    let record = durable().then(&look);
+    assert_eq!(record.memory(), (50, MemoryBreak::Made));
+    assert_eq!(record.change(), change("r2", 1));
+    assert!(record.id == "n" && !record.is_declared);
+}
+
+#[test]
+fn no_time_is_later_than_now_after_the_clock_was_set_back() {
+    let mut look = Observation {
+        evicted_keys: 1,
+        met: vec![met("b", 7)],
+        ..tell(50, "2 of n b c")
+    };
+    let old = durable().then(&look);
+    look.now = 5 * S;
+    let record = old.then(&look);
+    assert_eq!(record.memory_since, 5 * S);
+    let announced = record.announced.values().map(|told| told.last);
+    let lists = record.lists.values().map(|list| list.last);
+    let met = record.met.values().map(|met| met.first);
+    let times = announced.chain(lists).chain(met).chain(record.evicted);
+    assert_eq!(times.collect::<Vec<_>>(), [5 * S; 4]);
+}
+
+#[test]
+fn evictions_are_noticed_also_by_another_process() {
+    let some = Observation {
+        evicted_keys: 5,
+        ..look(20, "r1")
+    };
+    let some = durable().then(&some);
+    assert_eq!(some.evicted, Some(20 * S));
+    for (run, evicted_keys, last) in [
+        ("r1", 5, 20),
+        // Counts from 0 again.
+        ("r2", 0, 20),
+        ("r2", 2, 30),
+    ] {
+        let look = Observation {
+            evicted_keys,
+            ..look(30, run)
+        };
+        assert_eq!(some.then(&look).evicted, Some(last * S), "{run}");
+    }
+}
+
+#[test]
+fn a_longest_lease_is_forgotten_after_as_long_and_no_earlier() {
+    // The time is 20 s and a tenth, the margin, and two and a half observation intervals of 2.5 s.
+    let kept = 20 + 2 + 2 + 6;
+    for (later, is_kept) in [(kept, true), (kept + 1, false)] {
+        let shorter = Observation {
+            max_ttl: ttl(1),
+            ..look(10 + later, "r1")
+        };
+        let announced = durable().then(&shorter).announced;
+        assert_eq!(announced.contains_key(&20_000), is_kept, "{later} s");
+    }
+}
+
+/// The bug: a client that was up to 2.5 s older than the first that announced a `max_ttl` was written down as
+/// no older. It may have taken such a lease, while this node was away, before another node was wiped; the
+/// length then seemed to be announced after the wipe, by more than the margin of 2 s, and did not count for
+/// the quarantine.
+#[test]
+fn a_lease_length_counts_from_its_oldest_client_on() {
+    // The second difference is drift, and not written.
+    for (age, first) in [(4_400, 12 * S - 4_400_000), (2_400, 10 * S)] {
+        let older = Observation {
+            age: Duration::from_millis(age),
+            ..look(12, "r1")
+        };
+        assert_eq!(durable().then(&older).announced[&20_000].first, first);
+    }
+}
+
+#[test]
+fn nothing_grows_without_limit() {
+    let mut record = durable();
+    for i in 0..100u64 {
+        let run = format!("r{i}");
+        let list = format!("2 of n {i} c");
+        let other = format!("b{i}");
+        let look = Observation {
+            run_id: &run,
+            max_ttl: ttl(100 + i),
+            met: vec![met(&other, i), met("c", i)],
+            ..tell(11 + i, &list)
+        };
+        record = record.then(&look);
+        assert!(record.lists.contains_key(&look.list) && record.met.contains_key(&other));
+    }
+    let lengths = [record.past.len(), record.lists.len(), record.met.len()];
+    assert_eq!(lengths, [PAST_MAX, LISTS_MAX, MET_MAX]);
+    assert_eq!(record.announced.len(), ANNOUNCED_MAX);
+    assert_eq!(record.longest(), ttl(199));
+    let oldest = &record.met["c"];
+    assert_eq!(oldest.change.sequence, 99, "it is in use");
+}
+
+#[test]
+fn a_list_that_was_not_told_for_a_while_is_used_anew() {
+    let first = |record: &Record, seconds| {
+        let told = record.then(&tell(seconds, "2 of n b c"));
+        told.list("2 of n b c").first / S
+    };
+    let begun = durable().then(&tell(20, "2 of n b c"));
+    assert_eq!(first(&begun, 42), 20, "a gap of 22 s");
+    assert_eq!(first(&begun, 43), 43, "a longer one");
+    let shorter = Observation {
+        max_ttl: ttl(2),
+        ..look(21, "r1")
+    };
+    // The quarantine of the shortest lease is over.
+    assert_eq!(first(&begun.then(&shorter), 25), 25);
+}
+
+#[test]
+fn a_longer_list_stands_for_the_shorter_ones_that_it_covers() {
+    let lists = [(20, "2 of n b ~"), (21, "2 of n d ~"), (22, "2 of n b c")];
+    let told = lists.into_iter().fold(durable(), |old, (seconds, list)| {
+        old.then(&tell(seconds, list))
+    });
+    let left = told.lists.keys().map(ToString::to_string);
+    assert_eq!(left.collect::<Vec<_>>(), ["2 of n b c", "2 of n d ~"]);
+    assert_eq!(told.list("2 of n b c").first, 20 * S);
+}
+
+/// A node has restarted, and clients meet its new id one after the other. The bug: each client that had not met it yet took the
+/// mark back. Every write made the others ask for `INFO` again, and 3,000 clients lost locks in that load.
+#[test]
+fn clients_that_leave_a_list_one_after_the_other_write_once() {
+    let stay = tell(20, "2 of n b c");
+    let leave = Observation {
+        left: stay.list.clone(),
+        ..tell(20, "2 of n b d")
+    };
+    let left = durable().then(&stay).then(&leave);
+    assert_eq!(left.then(&stay), left);
+    assert_eq!(left.then(&leave), left);
+}
+
+#[test]
+fn a_list_is_left_until_somebody_uses_it_again() {
+    let old = durable().then(&tell(20, "2 of n b c"));
+    let change = Observation {
+        left: "2 of n b c".into(),
+        ..tell(21, "2 of n b d")
+    };
+    let left = old.then(&change);
+    assert!(left.list("2 of n b c").is_left && !left.list("2 of n b d").is_left);
+    let again = left.then(&tell(22, "2 of n b c"));
+    assert!(!again.list("2 of n b c").is_left);
+    // It is the same client, of which a node got another id. Otherwise a client that has come with other nodes
+    // before it would be the earlier one.
+    assert_eq!(left.list("2 of n b d").first, 20 * S);
+}
+
+/// A monitor that named one node alone announced `1 of n`, and its own `max_ttl`. The next job took the other
+/// nodes for new servers, and counted none of their votes.
+#[test]
+fn a_client_that_only_looks_writes_what_it_sees_of_the_node_alone() {
+    let clock = PeerClock {
+        at: 1,
+        least: 2,
+        most: 3,
+    };
+    let job = Observation {
+        met: vec![met("b", 3)],
+        clocks: vec![("b".to_owned(), clock)],
+        ..tell(10, "2 of b c n")
+    };
+    let old = Record::after(None, &job);
+    let mut looks = Observation {
+        only_looks: true,
+        max_ttl: ttl(60),
+        left: "2 of b c n".into(),
+        met: vec![met("x", 3)],
+        clocks: vec![("x".to_owned(), clock)],
+        ..tell(20, "1 of n")
+    };
+    assert_eq!(old.then(&looks), old);
+
+    looks.run_id = "r2";
+    looks.durability = WEAK;
+    let restarted = old.then(&looks);
+    assert_eq!(restarted.memory(), (20, MemoryBreak::Restarted));
+    let told = |record: &Record| {
+        let Record {
+            announced,
+            lists,
+            met,
+            clocks,
+            ..
+        } = record.clone();
+        (announced, lists, met, clocks)
+    };
+    assert_eq!(told(&restarted), told(&old));
+
+    // What nobody announces any more is forgotten all the same, so that the client sees what others will see.
+    looks.now = 60 * S;
+    assert!(old.then(&looks).announced.is_empty());
+}
+
+#[test]
+fn a_look_that_sees_nothing_new_writes_nothing() {
+    let again = |seconds, sequence| Observation {
+        met: vec![met("b", sequence)],
+        ..tell(seconds, "2 of n b c")
+    };
+    let record = Record::after(None, &again(20, 7));
+    assert_eq!(record.then(&again(21, 7)), record);
+    // Or nodes would write of each other for ever.
+    assert_eq!(record.then(&again(21, 8)), record);
+    assert_ne!(record.then(&again(22, 7)), record, "half a pause later");
+}
+
+proptest::proptest! {
+    /// In any order of events, memory begins at a break or stays, and never begins before the record was made
+    /// or after now.
+    #[test]
+    fn whole_moves_forward_only(looks in proptest::collection::vec((1u64..9, 0usize..3, 0usize..4, proptest::bool::ANY), 1..20)) {
+        let (mut now, mut old) = (10, None);
+        for (pause, run, kind, was_replica) in looks {
+            now += pause;
+            let run = ["r1", "r2", "r3"][run];
+            let durability = [Durability::FULL, WEAK, REWRITING, REWRITTEN][kind];
+            let replication_id = if kind == 0 { "p" } else { "q" };
+            let look = Observation { was_replica, replication_id, durability, ..look(now, run) };
+            let record = Record::after(old.as_ref(), &look);
+            proptest::prop_assert!(record.memory_since <= look.now && record.made <= record.memory_since);
+            if let Some(old) = &old {
+                proptest::prop_assert!(record.memory_since == old.memory_since || record.memory_since == look.now);
+                let is_kept = old.run == run || old.is_durable && durability == Durability::FULL;
+                proptest::prop_assert!(is_kept || record.memory_since == look.now);
+            }
+            old = Some(record);
+        }
+    }
+}
+
+/// Clients with other settings come, stay and go.
+#[test]
+fn the_longest_retention_counts_while_its_client_may_be_there() {
+    let mut record = Record::default();
+    for (seconds, retention, longest) in
+        [(10, 100, 100), (12, 50, 100), (14, 100, 100), (60, 50, 50)]
+    {
+        let look = Observation {
+            retention,
+            ..look(seconds, "r1")
+        };
+        record = record.then(&look);
+        let (kept, _) = record.retention.unwrap();
+        assert_eq!(kept, longest, "at {seconds} s");
+    }
+}
+
+/// A server of this machine restarts at 45 s, and its first client comes at 50 s. The bug: memory counted from then,
+/// so that the first lock after a night took 22 s.
+#[test]
+fn a_process_that_nobody_had_used_has_nothing_to_forget_since_its_start() {
+    let mut unused = Observation {
+        unused_for: Some(Duration::from_secs(5)),
+        durability: WEAK,
+        ..look(50, "r2")
+    };
+    let made = Record::after(None, &unused);
+    assert_eq!(made.unused_since, Some(45 * S));
+    let loaded = declared(WEAK).then(&unused);
+    assert_eq!(loaded.unused_since, Some(45 * S), "from a snapshot");
+    let flushed = Record::after(None, &look(60, "r2"));
+    assert_eq!(flushed.unused_since, None, "while it ran");
+    unused.durability = Durability::FULL;
+    let kept = durable().then(&unused);
+    assert_eq!(kept.unused_since, None, "its memory is older");
+}

@@ -1,6 +1,0 @@
-//! What `hold.rs` goes by: the drift of clocks, fencing tokens, and the times of renewals.
-
-pub(crate) mod drift;
-pub(crate) mod fencing;
-pub(crate) mod renewal;
-pub(crate) mod wall_clock;

@@ -1,0 +1,35 @@
+use super::*;
+use proptest::prelude::*;
+
+#[test]
+fn the_proposal_is_the_clock_or_more_than_what_was_seen() {
+    assert_eq!(proposal(1_000, 0), Ok(1_000));
+    assert_eq!(proposal(1_000, 999), Ok(1_000));
+    assert_eq!(proposal(1_000, 1_000), Ok(1_001), "strictly more");
+    assert_eq!(proposal(1_000, 5_000), Ok(5_001));
+    assert_eq!(proposal(0, 0), Ok(1), "0 is never issued");
+}
+
+#[test]
+fn nothing_above_2_to_the_52_is_ever_sent() {
+    assert_eq!(proposal(TOKEN_MAX, 0), Ok(TOKEN_MAX));
+    assert!(proposal(TOKEN_MAX + 1, 0).is_err());
+    assert!(proposal(1, TOKEN_MAX).is_err());
+    assert!(next_token(&[1.0, TOKEN_MAX as f64], 5, 0).is_err());
+    assert!(next_token(&[f64::INFINITY], 5, 0).is_err());
+    assert!(next_token(&[f64::NAN], 5, 0).is_err());
+    assert!(next_token(&[1.0], TOKEN_MAX - 1, 2).is_err());
+}
+
+proptest! {
+    #[test]
+    fn the_next_token_exceeds_every_score(
+        scores in prop::collection::vec(0u64..TOKEN_MAX / 2, 0..7),
+        wall in 0u64..TOKEN_MAX / 2,
+        margin in 0u64..1_000_000,
+    ) {
+        let doubles: Vec<f64> = scores.iter().map(|score| *score as f64).collect();
+        let token = next_token(&doubles, wall, margin).unwrap();
+        prop_assert!(token >= wall.max(1) && scores.iter().all(|score| token > *score));
+    }
+}

@@ -1,0 +1,79 @@
+//! A set of positions in a list, such as nodes or keys: one bit each.
+
+use std::marker::PhantomData;
+
+use super::NodeId;
+
+/// Positions of the type `T`, below 64.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Set<T>(u64, PhantomData<T>);
+
+/// Some of the nodes of one client.
+pub(crate) type NodeSet = Set<NodeId>;
+
+impl<T: Copy + From<usize> + Into<usize>> Set<T> {
+    pub(crate) const EMPTY: Self = Self(0, PhantomData);
+
+    pub(crate) fn first(positions: usize) -> Self {
+        (0..positions).map(T::from).collect()
+    }
+
+    fn bit(position: T) -> u64 {
+        let position: usize = position.into();
+        1 << position
+    }
+
+    pub(crate) fn insert(&mut self, position: T) {
+        self.0 |= Self::bit(position);
+    }
+
+    pub(crate) fn remove(&mut self, position: T) {
+        self.0 &= !Self::bit(position);
+    }
+
+    pub(crate) fn contains(self, position: T) -> bool {
+        self.0 & Self::bit(position) != 0
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub(crate) fn len(self) -> usize {
+        self.0.count_ones() as usize
+    }
+
+    pub(crate) fn without(self, others: Self) -> Self {
+        Self(self.0 & !others.0, PhantomData)
+    }
+
+    pub(crate) fn union(self, others: Self) -> Self {
+        Self(self.0 | others.0, PhantomData)
+    }
+
+    pub(crate) fn intersection(self, others: Self) -> Self {
+        Self(self.0 & others.0, PhantomData)
+    }
+
+    pub(crate) fn iter(self) -> impl Iterator<Item = T> {
+        let mut left = self.0;
+        std::iter::from_fn(move || {
+            let position = left.trailing_zeros();
+            left &= left.wrapping_sub(1);
+            (position < u64::BITS).then(|| T::from(position as usize))
+        })
+    }
+}
+
+impl<T: Copy + From<usize> + Into<usize>> FromIterator<T> for Set<T> {
+    fn from_iter<I: IntoIterator<Item = T>>(positions: I) -> Self {
+        let mut set = Self::EMPTY;
+        positions
+            .into_iter()
+            .for_each(|position| set.insert(position));
+        set
+    }
+}
+
+#[cfg(test)]
+mod tests;

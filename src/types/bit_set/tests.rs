@@ -1,0 +1,17 @@
+use super::*;
+
+#[test]
+fn nodes_come_and_go() {
+    let mut set = NodeSet::first(5);
+    set.remove(NodeId(1));
+    assert_eq!(
+        set.iter().map(|node| node.0).collect::<Vec<_>>(),
+        [0, 2, 3, 4]
+    );
+    let others = [NodeId(0), NodeId(1), NodeId(4)].into_iter().collect();
+    assert_eq!(
+        set.without(others),
+        [NodeId(2), NodeId(3)].into_iter().collect()
+    );
+    assert_eq!((set.len(), NodeSet::first(31).len()), (4, 31));
+}

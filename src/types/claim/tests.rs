@@ -1,0 +1,49 @@
+use super::*;
+
+/// For all tests.
+impl Claim {
+    pub(crate) fn mutex(name: &str) -> Self {
+        Self::Exclusive {
+            key: Resource::named(name),
+        }
+    }
+
+    pub(crate) fn reader(name: &str) -> Self {
+        Self::Shared {
+            key: Resource::named(name),
+        }
+    }
+}
+
+fn resources(names: &[&str]) -> Vec<Resource> {
+    names.iter().map(|name| Resource::named(name)).collect()
+}
+
+#[test]
+fn several_resources_are_sorted_and_differ() {
+    let claim = Claim::many(resources(&["c", "a", "b"])).unwrap();
+    assert_eq!(claim, Claim::many(resources(&["b", "c", "a"])).unwrap());
+    assert_eq!((claim.name(), claim.first().name()), ("a, b, c", "a"));
+    assert_eq!(
+        Claim::many(resources(&["a", "b", "a"])),
+        Err(resources(&["a"]).remove(0))
+    );
+}
+
+#[test]
+fn a_set_of_keys_has_each_place() {
+    let all = KeySet::first(KEYS_MAX);
+    assert_eq!(all.iter().count(), KEYS_MAX);
+    let some: KeySet = [0, 7, KEYS_MAX - 1].into_iter().collect();
+    assert_eq!(some.iter().collect::<Vec<_>>(), [0, 7, KEYS_MAX - 1]);
+    assert!(!all.without(some).contains(7) && all.without(some).contains(8));
+    assert!(some.without(all).is_empty());
+    let names: Vec<String> = (0..KEYS_MAX).map(|i| format!("{i:02}")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let claim = Claim::many(resources(&names)).unwrap();
+    assert_eq!(
+        claim.of(some).map(Resource::name).collect::<Vec<_>>(),
+        ["00", "07", "63"]
+    );
+    assert_eq!(claim.all(), all);
+}

@@ -1,0 +1,26 @@
+use super::*;
+use proptest::prelude::*;
+
+#[test]
+fn other_labels_say_nothing_of_an_end() {
+    for label in [
+        "",
+        "host:12",
+        "ended:",
+        "ended:1:2",
+        "ended:x:2:me",
+        "ended:1:256:me",
+        "leader:1:2:me",
+    ] {
+        assert_eq!(EndedLabel::parse(label), None, "{label}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_end_is_read_back(at_ms: u64, exit_code: Option<u8>, owner: String) {
+        let ended = EndedLabel { at_ms, exit_code, owner: &owner };
+        let label = ended.to_string();
+        prop_assert_eq!(EndedLabel::parse(&label), Some(ended));
+    }
+}

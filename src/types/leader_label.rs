@@ -1,0 +1,32 @@
+//! What a leader says of itself: a part of its token, and so on a node exactly as long as the token is.
+
+/// The label of a leader's token, in the place of the owner label: the term, the time since when in
+/// milliseconds since 1970, and the leader's own value, which may contain anything.
+pub(crate) fn leader_label(term: u64, since_ms: u64, value: &str) -> String {
+    format!("{PREFIX}{term}:{since_ms}:{value}")
+}
+
+const PREFIX: &str = "leader:";
+
+/// What the label of a leader's token says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LeaderLabel<'a> {
+    pub(crate) term: u64,
+    pub(crate) since_ms: u64,
+    pub(crate) value: &'a str,
+}
+
+impl<'a> LeaderLabel<'a> {
+    /// Parses the label of a token; `None` if it is not the label of a leader.
+    pub(crate) fn parse(label: &'a str) -> Option<Self> {
+        let mut parts = label.strip_prefix(PREFIX)?.splitn(3, ':');
+        Some(Self {
+            term: parts.next()?.parse().ok()?,
+            since_ms: parts.next()?.parse().ok()?,
+            value: parts.next()?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

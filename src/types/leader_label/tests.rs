@@ -1,0 +1,25 @@
+use super::*;
+use proptest::prelude::*;
+
+#[test]
+fn other_labels_are_not_a_leaders() {
+    for label in [
+        "",
+        "host:12",
+        "leader:",
+        "leader:1",
+        "leader:1:2",
+        "leader:x:2:v",
+        "leader:1:-2:v",
+    ] {
+        assert_eq!(LeaderLabel::parse(label), None, "{label}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_value_is_read_back(term: u64, since_ms: u64, value: String) {
+        let label = leader_label(term, since_ms, &value);
+        prop_assert_eq!(LeaderLabel::parse(&label), Some(LeaderLabel { term, since_ms, value: &value }));
+    }
+}

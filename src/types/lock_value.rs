@@ -1,0 +1,104 @@
+//! The value found in the key of a lock: any bytes, written by any client.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use super::{EndedLabel, LeaderLabel};
+
+/// The versions of the UUIDs that begin with a time: of a lock with its client's owner label, and of one with
+/// a value of its own.
+const DATED: usize = uuid::Version::SortRand as usize;
+const GIVEN: usize = uuid::Version::Custom as usize;
+/// In milliseconds since 1970.
+const YEAR_2200_MS: u128 = 7_258_118_400_000;
+
+/// The value of a lock's key. This library writes text; some implementations write random bytes, and two such
+/// values that look the same when they are printed need not have the same owner.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct FoundValue(Arc<[u8]>);
+
+impl FoundValue {
+    pub(crate) fn new(value: &[u8]) -> Self {
+        Self(value.into())
+    }
+
+    /// The exact value, for comparison.
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// The label of one of our tokens; `None` for another value.
+    pub(crate) fn label(&self) -> Option<&str> {
+        let (label, random) = std::str::from_utf8(&self.0).ok()?.rsplit_once(':')?;
+        (random.len() == 32).then_some(label)
+    }
+
+    /// The value that the owner gave; `None` for a lock without one.
+    pub(crate) fn given(&self) -> Option<&str> {
+        self.label()
+            .filter(|_| self.id().is_some_and(|id| id.get_version_num() == GIVEN))
+    }
+
+    /// How the work under the lock ended, if the lock was left taken; `None` while the work goes on.
+    pub(crate) fn ended(&self) -> Option<EndedLabel<'_>> {
+        // A value that the owner gave may be any text.
+        let is_ours = self.given().is_none();
+        self.label().filter(|_| is_ours).and_then(EndedLabel::parse)
+    }
+
+    fn id(&self) -> Option<uuid::Uuid> {
+        let id = uuid::Uuid::try_parse_ascii(&self.0[self.label()?.len() + 1..]).ok()?;
+        // Clients of 0.1.0 write random digits.
+        let is_one =
+            id.get_variant() == uuid::Variant::RFC4122 && id.as_u128() >> 80 < YEAR_2200_MS;
+        is_one.then_some(id)
+    }
+
+    /// When the owner asked for the lock, in milliseconds since 1970 by the owner's clock; `None` if the
+    /// value does not tell.
+    pub(crate) fn since_ms(&self) -> Option<u64> {
+        let id = self
+            .id()
+            .filter(|id| [DATED, GIVEN].contains(&id.get_version_num()))?;
+        u64::try_from(id.as_u128() >> 80).ok()
+    }
+
+    /// The owner, for people to read: the owner label of one of our tokens, a leader's own value, else the
+    /// whole value. Printable text stays as it is. In any other value, control characters are escaped as
+    /// `\u{1b}`, bytes that are not UTF-8 as `\xff`, and backslashes as `\\`, because text that another
+    /// client wrote must not control a terminal.
+    pub(crate) fn owner(&self) -> String {
+        match std::str::from_utf8(&self.0) {
+            Ok(text) if !text.chars().any(char::is_control) => {
+                if let Some(ended) = self.ended() {
+                    return ended.owner.to_owned();
+                }
+                let label = self.label().unwrap_or(text);
+                LeaderLabel::parse(label)
+                    .map_or(label, |leader| leader.value)
+                    .to_owned()
+            }
+            Ok(_) | Err(_) => escaped(&self.0),
+        }
+    }
+}
+
+fn escaped(value: &[u8]) -> String {
+    let mut shown = String::new();
+    for chunk in value.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            if c.is_control() || c == '\\' {
+                shown.extend(c.escape_debug());
+            } else {
+                shown.push(c);
+            }
+        }
+        for byte in chunk.invalid() {
+            let _ = write!(shown, "\\x{byte:02x}");
+        }
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests;

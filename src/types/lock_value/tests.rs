@@ -1,0 +1,56 @@
+use super::*;
+use crate::types::Token;
+
+#[test]
+fn an_owner_is_what_stands_before_the_random_part() {
+    let owner = |value: &[u8]| FoundValue::new(value).owner();
+    assert_eq!(owner(Token::new("host:12", 7).as_bytes()), "host:12");
+    let leader = crate::types::leader_label(7, 8, "host:80");
+    assert_eq!(owner(Token::new(&leader, 7).as_bytes()), "host:80");
+    let since = |value: &[u8]| FoundValue::new(value).since_ms();
+    assert_eq!(
+        since(Token::dated("host:12", 1_795_633_816_801_107, u128::MAX).as_bytes()),
+        Some(1_795_633_816_801)
+    );
+    assert_eq!(
+        (
+            since(Token::new("host:12", 7).as_bytes()),
+            since(b"somebody else")
+        ),
+        (None, None)
+    );
+    let valued = FoundValue::new(Token::valued("a:b", 1_795_633_816_801_107, u128::MAX).as_bytes());
+    assert_eq!(
+        (valued.given(), valued.since_ms()),
+        (Some("a:b"), Some(1_795_633_816_801))
+    );
+    assert_eq!(
+        FoundValue::new(Token::dated("a:b", 7, 7).as_bytes()).given(),
+        None
+    );
+    assert_eq!(owner(b"somebody else"), "somebody else");
+    assert_eq!(owner(b"a:b"), "a:b");
+    assert_eq!(owner(br"C:\jobs"), r"C:\jobs");
+    assert_eq!(owner("größe".as_bytes()), "größe");
+    assert_eq!(owner(b""), "");
+}
+
+#[test]
+fn what_cannot_be_printed_is_escaped() {
+    let owner = |value: &[u8]| FoundValue::new(value).owner();
+    assert_eq!(owner(b"\xff\xfe"), r"\xff\xfe");
+    assert_eq!(
+        owner("ä\u{1b}[2J\u{9b}\0\n\\".as_bytes()),
+        r"ä\u{1b}[2J\u{9b}\0\n\\"
+    );
+    assert_eq!(
+        owner(b"job\xc3"),
+        r"job\xc3",
+        "cut in the middle of a letter"
+    );
+    assert!(
+        !owner(&(0..=255).collect::<Vec<u8>>())
+            .chars()
+            .any(char::is_control)
+    );
+}

@@ -1,0 +1,248 @@
+//! Clients whose runtime is blocked by synchronous work, so that the watchdog renews their leases:
+//! the faults for seeded runs, and fixed stories.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::RngExt as _;
+use rand::rngs::StdRng;
+use redlock_sim::Data;
+use tokio::time::sleep;
+
+use super::clock::ClientAmbient;
+use super::fault_kind::{Loss, What};
+use super::faults::{Fault, Size, any_length};
+use super::fleet::{Crowd, NODES};
+use super::sockets::Sockets;
+use crate::group::TAKEOVERS_MAX;
+use crate::{Guard, Redlock, RedlockBuilder};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MILLISECOND: Duration = Duration::from_millis(1);
+/// Longer than the quarantine of new nodes.
+const READY: Duration = Duration::from_secs(30);
+const KEY: &str = "job";
+
+/// How often a seed has blocked runtimes.
+const SHARE: f64 = 0.3;
+const BLOCKS_FOR: Range<Duration> = Duration::from_millis(200)..Duration::from_secs(8);
+/// How late replies are, and how many connections have late replies during one block.
+const LATE_BY: Range<Duration> = Duration::from_millis(200)..Duration::from_secs(2);
+const LATE_CONNECTIONS_MAX: usize = 4;
+/// How often replies are late across the end of the block, when both connections are in use.
+const AT_THE_END_SHARE: f64 = 0.6;
+/// How often a server restarts while its replies are on their way.
+const CRASH_SHARE: f64 = 0.4;
+
+/// Blocks runtimes in some seeds. While a runtime is blocked, replies on some connections are late,
+/// so that they arrive out of order with those on the client's other connection to the same node.
+pub(super) fn add_faults(random: &mut StdRng, size: Size, list: &mut Vec<Fault>) {
+    if !random.random_bool(SHARE) {
+        return;
+    }
+    let mut at = Duration::ZERO;
+    loop {
+        at += Duration::from_millis(random.random_range(200..2000));
+        let lasts = any_length(random, &BLOCKS_FOR).min(size.faults_end.saturating_sub(at));
+        if lasts.is_zero() {
+            return;
+        }
+        let client = random.random_range(0..size.clients);
+        Fault::at_once(at, lasts, What::Block(client)).add_to(list);
+        for _ in 0..random.random_range(0..=LATE_CONNECTIONS_MAX) {
+            let address = random.random_range(0..size.addresses);
+            let late_by = any_length(random, &LATE_BY).min(lasts);
+            let late_at = if random.random_bool(AT_THE_END_SHARE) {
+                at + lasts - late_by.mul_f64(random.random_range(0.0..1.0))
+            } else {
+                at + lasts.mul_f64(random.random_range(0.0..1.0))
+            };
+            if late_at + late_by >= size.faults_end {
+                continue;
+            }
+            Fault::at_once(late_at, late_by, What::LateReplies { client, address }).add_to(list);
+            if random.random_bool(CRASH_SHARE) {
+                let crash_at = late_at + late_by.mul_f64(random.random_range(0.0..0.8));
+                let crash = What::Crash(address, Loss::Everything);
+                Fault::at_once(crash_at, late_by / 10, crash).add_to(list);
+            }
+        }
+    }
+}
+
+/// A client whose runtime can be blocked.
+struct Service {
+    redlock: Redlock,
+    ambient: Arc<ClientAmbient>,
+    sockets: Sockets,
+}
+
+impl Service {
+    async fn start(crowd: &Crowd, builder: RedlockBuilder, sockets: Sockets) -> Self {
+        let ambient = crowd.ambient(0);
+        let settings = builder.validate().unwrap();
+        let redlock = settings
+            .connect_by(Arc::<ClientAmbient>::clone(&ambient), &sockets)
+            .await;
+        redlock.ready(READY).await.unwrap();
+        sleep(SECOND).await;
+        Self {
+            redlock,
+            ambient,
+            sockets,
+        }
+    }
+
+    /// Starts a client of all nodes, takes the lock, and blocks the runtime.
+    async fn blocked_under_lock(crowd: &Crowd) -> (Self, Guard) {
+        let service = Self::start(crowd, Crowd::builder(), crowd.sockets(0)).await;
+        let guard = service.redlock.lock(KEY).await.unwrap();
+        sleep(SECOND / 10).await;
+        service.ambient.block();
+        (service, guard)
+    }
+}
+
+fn wipe(crowd: &Crowd, node: usize) {
+    let server = &crowd.internet.servers()[node];
+    server.crash();
+    server.restart(Data::Wiped);
+}
+
+fn has_key(crowd: &Crowd, node: usize) -> bool {
+    !crowd.internet.servers()[node].holders(KEY).is_empty()
+}
+
+/// The bug: the watchdog did not restore keys, so the second restart took the lock.
+#[tokio::test(start_paused = true)]
+async fn nodes_that_restart_empty_ten_seconds_apart_take_no_lock() {
+    for first_after in [1, 4, 7, 13] {
+        let crowd = Crowd::new();
+        let (_service, guard) = Service::blocked_under_lock(&crowd).await;
+        sleep(SECOND * first_after).await;
+        for node in 0..NODES {
+            wipe(&crowd, node);
+            sleep(SECOND * if first_after < 7 { 15 } else { 10 }).await;
+            assert_eq!(guard.check(), Ok(()), "{first_after} s, node {node}");
+        }
+    }
+}
+
+/// The lock is won on two nodes, because the third has another client's key for a moment.
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_was_won_on_two_nodes_survives_the_death_of_one() {
+    let crowd = Crowd::new();
+    let (_service, guard) = Service::blocked_under_lock(&crowd).await;
+    crowd.internet.servers()[2].delete(&[KEY.to_owned()]);
+    sleep(SECOND * 15).await;
+    crowd.internet.servers()[0].crash();
+    sleep(SECOND * 30).await;
+    assert_eq!(guard.check(), Ok(()));
+}
+
+/// The bug: the loss blamed the process, although the nodes refused the watchdog's connections.
+#[tokio::test(start_paused = true)]
+async fn a_loss_says_why_the_watchdog_could_not_connect() {
+    let crowd = Crowd::new();
+    let (_service, guard) = Service::blocked_under_lock(&crowd).await;
+    for server in crowd.internet.servers() {
+        server.crash();
+    }
+    let loss = guard.lost().await.to_string();
+    assert!(loss.contains("connection refused"), "{loss}");
+}
+
+/// The holder releases at each millisecond around a restore, and its process ends right afterwards, so
+/// that the main connection cannot repeat the release.
+#[tokio::test(start_paused = true)]
+async fn a_key_that_the_watchdog_restores_is_released() {
+    let restored_after = {
+        let crowd = Crowd::new();
+        let _blocked = Service::blocked_under_lock(&crowd).await;
+        crowd.internet.servers()[2].delete(&[KEY.to_owned()]);
+        let began = crowd.time.now();
+        while !has_key(&crowd, 2) {
+            sleep(MILLISECOND).await;
+        }
+        crowd.time.now() - began
+    };
+    for early in 0..8 {
+        let crowd = Crowd::new();
+        let (service, guard) = Service::blocked_under_lock(&crowd).await;
+        crowd.internet.servers()[2].delete(&[KEY.to_owned()]);
+        sleep(restored_after - MILLISECOND * early).await;
+        // What is on its way to the node is slow, and what is sent from now on overtakes it.
+        service.sockets.stall_newest(2, SECOND / 4);
+        service.ambient.unblock();
+        guard.finish().await.unwrap();
+        sleep(SECOND / 2).await;
+        service.sockets.kill();
+        assert!(
+            !has_key(&crowd, 2),
+            "released {early} ms before the restore"
+        );
+    }
+}
+
+/// The order of events of the bug:
+///
+/// 1. B's runtime is blocked. Its watchdog observes the only node, and the last reply is late.
+/// 2. A takes the lock. The node restarts without it.
+/// 3. B's runtime runs again, connects, and puts the node into quarantine.
+/// 4. The late reply arrives, and replaced that observation. B got the lock that A held.
+#[tokio::test(start_paused = true)]
+async fn a_late_reply_on_a_side_connection_lifts_no_quarantine() {
+    let one = || Redlock::builder().nodes(["redis://n0"]);
+    for replies in 0..6 {
+        let crowd = Crowd::new();
+        let b = Service::start(&crowd, one(), crowd.sockets(0)).await;
+        let a = crowd.connect_with(1, one()).await;
+        let _own = b.redlock.lock("own").await.unwrap();
+        let server = &crowd.internet.servers()[0];
+        let snapshot = server.with(|server| server.snapshot());
+        b.ambient.block();
+        for _ in 0..=replies {
+            b.sockets.sends().await;
+        }
+        b.sockets.delay_replies(0, SECOND * 3 / 4);
+        sleep(SECOND / 20).await;
+        let first = a.lock(KEY).await.unwrap();
+        server.crash();
+        server.restart(Data::Saved(snapshot));
+        b.ambient.unblock();
+        let second = b.redlock.lock(KEY).max_wait(SECOND * 3).await;
+        assert!(
+            second.is_err() || !first.is_valid(),
+            "two holders: {replies}"
+        );
+    }
+}
+
+/// All threads of the runtime wait for each other, for ever.
+#[tokio::test(start_paused = true)]
+async fn other_clients_get_the_locks_of_a_deadlocked_runtime() {
+    let crowd = Crowd::new();
+    let (_service, guard) = Service::blocked_under_lock(&crowd).await;
+    sleep(SECOND * 9 * 60).await;
+    assert!(guard.is_valid());
+    sleep(SECOND * 90).await;
+    assert!(!guard.is_valid() && !has_key(&crowd, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_clients_than_may_take_over_at_once_keep_their_locks() {
+    let crowd = Crowd::new();
+    let process = crowd.sockets(0);
+    let mut services = Vec::new();
+    for _ in 0..TAKEOVERS_MAX + 2 {
+        services.push(Service::start(&crowd, Crowd::builder(), process.clone()).await);
+    }
+    let mut guards = Vec::new();
+    for (number, service) in services.iter().enumerate() {
+        guards.push(service.redlock.lock(number.to_string()).await.unwrap());
+        service.ambient.block();
+    }
+    sleep(SECOND * 15).await;
+    assert!(guards.iter().all(Guard::is_valid));
+}

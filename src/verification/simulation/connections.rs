@@ -1,0 +1,77 @@
+//! Connections that are closed, or hang in the handshake.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::fleet::{Crowd, NODES};
+use crate::{Login, Redlock};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// Longer than the quarantine of new nodes.
+const READY: Duration = Duration::from_secs(30);
+
+/// A cloud closes all connections at once, because their tokens expire together. The bug: every
+/// `try_lock` failed until the new connections were there.
+#[tokio::test(start_paused = true)]
+async fn try_lock_waits_for_reconnects_that_are_under_way() {
+    let crowd = Crowd::new();
+    let provider = |_| async {
+        sleep(SECOND / 10).await;
+        Ok::<_, String>(Login {
+            username: None,
+            password: None,
+        })
+    };
+    let redlock = crowd
+        .connect_with(0, Crowd::builder().credentials(provider))
+        .await;
+    redlock.ready(READY).await.unwrap();
+    // The connections are closed before the request, under it, and after its reply.
+    for close_after in (0..8).map(Duration::from_millis) {
+        sleep(SECOND * 6).await;
+        let trying = async {
+            sleep(Duration::from_millis(4)).await;
+            redlock.try_lock(format!("{close_after:?}")).await
+        };
+        let closing = async {
+            sleep(close_after).await;
+            for server in crowd.internet.servers() {
+                server.drop_connections();
+            }
+        };
+        let (tried, ()) = tokio::join!(biased; trying, closing);
+        assert!(matches!(tried, Ok(Some(_))), "{close_after:?}: {tried:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_lock_does_not_wait_for_nodes_that_refuse_connections() {
+    let crowd = Crowd::new();
+    let redlock = crowd.connect(0).await;
+    redlock.ready(READY).await.unwrap();
+    for server in crowd.internet.servers() {
+        server.crash();
+    }
+    let began = crowd.time.now();
+    assert!(redlock.try_lock("job").await.is_err());
+    let node_timeout = redlock.coordinator.settings().node_timeout();
+    assert!(crowd.time.now() - began < node_timeout / 4);
+}
+
+/// The server at an address accepts connections and never answers. Later the address leads to a
+/// healthy server, while the old connection stays open. The bug: the client waited for 30 s.
+#[tokio::test(start_paused = true)]
+async fn a_hung_server_is_abandoned_when_its_address_has_moved() {
+    // The longest handshake timeout, and the longest pause.
+    let longest = SECOND * (4 + 3);
+    for (hangs_for, within) in [(SECOND * 4, SECOND * 3), (SECOND * 60, longest)] {
+        let crowd = Crowd::new();
+        crowd.internet.servers()[0].pause(true);
+        let one = Redlock::builder().nodes(["redis://n0"]);
+        let (redlock, ()) = tokio::join!(biased; crowd.connect_with(0, one), sleep(hangs_for));
+        crowd.internet.redirect(0, NODES - 1);
+        sleep(within).await;
+        assert!(redlock.nodes()[0].is_connected(), "{redlock:?}");
+    }
+}

@@ -1,0 +1,133 @@
+//! Many clients at once, at servers that need time for each of them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use redlock_sim::{Data, Persistence, Settings};
+
+use super::CALM_WIRE;
+use super::clock::{ClientAmbient, Rate, TrueTime};
+use super::network::Internet;
+use super::rate_limits::Storms;
+use super::sockets::Sockets;
+use crate::types::Published;
+use crate::{Redlock, RedlockBuilder};
+
+const CLIENTS: usize = 100;
+pub(super) const NODES: usize = 3;
+/// For each piece of a client. To connect all clients takes longer than the connect timeout.
+const WORK: Duration = Duration::from_millis(3);
+/// Every tenth client wants the lock that was held.
+const RIVALS: usize = 10;
+const TTL: Duration = Duration::from_secs(10);
+
+/// Clients and three nodes that keep nothing.
+pub(super) struct Crowd {
+    pub(super) time: TrueTime,
+    pub(super) internet: Arc<Internet>,
+    storms: Arc<Storms>,
+}
+
+impl Crowd {
+    pub(super) fn new() -> Self {
+        let time = TrueTime::start();
+        let server = |_| {
+            let settings = Settings {
+                persistence: Persistence::None,
+                ..Settings::default()
+            };
+            (settings, exact())
+        };
+        let servers = (0..NODES).map(server).collect();
+        let wires = vec![vec![CALM_WIRE; NODES]; CLIENTS];
+        Self {
+            time,
+            internet: Internet::new(time, servers, NODES, wires, 1),
+            storms: Arc::default(),
+        }
+    }
+
+    pub(super) fn builder() -> RedlockBuilder {
+        Redlock::builder().nodes((0..NODES).map(|node| format!("redis://n{node}")))
+    }
+
+    pub(super) async fn connect(&self, client: usize) -> Redlock {
+        self.connect_with(client, Self::builder()).await
+    }
+
+    pub(super) async fn connect_with(&self, client: usize, builder: RedlockBuilder) -> Redlock {
+        let settings = builder.validate().unwrap();
+        let sockets = self.sockets(client);
+        settings.connect_by(self.ambient(client), &sockets).await
+    }
+
+    pub(super) fn sockets(&self, client: usize) -> Sockets {
+        let sendings = Arc::new(Published::new(0));
+        Sockets::new(&self.internet, &self.storms, client, sendings)
+    }
+
+    pub(super) fn ambient(&self, client: usize) -> Arc<ClientAmbient> {
+        ClientAmbient::new(self.time, exact(), client as u64)
+    }
+
+    fn restart(&self, node: usize) {
+        let server = &self.internet.servers()[node];
+        server.crash();
+        server.restart(Data::Kept);
+    }
+
+    /// How often a client has connected to a node at most, within ten seconds.
+    fn connects(&self) -> usize {
+        let (most, wrong) = self.storms.take();
+        assert!(wrong.is_empty(), "{wrong:?}");
+        most.connects
+    }
+}
+
+fn exact() -> Rate {
+    Rate {
+        rate: 1.0,
+        wall_offset_micros: 0,
+    }
+}
+
+/// A power cut: the nodes forget a lock whose holder lives on, and all services start at once. The bug: a server that was
+/// busy with others was left after a second and connected to anew, so that none had a lock for half a minute, or ever.
+#[tokio::test(start_paused = true)]
+async fn many_clients_start_at_servers_that_have_just_restarted() {
+    let crowd = Crowd::new();
+    let holder = crowd.connect(0).await;
+    let held = holder.lock("held").ttl(TTL).max_wait(TTL * 3);
+    let held = held.keep_alive(false).await.unwrap();
+    for node in 0..NODES {
+        crowd.restart(node);
+        crowd.internet.servers()[node].work_for(WORK);
+    }
+    let restarted = crowd.time.now();
+    let clients = join_all((1..CLIENTS).map(async |client| {
+        let redlock = crowd.connect(client).await;
+        let is_rival = client % RIVALS == 0;
+        let name = if is_rival {
+            "held"
+        } else {
+            &format!("{client}")
+        };
+        match redlock.lock(name).max_wait(TTL * 6).await {
+            Ok(guard) => {
+                assert!(
+                    !is_rival || !held.is_valid(),
+                    "client {client} has it as well"
+                );
+                drop(guard);
+            }
+            Err(error) => panic!("client {client} has no lock: {error}"),
+        }
+        redlock
+    }));
+    let clients = clients.await;
+    let lasted = crowd.time.now() - restarted;
+    assert!(lasted < TTL * 6, "{lasted:?}");
+    assert_eq!(crowd.connects(), 1);
+    drop(clients);
+}

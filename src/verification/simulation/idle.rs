@@ -1,0 +1,115 @@
+//! Clients that have used no lock for a long time behave like busy ones.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::fleet::{Crowd, NODES};
+use crate::error::NodeFailure;
+use crate::{QuarantineCause, Redlock};
+
+const CLIENTS: usize = 5;
+/// Long enough for the quarantine of the new nodes to end.
+const REST: Duration = Duration::from_secs(60);
+/// The observation interval.
+const INTERVAL: Duration = Duration::from_millis(2500);
+/// Enough for an observation.
+const ROUND_TRIPS: Duration = Duration::from_millis(100);
+
+/// Clients that connected at different times, and have been idle since.
+struct Idle {
+    crowd: Crowd,
+    clients: Vec<Redlock>,
+}
+
+impl Idle {
+    async fn new() -> Self {
+        let crowd = Crowd::new();
+        let mut clients = Vec::new();
+        for client in 0..CLIENTS {
+            clients.push(crowd.connect(client).await);
+            sleep(Duration::from_millis(430)).await;
+        }
+        sleep(REST).await;
+        Self { crowd, clients }
+    }
+
+    fn set_round_trip(&self, round_trip: Duration) {
+        for client in 0..CLIENTS {
+            for node in 0..NODES {
+                let wire = self.crowd.internet.wire((client, node));
+                wire.change(|wire| {
+                    (wire.shortest, wire.longest) = (round_trip / 2, round_trip / 2);
+                });
+            }
+        }
+    }
+}
+
+/// A client that has to observe its nodes before its first lock needs two round trips within one
+/// node timeout, and is refused a free lock.
+#[tokio::test(start_paused = true)]
+async fn the_first_try_lock_after_a_rest_succeeds_on_far_nodes() {
+    for round_trip in [90, 130].map(Duration::from_millis) {
+        let idle = Idle::new().await;
+        idle.set_round_trip(round_trip);
+        for turn in 0..30 {
+            let offset = Duration::from_millis(turn as u64 * 137 % 1000);
+            sleep(REST / CLIENTS as u32 + offset).await;
+            let tried = idle.clients[turn % CLIENTS].try_lock("invoice").await;
+            let guard = tried.unwrap().expect("the lock is free");
+            guard.finish().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn has_quorum_turns_false_soon_after_all_nodes_hang() {
+    let idle = Idle::new().await;
+    assert!(idle.clients.iter().all(Redlock::has_quorum));
+    for server in idle.crowd.internet.servers() {
+        server.pause(true);
+    }
+    // The next observation, and the second after which a silent connection is closed.
+    sleep(INTERVAL + Duration::from_secs(1) + ROUND_TRIPS).await;
+    assert!(!idle.clients.iter().any(Redlock::has_quorum));
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_client_notices_an_eviction_with_its_next_observation() {
+    let idle = Idle::new().await;
+    let _held = idle.clients[0].lock("held").await.unwrap();
+    sleep(ROUND_TRIPS).await;
+    let server = &idle.crowd.internet.servers()[0];
+    let now = server.wall();
+    server.with(|server| server.evict(0, b"held", now));
+    sleep(INTERVAL + ROUND_TRIPS).await;
+    for redlock in &idle.clients {
+        let failure = redlock.nodes()[0].failure().cloned();
+        let Some(NodeFailure::Quarantined { cause, .. }) = failure else {
+            panic!("{failure:?}");
+        };
+        assert_eq!(cause, QuarantineCause::Evicted);
+    }
+}
+
+/// Clients that allow evictions keep the record fresh. That must not hide the new policy from the
+/// other clients.
+#[tokio::test(start_paused = true)]
+async fn every_client_refuses_a_node_that_begins_to_evict() {
+    let idle = Idle::new().await;
+    let lenient = Crowd::builder().dangerous_allow_eviction();
+    let _lenient = idle.crowd.connect_with(CLIENTS, lenient).await;
+    idle.crowd.internet.servers()[0].with(|server| {
+        server.settings_mut().max_memory = 1 << 30;
+        server.settings_mut().max_memory_policy = "allkeys-lru".into();
+    });
+    sleep(INTERVAL + ROUND_TRIPS).await;
+    for redlock in &idle.clients {
+        let failure = redlock.nodes()[0].failure().cloned();
+        assert!(
+            matches!(failure, Some(NodeFailure::MayEvict { .. })),
+            "{failure:?}"
+        );
+    }
+}

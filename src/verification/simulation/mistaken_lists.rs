@@ -1,0 +1,137 @@
+//! A client with a mistaken node list: only a part of the nodes, or more nodes than the others use.
+//! It takes no locks, because nothing promises that its locks exclude those of the other clients.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use rand::RngExt as _;
+use rand::rngs::StdRng;
+use tokio::time::{sleep, sleep_until};
+
+use super::clients::{LAST_HEALED, World, operator};
+use super::faults::any_length;
+use super::membership::{Naming, restart_empty, urls};
+use crate::Redlock;
+use crate::lock::Guard;
+
+/// How long a mistaken client stays, and how long it stays away.
+const VISIT: Range<Duration> = Duration::from_millis(100)..Duration::from_secs(10);
+/// How often the status of the nodes is polled.
+const POLL_EVERY: Duration = Duration::from_millis(250);
+
+/// A mistaken list, and when its client runs.
+pub(super) struct Mistake {
+    list: Vec<usize>,
+    timing: Timing,
+}
+
+#[derive(Clone, Copy)]
+enum Timing {
+    /// The client comes and goes during the faults, and may be the first client of the nodes. It
+    /// may lock the others out, but only until a minute after it has gone.
+    DuringFaults,
+    /// The client comes after the faults, while the correct list is in use, which keeps its votes.
+    BesideHolder,
+}
+
+impl Mistake {
+    /// Draws a mistake for a correct list of the first `nodes` addresses.
+    pub(super) fn draw(random: &mut StdRng, nodes: usize) -> Self {
+        let length = if random.random_bool(0.5) {
+            nodes - 2
+        } else {
+            nodes + 2
+        };
+        let timing = if random.random_bool(0.5) {
+            Timing::DuringFaults
+        } else {
+            Timing::BesideHolder
+        };
+        Self {
+            list: (0..length).collect(),
+            timing,
+        }
+    }
+
+    pub(super) fn list(&self) -> &Vec<usize> {
+        &self.list
+    }
+
+    /// Returns when the mistaken client has gone for good. `machine` is that of the operator.
+    pub(super) async fn play(&self, world: &World, machine: usize, random: &mut StdRng) {
+        match self.timing {
+            Timing::DuringFaults => self.come_and_go(world, machine, random).await,
+            Timing::BesideHolder => self.join_holder(world, machine, random).await,
+        }
+    }
+
+    async fn come_and_go(&self, world: &World, machine: usize, random: &mut StdRng) {
+        let time = world.internet.time();
+        loop {
+            if random.random_bool(0.5) {
+                sleep(any_length(random, &VISIT)).await;
+            }
+            let mistaken = self.connect(world, machine).await;
+            sleep(any_length(random, &VISIT)).await;
+            mistaken.shutdown().await;
+            world.oracle.note("the mistaken client has gone");
+            if time.now() >= world.faults_end {
+                return;
+            }
+        }
+    }
+
+    /// A service holds a lock, the mistaken client comes, and a node restarts without data. The
+    /// service has to keep its lock, and a new client of its list has to get another one.
+    async fn join_holder(&self, world: &World, machine: usize, random: &mut StdRng) {
+        let time = world.internet.time();
+        sleep_until(time.at(world.faults_end + LAST_HEALED)).await;
+        let correct = || operator(world, machine, world.members.builder(Naming::FIRST));
+        let service = correct().await;
+        let limit = time.now() + world.scale.patience;
+        let all_vote = || service.nodes().iter().all(|node| node.failure().is_none());
+        while !all_vote() && time.now() < limit {
+            sleep(POLL_EVERY).await;
+        }
+        let held = lock(world, &service, "service").await;
+        sleep(world.scale.observed).await;
+
+        let mistaken = self.connect(world, machine).await;
+        sleep(any_length(random, &VISIT)).await;
+        let shared = self.list.len().min(service.nodes().len());
+        restart_empty(world, random.random_range(0..shared), random).await;
+        sleep(any_length(random, &VISIT) + world.scale.observed).await;
+
+        let job = correct().await;
+        drop(lock(world, &job, "job").await);
+        if let Some(Err(loss)) = held.as_ref().map(Guard::check) {
+            let text = format!("a list in use has lost its votes to a later one: {loss}");
+            world.oracle.violation(&text);
+        }
+        drop(held);
+        for client in [job, service, mistaken] {
+            client.shutdown().await;
+        }
+    }
+
+    async fn connect(&self, world: &World, machine: usize) -> Redlock {
+        let text = format!("a mistaken client names {:?}", self.list);
+        world.oracle.handle_fault("mistaken node list", &text);
+        operator(world, machine, Redlock::builder().nodes(urls(&self.list))).await
+    }
+}
+
+/// Takes a lock that no other client wants, with the correct list. A failure is a violation.
+async fn lock(world: &World, redlock: &Redlock, name: &str) -> Option<Guard> {
+    let ttl = Duration::from_millis(world.scale.max_ttls[0]);
+    let locked = redlock
+        .lock(name)
+        .ttl(ttl)
+        .max_wait(world.scale.patience)
+        .await;
+    if let Err(error) = &locked {
+        let text = format!("the {name} of the list in use got no lock: {error}");
+        world.oracle.violation(&text);
+    }
+    locked.ok()
+}

@@ -1,0 +1,428 @@
+//! Deterministic simulation: the library as it is shipped, redis-rs included, against simulated servers and a
+//! simulated network, on tokio's paused time in one thread. Every random number comes from the seed, so that
+//! a seed is the same run to the byte. That holds as long as nothing on the way draws numbers of its own:
+//! `select!` without `biased`, tokio's `watch` (see [`Published`](crate::types::Published)), or the order of
+//! a hash map.
+//!
+//! A run has two phases, and half of the runs have a third. First come faults. Then all is healed, and every
+//! client must get each lock. Then, while nothing is in the way, the clients contend for one lock, and a free
+//! lock must be taken at once; with an obstacle (`obstacles.rs`), within a bound. Times are true times; the clocks of clients and servers run at rates of their
+//! own, within the drift that the library allows.
+
+mod balancer;
+mod blocked_runtime;
+mod clients;
+mod clock;
+mod connections;
+mod fault_kind;
+mod faults;
+mod fence_gc;
+mod fleet;
+mod follow_up_faults;
+mod idle;
+mod inject;
+mod liveness;
+mod locks;
+mod membership;
+mod mistaken_lists;
+mod network;
+mod node_lists;
+mod oracle;
+mod outcome;
+mod quarantines;
+mod rate_limits;
+mod restarts;
+mod revivals;
+mod shrink;
+mod sockets;
+mod stalled_waiters;
+mod summary;
+mod tests;
+mod unrenewed_locks;
+mod wire_trace;
+mod workload;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use redlock_sim::{Persistence, Settings, Version};
+
+use crate::types::Published;
+use crate::verification::planted;
+use clients::{Client, Gathering, Longer, Scale, World};
+use clock::{ClientAmbient, Rate, TrueTime};
+use fault_kind::What;
+use faults::{Faults, Size};
+use inject::Stage;
+use membership::{Members, Operation, Operator};
+use network::{Internet, WireState};
+use oracle::Oracle;
+use outcome::Outcome;
+use rate_limits::Storms;
+use revivals::Revivals;
+use stalled_waiters::Obstacle;
+use workload::Kinds;
+
+/// When the last fault is healed: most runs are short, because many short runs find more than few long ones.
+const FAULTS_END: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(7);
+/// How many clients there are. Most runs are small, because many small runs find more than few large ones.
+const CLIENTS: [usize; 8] = [2, 2, 2, 2, 2, 3, 3, 4];
+/// How often there are five nodes instead of three.
+const FIVE_NODES_SHARE: f64 = 0.1;
+/// How often leases are long.
+const LONG_SHARE: f64 = 0.02;
+/// The same where leases are long.
+const LONG_FAULTS_END: Range<Duration> = Duration::from_secs(10)..Duration::from_secs(50);
+/// A run that lasts longer than this never ends.
+const LONGEST: Duration = Duration::from_secs(3600);
+/// After a shutdown no lock is left for longer.
+const LAST_RELEASES: Duration = Duration::from_secs(1);
+/// After a shutdown nothing is left for longer: a long wait queue lives for 50 s.
+const LEFTOVERS: Duration = Duration::from_secs(55);
+/// How often the nodes of a seed are declared new, so that they have a vote from the beginning.
+const DECLARED_SHARE: f64 = 0.85;
+/// How often the nodes are addresses of one machine, and new.
+const HERE_SHARE: f64 = 0.15;
+/// How often a client runs short jobs.
+const JOBS_SHARE: f64 = 0.15;
+/// How often clients probe the addresses of the nodes for several masters.
+const PROBES_SHARE: f64 = 0.2;
+/// How often a run is about a load balancer in front of several masters.
+const BALANCER_SHARE: f64 = 0.03;
+/// How often a run has a calm phase, for which it waits until all nodes have a vote again.
+const CALM_SHARE: f64 = 0.5;
+/// How often the oracle looks at all leases.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The keys on the servers are looked at each such number of times.
+const LOOKS_AT_KEYS: u64 = 10;
+/// The locks.
+const RESOURCES: [&str; 2] = ["r0", "r1"];
+/// A wire that nothing is wrong with.
+const CALM_WIRE: WireState = WireState {
+    shortest: Duration::ZERO,
+    longest: Duration::from_millis(3),
+    back: Duration::ZERO,
+    is_open: [true; 2],
+};
+
+/// What is run.
+#[derive(Clone, Debug)]
+struct Plan {
+    seed: u64,
+    bug: Option<planted::Fault>,
+    kept: Kept,
+}
+
+/// Which of the faults of a seed happen.
+#[derive(Clone, Debug)]
+enum Kept {
+    All,
+    Only(Vec<usize>),
+}
+
+/// Runs one seed.
+fn run(plan: &Plan) -> Outcome {
+    planted::plant(plan.bug);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .expect("a runtime can be made");
+    if random_of(plan.seed, 12).random_bool(BALANCER_SHARE) {
+        return runtime.block_on(balancer::simulate(plan.seed));
+    }
+    runtime.block_on(simulate(plan))
+}
+
+async fn simulate(plan: &Plan) -> Outcome {
+    let mut random = StdRng::seed_from_u64(plan.seed);
+    let time = TrueTime::start();
+    let scale = scale(&mut random);
+    let clients = CLIENTS[random.random_range(0..CLIENTS.len())];
+    // The numbers of a generator of its own, so that seeds without a change stay as they were.
+    let mut changes = StdRng::seed_from_u64(plan.seed ^ 1 << 63);
+    let is_large = random.random_bool(FIVE_NODES_SHARE);
+    let members = Members::draw(&mut changes, if is_large { 5 } else { 3 });
+    let size = Size {
+        seed: plan.seed,
+        clients,
+        addresses: members.addresses(),
+        minority: members.minority(),
+        spares: random.random_range(1..=3),
+        faults_end: faults::any_length(&mut random, &scale.faults_end)
+            + members.prolongs(&mut changes, &scale),
+        observed: scale.observed,
+    };
+    let spread = if random.random_bool(0.5) {
+        Spread::Edges
+    } else {
+        Spread::Between
+    };
+    let versions = random.random_bool(0.5);
+    let keeps_data = members.operation != Operation::Careful;
+    let are_here = !members.has_change() && random_of(plan.seed, 24).random_bool(HERE_SHARE);
+    let server = |_| {
+        let mut settings = settings(&mut random, versions);
+        if keeps_data {
+            settings.persistence = Persistence::Always;
+        }
+        (settings, rate(&mut random, spread))
+    };
+    let servers = (0..size.addresses + size.spares).map(server).collect();
+    // One more is for the operator.
+    let wires = vec![vec![CALM_WIRE; size.addresses]; size.clients + 1];
+    let internet = Internet::new(time, servers, size.addresses, wires, random.random());
+    if random_of(plan.seed, 20).random_bool(PROBES_SHARE) {
+        internet.enable_probes();
+    }
+    let Faults {
+        mut list,
+        exclusion,
+    } = faults::draw(&mut random, size);
+    list.retain(|fault| !keeps_data || !fault.what.loses_data());
+    // docs/safety.md: a backup from before a change has to be forgotten by hand.
+    list.retain(|fault| !members.has_change() || !matches!(fault.what, What::Restore(_)));
+    // The addresses of a machine lead to no other server.
+    list.retain(|fault| !are_here || !matches!(fault.what, What::Swap(_) | What::Failover { .. }));
+    let mut left = random_of(plan.seed, 40);
+    let left_seed = left
+        .random_bool(unrenewed_locks::SHARE)
+        .then(|| left.random());
+    // Whoever has a token cannot tell that the machine stood still which took the lock, or that a clock was stepped.
+    let is_untold = |what| {
+        matches!(
+            what,
+            What::StandStill(_) | What::Freeze(_) | What::StepClock(..)
+        )
+    };
+    list.retain(|fault| left_seed.is_none() || !is_untold(fault.what));
+    // docs/safety.md: a change of the nodes does not wait for leases of more than 20 s.
+    let minority = if members.has_change() {
+        usize::MAX
+    } else {
+        size.minority
+    };
+    let oracle = Oracle::new(Arc::clone(&internet), exclusion, minority);
+    let mut jobs = random_of(plan.seed, 16);
+    let clients: Vec<_> = (0..size.clients)
+        .map(|i| {
+            let ambient = ClientAmbient::new(time, rate(&mut random, spread), random.random());
+            Client::new(i, jobs.random_bool(JOBS_SHARE), ambient)
+        })
+        .collect();
+    let world = Arc::new(World {
+        internet: Arc::clone(&internet),
+        oracle: Arc::clone(&oracle),
+        storms: Arc::new(Storms::default()),
+        scale,
+        faults_end: size.faults_end,
+        kinds: Kinds::draw(&mut random),
+        ends_calmly: random.random_bool(CALM_SHARE),
+        obstacle: Obstacle::draw(&mut random_of(plan.seed, 12)),
+        all: Gathering::new(size.clients),
+        members,
+        are_here,
+        left_seed,
+        unchanged_since: Published::new(None),
+    });
+    let stage = Stage {
+        internet,
+        clients: clients.clone(),
+        oracle: Arc::clone(&oracle),
+        observed: size.observed,
+    };
+    for (i, fault) in list.into_iter().enumerate() {
+        let text = format!("{:?} {:?}", fault.at, fault.what);
+        oracle.with_outcome(|outcome| outcome.planned.push(text));
+        let is_kept = match &plan.kept {
+            Kept::All => true,
+            Kept::Only(kept) => kept.contains(&i),
+        };
+        if is_kept {
+            tokio::spawn(stage.clone().play(fault));
+        }
+    }
+    let looking = tokio::spawn(look(Arc::clone(&world)));
+    if random.random_bool(DECLARED_SHARE) && !are_here {
+        clients::declare(&world, size.clients, &mut random).await;
+    }
+    let operator = Operator::new(Arc::clone(&world), clients.clone(), changes);
+    let mut lives = vec![tokio::spawn(operator.work())];
+    let processes = clients.into_iter().map(|client| {
+        let random = StdRng::seed_from_u64(random.random());
+        tokio::spawn(client.live(Arc::clone(&world), random))
+    });
+    lives.extend(processes);
+    for mut life in lives {
+        match tokio::time::timeout_at(time.at(LONGEST), &mut life).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => {
+                oracle.violation(&format!("a client or the operator panicked: {error}"));
+            }
+            Err(_) => {
+                life.abort();
+                oracle.violation("a client or the operator does not end");
+            }
+        }
+    }
+    looking.abort();
+    oracle.note(&format!("{} pieces arrived", world.internet.arrived()));
+    tell_leftovers(&world).await;
+    let (most, storms) = world.storms.take();
+    storms.iter().for_each(|storm| oracle.violation(storm));
+    Outcome {
+        most,
+        lasted: time.now(),
+        ..oracle.outcome()
+    }
+}
+
+/// Looks at all leases and keys, again and again.
+async fn look(world: Arc<World>) {
+    let World {
+        internet, oracle, ..
+    } = &*world;
+    let servers = internet.servers();
+    let mut revivals = Revivals::default();
+    for look in 1_u64.. {
+        tokio::time::sleep(LOOK_EVERY).await;
+        oracle.look();
+        if look % LOOKS_AT_KEYS != 0 {
+            continue;
+        }
+        let late = internet.take_late();
+        late.into_iter().for_each(|owner| oracle.excuse(owner));
+        let mut keys = world.locks();
+        // A replica copies what its master had.
+        keys.retain(|(server, ..)| !servers[*server].is_replica());
+        for (server, key, owner) in &keys {
+            if oracle.excludes_readers(owner) && servers[*server].is_shared(key) {
+                let text = format!("server {server} lets readers in beside {owner}");
+                oracle.violation(&text);
+            }
+        }
+        let back = revivals.handle_look(keys, |owner| oracle.may_be_there(owner));
+        back.iter().for_each(|text| oracle.violation(text));
+    }
+}
+
+/// What must be gone after all clients are shut down: locks at once, then wait queues and tasks.
+async fn tell_leftovers(world: &World) {
+    let oracle = &world.oracle;
+    tokio::time::sleep(LAST_RELEASES).await;
+    for (server, key, owner) in world.locks() {
+        if !oracle.may_be_there(&owner) {
+            oracle.violation(&format!("server {server} still has {key} of {owner}"));
+        }
+    }
+    // A process that was killed tries to release its locks for two leases: until its last command cannot be
+    // carried out any more, and then until the key has expired that the command may have set.
+    tokio::time::sleep(LEFTOVERS.max(world.scale.longest() * 2)).await;
+    for (i, server) in world.internet.servers().iter().enumerate() {
+        let mut left = server.keys();
+        left.retain(|key| !is_kept(key));
+        if !left.is_empty() {
+            oracle.violation(&format!("server {i} still has {left:?}"));
+        }
+    }
+    let runtime = tokio::runtime::Handle::current();
+    let tasks = runtime.metrics().num_alive_tasks();
+    if tasks > 0 {
+        oracle.violation(&format!("{tasks} tasks are left"));
+    }
+}
+
+/// What nodes keep for good, or for ten minutes: records, fencing tokens and the results of probes.
+fn is_kept(key: &str) -> bool {
+    let name = key.strip_prefix("redlock-quorum:").unwrap_or_default();
+    matches!(name, "node" | "fences" | "several") || name.starts_with("probed:")
+}
+
+/// A generator of its own, so that what the others draw stays as it is.
+fn random_of(seed: u64, number: u32) -> StdRng {
+    StdRng::seed_from_u64(seed.rotate_left(number))
+}
+
+fn scale(random: &mut StdRng) -> Scale {
+    let differ = f64::from(u8::from(random.random_bool(0.5))) * 0.5;
+    let longer = if random.random_bool(0.5) {
+        Longer::Later
+    } else {
+        Longer::FromTheStart
+    };
+    let to_the_end = [0.0, 0.05, 0.4][random.random_range(0..3)];
+    if random.random_bool(LONG_SHARE) {
+        Scale {
+            shortest_ttl: 2_000,
+            max_ttls: [20_000, 60_000, 10_000],
+            differ,
+            longer,
+            longest_hold: 10_000,
+            to_the_end,
+            patience: Duration::from_secs(150),
+            faults_end: LONG_FAULTS_END,
+            observed: Duration::from_secs(7),
+        }
+    } else {
+        Scale {
+            shortest_ttl: 300,
+            max_ttls: [3_000, 8_000, 1_000],
+            differ,
+            longer,
+            longest_hold: 3_000,
+            to_the_end,
+            patience: Duration::from_secs(60),
+            faults_end: FAULTS_END,
+            observed: Duration::from_millis(2_500),
+        }
+    }
+}
+
+fn settings(random: &mut StdRng, versions: bool) -> Settings {
+    let persistence = match random.random_range(0..4) {
+        0 => Persistence::None,
+        1 => Persistence::EverySec,
+        _ => Persistence::Always,
+    };
+    let all = [
+        Version::Redis6,
+        Version::Redis7,
+        Version::Redis8,
+        Version::Redis86,
+        Version::Valkey8,
+    ];
+    let version = if versions {
+        all[random.random_range(0..all.len())]
+    } else {
+        Version::Redis7
+    };
+    Settings {
+        persistence,
+        version,
+        ..Settings::default()
+    }
+}
+
+/// How the rates of clocks are drawn.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Spread {
+    Between,
+    /// As far apart as they may be, because a deadline that is a little too late shows only there.
+    Edges,
+}
+
+/// Two clocks differ by less than the drift factor of 0.01.
+fn rate(random: &mut StdRng, spread: Spread) -> Rate {
+    let rate = match spread {
+        Spread::Between => random.random_range(-0.004..0.004),
+        Spread::Edges if random.random_bool(0.5) => 0.00495,
+        Spread::Edges => -0.00495,
+    };
+    Rate {
+        rate: 1.0 + rate,
+        wall_offset_micros: random.random_range(-1_000_000..1_000_000),
+    }
+}

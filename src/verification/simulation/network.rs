@@ -1,0 +1,449 @@
+//! Simulated nodes behind a simulated network: each client has a wire of its own to each address, with a
+//! delay, and with a state for each direction.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use redlock_sim::{ConnectionId, Data, Persistence, Server, Settings, WallTime};
+use tokio::io::ReadBuf;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use super::clock::{Rate, TrueTime};
+use super::rate_limits::Path;
+use super::revivals;
+use super::wire_trace::tell_wire;
+use crate::error::NodeFailure;
+use crate::types::Published;
+
+/// The servers, the addresses that lead to them, and the wires between clients and addresses.
+pub(super) struct Internet {
+    time: TrueTime,
+    servers: Vec<Arc<SimServer>>,
+    /// Which server each address leads to.
+    addresses: Mutex<Vec<usize>>,
+    /// Whether clients probe addresses for several masters, as they do over TCP.
+    are_probed: AtomicBool,
+    wires: Vec<Vec<Wire>>,
+    random: Mutex<StdRng>,
+    /// Chunks of bytes that arrived at servers.
+    arrived: Mutex<u64>,
+    /// The owners that asked for a lock on a connection that they had left when it arrived.
+    late: Mutex<Vec<String>>,
+}
+
+/// The way from one client to one address, and back.
+pub(super) type Wire = Published<WireState>;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WireState {
+    pub(super) shortest: Duration,
+    pub(super) longest: Duration,
+    /// How much longer it takes on the way back.
+    pub(super) back: Duration,
+    /// Whether bytes get to the server, and back.
+    pub(super) is_open: [bool; 2],
+}
+
+/// How long servers have been running before the first client comes.
+const UP_FOR: Duration = Duration::from_secs(3600);
+
+const TO_SERVER: usize = 0;
+const TO_CLIENT: usize = 1;
+
+/// Bytes, and when they were sent.
+type Piece = (Duration, Vec<u8>);
+
+/// The client's end of a connection.
+pub(super) struct End {
+    to_server: UnboundedSender<Piece>,
+    from_server: UnboundedReceiver<Vec<u8>>,
+    /// What has arrived, and how much of it was read.
+    arrived: Vec<u8>,
+    read: usize,
+}
+
+impl End {
+    /// Returns whether anybody is there.
+    pub(super) fn send(&self, now: Duration, bytes: &[u8]) -> bool {
+        self.to_server.send((now, bytes.to_vec())).is_ok()
+    }
+
+    pub(super) fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<()> {
+        if self.read == self.arrived.len() {
+            let Some(arrived) = ready!(self.from_server.poll_recv(cx)) else {
+                return Poll::Ready(());
+            };
+            self.arrived = arrived;
+            self.read = 0;
+        }
+        let rest = &self.arrived[self.read..];
+        let length = rest.len().min(buf.remaining());
+        buf.put_slice(&rest[..length]);
+        self.read += length;
+        Poll::Ready(())
+    }
+}
+
+/// A server with its clock.
+pub(super) struct SimServer {
+    name: String,
+    server: Mutex<Server>,
+    time: TrueTime,
+    rate: Rate,
+    /// How far the clock was stepped ahead in all, and how far it was set back.
+    stepped: Mutex<[Duration; 2]>,
+    /// When the server last started without data, unless its clock was stepped ahead since.
+    wiped_at: Mutex<Option<Duration>>,
+    is_running: Published<bool>,
+    /// How long it takes for each piece, and until when it is busy.
+    work: Mutex<[Duration; 2]>,
+    outputs: Mutex<BTreeMap<ConnectionId, UnboundedSender<Piece>>>,
+}
+
+impl Internet {
+    pub(super) fn new(
+        time: TrueTime,
+        servers: Vec<(Settings, Rate)>,
+        addresses: usize,
+        wires: Vec<Vec<WireState>>,
+        seed: u64,
+    ) -> Arc<Self> {
+        let start = |(i, (settings, rate)): (usize, (Settings, Rate))| {
+            let name = format!("s{i}");
+            let began = WallTime(rate.wall_micros(Duration::ZERO)).before(UP_FOR);
+            Arc::new(SimServer {
+                server: Mutex::new(Server::new(&name, settings, began)),
+                name,
+                time,
+                rate,
+                stepped: Mutex::default(),
+                wiped_at: Mutex::default(),
+                is_running: Published::new(true),
+                work: Mutex::default(),
+                outputs: Mutex::default(),
+            })
+        };
+        let wires = wires.into_iter();
+        let wires = wires.map(|wires| wires.into_iter().map(Published::new).collect());
+        Arc::new(Self {
+            time,
+            servers: servers.into_iter().enumerate().map(start).collect(),
+            addresses: Mutex::new((0..addresses).collect()),
+            are_probed: AtomicBool::new(false),
+            wires: wires.collect(),
+            random: Mutex::new(StdRng::seed_from_u64(seed)),
+            arrived: Mutex::new(0),
+            late: Mutex::default(),
+        })
+    }
+
+    /// Lets clients probe addresses. Most runs do without, because a probe costs eight connections.
+    pub(super) fn enable_probes(&self) {
+        self.are_probed.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn are_probed(&self) -> bool {
+        self.are_probed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn wire(&self, (client, address): Path) -> &Wire {
+        &self.wires[client][address]
+    }
+
+    pub(super) fn server_at(&self, address: usize) -> &Arc<SimServer> {
+        &self.servers[self.leads_to(address)]
+    }
+
+    /// A master that no address leads to.
+    pub(super) fn spare(&self) -> Option<usize> {
+        let is_spare =
+            |server: &usize| self.is_free(*server) && !self.servers[*server].is_replica();
+        (0..self.servers.len()).find(is_spare)
+    }
+
+    /// Whether no address leads to the server.
+    pub(super) fn is_free(&self, server: usize) -> bool {
+        !self.addresses.lock().unwrap().contains(&server)
+    }
+
+    pub(super) fn leads_to(&self, address: usize) -> usize {
+        self.addresses.lock().unwrap()[address]
+    }
+
+    pub(super) fn addresses(&self) -> usize {
+        self.addresses.lock().unwrap().len()
+    }
+
+    pub(super) fn servers(&self) -> &[Arc<SimServer>] {
+        &self.servers
+    }
+
+    /// From now on connections to the address reach another server; those that exist are broken.
+    pub(super) fn lead(&self, address: usize, server: usize) {
+        self.server_at(address).drop_connections();
+        self.redirect(address, server);
+    }
+
+    /// From now on connections to the address reach another server; those that exist stay open.
+    pub(super) fn redirect(&self, address: usize, server: usize) {
+        self.addresses.lock().unwrap()[address] = server;
+    }
+
+    /// The owners that asked for a lock too late, since the last call.
+    pub(super) fn take_late(&self) -> Vec<String> {
+        std::mem::take(&mut self.late.lock().unwrap())
+    }
+
+    pub(super) fn arrived(&self) -> u64 {
+        *self.arrived.lock().unwrap()
+    }
+
+    pub(super) fn time(&self) -> TrueTime {
+        self.time
+    }
+
+    fn delay(&self, wire: &Wire) -> Duration {
+        let state = wire.with(|state| *state);
+        let [shortest, longest] =
+            [state.shortest, state.longest].map(|delay| delay.as_micros() as u64);
+        let micros = self.random.lock().unwrap().random_range(shortest..=longest);
+        Duration::from_micros(micros)
+    }
+
+    /// Connects a client to the server to which the address leads.
+    pub(super) async fn connect(self: &Arc<Self>, path: Path) -> Result<End, NodeFailure> {
+        let wire = self.wire(path);
+        for direction in [TO_SERVER, TO_CLIENT] {
+            until_open(wire, direction).await;
+            tokio::time::sleep(self.delay(wire)).await;
+        }
+        let (_, address) = path;
+        let server = Arc::clone(self.server_at(address));
+        let now = server.wall();
+        let id = server.with(|server| server.connect(now));
+        let id = id.ok_or_else(|| NodeFailure::Unreachable {
+            detail: "connection refused".into(),
+        })?;
+        let (output, outputs) = unbounded_channel();
+        server.outputs.lock().unwrap().insert(id, output);
+        let (to_client, from_server) = unbounded_channel();
+        let (to_server, from_client) = unbounded_channel();
+        tokio::spawn(Arc::clone(self).carry_down(path, outputs, to_client));
+        tokio::spawn(Arc::clone(self).carry_up(path, server, id, from_client));
+        Ok(End {
+            to_server,
+            from_server,
+            arrived: Vec::new(),
+            read: 0,
+        })
+    }
+
+    /// Delivers what the client writes, each piece after a delay, in order; also after the client has closed.
+    async fn carry_up(
+        self: Arc<Self>,
+        path: Path,
+        server: Arc<SimServer>,
+        id: ConnectionId,
+        mut pieces: UnboundedReceiver<Piece>,
+    ) {
+        let wire = self.wire(path);
+        let mut last = Duration::ZERO;
+        while let Some((sent, bytes)) = pieces.recv().await {
+            last = last.max(sent + self.delay(wire));
+            tokio::time::sleep_until(self.time.at(last)).await;
+            until_open(wire, TO_SERVER).await;
+            server.is_running.wait_for(|is_running| *is_running).await;
+            server.has_time().await;
+            *self.arrived.lock().unwrap() += 1;
+            if pieces.sender_strong_count() == 0 {
+                let late = revivals::acquired_by(&bytes);
+                self.late.lock().unwrap().extend(late);
+            }
+            server.receive(id, &bytes);
+        }
+        server.with(|server| server.disconnect(id));
+        server.outputs.lock().unwrap().remove(&id);
+    }
+
+    /// Delivers what the server says, each piece after a delay, in order.
+    async fn carry_down(
+        self: Arc<Self>,
+        path: Path,
+        mut outputs: UnboundedReceiver<Piece>,
+        to_client: UnboundedSender<Vec<u8>>,
+    ) {
+        let wire = self.wire(path);
+        let mut last = Duration::ZERO;
+        while let Some((said, bytes)) = outputs.recv().await {
+            last = last.max(said + self.delay(wire) + wire.with(|state| state.back));
+            tokio::time::sleep_until(self.time.at(last)).await;
+            until_open(wire, TO_CLIENT).await;
+            if to_client.send(bytes).is_err() {
+                return;
+            }
+        }
+        // The server has gone, and the client hears of it unless the wire is cut.
+        until_open(wire, TO_CLIENT).await;
+    }
+}
+
+async fn until_open(wire: &Wire, direction: usize) {
+    wire.wait_for(|state| state.is_open[direction]).await;
+}
+
+impl SimServer {
+    /// From now on each piece takes the server this long, one after the other.
+    pub(super) fn work_for(&self, each: Duration) {
+        *self.work.lock().unwrap() = [each, Duration::ZERO];
+    }
+
+    async fn has_time(&self) {
+        let ends = {
+            let [each, busy_until] = &mut *self.work.lock().unwrap();
+            if each.is_zero() {
+                return;
+            }
+            *busy_until = self.time.now().max(*busy_until) + *each;
+            *busy_until
+        };
+        tokio::time::sleep_until(self.time.at(ends)).await;
+    }
+
+    pub(super) fn crash(&self) {
+        let now = self.wall();
+        self.with(|server| server.crash(now));
+        self.outputs.lock().unwrap().clear();
+    }
+
+    /// Where crashes overlap, a process may still run. Its connections end with it.
+    pub(super) fn restart(&self, data: Data) {
+        let now = self.wall();
+        *self.wiped_at.lock().unwrap() = matches!(data, Data::Wiped).then(|| self.time.now());
+        self.with(|server| server.restart(now, data));
+        self.outputs.lock().unwrap().clear();
+    }
+
+    /// How long ago the process `run_id` of this server started without data, if it did.
+    pub(super) fn wiped_ago(&self, run_id: &str) -> Option<Duration> {
+        let wiped_at = (*self.wiped_at.lock().unwrap())?;
+        let is_running = self.with(|server| server.run_id() == run_id);
+        is_running.then(|| self.time.now() - wiped_at)
+    }
+
+    pub(super) fn is_replica(&self) -> bool {
+        self.with(|server| server.is_replica())
+    }
+
+    /// What a crash leaves that loses the last second, if the server may lose any; one that keeps every write
+    /// may not.
+    pub(super) fn lost_second(&self) -> Data {
+        match self.with(|server| server.settings_mut().persistence) {
+            Persistence::Always => Data::Kept,
+            Persistence::EverySec | Persistence::None => Data::LostLastSecond,
+        }
+    }
+
+    /// Copies a master as it was some time ago, as a replica does.
+    pub(super) fn follow(&self, master: &Self, lag: Duration) {
+        let now = master.wall();
+        master.with(|master| self.with(|replica| replica.follow(master, lag, now)));
+    }
+
+    /// Deletes keys, as an operator would.
+    pub(super) fn delete(&self, keys: &[String]) {
+        let now = self.wall();
+        self.with(|server| {
+            let Some(operator) = server.connect(now) else {
+                return;
+            };
+            for key in keys {
+                let request = format!("*2\r\n$3\r\nDEL\r\n${}\r\n{key}\r\n", key.len());
+                server.receive(operator, request.as_bytes(), now);
+            }
+            server.disconnect(operator);
+        });
+    }
+
+    /// Who holds a lock.
+    pub(super) fn holders(&self, key: &str) -> Vec<String> {
+        let now = self.wall();
+        let holders = self.with(|server| match server.text(0, key.as_bytes(), now) {
+            Some(owner) => vec![owner],
+            None => server.members_alive(0, key.as_bytes(), now),
+        });
+        texts(&holders)
+    }
+
+    /// Whether a lock is a readers' lock.
+    pub(super) fn is_shared(&self, key: &str) -> bool {
+        let now = self.wall();
+        self.with(|server| !server.members_alive(0, key.as_bytes(), now).is_empty())
+    }
+
+    pub(super) fn pause(&self, is_paused: bool) {
+        self.is_running.set(!is_paused);
+    }
+
+    pub(super) fn with<T>(&self, look: impl FnOnce(&mut Server) -> T) -> T {
+        look(&mut self.server.lock().unwrap())
+    }
+
+    pub(super) fn keys(&self) -> Vec<String> {
+        let now = self.wall();
+        texts(&self.with(|server| server.keys(0, now)))
+    }
+
+    pub(super) fn drop_connections(&self) {
+        let connections = std::mem::take(&mut *self.outputs.lock().unwrap());
+        for id in connections.into_keys() {
+            self.with(|server| server.disconnect(id));
+        }
+    }
+
+    pub(super) fn wall(&self) -> WallTime {
+        let [ahead, back] = *self.stepped.lock().unwrap();
+        let wall = WallTime(self.rate.wall_micros(self.time.now()));
+        wall.after(ahead).before(back)
+    }
+
+    pub(super) fn step_clock(&self, by: Duration) {
+        self.stepped.lock().unwrap()[0] += by;
+        *self.wiped_at.lock().unwrap() = None;
+    }
+
+    pub(super) fn set_clock_back(&self, by: Duration) {
+        self.stepped.lock().unwrap()[1] += by;
+    }
+
+    /// Hands bytes to the server, and its output to the connections that it is for.
+    fn receive(&self, id: ConnectionId, bytes: &[u8]) {
+        let time = self.time.now();
+        let mut server = self.server.lock().unwrap();
+        if !server.is_up() {
+            return;
+        }
+        server.receive(id, bytes, self.wall());
+        tell_wire(time, "->", &self.name, id, bytes);
+        let ready: Vec<_> = server.with_output().collect();
+        let mut outputs = self.outputs.lock().unwrap();
+        for id in ready {
+            let bytes = server.take_output(id);
+            tell_wire(time, "<-", &self.name, id, &bytes);
+            let output = outputs.get(&id);
+            let is_heard = output.is_some_and(|output| output.send((time, bytes)).is_ok());
+            if !is_heard || !server.is_open(id) {
+                outputs.remove(&id);
+            }
+        }
+    }
+}
+
+fn texts(all: &[Vec<u8>]) -> Vec<String> {
+    let text = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).into_owned();
+    all.iter().map(text).collect()
+}

@@ -1,0 +1,181 @@
+//! Clients with default settings and different node lists, on five nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redlock_sim::{Data, Persistence, Settings};
+use tokio::time::sleep;
+
+use super::CALM_WIRE;
+use super::clock::{ClientAmbient, Rate, TrueTime};
+use super::membership::urls;
+use super::network::Internet;
+use super::sockets::Sockets;
+use crate::types::Published;
+use crate::{NodeFailure, Redlock, RedlockBuilder};
+
+const NODES: usize = 5;
+const MINUTE: Duration = Duration::from_secs(60);
+/// The machines of the clients.
+const SERVICE: usize = 0;
+const JOB: usize = 1;
+const OTHER: usize = 2;
+const EXACT: Rate = Rate {
+    rate: 1.0,
+    wall_offset_micros: 0,
+};
+
+struct Site(Arc<Internet>);
+
+impl Site {
+    fn new() -> Self {
+        let settings = Settings {
+            persistence: Persistence::Always,
+            ..Settings::default()
+        };
+        let servers = vec![(settings, EXACT); NODES];
+        let wires = vec![vec![CALM_WIRE; NODES]; OTHER + 1];
+        Self(Internet::new(TrueTime::start(), servers, NODES, wires, 1))
+    }
+
+    async fn connect(&self, machine: usize, builder: RedlockBuilder) -> Redlock {
+        let sendings = Arc::new(Published::new(0));
+        let sockets = Sockets::new(&self.0, &Arc::default(), machine, sendings);
+        let time = self.0.time();
+        let ambient = ClientAmbient::new(time, EXACT, time.now().as_nanos() as u64);
+        let settings = builder.max_wait(MINUTE).validate().unwrap();
+        settings.connect_by(ambient, &sockets).await
+    }
+
+    /// Runs a job that has to get its lock within a minute.
+    async fn run_job(&self, nodes: &[usize]) {
+        let job = self.connect(JOB, list(nodes)).await;
+        job.lock("job").await.unwrap().finish().await.unwrap();
+        job.shutdown().await;
+    }
+
+    /// Changes the list by way of both lists, after the nodes that the new list lacks have died.
+    async fn replace(&self, old: &[usize], new: &[usize]) {
+        self.run_job(old).await;
+        let dead = old.iter().filter(|node| !new.contains(node));
+        dead.for_each(|node| self.0.server_at(*node).crash());
+        let both = self.connect(JOB, list(old).next_nodes(urls(new))).await;
+        sleep(MINUTE).await;
+        both.shutdown().await;
+    }
+
+    fn restart(&self, node: usize, data: Data) {
+        let server = self.0.server_at(node);
+        server.crash();
+        server.restart(data);
+    }
+
+    async fn cut_off(&self, machine: usize, node: usize, lasts: Duration) {
+        let wire = self.0.wire((machine, node));
+        wire.change(|state| state.is_open = [false; 2]);
+        sleep(lasts).await;
+        wire.set(CALM_WIRE);
+    }
+}
+
+fn list(nodes: &[usize]) -> RedlockBuilder {
+    Redlock::builder().nodes(urls(nodes))
+}
+
+async fn assert_refused(redlock: &Redlock, expected: &NodeFailure) {
+    let error = redlock
+        .lock("any")
+        .max_wait(Duration::ZERO)
+        .await
+        .unwrap_err();
+    let mut failures = error.votes().unwrap().failures();
+    assert!(failures.any(|(_, failure)| failure == expected), "{error}");
+}
+
+/// The bug: the new id of the restarted node matched the placeholder of a dead one, and no client
+/// got a lock any more.
+#[tokio::test(start_paused = true)]
+async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
+    let cases: [(&[usize], &[usize]); 2] =
+        [(&[0, 1, 2], &[3, 0, 1]), (&[0, 1, 2, 3, 4], &[0, 1, 2])];
+    for (old, new) in cases {
+        let site = Site::new();
+        site.replace(old, new).await;
+        let service = site.connect(SERVICE, list(new)).await;
+        let guard = service.lock("service").await.unwrap();
+        sleep(MINUTE).await;
+        site.restart(new[0], Data::Wiped);
+        sleep(MINUTE).await;
+        guard.check().unwrap();
+        site.run_job(new).await;
+
+        let dead = old.iter().filter(|node| !new.contains(node));
+        dead.for_each(|node| site.restart(*node, Data::Kept));
+        let late = site.connect(OTHER, list(old)).await;
+        sleep(MINUTE).await;
+        // docs/safety.md: a late client may go unnoticed if a node of its list has lost its data.
+        if !old.contains(&new[0]) {
+            assert_refused(&late, &NodeFailure::NodesGivenUp).await;
+        }
+        guard.check().unwrap();
+    }
+}
+
+/// The new node is down, and a late client uses the former list. The bug: the service took over
+/// that list, and with it the refusal.
+#[tokio::test(start_paused = true)]
+async fn a_client_does_not_take_over_a_list_that_was_given_up() {
+    let site = Site::new();
+    site.replace(&[0, 1, 2], &[0, 1, 3]).await;
+    let service = site.connect(SERVICE, list(&[0, 1, 3])).await;
+    let guard = service.lock("service").await.unwrap();
+    site.restart(2, Data::Kept);
+    let _late = site.connect(OTHER, list(&[0, 1, 2])).await;
+    site.0.server_at(3).crash();
+    sleep(MINUTE).await;
+    guard.check().unwrap();
+}
+
+/// A node restarts without data, and a later client with a mistaken list reconnects first. The
+/// bug: that client had priority then, and the service lost its lock.
+#[tokio::test(start_paused = true)]
+async fn a_list_in_use_keeps_its_votes_when_a_node_restarts() {
+    for mistaken in [&[0, 1, 2, 3, 4][..], &[0]] {
+        let site = Site::new();
+        let service = site.connect(SERVICE, list(&[0, 1, 2])).await;
+        let guard = service.lock("service").await.unwrap();
+        let other = site.connect(OTHER, list(mistaken)).await;
+        sleep(MINUTE).await;
+        site.restart(0, Data::Wiped);
+        site.cut_off(SERVICE, 0, Duration::from_secs(5)).await;
+        sleep(MINUTE).await;
+        guard.check().unwrap();
+        site.run_job(&[0, 1, 2]).await;
+        if mistaken.len() == 1 {
+            assert_refused(&other, &NodeFailure::NodesLeftOut).await;
+        }
+    }
+}
+
+/// A service with a longer list comes while the client of one node is cut off, and is the older
+/// one then. The bug: jobs of that node stayed refused for eight days after the service had gone.
+#[tokio::test(start_paused = true)]
+async fn a_longer_list_refuses_only_new_clients_and_only_while_it_is_in_use() {
+    let site = Site::new();
+    let single = site.connect(SERVICE, list(&[0])).await;
+    single.lock("any").await.unwrap().finish().await.unwrap();
+    let later = async {
+        sleep(MINUTE).await;
+        site.connect(OTHER, list(&[0, 1, 2])).await
+    };
+    let ((), longer) = tokio::join!(biased; site.cut_off(SERVICE, 0, MINUTE * 2), later);
+    sleep(MINUTE).await;
+    single.lock("any").await.unwrap().finish().await.unwrap();
+    single.shutdown().await;
+
+    let job = site.connect(JOB, list(&[0])).await;
+    assert_refused(&job, &NodeFailure::NodesLeftOut).await;
+    sleep(MINUTE).await;
+    longer.shutdown().await;
+    job.lock("job").await.unwrap().finish().await.unwrap();
+}

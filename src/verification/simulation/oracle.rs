@@ -1,0 +1,563 @@
+//! What must hold whatever happens: exclusion in true time, tokens in order, losses that are told.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use super::clock::{ClientAmbient, Standstill, TrueTime};
+use super::liveness::Waits;
+use super::locks::{KEYS, Kind, Locked};
+use super::network::{Internet, SimServer};
+use super::outcome::Outcome;
+use crate::lease::HeldLease;
+use crate::lock::Guard;
+use crate::protocol::ORDINARY_TTL;
+use crate::types::Moment;
+
+/// How late a holder that is not stopped may learn of the end of its lease. Timers are exact to a
+/// millisecond, but tokio's go by true time, from which the client's clock differs by 300 ms at the end of
+/// the longest lease, which is of 60 s.
+const TELL_MAX: Duration = Duration::from_millis(400);
+
+/// One process of a client. A client that is killed has another one later.
+#[derive(Clone)]
+pub(super) struct Process {
+    pub(super) client: usize,
+    pub(super) number: usize,
+    pub(super) ambient: Arc<ClientAmbient>,
+}
+
+impl Process {
+    /// The label that all its keys bear.
+    pub(super) fn owner(&self) -> String {
+        format!("client-{}-{}", self.client, self.number)
+    }
+}
+
+/// The locks that are held, the tokens, the log, and what went wrong.
+pub(super) struct Oracle {
+    time: TrueTime,
+    internet: Arc<Internet>,
+    exclusion: Exclusion,
+    /// How many nodes are no majority.
+    minority: usize,
+    seen: Mutex<Seen>,
+}
+
+/// Whether two holders are a violation. Faults outside of the assumptions of docs/safety.md make them
+/// possible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Exclusion {
+    Promised,
+    NotPromised,
+}
+
+#[derive(Default)]
+struct Seen {
+    held: BTreeMap<u64, Held>,
+    tokens: BTreeMap<String, Tokens>,
+    owners: BTreeSet<String>,
+    excused: BTreeSet<String>,
+    gone: Vec<String>,
+    left: Vec<Left>,
+    waits: Waits,
+    outcome: Outcome,
+}
+
+/// A lock that nobody renews, and from when to when nobody else may have it.
+struct Left {
+    resource: String,
+    token: String,
+    since: Duration,
+    until: Duration,
+}
+
+/// The fencing tokens of a resource, when each was handed out, and to whom.
+#[derive(Default)]
+struct Tokens(Vec<(u64, Duration, Kind)>);
+
+struct Held {
+    process: Process,
+    kind: Kind,
+    resources: Vec<String>,
+    token: String,
+    lease: Weak<HeldLease>,
+    /// The latest deadline that was seen, and when it was seen first.
+    deadline: Moment,
+    raised_at: Duration,
+    watch: Watch,
+    /// Since when it is over, in true time and by the client's clock as it goes on while the client stands
+    /// still.
+    over: Option<(Duration, Moment)>,
+}
+
+/// Whether the holder waits to be told of the end of its lease.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Watch {
+    Watching,
+    Busy,
+    Told,
+}
+
+impl Oracle {
+    pub(super) fn new(internet: Arc<Internet>, exclusion: Exclusion, minority: usize) -> Arc<Self> {
+        Arc::new(Self {
+            time: internet.time(),
+            internet,
+            exclusion,
+            minority,
+            seen: Mutex::default(),
+        })
+    }
+
+    pub(super) fn note(&self, text: &str) {
+        self.seen.lock().unwrap().note(self.time.now(), text);
+    }
+
+    pub(super) fn violation(&self, text: &str) {
+        self.seen.lock().unwrap().violation(self.time.now(), text);
+    }
+
+    pub(super) fn handle_fault(&self, kind: &str, text: &str) {
+        self.with_outcome(|outcome| outcome.count(kind, 1));
+        self.note(text);
+    }
+
+    /// A process has ended before its time, and its keys may last for as long as their TTL.
+    pub(super) fn handle_gone(&self, process: &Process) {
+        self.seen.lock().unwrap().gone.push(process.owner());
+    }
+
+    /// From now on nothing is in the way, and a free lock has to be taken at once.
+    pub(super) fn begin_calm(&self) {
+        self.seen.lock().unwrap().waits.begin_calm(self.time.now());
+    }
+
+    /// From now on a lock may be free for this long beside a waiter.
+    pub(super) fn allow_free(&self, free_max: Duration) {
+        self.seen.lock().unwrap().waits.allow(free_max);
+    }
+
+    /// Somebody waits for a lock until the value is dropped.
+    pub(super) fn start_wait(self: &Arc<Self>, kind: Kind, resource: &str) -> Wait {
+        let since = self.time.now();
+        let wants = kind.wants(resource);
+        let waits = &mut self.seen.lock().unwrap().waits;
+        Wait {
+            oracle: Arc::clone(self),
+            number: waits.start(wants.clone(), kind.served(), since),
+            wants,
+            since,
+        }
+    }
+
+    /// A process has a lock from now on. In true time nobody else may hold it who does not share it, and its
+    /// token is larger than those before.
+    pub(super) fn handle_acquired(
+        self: &Arc<Self>,
+        process: &Process,
+        kind: Kind,
+        wait: &Wait,
+        locked: Locked,
+    ) -> Holding {
+        let now = self.time.now();
+        let owner = process.owner();
+        let guard = locked.guard();
+        let token = guard.fencing_token().get();
+        let mut seen = self.seen.lock().unwrap();
+        let resource = guard.resource();
+        let text = format!("{owner} has {resource} ({kind:?}) with token {token}");
+        seen.note(now, &text);
+        seen.outcome.count(format!("locks taken: {kind:?}"), 1);
+        seen.outcome.leases += 1;
+        let number = seen.outcome.leases;
+        let deadline = guard.held().deadline();
+        let held = Held {
+            process: process.clone(),
+            kind,
+            resources: wait.wants.clone(),
+            token: guard.token().to_owned(),
+            lease: Arc::downgrade(guard.held()),
+            deadline: deadline.map_or(Moment::default(), |(_, deadline)| deadline),
+            raised_at: now,
+            watch: Watch::Busy,
+            over: None,
+        };
+        if !seen.owners.insert(held.token.clone()) {
+            let text = format!("two locks have the owner token {}", held.token);
+            seen.violation(now, &text);
+        }
+        // Its machine stood still after it had asked. Somebody else may have the lock, and a larger token.
+        let exclusion = if held.knows_too_little() {
+            Exclusion::NotPromised
+        } else {
+            self.exclusion
+        };
+        for resource in &wait.wants {
+            let tokens = seen.tokens.entry(resource.clone()).or_default();
+            if let Some(earlier) = tokens.handle(token, kind, wait.since, now, exclusion) {
+                let text = format!("{owner} has {resource} with token {token} after {earlier}");
+                seen.violation(now, &text);
+            }
+        }
+        seen.held.insert(number, held);
+        let free = seen.waits.taken(&wait.wants, now);
+        seen.judge_wait(&wait.wants, free, now);
+        drop(seen);
+        self.look();
+        Holding {
+            oracle: Arc::clone(self),
+            number,
+            resources: wait.wants.clone(),
+            locked: Some(locked),
+        }
+    }
+
+    /// A call has ended without a lock.
+    pub(super) fn handle_failed(&self, process: &Process, kind: Kind, why: &str) {
+        self.with_outcome(|outcome| outcome.count(format!("calls in vain: {kind:?}"), 1));
+        self.note(&format!(
+            "{} has no lock ({kind:?}): {why}",
+            process.owner()
+        ));
+    }
+
+    /// Looks at all leases: at each acquisition, and now and then.
+    pub(super) fn look(&self) {
+        let now = self.time.now();
+        let mut seen = self.seen.lock().unwrap();
+        let mut wrong = Vec::new();
+        for held in seen.held.values_mut() {
+            wrong.extend(held.look(now));
+        }
+        if self.exclusion == Exclusion::Promised {
+            let knows = |held: &&Held| {
+                held.is_valid() && !held.knows_too_little() && !held.is_in_hidden_time()
+            };
+            let valid: Vec<_> = seen.held.values().filter(knows).collect();
+            let resources: BTreeSet<_> = valid.iter().flat_map(|held| &held.resources).collect();
+            for resource in resources {
+                let holds = |held: &&&Held| held.resources.contains(resource);
+                let holders: Vec<_> = valid.iter().filter(holds).collect();
+                let is_one_too_many = |held: &&&Held| held.kind.holders_max() < holders.len();
+                let is_excused = |held: &&&Held| self.is_excused(held.raised_at, &held.token);
+                if holders.iter().any(is_one_too_many) && !holders.iter().any(is_excused) {
+                    let owners: Vec<_> = holders.iter().map(|held| held.process.owner()).collect();
+                    wrong.push(format!("{} hold {resource}", owners.join(" and ")));
+                }
+            }
+            for left in seen.left.iter().filter(|left| now < left.until) {
+                let mut holders = valid
+                    .iter()
+                    .filter(|held| held.resources.contains(&left.resource));
+                let beside = holders.find(|held| !self.is_excused(held.raised_at, &held.token));
+                if let Some(held) = beside
+                    && !self.is_excused(left.since, &left.token)
+                {
+                    let owner = held.process.owner();
+                    wrong.push(format!("{} and {owner} hold {}", left.token, left.resource));
+                }
+            }
+        }
+        for text in wrong {
+            seen.violation(now, &text);
+        }
+    }
+
+    /// Nobody else may have the resource for this long from now on, and nobody renews the lock.
+    pub(super) fn handle_left(&self, resource: &str, token: &str, lasts: Duration) {
+        let now = self.time.now();
+        // The nodes' clocks run at other rates.
+        let lasts = lasts
+            .mul_f64(0.98)
+            .saturating_sub(Duration::from_millis(50));
+        let mut seen = self.seen.lock().unwrap();
+        let text = format!("{token} has {resource} for {lasts:?}, and nobody renews it");
+        seen.note(now, &text);
+        seen.excused.insert(token.to_owned());
+        let mut others = seen.left.iter();
+        let beside = others.find(|other| {
+            other.resource == resource
+                && now < other.until
+                && !self.is_excused(other.since, &other.token)
+        });
+        let wrong = beside.map(|other| format!("{} and {token} hold {resource}", other.token));
+        if let Some(wrong) = wrong.filter(|_| self.exclusion == Exclusion::Promised) {
+            seen.violation(now, &wrong);
+        }
+        seen.left.push(Left {
+            resource: resource.to_owned(),
+            token: token.to_owned(),
+            since: now,
+            until: now + lasts,
+        });
+        drop(seen);
+        self.look();
+    }
+
+    /// The lock of this token is about to be released.
+    pub(super) fn handle_left_over(&self, token: &str) {
+        let mut seen = self.seen.lock().unwrap();
+        seen.left.retain(|left| left.token != token);
+    }
+
+    /// When the last lock ends that nobody renews.
+    pub(super) fn left_until(&self) -> Duration {
+        let seen = self.seen.lock().unwrap();
+        let ends = seen.left.iter().map(|left| left.until);
+        ends.max().unwrap_or_default()
+    }
+
+    /// Whether somebody else may have a lock that was granted or renewed last at `since`. docs/safety.md names this
+    /// limit: no quarantine covers more than 20 s, and then the nodes alone remember the lock.
+    fn is_excused(&self, since: Duration, token: &str) -> bool {
+        let now = self.time.now();
+        let has_key = |server: &&Arc<SimServer>| {
+            let mut holders = KEYS.iter().flat_map(|key| server.holders(key));
+            holders.any(|holder| holder == token)
+        };
+        let is_forgotten =
+            || self.internet.servers().iter().filter(has_key).count() <= self.minority;
+        since + ORDINARY_TTL < now && is_forgotten()
+    }
+
+    /// The key of this owner token may be there although it was released, because a server has lost the
+    /// release.
+    pub(super) fn excuse(&self, token: String) {
+        self.seen.lock().unwrap().excused.insert(token);
+    }
+
+    /// Whether a key with this owner token is of a lease that is held, or of a process that has ended early,
+    /// or excused.
+    pub(super) fn may_be_there(&self, token: &str) -> bool {
+        let seen = self.seen.lock().unwrap();
+        seen.excused.contains(token)
+            || seen.held.values().any(|held| held.token == token)
+            // The label of a leader is behind its term.
+            || seen.gone.iter().any(|owner| token.split(':').any(|part| part == owner))
+    }
+
+    /// Whether the key of this owner token keeps readers out, too.
+    pub(super) fn excludes_readers(&self, token: &str) -> bool {
+        let seen = self.seen.lock().unwrap();
+        let mut held = seen.held.values();
+        held.any(|held| held.token == token && held.kind != Kind::Reader)
+    }
+
+    pub(super) fn with_outcome(&self, change: impl FnOnce(&mut Outcome)) {
+        change(&mut self.seen.lock().unwrap().outcome);
+    }
+
+    pub(super) fn outcome(&self) -> Outcome {
+        std::mem::take(&mut self.seen.lock().unwrap().outcome)
+    }
+}
+
+impl Seen {
+    fn note(&mut self, time: Duration, text: &str) {
+        let line = format!("{:>8.3} {text}", time.as_secs_f64());
+        self.outcome.log.push(line);
+    }
+
+    fn violation(&mut self, time: Duration, text: &str) {
+        self.note(time, &format!("VIOLATION {text}"));
+        self.outcome.violations.push(text.to_owned());
+    }
+
+    /// What is wanted was free for so long while somebody waited.
+    fn judge_wait(&mut self, wants: &[String], free: Duration, now: Duration) {
+        self.outcome.longest_free = self.outcome.longest_free.max(free);
+        if free > self.waits.free_max() {
+            let wants = wants.join(", ");
+            let text = format!("{wants} was free for {free:?} although somebody waited");
+            self.violation(now, &text);
+        }
+    }
+}
+
+impl Tokens {
+    /// With exclusion, tokens grow from lock to lock. Without, and among those who share a lock, they differ,
+    /// and grow where one lock was asked for after another one was had. Returns an earlier one that breaks this.
+    fn handle(
+        &mut self,
+        token: u64,
+        kind: Kind,
+        asked: Duration,
+        now: Duration,
+        exclusion: Exclusion,
+    ) -> Option<u64> {
+        let is_wrong = |(other, had, its_kind): &&(u64, Duration, Kind)| {
+            let excluded = kind.is_exclusive() || its_kind.is_exclusive();
+            let is_ordered = excluded && exclusion == Exclusion::Promised || *had < asked;
+            token == *other || token < *other && is_ordered
+        };
+        let wrong = self.0.iter().rev().find(is_wrong).map(|(other, ..)| *other);
+        self.0.push((token, now, kind));
+        wrong
+    }
+}
+
+impl Held {
+    /// Looks at the lease. Returns what is wrong.
+    fn look(&mut self, now: Duration) -> Option<String> {
+        let lease = self.lease.upgrade();
+        if let Some((_, deadline)) = lease.and_then(|lease| lease.deadline())
+            && self.deadline < deadline
+        {
+            self.deadline = deadline;
+            self.raised_at = now;
+        }
+        if self.knows_too_little() {
+            self.over = None;
+            return None;
+        }
+        let ambient = &self.process.ambient;
+        let clock = ambient.truly_now();
+        match (self.is_valid(), self.over) {
+            (true, None) => {}
+            (true, Some((_, at))) => {
+                self.over = None;
+                // The machine may have stood still with its clock, by which `max_hold` goes.
+                if clock >= at {
+                    return Some(format!(
+                        "the lease of {} is valid after its end",
+                        self.name()
+                    ));
+                }
+            }
+            (false, None) => self.over = Some((now, clock)),
+            // The holder cannot learn of it before it goes on.
+            (false, Some(_)) if ambient.is_frozen() || ambient.is_blocked() => {
+                self.over = Some((now, clock));
+            }
+            (false, Some((since, _))) => {
+                if self.watch == Watch::Watching && now - since > TELL_MAX {
+                    self.watch = Watch::Told;
+                    return Some(format!("the loss by {} is not told", self.name()));
+                }
+            }
+        }
+        None
+    }
+
+    fn name(&self) -> String {
+        let resources = self.resources.join(", ");
+        format!("{} of {resources}", self.process.owner())
+    }
+
+    /// Whether the machine of the holder has stood still, and the holder has not read so many clocks since
+    /// that no quorum can do without one of their nodes. docs/safety.md names this limit.
+    fn knows_too_little(&self) -> bool {
+        let Some(Standstill { at, .. }) = self.process.ambient.last_standstill() else {
+            return false;
+        };
+        let lease = self.lease.upgrade();
+        lease.is_some_and(|lease| {
+            let clocks = &lease.coordinator.nodes.roster.clocks;
+            !clocks.are_read_since(at)
+        })
+    }
+
+    /// Whether the lease would be over but for a standstill that is shorter than the round trips of two readings. No client
+    /// can tell that from a slow way. docs/safety.md names this limit.
+    fn is_in_hidden_time(&self) -> bool {
+        let ambient = &self.process.ambient;
+        let (Some(Standstill { lasted, .. }), Some(lease)) =
+            (ambient.last_standstill(), self.lease.upgrade())
+        else {
+            return false;
+        };
+        let round_trip = lease.coordinator.nodes.roster.clocks.longest_round_trip();
+        lasted < round_trip * 2 && self.deadline <= ambient.truly_now() + lasted
+    }
+
+    fn is_valid(&self) -> bool {
+        let lease = self.lease.upgrade();
+        let deadline = lease.and_then(|lease| lease.deadline());
+        deadline.is_some_and(|(_, deadline)| self.process.ambient.truly_now() < deadline)
+    }
+}
+
+/// A wait for a lock, until it is dropped.
+pub(super) struct Wait {
+    oracle: Arc<Oracle>,
+    wants: Vec<String>,
+    number: u64,
+    since: Duration,
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        let now = self.oracle.time.now();
+        let mut seen = self.oracle.seen.lock().unwrap();
+        let free = seen.waits.end(self.number, now);
+        seen.judge_wait(&self.wants, free, now);
+    }
+}
+
+/// A lock that a process holds, until it is dropped or released.
+pub(super) struct Holding {
+    oracle: Arc<Oracle>,
+    number: u64,
+    resources: Vec<String>,
+    locked: Option<Locked>,
+}
+
+impl Holding {
+    pub(super) fn guard(&self) -> &Guard {
+        self.locked.as_ref().expect("it is held").guard()
+    }
+
+    /// Waits for the loss of the lease, for this time at most. Returns whether it was lost.
+    pub(super) async fn is_lost_within(&mut self, time: Duration) -> bool {
+        self.change(|held| held.watch = Watch::Watching);
+        let lost = tokio::time::timeout(time, self.guard().lost()).await;
+        let watch = if lost.is_ok() {
+            self.oracle
+                .with_outcome(|outcome| outcome.count("losses", 1));
+            Watch::Told
+        } else {
+            Watch::Busy
+        };
+        self.change(|held| held.watch = watch);
+        lost.is_ok()
+    }
+
+    /// Makes a reader of a writer: from the call on, others may read.
+    pub(super) async fn downgrade(&mut self) {
+        self.change(|held| held.kind = Kind::Reader);
+        let locked = self.locked.take().expect("it is held").downgrade().await;
+        self.locked = Some(locked);
+    }
+
+    pub(super) async fn release(mut self) {
+        self.let_go();
+        let locked = self.locked.take().expect("it is held");
+        let token = locked.guard().token().to_owned();
+        let name = locked.guard().resource().to_owned();
+        let owner = token.split(':').next().unwrap_or_default();
+        let released = locked.release().await;
+        self.oracle
+            .note(&format!("{owner} has released {name}: {released:?}"));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Held)) {
+        if let Some(held) = self.oracle.seen.lock().unwrap().held.get_mut(&self.number) {
+            change(held);
+        }
+    }
+
+    fn let_go(&self) {
+        let now = self.oracle.time.now();
+        let mut seen = self.oracle.seen.lock().unwrap();
+        if seen.held.remove(&self.number).is_some() {
+            seen.waits.freed(&self.resources, now);
+        }
+    }
+}
+
+impl Drop for Holding {
+    fn drop(&mut self) {
+        self.let_go();
+    }
+}

@@ -1,0 +1,326 @@
+//! The connections of one process: they can be reset, they end with the process, and what goes out is
+//! counted.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, FutureExt};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::Semaphore;
+
+use super::clock::TrueTime;
+use super::network::{End, Internet};
+use super::rate_limits::Storms;
+use crate::config::NodeUrl;
+use crate::error::NodeFailure;
+use crate::group::{Network, SideRuntime, TAKEOVERS_MAX};
+use crate::node::{Connector, Opened, Stream};
+use crate::types::Published;
+
+/// The connections of one process.
+#[derive(Clone)]
+pub(super) struct Sockets(Arc<Process>);
+
+struct Process {
+    internet: Arc<Internet>,
+    client: usize,
+    storms: Arc<Storms>,
+    sendings: Arc<Published<u64>>,
+    is_dead: AtomicBool,
+    takeovers: Semaphore,
+    open: Mutex<Vec<(usize, Weak<Mutex<Socket>>)>>,
+}
+
+/// One end of a connection.
+struct Socket {
+    state: State,
+    reader: Option<Waker>,
+    /// Nothing can be read before this time.
+    deaf_until: Duration,
+}
+
+enum State {
+    Open(End),
+    /// What is written waits, and nothing can be read.
+    Stalled(Vec<u8>),
+    /// It was reset, or its process was killed.
+    Closed,
+}
+
+impl Sockets {
+    /// Each sending is counted in `sendings`.
+    pub(super) fn new(
+        internet: &Arc<Internet>,
+        storms: &Arc<Storms>,
+        client: usize,
+        sendings: Arc<Published<u64>>,
+    ) -> Self {
+        storms.handle_started(client);
+        Self(Arc::new(Process {
+            internet: Arc::clone(internet),
+            client,
+            storms: Arc::clone(storms),
+            sendings,
+            is_dead: AtomicBool::new(false),
+            takeovers: Semaphore::new(TAKEOVERS_MAX),
+            open: Mutex::default(),
+        }))
+    }
+
+    pub(super) fn connector_to(&self, address: usize) -> Arc<dyn Connector> {
+        let process = Arc::clone(&self.0);
+        Arc::new(Dialer { process, address })
+    }
+
+    /// The open connections to an address.
+    fn to(&self, address: usize) -> Vec<Arc<Mutex<Socket>>> {
+        let open = self.0.open.lock().unwrap();
+        let to_it = open.iter().filter(|(to, _)| *to == address);
+        to_it.filter_map(|(_, socket)| socket.upgrade()).collect()
+    }
+
+    /// Resets the connections to an address. What the client has sent arrives, what the server has said is
+    /// lost.
+    pub(super) fn reset(&self, address: usize) {
+        self.to(address).iter().for_each(|socket| close(socket));
+    }
+
+    /// Holds back what is written on the present connections to an address. It is delivered after this time,
+    /// also if the connection is closed by then.
+    pub(super) fn stall(&self, address: usize, lasts: Duration) {
+        self.stall_all(self.to(address), lasts);
+    }
+
+    /// As [`stall`](Self::stall), for the connection that was opened last.
+    pub(super) fn stall_newest(&self, address: usize, lasts: Duration) {
+        self.stall_all(self.to(address).pop(), lasts);
+    }
+
+    /// Holds back what arrives on the newest connection to an address, for this time. What the client
+    /// writes gets through.
+    pub(super) fn delay_replies(&self, address: usize, lasts: Duration) {
+        let Some(socket) = self.to(address).pop() else {
+            return;
+        };
+        socket.lock().unwrap().deaf_until = self.0.internet.time().now() + lasts;
+        let socket = Arc::downgrade(&socket);
+        tokio::spawn(async move {
+            tokio::time::sleep(lasts).await;
+            let reader = socket
+                .upgrade()
+                .and_then(|socket| socket.lock().unwrap().reader.take());
+            reader.into_iter().for_each(Waker::wake);
+        });
+    }
+
+    /// Returns when the process sends something.
+    pub(super) async fn sends(&self) {
+        let sendings = &self.0.sendings;
+        sendings.changed_since(sendings.version()).await;
+    }
+
+    fn stall_all(&self, sockets: impl IntoIterator<Item = Arc<Mutex<Socket>>>, lasts: Duration) {
+        for shared in sockets {
+            let mut socket = shared.lock().unwrap();
+            match std::mem::replace(&mut socket.state, State::Stalled(Vec::new())) {
+                State::Open(end) => {
+                    let reader = socket.reader.take();
+                    let time = self.0.internet.time();
+                    tokio::spawn(go_on(Arc::clone(&shared), end, reader, lasts, time));
+                }
+                before @ (State::Stalled(_) | State::Closed) => socket.state = before,
+            }
+        }
+    }
+
+    /// Kills the process: its connections are closed, and whatever is left of it reaches nobody any more.
+    pub(super) fn kill(&self) {
+        self.0.is_dead.store(true, Ordering::Relaxed);
+        let open = std::mem::take(&mut *self.0.open.lock().unwrap());
+        let open = open.iter().filter_map(|(_, socket)| socket.upgrade());
+        open.for_each(|socket| close(&socket));
+    }
+}
+
+/// Ends a stall.
+async fn go_on(
+    shared: Arc<Mutex<Socket>>,
+    end: End,
+    reader: Option<Waker>,
+    lasts: Duration,
+    time: TrueTime,
+) {
+    tokio::time::sleep(lasts).await;
+    let mut socket = shared.lock().unwrap();
+    if let State::Stalled(written) = std::mem::replace(&mut socket.state, State::Closed) {
+        if !written.is_empty() {
+            // The peer may be gone.
+            end.send(time.now(), &written);
+        }
+        if Arc::strong_count(&shared) > 1 {
+            socket.state = State::Open(end);
+        }
+        let readers = reader.into_iter().chain(socket.reader.take());
+        readers.for_each(Waker::wake);
+    }
+}
+
+fn close(socket: &Mutex<Socket>) {
+    let mut socket = socket.lock().unwrap();
+    // The end is dropped after the reader is woken.
+    let _before = std::mem::replace(&mut socket.state, State::Closed);
+    socket.reader.take().into_iter().for_each(Waker::wake);
+}
+
+/// The watchdog shares the simulation's runtime. Blocking suspends only the client's own tasks.
+impl SideRuntime for Sockets {
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        tokio::spawn(task);
+    }
+
+    fn takeovers(&self) -> &Semaphore {
+        &self.0.takeovers
+    }
+}
+
+impl Network for Sockets {
+    fn side_runtime(&self) -> Option<Arc<dyn SideRuntime>> {
+        Some(Arc::new(self.clone()))
+    }
+
+    fn connector(&self, node: &NodeUrl, _: Duration) -> Arc<dyn Connector> {
+        self.connector_to(address_of(node))
+    }
+}
+
+/// Opens connections of a process to an address.
+struct Dialer {
+    process: Arc<Process>,
+    address: usize,
+}
+
+impl Connector for Dialer {
+    fn probed_address(&self) -> Option<String> {
+        let are_probed = self.process.internet.are_probed();
+        are_probed.then(|| format!("n{}", self.address))
+    }
+
+    fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>> {
+        async {
+            let Process {
+                internet,
+                client,
+                storms,
+                is_dead,
+                open,
+                ..
+            } = &*self.process;
+            if is_dead.load(Ordering::Relaxed) {
+                return std::future::pending().await;
+            }
+            let path = (*client, self.address);
+            // A probe opens eight further connections at once.
+            let at_once = if internet.are_probed() { 9 } else { 1 };
+            storms.handle_connect(path, at_once, internet.time().now());
+            let end = internet.connect(path).await?;
+            if is_dead.load(Ordering::Relaxed) {
+                return std::future::pending().await;
+            }
+            let socket = Arc::new(Mutex::new(Socket {
+                state: State::Open(end),
+                reader: None,
+                deaf_until: Duration::ZERO,
+            }));
+            let mut open = open.lock().unwrap();
+            open.retain(|(_, socket)| socket.strong_count() > 0);
+            open.push((self.address, Arc::downgrade(&socket)));
+            let process = Arc::clone(&self.process);
+            let address = self.address;
+            let connected = Connected {
+                process,
+                address,
+                socket,
+            };
+            Ok(connected.into())
+        }
+        .boxed()
+    }
+}
+
+struct Connected {
+    process: Arc<Process>,
+    address: usize,
+    socket: Arc<Mutex<Socket>>,
+}
+
+impl Stream for Connected {
+    /// What is on its way arrives all the same, which is the worse case.
+    fn abandon(&mut self) {}
+}
+
+impl AsyncRead for Connected {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut socket = self.socket.lock().unwrap();
+        socket.reader = Some(cx.waker().clone());
+        if self.process.internet.time().now() < socket.deaf_until {
+            return Poll::Pending;
+        }
+        match &mut socket.state {
+            State::Open(end) => end.poll_read(cx, buf).map(Ok),
+            State::Stalled(_) => Poll::Pending,
+            State::Closed => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
+        }
+    }
+}
+
+impl AsyncWrite for Connected {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let process = &self.process;
+        let now = process.internet.time().now();
+        let is_written = match &mut self.socket.lock().unwrap().state {
+            State::Open(end) => end.send(now, buf),
+            State::Stalled(written) => {
+                written.extend(buf);
+                true
+            }
+            State::Closed => false,
+        };
+        if !is_written {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
+        let path = (process.client, self.address);
+        process.storms.handle_written(path, buf, now);
+        process.sendings.change(|sendings| *sendings += 1);
+        Poll::Ready(Ok(buf.len()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(match self.socket.lock().unwrap().state {
+            State::Open(_) | State::Stalled(_) => Ok(()),
+            State::Closed => Err(io::ErrorKind::BrokenPipe.into()),
+        })
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_flush(cx)
+    }
+}
+
+/// Nodes are called `redis://n0`, `redis://n1` and so on.
+fn address_of(node: &NodeUrl) -> usize {
+    let number = node.name.trim_start_matches('n').split(':').next();
+    let address = number.and_then(|number| number.parse().ok());
+    address.expect("a node's name has its number")
+}

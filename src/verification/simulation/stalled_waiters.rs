@@ -1,0 +1,112 @@
+//! Obstacles between a waiter and a free lock while all nodes are healthy: queue entries of clients
+//! that are gone, and lock futures that are kept but not polled.
+
+use std::pin::{Pin, pin};
+use std::time::Duration;
+
+use rand::RngExt as _;
+use rand::rngs::StdRng;
+use tokio::time::{sleep, timeout};
+
+use super::liveness::{FREE_MAX, POLLED_WITHIN};
+use super::network::{Internet, SimServer};
+
+/// How often a run with a calm phase has each obstacle afterwards.
+const SHARE: f64 = 0.2;
+/// How many entries a crash loop leaves at a time. A script removes 100 at most.
+const DEAD_ENTRIES: [usize; 4] = [1, 10, 150, 400];
+/// How often a crash loop leaves entries, and the pause before each time, in milliseconds.
+const CRASH_ROUNDS: usize = 3;
+const CRASH_PAUSE: u64 = 40;
+/// How many futures are not polled at most.
+const UNPOLLED_MAX: u32 = 3;
+/// For how long a future is polled before it is left alone, in milliseconds.
+const POLLED_FOR: u64 = 60;
+/// The longest sleep of a head, the node timeout after it, and the same for a notified client.
+const TAKEOVER_MAX: Duration = Duration::from_millis(1500);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Obstacle {
+    /// A waiter is killed and restarted again and again.
+    CrashLoop,
+    /// A process keeps this many lock futures without polling them.
+    Unpolled(u32),
+}
+
+impl Obstacle {
+    pub(super) fn draw(random: &mut StdRng) -> Option<Self> {
+        let unpolled = Self::Unpolled(random.random_range(1..=UNPOLLED_MAX));
+        let obstacle = [Self::CrashLoop, unpolled][random.random_range(0..2)];
+        random.random_bool(SHARE * 2.0).then_some(obstacle)
+    }
+
+    /// For how long a lock may be free beside a live waiter. A future that stops in the middle of an
+    /// attempt keeps its keys for `ttl`.
+    pub(super) fn free_max(self, ttl: Duration) -> Duration {
+        match self {
+            Self::CrashLoop => POLLED_WITHIN,
+            Self::Unpolled(futures) => FREE_MAX + (TAKEOVER_MAX + ttl) * futures,
+        }
+    }
+}
+
+/// Appends entries to all queues, as a waiter in a crash loop leaves them. Nobody is subscribed to
+/// their channels. Returns how many there were.
+pub(super) async fn crash_loop(internet: &Internet, random: &mut StdRng) -> u64 {
+    let mut left = 0;
+    for _ in 0..CRASH_ROUNDS {
+        sleep(Duration::from_millis(random.random_range(0..CRASH_PAUSE))).await;
+        let entries = DEAD_ENTRIES[random.random_range(0..DEAD_ENTRIES.len())];
+        for server in internet.servers() {
+            let mut queues = server.keys();
+            queues.retain(|key| key.starts_with("redlock-quorum:queue:"));
+            for queue in queues {
+                append(server, &queue, left..left + entries);
+                left += entries;
+            }
+        }
+    }
+    left as u64
+}
+
+fn append(server: &SimServer, queue: &str, clients: std::ops::Range<usize>) {
+    let now = server.wall();
+    let mut words = vec!["ZADD".to_owned(), queue.to_owned()];
+    for client in clients {
+        words.push(now.0.to_string());
+        words.push(format!("redlock-quorum:wake:{client:032x}:crashed"));
+    }
+    let mut request = format!("*{}\r\n", words.len());
+    for word in words {
+        request += &format!("${}\r\n{word}\r\n", word.len());
+    }
+    server.with(|server| {
+        if let Some(connection) = server.connect(now) {
+            server.receive(connection, request.as_bytes(), now);
+            server.disconnect(connection);
+        }
+    });
+}
+
+/// Polls a future for a moment. Returns its output if it ends by then.
+pub(super) async fn poll_briefly<T>(
+    future: Pin<&mut impl Future<Output = T>>,
+    random: &mut StdRng,
+) -> Option<T> {
+    let polled = Duration::from_millis(random.random_range(0..POLLED_FOR));
+    timeout(polled, future).await.ok()
+}
+
+/// Awaits a future, but stops polling it for a while soon after it has begun.
+pub(super) async fn with_gap<T>(
+    future: impl Future<Output = T>,
+    gap: Duration,
+    random: &mut StdRng,
+) -> T {
+    let mut future = pin!(future);
+    if let Some(output) = poll_briefly(future.as_mut(), random).await {
+        return output;
+    }
+    sleep(gap).await;
+    future.await
+}

@@ -1,0 +1,109 @@
+//! Many seeds: their sum, how far the run is, and the first that goes wrong.
+
+use std::fmt;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use super::outcome::Outcome;
+use super::{Kept, Plan, run};
+use crate::verification::planted::Fault;
+
+/// Threads of a run; each simulates a seed at a time.
+const THREADS: usize = 2;
+/// After so many seeds a long run says how far it is.
+const PROGRESS: u64 = 500;
+
+/// The sum of many runs.
+pub(super) struct Sum {
+    began: Instant,
+    wanted: u64,
+    seeds: u64,
+    /// Without logs.
+    pub(super) total: Outcome,
+    /// The first seed that went wrong, and how.
+    pub(super) wrong: Option<(u64, Outcome)>,
+}
+
+/// Runs seeds until one goes wrong.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "how long the computer takes, for whoever waits"
+)]
+pub(super) fn run_all(seeds: std::ops::Range<u64>, bug: Option<Fault>) -> Sum {
+    let next = AtomicU64::new(seeds.start);
+    let sum = Mutex::new(Sum {
+        began: Instant::now(),
+        wanted: seeds.end - seeds.start,
+        seeds: 0,
+        total: Outcome::default(),
+        wrong: None,
+    });
+    let is_over = |seed: u64| {
+        let sum = sum.lock().unwrap();
+        sum.wrong.as_ref().is_some_and(|(wrong, _)| *wrong < seed)
+    };
+    let work = || {
+        loop {
+            let seed = next.fetch_add(1, Ordering::Relaxed);
+            if seed >= seeds.end || is_over(seed) {
+                return;
+            }
+            let kept = Kept::All;
+            let outcome = run(&Plan { seed, bug, kept });
+            sum.lock().unwrap().add(seed, outcome);
+        }
+    };
+    std::thread::scope(|scope| (0..THREADS).for_each(|_| drop(scope.spawn(work))));
+    sum.into_inner().unwrap()
+}
+
+impl Sum {
+    fn add(&mut self, seed: u64, outcome: Outcome) {
+        self.seeds += 1;
+        let total = &mut self.total;
+        total.leases += outcome.leases;
+        total.lasted += outcome.lasted;
+        total.longest_free = total.longest_free.max(outcome.longest_free);
+        total.most = total.most.max(outcome.most);
+        for (what, number) in &outcome.counts {
+            total.count(what, *number);
+        }
+        let is_first = self.wrong.as_ref().is_none_or(|(wrong, _)| seed < *wrong);
+        if !outcome.violations.is_empty() && is_first {
+            self.wrong = Some((seed, outcome));
+        }
+        if self.seeds.is_multiple_of(PROGRESS) {
+            println!("{}", self.progress());
+        }
+    }
+
+    fn progress(&self) -> String {
+        let Self { seeds, wanted, .. } = self;
+        let took = self.began.elapsed();
+        let leases = self.total.leases;
+        format!("{seeds} of {wanted} seeds in {took:.0?}, {leases} leases")
+    }
+}
+
+impl fmt::Display for Sum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Outcome {
+            lasted,
+            longest_free,
+            most,
+            counts,
+            ..
+        } = &self.total;
+        writeln!(f, "{}, {lasted:.0?} simulated", self.progress())?;
+        writeln!(
+            f,
+            "a lock that was waited for was free for {longest_free:?} at most; at most {} connects in 10 s and {} commands in 1 s",
+            most.connects, most.commands
+        )?;
+        for (what, number) in counts {
+            writeln!(f, "{number:>9} {what}")?;
+        }
+        Ok(())
+    }
+}

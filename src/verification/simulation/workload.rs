@@ -1,0 +1,536 @@
+//! What the processes do: take locks, hold, extend, release or drop them, or give up half way.
+
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::RESOURCES;
+use super::clients::World;
+use super::locks::{self, Kind, Terms};
+use super::membership::Naming;
+use super::oracle::{Holding, Process};
+use super::stalled_waiters::{self, Obstacle};
+use super::unrenewed_locks;
+use crate::Redlock;
+use crate::error::LockError;
+use crate::protocol::Retry;
+
+/// How many tasks of a process take locks.
+const WORKERS: usize = 2;
+/// For how long a lock is still held for its work after the last fault.
+const HOLDS_ON: Duration = Duration::from_millis(500);
+/// How often a lease that is not renewed is extended at its very end.
+const LATE_SHARE: f64 = 0.3;
+/// Within this time after the last fault and the last mistaken client, every client gets a free lock.
+const SERVED_WITHIN: Duration = Duration::from_secs(60);
+/// The wait of a client that asks only after that time, and may meet other clients at the lock.
+const HEALED_WAIT_MIN: Duration = Duration::from_secs(3);
+/// How many locks each worker takes in the calm phase.
+const CALM_LOCKS: usize = 2;
+
+/// How often a lock future is not polled for a while during the faults, and for how long at most,
+/// in milliseconds.
+const GAP_SHARE: f64 = 0.1;
+const GAP_MAX: u64 = 2000;
+/// Longer than the oracle lets a lock be free beside a waiter.
+const CALM_WAIT: Duration = Duration::from_secs(40);
+
+/// For how long a crowd contends.
+const CROWD_LASTS: Duration = Duration::from_secs(6);
+/// How long a lock is held in a crowd, in milliseconds.
+const CROWD_HOLDS: u64 = 40;
+/// How long a wait in a crowd lasts at most: a hundred times as long as a lock is held. The longest in 200
+/// seeds was 1.5 s, for all resources at once.
+const FAIR_MAX: Duration = Duration::from_millis(100 * CROWD_HOLDS);
+
+/// Which kinds of locks a run has. Locks of different kinds share the names of their resources.
+pub(super) struct Kinds {
+    work: Vec<Kind>,
+    /// In the calm phase, for one and the same lock.
+    calm: Vec<Kind>,
+}
+
+/// The same as [`Scale::to_the_end`](super::clients::Scale) for a process that has started again with longer
+/// leases, of which the others have to learn.
+const NEW_TO_THE_END: f64 = 0.6;
+/// How often a run has a kind of locks.
+const KIND_SHARE: f64 = 0.5;
+
+impl Kinds {
+    pub(super) fn draw(random: &mut StdRng) -> Self {
+        let mut work: Vec<_> = Kind::ALL
+            .into_iter()
+            .filter(|_| random.random_bool(KIND_SHARE))
+            .collect();
+        if work.is_empty() {
+            work.push(Kind::Mutex);
+        }
+        // Who waits for all resources waits for another lock than who waits for one of them.
+        let (several, one): (Vec<_>, Vec<_>) = work.iter().partition(|kind| **kind == Kind::Multi);
+        let calm = if one.is_empty() || !several.is_empty() && random.random_bool(0.5) {
+            several
+        } else {
+            one
+        };
+        Self { work, calm }
+    }
+
+    /// Whether the run ends with a crowd: a mixture of nearly all kinds.
+    pub(super) fn are_mixed(&self) -> bool {
+        self.work.len() + 1 >= Kind::ALL.len()
+    }
+}
+
+/// A process at work.
+pub(super) struct Session<'a> {
+    pub(super) world: &'a World,
+    pub(super) process: &'a Process,
+    pub(super) redlock: &'a Redlock,
+    pub(super) naming: Naming,
+    /// In milliseconds, as the next.
+    pub(super) max_ttl: u64,
+    pub(super) ttl: u64,
+    pub(super) keep_alive: bool,
+}
+
+/// Works until no faults happen any more, and the process need not be restarted.
+pub(super) async fn work(session: &Session<'_>, random: &mut StdRng) {
+    let workers = random.random_range(1..=WORKERS);
+    let randoms = seeds(workers, random);
+    let busy = random.random_range(20..600);
+    let workers = join_all(randoms.map(|mut random| async move {
+        while session.goes_on() {
+            section(session, &mut random).await;
+            let pause = millis(&mut random, busy);
+            tokio::time::sleep(pause.min(session.may_hold())).await;
+        }
+    }));
+    match session.world.left_seed {
+        Some(seed) => drop(join(workers, unrenewed_locks::work(session, seed)).await),
+        None => drop(workers.await),
+    }
+}
+
+/// Takes every lock once, after all was healed. The time limits count from the last disturbance.
+pub(super) async fn heal(session: &Session<'_>, random: &mut StdRng) {
+    let world = session.world;
+    let time_left = |limit: Duration| {
+        let left = (world.undisturbed() + limit).saturating_sub(world.internet.time().now());
+        left.max(HEALED_WAIT_MIN)
+    };
+    // Killed processes may hold the shared locks for longer than the minute, but not this one.
+    if world.scale.patience > SERVED_WITHIN {
+        let owner = session.process.owner();
+        let lock = session.redlock.lock(owner.as_str());
+        if let Err(error) = lock.max_wait(time_left(SERVED_WITHIN)).await {
+            let text = format!("{owner} got no free lock a minute after all was healed: {error}");
+            world.oracle.violation(&text);
+        }
+    }
+    for name in RESOURCES {
+        let kind = one_of(&world.kinds.work, random);
+        let terms = Terms {
+            max_wait: time_left(world.scale.patience),
+            ..session.terms(session.ttl)
+        };
+        match session.lock(kind, name, terms).await {
+            Ok(holding) => holding.release().await,
+            Err(error) => {
+                let owner = session.process.owner();
+                let text =
+                    format!("{owner} got no {name} ({kind:?}) after all was healed: {error}");
+                world.oracle.violation(&text);
+            }
+        }
+    }
+}
+
+/// Random numbers for each worker of a process.
+fn seeds(workers: usize, random: &mut StdRng) -> impl Iterator<Item = StdRng> + use<> {
+    let randoms = (0..workers).map(|_| StdRng::seed_from_u64(random.random()));
+    randoms.collect::<Vec<_>>().into_iter()
+}
+
+/// Contends for one lock while nothing is in the way. Many give up half way.
+pub(super) async fn calm(session: &Session<'_>, random: &mut StdRng) {
+    join_all(seeds(WORKERS, random).map(|mut random| async move {
+        for _ in 0..CALM_LOCKS {
+            calm_section(session, &mut random).await;
+            tokio::time::sleep(millis(&mut random, 40)).await;
+        }
+    }))
+    .await;
+}
+
+/// Contends as in the calm phase, while the first client puts an obstacle in the way. `all_done`
+/// returns when all clients have had their locks.
+pub(super) async fn obstructed(
+    session: &Session<'_>,
+    obstacle: Obstacle,
+    all_done: impl Future,
+    random: &mut StdRng,
+) {
+    let World { oracle, scale, .. } = session.world;
+    oracle.allow_free(obstacle.free_max(Duration::from_millis(scale.shortest_ttl)));
+    let mut own = StdRng::seed_from_u64(random.random());
+    let mut kept = Vec::new();
+    let obstruct = async {
+        if session.process.client > 0 {
+            return;
+        }
+        session.note(&format!("is in the way: {obstacle:?}"));
+        match obstacle {
+            Obstacle::CrashLoop => {
+                let left = stalled_waiters::crash_loop(&session.world.internet, &mut own).await;
+                oracle.with_outcome(|outcome| outcome.count("dead queue entries", left));
+            }
+            Obstacle::Unpolled(futures) => {
+                for _ in 0..futures {
+                    kept.extend(unpolled(session, &mut own).await);
+                }
+            }
+        }
+    };
+    join(calm(session, random), obstruct).await;
+    all_done.await;
+}
+
+/// Starts to wait for the lock of the calm phase, and returns the future unless it ends at once.
+/// The oracle does not count it as a live waiter.
+async fn unpolled<'a>(
+    session: &'a Session<'_>,
+    random: &mut StdRng,
+) -> Option<impl Sized + use<'a>> {
+    let World { oracle, scale, .. } = session.world;
+    let kind = one_of(&session.world.kinds.calm, random);
+    let terms = Terms {
+        max_wait: CALM_WAIT,
+        ..session.terms(scale.shortest_ttl)
+    };
+    let mut lock = Box::pin(locks::lock(session.redlock, kind, RESOURCES[0], terms));
+    if stalled_waiters::poll_briefly(lock.as_mut(), random)
+        .await
+        .is_some()
+    {
+        return None;
+    }
+    oracle.with_outcome(|outcome| outcome.count("lock futures that are not polled", 1));
+    Some(lock)
+}
+
+async fn calm_section(session: &Session<'_>, random: &mut StdRng) {
+    let world = session.world;
+    let kind = one_of(&world.kinds.calm, random);
+    let terms = Terms {
+        max_wait: CALM_WAIT,
+        ..session.terms(world.scale.shortest_max_ttl())
+    };
+    let limit = if random.random_bool(0.4) {
+        millis(random, 60)
+    } else {
+        CALM_WAIT * 2
+    };
+    let lock = session.lock(kind, RESOURCES[0], terms);
+    match tokio::time::timeout(limit, lock).await {
+        Ok(Ok(holding)) => {
+            tokio::time::sleep(millis(random, 20)).await;
+            let_go(session, holding, random).await;
+        }
+        Ok(Err(error)) => {
+            let text = format!("no {kind:?} while all is calm: {error}");
+            world.oracle.violation(&text);
+        }
+        Err(_) => {}
+    }
+}
+
+/// Contends without a pause for all locks of the run's kinds, so that somebody wants each of them all the
+/// time. Nobody starves, whatever the mixture.
+pub(super) async fn crowd(session: &Session<'_>, random: &mut StdRng) {
+    let world = session.world;
+    let time = world.internet.time();
+    let ends = time.now() + CROWD_LASTS;
+    join_all(seeds(WORKERS, random).map(|mut random| async move {
+        while time.now() < ends {
+            let kind = one_of(&world.kinds.work, &mut random);
+            let name = RESOURCES[random.random_range(0..RESOURCES.len())];
+            let terms = Terms {
+                max_wait: CROWD_LASTS * 2,
+                ..session.terms(world.scale.shortest_max_ttl())
+            };
+            let began = time.now();
+            match session.lock(kind, name, terms).await {
+                Ok(holding) => {
+                    let waited = time.now() - began;
+                    if waited > FAIR_MAX {
+                        let text = format!("a {kind:?} of {name} waited for {waited:?} in a crowd");
+                        world.oracle.violation(&text);
+                    }
+                    tokio::time::sleep(millis(&mut random, CROWD_HOLDS)).await;
+                    let_go(session, holding, &mut random).await;
+                }
+                Err(error) => {
+                    let text = format!("no {kind:?} in a crowd: {error}");
+                    world.oracle.violation(&text);
+                }
+            }
+        }
+    }))
+    .await;
+}
+
+/// One lock and what is done under it.
+async fn section(session: &Session<'_>, random: &mut StdRng) {
+    let Session { world, process, .. } = session;
+    let name = RESOURCES[random.random_range(0..RESOURCES.len())];
+    let kind = one_of(&world.kinds.work, random);
+    let style = Style::draw(session, random);
+    let goes_on_reading = kind == Kind::Writer && random.random_bool(0.3);
+    let mut terms = style.terms(session, random);
+    if goes_on_reading && let Style::AtWork { .. } = style {
+        terms.ttl = Duration::from_millis(world.scale.shortest_ttl);
+        terms.keep_alive = true;
+        terms.max_hold = None;
+    }
+    let patience = millis(random, 5000);
+    let gives_up = random.random_bool(0.2);
+    let tries = !gives_up && random.random_bool(0.1);
+    let lock = session.lock(kind, name, Terms { tries, ..terms });
+    let locked = if gives_up {
+        match tokio::time::timeout(patience, lock).await {
+            Ok(locked) => locked,
+            Err(_) => return session.note("gives up"),
+        }
+    } else if random.random_bool(GAP_SHARE) {
+        stalled_waiters::with_gap(lock, millis(random, GAP_MAX), random).await
+    } else {
+        lock.await
+    };
+    let mut holding = match locked {
+        Ok(holding) => holding,
+        Err(error) => {
+            return world
+                .oracle
+                .handle_failed(process, kind, &error.to_string());
+        }
+    };
+    hold(session, &mut holding, style, random).await;
+    if goes_on_reading {
+        session.note("goes on reading");
+        holding.downgrade().await;
+        let beside = take_beside(session, name, terms, random).await;
+        hold(session, &mut holding, style, random).await;
+        if let Some(beside) = beside {
+            let_go(session, beside, random).await;
+        }
+    }
+    let_go(session, holding, random).await;
+}
+
+/// Takes a lock of another resource on the same terms as the one that is held. Leases with the same short TTL
+/// are often renewed by one command, whatever their kinds.
+async fn take_beside(
+    session: &Session<'_>,
+    held: &str,
+    terms: Terms,
+    random: &mut StdRng,
+) -> Option<Holding> {
+    let Session { world, process, .. } = session;
+    let name = RESOURCES.into_iter().find(|name| *name != held)?;
+    let kinds = world.kinds.work.iter().copied();
+    let kinds: Vec<_> = kinds.filter(|kind| *kind != Kind::Multi).collect();
+    let kind = one_of(&kinds, random);
+    let locked = session.lock(kind, name, terms).await;
+    locked
+        .map_err(|error| {
+            world
+                .oracle
+                .handle_failed(process, kind, &error.to_string());
+        })
+        .ok()
+}
+
+/// How a lock is held.
+#[derive(Clone, Copy, Debug)]
+enum Style {
+    /// Until its work is done; extended by up to this long now and then.
+    AtWork { longest_extension: u64 },
+    /// For as long as a lease may be, to its end, without renewals.
+    ToTheEnd,
+}
+
+impl Style {
+    fn draw(session: &Session<'_>, random: &mut StdRng) -> Self {
+        let scale = &session.world.scale;
+        let is_longer = session.max_ttl > scale.max_ttls[0];
+        let share = if session.process.number > 0 && is_longer {
+            NEW_TO_THE_END
+        } else {
+            scale.to_the_end
+        };
+        if random.random_bool(share) {
+            return Self::ToTheEnd;
+        }
+        let is_short = random.random_bool(0.5);
+        Self::AtWork {
+            longest_extension: if is_short {
+                scale.shortest_ttl
+            } else {
+                session.max_ttl
+            },
+        }
+    }
+
+    fn terms(self, session: &Session<'_>, random: &mut StdRng) -> Terms {
+        let scale = &session.world.scale;
+        let retry = match random.random_range(0..8) {
+            0 => Retry::exponential(Duration::from_millis(10), Duration::from_millis(500)),
+            1 => Retry::fixed(5, Duration::from_millis(100)),
+            _ => Retry::default(),
+        };
+        let max_wait = millis(random, 4000);
+        let is_short = random.random_bool(0.3);
+        let is_limited = random.random_bool(0.1);
+        let max_hold = is_limited.then(|| millis(random, scale.longest_hold));
+        let ttl = if is_short {
+            scale.shortest_ttl
+        } else {
+            session.ttl
+        };
+        let terms = Terms {
+            max_wait,
+            retry,
+            ..session.terms(ttl)
+        };
+        match self {
+            Self::AtWork { .. } => Terms {
+                max_hold: max_hold.map(|hold| hold.max(Duration::from_millis(10))),
+                ..terms
+            },
+            Self::ToTheEnd => Terms {
+                ttl: Duration::from_millis(session.max_ttl),
+                keep_alive: false,
+                ..terms
+            },
+        }
+    }
+}
+
+impl Session<'_> {
+    /// Whether faults happen, or the process is to be restarted.
+    pub(super) fn goes_on(&self) -> bool {
+        !self.is_last() || self.world.internet.time().now() < self.world.faults_end
+    }
+
+    /// Whether the process names the last nodes.
+    fn is_last(&self) -> bool {
+        self.naming == self.world.members.last()
+    }
+
+    /// For how long a lock may still be held for its work.
+    fn may_hold(&self) -> Duration {
+        let ends = self.world.faults_end + HOLDS_ON;
+        if self.is_last() {
+            ends.saturating_sub(self.world.internet.time().now())
+        } else {
+            Duration::MAX
+        }
+    }
+
+    /// Takes a lock.
+    async fn lock(&self, kind: Kind, name: &str, terms: Terms) -> Result<Holding, LockError> {
+        let oracle = &self.world.oracle;
+        let wait = oracle.start_wait(kind, name);
+        let locked = locks::lock(self.redlock, kind, name, terms).await?;
+        Ok(oracle.handle_acquired(self.process, kind, &wait, locked))
+    }
+
+    /// Ordinary terms with a TTL in milliseconds.
+    fn terms(&self, ttl: u64) -> Terms {
+        Terms {
+            max_wait: Duration::ZERO,
+            ttl: Duration::from_millis(ttl),
+            keep_alive: self.keep_alive,
+            retry: Retry::default(),
+            max_hold: None,
+            tries: false,
+        }
+    }
+
+    /// Notes what the process does.
+    fn note(&self, what: &str) {
+        let text = format!("{} {what}", self.process.owner());
+        self.world.oracle.note(&text);
+    }
+}
+
+fn millis(random: &mut StdRng, limit: u64) -> Duration {
+    Duration::from_millis(random.random_range(0..limit))
+}
+
+fn one_of(kinds: &[Kind], random: &mut StdRng) -> Kind {
+    kinds[random.random_range(0..kinds.len())]
+}
+
+/// Holds the lock for a while, and extends it now and then.
+async fn hold(session: &Session<'_>, holding: &mut Holding, style: Style, random: &mut StdRng) {
+    let longest_extension = match style {
+        Style::AtWork { longest_extension } => longest_extension,
+        Style::ToTheEnd => {
+            let limit = Duration::from_millis(2 * session.max_ttl);
+            let is_lost = holding.is_lost_within(limit).await;
+            return session.note(&format!("held its lock to the end: {is_lost}"));
+        }
+    };
+    let extends = random.random_bool(0.5);
+    let mut parts = if extends {
+        random.random_range(1..8_u32)
+    } else {
+        1
+    };
+    let long = if random.random_bool(0.15) { 4 } else { 1 };
+    let part = millis(random, session.world.scale.longest_hold * long) / parts;
+    loop {
+        let left = session.may_hold();
+        if holding.is_lost_within(part.min(left)).await {
+            return session.note("has lost its lock");
+        }
+        parts -= 1;
+        if parts == 0 || left < part {
+            return;
+        }
+        if !session.keep_alive && random.random_bool(LATE_SHARE) {
+            // So late that the answers may come when the lease is over.
+            let rest = holding.guard().remaining();
+            let rest = rest.saturating_sub(millis(random, 20));
+            if holding.is_lost_within(rest.min(session.may_hold())).await {
+                return session.note("has lost its lock");
+            }
+        }
+        let ttl = random.random_range(10..=longest_extension);
+        extend(session, holding, Duration::from_millis(ttl)).await;
+    }
+}
+
+async fn extend(session: &Session<'_>, holding: &Holding, ttl: Duration) {
+    let extended = holding.guard().extend(ttl).await;
+    let is_frozen = session.process.ambient.is_frozen();
+    if extended.is_ok() && !holding.guard().is_valid() && !is_frozen {
+        let owner = session.process.owner();
+        let text = format!("{owner} has extended a lease that is over");
+        session.world.oracle.violation(&text);
+    }
+    let result = extended.map_or_else(|error| error.to_string(), |()| "done".to_owned());
+    session.note(&format!("extends by {ttl:?}: {result}"));
+}
+
+async fn let_go(session: &Session<'_>, holding: Holding, random: &mut StdRng) {
+    if random.random_bool(0.8) {
+        holding.release().await;
+    } else {
+        session.note("drops its lock");
+        drop(holding);
+    }
+}

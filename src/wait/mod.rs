@@ -1,0 +1,258 @@
+//! Who waits in this process, and whom a release notifies. `protocol/waiting/wait.rs` decides what a waiter does; this room
+//! chooses the nodes that keep queues, sends to them, and wakes the waiters.
+
+mod waiter;
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::error::LockError;
+use crate::group::{HUNG_AFTER_NODE_TIMEOUTS, Nodes};
+use crate::node::{Link, Listener, intend, leave, notify_next, pass_on};
+use crate::protocol::{
+    Health, Message, NODES_MAX, NodeSet, WaitQueues, nodes_to_notify, queue_rank,
+};
+use crate::types::sync::{AtomicU64, Mutex, Notify};
+use crate::types::{
+    Claim, ForWhom, KeySet, Moment, NodeId, Resource, Subscription, Token, slot_of,
+};
+
+pub(crate) use waiter::Waiter;
+
+/// A node whose answers take this much longer than those of a quorum keeps no queue.
+const LATE_BY: Duration = Duration::from_millis(30);
+
+/// All wait queues of a client.
+pub(crate) struct Queues {
+    pub(crate) nodes: Arc<Nodes>,
+    local: Mutex<Local>,
+    /// With its number, makes the token of a wait that keeps readers out.
+    random: u128,
+    /// For each node, until when it is not used as a queue node: nanoseconds of our clock, 0 for a node that
+    /// always answered.
+    avoided: Box<[AtomicU64]>,
+}
+
+type Local = WaitQueues<Arc<Notify>, LockError>;
+
+impl Queues {
+    pub(crate) fn new(nodes: Arc<Nodes>) -> Self {
+        let avoided = nodes.ids().map(|_| AtomicU64::new(0)).collect();
+        Self {
+            random: nodes.ambient.random(),
+            nodes,
+            local: Mutex::new(Local::new()),
+            avoided,
+        }
+    }
+
+    /// Changes the wait queues, and does what follows from it.
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Local) -> T) -> T {
+        let mut local = self.local.lock();
+        let changed = change(&mut local);
+        for (resource, message) in local.messages.drain(..) {
+            self.send(&resource, message);
+        }
+        let woken = std::mem::take(&mut local.woken);
+        // Unlocked first, because wakers run other code.
+        drop(local);
+        woken.iter().for_each(|waiter| waiter.notify_one());
+        changed
+    }
+
+    fn send(&self, resource: &Resource, message: Message) {
+        let settings = &self.nodes.settings;
+        let channel = &self.nodes.notifications.channel;
+        let all = settings.quorum.all();
+        let grace = settings.node_timeout();
+        let (nodes, command) = match message {
+            Message::Leave(node, for_whom) => (
+                [node].into_iter().collect(),
+                leave(resource, for_whom, channel, grace),
+            ),
+            Message::LeaveAll => (all, leave(resource, ForWhom::Reader, channel, grace)),
+            Message::NotifyNext(for_whom) => (
+                self.nodes_to_notify(resource),
+                notify_next(resource, for_whom, grace),
+            ),
+            Message::PassOn(slot, ticket) => {
+                let Ok(plain) = settings.resource(resource.name()) else {
+                    return;
+                };
+                let slot = plain.semaphore(slot..slot + 1);
+                (
+                    self.nodes_to_notify(resource),
+                    pass_on(&slot, channel, ticket.as_ref(), grace),
+                )
+            }
+            Message::Intend(wait, lasts) => {
+                let token = Token::new(&settings.owner, self.random ^ u128::from(wait));
+                (all, intend(resource, &token, lasts))
+            }
+        };
+        for node in nodes.iter() {
+            self.nodes.node(node).send_and_forget(command.clone());
+        }
+    }
+
+    /// The nodes on which the releases of a claim notify the next waiters of these keys.
+    pub(crate) fn notifying(&self, claim: &Claim, keys: KeySet) -> Notifying {
+        let mut notifying = Notifying::NOBODY;
+        for key in keys.iter() {
+            for node in self.nodes_to_notify(&claim.resources()[key]).iter() {
+                notifying.0[node.0].insert(key);
+            }
+        }
+        notifying
+    }
+
+    fn nodes_to_notify(&self, resource: &Resource) -> NodeSet {
+        // Between near nodes no client finds one late that is prompt here.
+        let are_near = self
+            .nodes
+            .ids()
+            .all(|node| self.nodes.counts.node(node).round_trip() <= LATE_BY / 2);
+        let health = if are_near && self.is_notified_by_all() {
+            Health::All
+        } else {
+            Health::Partial
+        };
+        // While the node list changes, clients may wait on nodes of either list.
+        let mut nodes = NodeSet::EMPTY;
+        for list in self.nodes.settings.quorum.lists() {
+            let listed = list.nodes().iter();
+            let live = listed.filter(|node| self.nodes.node(*node).of_live(|_| ()).is_some());
+            let ranked = live.map(|node| (self.rank(resource, node), node));
+            nodes = nodes.union(nodes_to_notify(list, health, ranked));
+        }
+        nodes
+    }
+
+    fn rank(&self, resource: &Resource, node: NodeId) -> u64 {
+        let key = resource.key();
+        self.nodes.roster.with_id(node, |id| queue_rank(key, id))
+    }
+
+    /// Lets the next waiters continue, because the releases of a lock were queued: those of this process to
+    /// whom keys are handed over, and those whom further nodes notify.
+    pub(crate) fn handle_released(
+        &self,
+        claim: &Claim,
+        handed_over: KeySet,
+        notifying: &Notifying,
+    ) {
+        for resource in claim.of(handed_over) {
+            let slot = claim.as_slot().map(|slot| slot.number);
+            self.change(|local| local.handle_released(resource, slot, self.nodes.now()));
+        }
+        for node in self.nodes.ids() {
+            for resource in claim.of(notifying.on(node)) {
+                let notify =
+                    notify_next(resource, ForWhom::Owner, self.nodes.settings.node_timeout());
+                self.nodes.node(node).send_and_forget(notify);
+            }
+        }
+    }
+
+    /// The node that keeps the queue of a lock now: one that can notify us, if there is one. `None` if none can
+    /// be used.
+    fn queue_node(&self, resource: &Resource) -> Option<(NodeId, Arc<Link>)> {
+        let nodes = self.nodes.roster.waiting_nodes();
+        let prompt = nodes.iter().filter(|id| self.is_prompt(*id));
+        let links = prompt.filter_map(|id| Some((id, self.nodes.node(id).link().ok()?)));
+        // Elsewhere a release would find nobody listening, and take us out of the queue.
+        let links = links.filter(|(_, link)| link.can_subscribe);
+        links.max_by_key(|(node, link)| {
+            let can_notify = link.subscription() == Subscription::Active;
+            (can_notify, self.rank(resource, *node))
+        })
+    }
+
+    /// Whether every node can notify us, as far as is known.
+    pub(crate) fn is_notified_by_all(&self) -> bool {
+        self.nodes.ids().all(|node| {
+            let subscription = self.nodes.node(node).of_live(Link::subscription);
+            subscription == Some(Subscription::Active) && self.is_prompt(node)
+        })
+    }
+
+    /// Whether a node answers in time, as far as is known: it is not avoided, and does not take much longer than a
+    /// quorum does. Each hand-over of a lock would wait for a late one.
+    fn is_prompt(&self, node: NodeId) -> bool {
+        let avoided_until = self.avoided[node.0].load(Ordering::Relaxed);
+        // 0 is the common case, and saves reading the clock.
+        if avoided_until != 0 && self.nodes.now() < Moment::from_nanos(avoided_until) {
+            return false;
+        }
+        let round_trip = self.nodes.counts.node(node).round_trip();
+        // Mostly no node is late, and the quorum need not be computed.
+        round_trip <= LATE_BY || round_trip <= self.late_after()
+    }
+
+    /// An answer that takes longer than this is late.
+    pub(crate) fn late_after(&self) -> Duration {
+        let nodes = self.nodes.settings.quorum;
+        let of_quorum = nodes
+            .highest_of_enough(|node| Some(Reverse(self.nodes.counts.node(node).round_trip())));
+        of_quorum.unwrap_or_default().0 + LATE_BY
+    }
+
+    /// Does not use `node` as a queue node for a while, because the node did not answer in time. If the node
+    /// hangs, its connection is closed before that time has passed.
+    fn avoid(&self, node: NodeId) {
+        let until =
+            self.nodes.now() + self.nodes.settings.node_timeout() * HUNG_AFTER_NODE_TIMEOUTS * 2;
+        self.avoided[node.0].store(until.as_nanos(), Ordering::Relaxed);
+    }
+}
+
+impl Listener for Queues {
+    /// A node has notified us: one of its waiters may have the lock now. Or it says, with a newline before the
+    /// key, that we are the first in line.
+    fn handle_notified(&self, node: NodeId, message: &str) {
+        let Nodes { settings, .. } = &*self.nodes;
+        let told = message.strip_prefix('\n');
+        let key = told.unwrap_or(message);
+        let (slot, key) = slot_of(key).map_or((None, key), |(slot, key)| (Some(slot), key));
+        let name = key
+            .strip_prefix(settings.key_prefix.as_str())
+            .unwrap_or(key);
+        let Ok(resource) = settings.resource(name) else {
+            return;
+        };
+        let resource = slot.map_or(resource.clone(), |slot| resource.semaphore(slot..slot + 1));
+        let name = self.nodes.node(node).name();
+        tracing::debug!(resource = resource.name(), node = %name, is_free = told.is_none(), "notified");
+        self.change(|local| match told {
+            None => local.handle_notified(&resource, node, slot),
+            Some(_) => local.handle_first(&resource, node, self.nodes.now(), self.nodes.random()),
+        });
+    }
+
+    fn handle_wanted(&self, claim: &Claim, keys: KeySet) {
+        self.change(|local| claim.of(keys).for_each(|key| local.handle_wanted(key)));
+    }
+}
+
+/// For each node, the keys of a claim for which the node notifies the next waiter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Notifying([KeySet; NODES_MAX]);
+
+impl Notifying {
+    pub(crate) const NOBODY: Self = Self([KeySet::EMPTY; NODES_MAX]);
+
+    pub(crate) fn on(&self, node: NodeId) -> KeySet {
+        self.0[node.0]
+    }
+
+    /// The same without these nodes.
+    pub(crate) fn without(mut self, nodes: NodeSet) -> Self {
+        nodes.iter().for_each(|node| self.0[node.0] = KeySet::EMPTY);
+        self
+    }
+}
+
+#[cfg(all(test, redlock_shuttle))]
+mod shuttle_tests;

@@ -1,0 +1,208 @@
+//! Schedules of the waiters of one process, of releases, and of notifications. No timer helps a waiter that
+//! misses its wake-up: without one it sleeps for ever, and the test fails.
+
+use shuttle::sync::Mutex as Locked;
+use shuttle::{future, thread};
+
+use super::*;
+use crate::lease::Coordinator;
+use crate::protocol::{Failure, Manner, QueueAnswer, Retry, Step, WaitTerms, Watch};
+use crate::types::{Notifies, QueueReply, Registered, Ticket};
+use crate::verification::planted::Fault;
+use crate::verification::shuttle_harness::{ALL_WAIT, Clock, explore, finds_planted, with_client};
+
+/// A lock as its nodes have it, and what the queue node knows of this client.
+struct Place {
+    coordinator: Arc<Coordinator>,
+    clock: Arc<Clock>,
+    claim: Claim,
+    on_node: Locked<OnNode>,
+}
+
+#[derive(Default)]
+struct OnNode {
+    is_free: bool,
+    is_registered: bool,
+}
+
+/// How a wait ended.
+#[derive(Debug, PartialEq, Eq)]
+enum Waited {
+    Acquired,
+    Closed,
+}
+
+impl Place {
+    /// A lock that is held.
+    fn new(coordinator: Arc<Coordinator>, clock: Arc<Clock>) -> Arc<Self> {
+        let claim = Claim::Exclusive {
+            key: coordinator.nodes.settings.resource("job").unwrap(),
+        };
+        Arc::new(Self {
+            coordinator,
+            clock,
+            claim,
+            on_node: Locked::default(),
+        })
+    }
+
+    /// Waits as `lease/wait.rs` does. Each pause stands for the time until a node has answered.
+    async fn lock(&self) -> Waited {
+        let nodes = &self.coordinator.nodes;
+        let terms = WaitTerms {
+            manner: Manner::InQueue,
+            retry: Retry::default(),
+            give_up: Moment::NEVER,
+            node_timeout: nodes.settings.node_timeout(),
+        };
+        let mut waiter = Waiter::new(&self.coordinator.queues, &self.claim, terms);
+        loop {
+            match waiter.next(nodes.now()) {
+                Step::Closed => return Waited::Closed,
+                Step::Pause(_) | Step::GiveUp => unreachable!("the wait has no end"),
+                Step::Sleep(..) => waiter.sleep(Moment::NEVER, Watch::Nothing).await,
+                Step::Register(registration) => {
+                    let turn = self.turn(registration.notifies);
+                    future::yield_now().await;
+                    self.handle_registered(&mut waiter, turn);
+                }
+                Step::Attempt(attempt) => {
+                    future::yield_now().await;
+                    if std::mem::take(&mut self.on_node.lock().unwrap().is_free) {
+                        waiter.handle_acquired();
+                        return Waited::Acquired;
+                    }
+                    let failure = Failure::Contended {
+                        taken: None,
+                        is_split: false,
+                    };
+                    waiter
+                        .handle_failed(attempt, failure, LockError::OnlyLooks)
+                        .unwrap();
+                }
+            }
+        }
+    }
+
+    fn turn(&self, notifies: Notifies) -> QueueReply {
+        let mut on_node = self.on_node.lock().unwrap();
+        on_node.is_registered = true;
+        match (on_node.is_free, notifies) {
+            (true, Notifies::Next) => QueueReply::Ours,
+            (true, Notifies::Nobody) => QueueReply::Free,
+            (false, Notifies::Next | Notifies::Nobody) => QueueReply::Endless,
+        }
+    }
+
+    fn handle_registered(&self, waiter: &mut Waiter<'_>, turn: QueueReply) {
+        let registered = Registered {
+            reply: turn,
+            ticket: Ticket::new("1"),
+            slot: None,
+            ahead: None,
+            holder: None,
+            is_read: false,
+        };
+        waiter.handle_answer(QueueAnswer::Registered(registered, Subscription::Active));
+        if turn == QueueReply::Free {
+            // The pause after a free lock that could not be acquired.
+            self.clock.advance(Retry::default().look_again);
+        }
+    }
+
+    /// Releases the lock, as the end of a lease does.
+    fn release(&self) {
+        let coordinator = &self.coordinator;
+        let handed_over = coordinator
+            .queues
+            .change(|local| local.promise(&self.claim));
+        let is_notified = {
+            let mut on_node = self.on_node.lock().unwrap();
+            on_node.is_free = true;
+            handed_over.is_empty() && on_node.is_registered
+        };
+        coordinator
+            .queues
+            .handle_released(&self.claim, handed_over, &Notifying::NOBODY);
+        if is_notified {
+            coordinator
+                .queues
+                .handle_notified(NodeId(0), self.claim.first().key());
+        }
+    }
+}
+
+/// Two waiters of a lock that is released, each of which releases it again, and one that is dropped
+/// meanwhile.
+fn release_beside_waiters() {
+    with_client(|coordinator, clock| {
+        let place = Place::new(coordinator, clock);
+        let wait = || {
+            let place = Arc::clone(&place);
+            future::spawn(async move {
+                assert_eq!(place.lock().await, Waited::Acquired);
+                place.release();
+            })
+        };
+        let (dropped, others) = (wait(), [wait(), wait()]);
+        let released = Arc::clone(&place);
+        let holder = thread::spawn(move || released.release());
+        let abort = dropped.abort_handle();
+        let caller = thread::spawn(move || abort.abort());
+        for other in others {
+            future::block_on(other).unwrap();
+        }
+        holder.join().unwrap();
+        caller.join().unwrap();
+        let _ = future::block_on(dropped);
+        assert!(
+            !place
+                .coordinator
+                .queues
+                .change(|local| local.is_waited_for(place.claim.first())),
+            "a waiter is left behind"
+        );
+    });
+}
+
+/// The bug: a waiter that had drawn its number first and joined last came before the head, whose registration
+/// then overwrote the notified waiter's step.
+#[test]
+fn nobody_sleeps_beside_a_free_lock() {
+    explore(release_beside_waiters);
+}
+
+#[test]
+fn a_head_that_wakes_nobody_when_it_is_dropped_is_found() {
+    finds_planted(Fault::LostWakeUp, ALL_WAIT, release_beside_waiters);
+}
+
+#[test]
+fn a_head_that_takes_its_notification_along_is_found() {
+    finds_planted(Fault::LostNotification, ALL_WAIT, release_beside_waiters);
+}
+
+/// The bug: a waiter that was woken by the shutdown took the queue of one that came later for its own, and
+/// slept on. The later one ends here when the lock is released, and in the library when its attempt is
+/// refused.
+#[test]
+fn a_shutdown_ends_all_waits() {
+    explore(|| {
+        with_client(|coordinator, clock| {
+            let place = Place::new(coordinator, clock);
+            let waits = [(); 3].map(|()| {
+                let place = Arc::clone(&place);
+                future::spawn(async move {
+                    if place.lock().await == Waited::Acquired {
+                        place.release();
+                    }
+                })
+            });
+            place.coordinator.queues.change(Local::close);
+            place.release();
+            for wait in waits {
+                future::block_on(wait).unwrap();
+            }
+        });
+    });
+}
