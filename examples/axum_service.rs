@@ -36,11 +36,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 
 /// How long a request waits for the lock. Clients that retry are better served by a quick response.
-const PATIENCE: Duration = Duration::from_millis(100);
+const MAX_WAIT: Duration = Duration::from_millis(100);
 
 /// How long the service waits for a quorum at startup: slightly longer than the quarantine of new
 /// nodes.
-const START: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Buckets of the duration histograms, in seconds. They range from a local round trip to the
 /// longest wait.
@@ -72,10 +72,10 @@ async fn charge(
     Path(number): Path<u64>,
 ) -> Result<String, Refusal> {
     let invoice = format!("invoice:{number}");
-    let guard = service.redlock.lock(invoice).max_wait(PATIENCE).await?;
+    let guard = service.redlock.lock(invoice).max_wait(MAX_WAIT).await?;
     if !is_charged(&*service.payments.lock().await, number)? {
-        ask_the_bank().await?;
-        write_down(&*service.payments.lock().await, number, guard.fence())?;
+        call_bank().await?;
+        record_payment(&*service.payments.lock().await, number, guard.fence())?;
     }
     guard.finish().await?;
     Ok(format!("charged invoice {number}\n"))
@@ -90,7 +90,7 @@ fn is_charged(payments: &Connection, invoice: u64) -> anyhow::Result<bool> {
 
 /// A stand-in for work that must not run twice. The invoice number would be the idempotency key, in
 /// case this request dies before it has recorded the payment.
-async fn ask_the_bank() -> anyhow::Result<()> {
+async fn call_bank() -> anyhow::Result<()> {
     tokio::time::sleep(Duration::from_millis(500)).await;
     Ok(())
 }
@@ -99,7 +99,7 @@ const TABLE: &str = "CREATE TABLE payment (invoice INTEGER PRIMARY KEY, fence IN
 
 /// Records the payment with its fencing token. Rejects a holder that was paused for longer than its
 /// lease, if a later holder has written meanwhile.
-fn write_down(payments: &Connection, invoice: u64, fence: i64) -> anyhow::Result<()> {
+fn record_payment(payments: &Connection, invoice: u64, fence: i64) -> anyhow::Result<()> {
     let rows = payments.execute(
         "INSERT INTO payment VALUES (?1, ?2)
          ON CONFLICT (invoice) DO UPDATE SET fence = excluded.fence WHERE fence <= excluded.fence",
@@ -175,7 +175,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Ok(nodes) => {
             let redlock = Redlock::connect(nodes.split(',')).await?;
             // An instance that cannot lock fails with the reason before it accepts requests.
-            redlock.ready(START).await?;
+            redlock.ready(STARTUP_TIMEOUT).await?;
             let listener = TcpListener::bind("127.0.0.1:8080").await?;
             println!("http://{}", listener.local_addr()?);
             let app = routes(Service::new(redlock.clone(), metrics)?);
@@ -194,15 +194,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
             redlock.shutdown().await;
             Ok(())
         }
-        Err(_) => tell(metrics).await,
+        Err(_) => run_demo(metrics).await,
     }
 }
 
 /// Runs the demo: the service and its clients in one process.
-async fn tell(metrics: PrometheusHandle) -> Result<(), Box<dyn Error>> {
+async fn run_demo(metrics: PrometheusHandle) -> Result<(), Box<dyn Error>> {
     let cluster = LocalCluster::start(3)?;
     let redlock = Redlock::connect(cluster.urls()).await?;
-    redlock.ready(START).await?;
+    redlock.ready(STARTUP_TIMEOUT).await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let port = listener.local_addr()?.port();
     let app = routes(Service::new(redlock.clone(), metrics)?);

@@ -22,7 +22,7 @@ use redlock_quorum::testing::LocalCluster;
 use redlock_quorum::{Loss, Redlock};
 
 /// The largest difference between the clocks of hosts.
-const CLOCKS: Duration = Duration::from_secs(2);
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
 /// The outcome of the job on this host.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ async fn once(
     }
     // Keep the lock so that late hosts find it taken, even after this process has exited. If too
     // few nodes reply now, the lock stays taken for the rest of its TTL, which is longer.
-    let _ = guard.leave(CLOCKS).await;
+    let _ = guard.leave(MAX_CLOCK_SKEW).await;
     Ok(Outcome::Ran)
 }
 
@@ -60,7 +60,7 @@ async fn once(
 async fn main() -> Result<(), Box<dyn Error>> {
     match std::env::var("REDLOCK_NODES") {
         Ok(nodes) => on_this_host(&nodes).await,
-        Err(_) => tell().await,
+        Err(_) => run_demo().await,
     }
 }
 
@@ -79,7 +79,7 @@ async fn on_this_host(nodes: &str) -> Result<(), Box<dyn Error>> {
 }
 
 /// Runs the demo: simulates four hosts for two nights.
-async fn tell() -> Result<(), Box<dyn Error>> {
+async fn run_demo() -> Result<(), Box<dyn Error>> {
     let cluster = LocalCluster::start(3)?;
     println!("Three nodes are up. Four hosts start the nightly report at 02:00 by their clocks.\n");
     let mut runs = Vec::new();
@@ -94,7 +94,7 @@ async fn tell() -> Result<(), Box<dyn Error>> {
             let nodes = cluster.urls();
             let late = Duration::from_millis(late);
             hosts.push(tokio::spawn(async move {
-                let ran = night_of(host, late, &nodes).await;
+                let ran = simulate_host(host, late, &nodes).await;
                 ran.map_err(|error| error.to_string())
             }));
         }
@@ -113,7 +113,11 @@ async fn tell() -> Result<(), Box<dyn Error>> {
 
 /// Simulates one host that starts the job at 02:00 by its own clock, which is behind by `late`.
 /// Returns how often the host made the report.
-async fn night_of(host: &str, late: Duration, nodes: &[String]) -> Result<u32, Box<dyn Error>> {
+async fn simulate_host(
+    host: &str,
+    late: Duration,
+    nodes: &[String],
+) -> Result<u32, Box<dyn Error>> {
     let redlock = Redlock::connect(nodes).await?;
     tokio::time::sleep(late).await;
     let who = format!("  {host:>5}, {:>4} ms late", late.as_millis());

@@ -33,13 +33,13 @@ fn main() -> Result<()> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let runtime = tokio::runtime::Runtime::new()?;
     match arguments.as_slice() {
-        [] => tell(),
+        [] => run_demo(),
         [name, store, nodes @ ..] => runtime.block_on(hold(name, Path::new(store), nodes)),
         [_] => Err("no arguments are expected".into()),
     }
 }
 
-fn tell() -> Result<()> {
+fn run_demo() -> Result<()> {
     let cluster = LocalCluster::start(3)?;
     let directory = tempfile::tempdir()?;
     let path = directory.path().join("store.sqlite");
@@ -49,7 +49,7 @@ fn tell() -> Result<()> {
     );
 
     let mut first = Holder::start("first", &path, &cluster)?;
-    let smaller: i64 = first.told()?.parse()?;
+    let smaller: i64 = first.read_line()?.parse()?;
     println!("first:  I hold the lock, with token {smaller}. It is valid; I am about to write.");
     first.signal(Signal::STOP)?;
     println!(
@@ -60,23 +60,23 @@ fn tell() -> Result<()> {
     println!(
         "second: I want the lock, and wait until the lease of the first is over, {TTL:?} at most."
     );
-    let larger: i64 = second.told()?.parse()?;
+    let larger: i64 = second.read_line()?.parse()?;
     println!("second: I hold the lock, with token {larger}, which is larger.");
-    second.say("write")?;
-    let on_time = second.told()?;
+    second.send_line("write")?;
+    let on_time = second.read_line()?;
     println!("second: I write. {on_time}");
     second.end()?;
 
     // When the first process resumes, the word "write" is already in its pipe.
-    first.say("write")?;
+    first.send_line("write")?;
     first.signal(Signal::CONT)?;
     println!("        (The first goes on: SIGCONT. It does not know that time has passed.)");
-    let late = first.told()?;
+    let late = first.read_line()?;
     println!("first:  I write. {late}");
     first.end()?;
 
-    let checked = store.written("checked")?;
-    let unchecked = store.written("unchecked")?;
+    let checked = store.last_writer("checked")?;
+    let unchecked = store.last_writer("unchecked")?;
     println!("\nThe table with the check says that the last write was by the {checked}: right.");
     println!("The table without it says {unchecked}: the second's write is lost.");
     let as_told = smaller < larger && checked == "second" && unchecked == "first";
@@ -150,7 +150,7 @@ impl Store {
         Ok("without: accepted")
     }
 
-    fn written(&self, table: &str) -> Result<String> {
+    fn last_writer(&self, table: &str) -> Result<String> {
         let sql = format!("SELECT written_by FROM {table} WHERE account = ?1");
         Ok(self.0.query_row(&sql, [ACCOUNT], |row| row.get(0))?)
     }
@@ -182,11 +182,11 @@ impl Holder {
         })
     }
 
-    fn say(&mut self, word: &str) -> Result<()> {
+    fn send_line(&mut self, word: &str) -> Result<()> {
         Ok(writeln!(self.input, "{word}")?)
     }
 
-    fn told(&mut self) -> Result<String> {
+    fn read_line(&mut self) -> Result<String> {
         let mut line = String::new();
         self.output.read_line(&mut line)?;
         if line.is_empty() {

@@ -26,7 +26,7 @@ const TTL: Duration = Duration::from_secs(2);
 
 /// A change in a candidate's state.
 #[derive(Debug)]
-enum News {
+enum CandidateEvent {
     /// The candidate has become the leader. The term is the fencing token, which the leader should
     /// send with every action on another system.
     Leads {
@@ -41,7 +41,7 @@ struct Candidate {
     redlock: Redlock,
     /// Notified when the candidate has to resign, for example for a deployment.
     resign: Arc<Notify>,
-    news: mpsc::UnboundedSender<(&'static str, News)>,
+    news: mpsc::UnboundedSender<(&'static str, CandidateEvent)>,
 }
 
 impl Candidate {
@@ -57,9 +57,9 @@ impl Candidate {
             tokio::select! {
                 // Check for the loss first, so that no step of the work runs after it.
                 biased;
-                loss = leadership.lost() => self.tell(News::SteppedDown(loss)),
+                loss = leadership.lost() => self.report(CandidateEvent::SteppedDown(loss)),
                 () = self.resign.notified() => {
-                    self.tell(News::Resigned);
+                    self.report(CandidateEvent::Resigned);
                     // If this call fails, the release continues in the background.
                     let _ = leadership.release().await;
                     return Ok(());
@@ -72,14 +72,14 @@ impl Candidate {
     /// The leader's work, which never finishes. When the leadership is lost, this future is dropped
     /// at its next await, and the work stops. For work that finishes, use `Election::lead`.
     async fn lead(&self, term: u64) -> Infallible {
-        self.tell(News::Leads { term });
+        self.report(CandidateEvent::Leads { term });
         loop {
             // ... a step of the work ...
             tokio::time::sleep(TTL / 20).await;
         }
     }
 
-    fn tell(&self, news: News) {
+    fn report(&self, news: CandidateEvent) {
         // An error means that the receiver was dropped.
         let _ = self.news.send((self.name, news));
     }
@@ -89,7 +89,7 @@ impl Candidate {
 async fn main() -> Result<(), Box<dyn Error>> {
     match std::env::var("REDLOCK_NODES") {
         Ok(nodes) => one_candidate(&nodes).await,
-        Err(_) => tell().await,
+        Err(_) => run_demo().await,
     }
 }
 
@@ -110,7 +110,7 @@ async fn one_candidate(nodes: &str) -> Result<(), Box<dyn Error>> {
     loop {
         tokio::select! {
             news = heard.recv() => match news {
-                Some((name, news)) => say(name, &news),
+                Some((name, news)) => print_event(name, &news),
                 None => break,
             },
             _ = tokio::signal::ctrl_c() => resign.notify_one(),
@@ -125,7 +125,7 @@ async fn one_candidate(nodes: &str) -> Result<(), Box<dyn Error>> {
 }
 
 /// Runs the demo: simulates three candidates, as if on three machines.
-async fn tell() -> Result<(), Box<dyn Error>> {
+async fn run_demo() -> Result<(), Box<dyn Error>> {
     let cluster = LocalCluster::start(3)?;
     println!("Three nodes are up. Anna, Bert and Carla want to lead.\n");
     let (news, heard) = mpsc::unbounded_channel();
@@ -174,7 +174,7 @@ async fn tell() -> Result<(), Box<dyn Error>> {
 
 /// Tracks the current leader and term from the events that the candidates report.
 struct Election {
-    heard: mpsc::UnboundedReceiver<(&'static str, News)>,
+    heard: mpsc::UnboundedReceiver<(&'static str, CandidateEvent)>,
     leader: Option<&'static str>,
     term: u64,
     as_told: bool,
@@ -184,7 +184,7 @@ impl Election {
     async fn until_somebody_leads(&mut self) -> Result<&'static str, Box<dyn Error>> {
         let before = self.term;
         loop {
-            self.hear().await?;
+            self.receive_event().await?;
             if let (Some(leader), true) = (self.leader, before < self.term) {
                 return Ok(leader);
             }
@@ -193,32 +193,34 @@ impl Election {
 
     async fn until_nobody_leads(&mut self) -> Result<(), Box<dyn Error>> {
         while self.leader.is_some() {
-            self.hear().await?;
+            self.receive_event().await?;
         }
         Ok(())
     }
 
-    async fn hear(&mut self) -> Result<(), Box<dyn Error>> {
+    async fn receive_event(&mut self) -> Result<(), Box<dyn Error>> {
         let (name, news) = self.heard.recv().await.ok_or("all candidates have gone")?;
-        say(name, &news);
+        print_event(name, &news);
         match news {
-            News::Leads { term } => {
+            CandidateEvent::Leads { term } => {
                 self.as_told &= self.term < term;
                 (self.leader, self.term) = (Some(name), term);
             }
-            News::Resigned | News::SteppedDown(_) if self.leader == Some(name) => {
+            CandidateEvent::Resigned | CandidateEvent::SteppedDown(_)
+                if self.leader == Some(name) =>
+            {
                 self.leader = None;
             }
-            News::Resigned | News::SteppedDown(_) => {}
+            CandidateEvent::Resigned | CandidateEvent::SteppedDown(_) => {}
         }
         Ok(())
     }
 }
 
-fn say(name: &str, news: &News) {
+fn print_event(name: &str, news: &CandidateEvent) {
     match news {
-        News::Leads { term } => println!("{name:>6}: I lead, in term {term}."),
-        News::Resigned => println!("{name:>6}: I resign, and give the lock back."),
-        News::SteppedDown(loss) => println!("{name:>6}: I step down: {loss}."),
+        CandidateEvent::Leads { term } => println!("{name:>6}: I lead, in term {term}."),
+        CandidateEvent::Resigned => println!("{name:>6}: I resign, and give the lock back."),
+        CandidateEvent::SteppedDown(loss) => println!("{name:>6}: I step down: {loss}."),
     }
 }

@@ -38,7 +38,7 @@ async fn main() -> Result<()> {
     // replica resumes.
     nodes.command(MASTER, &["CLIENT", "KILL", "TYPE", "replica"])?;
 
-    let [set, one, both] = ask(
+    let [set, one, both] = send_commands(
         &nodes,
         MASTER,
         ["SET job first NX PX 20000", "WAIT 1 5000", "WAIT 2 500"],
@@ -60,7 +60,7 @@ async fn main() -> Result<()> {
     // Try redlock-quorum first: the key of the plain `SET` would block it.
     let redlock = Redlock::connect([nodes.url(BEHIND)]).await?;
     let ours = redlock.try_lock("job").ttl(Duration::from_secs(20)).await;
-    let [plain] = ask(&nodes, BEHIND, ["SET job second NX PX 20000"])?;
+    let [plain] = send_commands(&nodes, BEHIND, ["SET job second NX PX 20000"])?;
     println!("second: SET job second NX PX 20000  {plain}: both hold the lock");
     let refused = ours.err().ok_or("second: redlock-quorum has the lock")?;
     println!("second: redlock-quorum              {refused}");
@@ -72,7 +72,7 @@ async fn main() -> Result<()> {
 }
 
 /// Sends commands over one connection, because `WAIT` only covers the writes of its own connection.
-fn ask<const N: usize>(
+fn send_commands<const N: usize>(
     nodes: &LocalCluster,
     node: usize,
     commands: [&str; N],
@@ -92,7 +92,7 @@ fn ask<const N: usize>(
 /// Waits until both replicas acknowledge writes from the master.
 fn await_replicas(nodes: &LocalCluster) -> Result<()> {
     for _ in 0..TRIES {
-        let [_, replicas] = ask(nodes, MASTER, ["SET ready yes PX 1000", "WAIT 2 1000"])?;
+        let [_, replicas] = send_commands(nodes, MASTER, ["SET ready yes PX 1000", "WAIT 2 1000"])?;
         if replicas == ":2" {
             return Ok(());
         }

@@ -41,7 +41,7 @@ pub(crate) async fn run(
         let side = side.clone();
         tasks.push(tokio::spawn(async move { cycles(&side, &name, end).await }));
     }
-    let mut all = Done::default();
+    let mut all = TaskResults::default();
     for task in tasks {
         let done = task.await?;
         all.warm += done.warm;
@@ -68,7 +68,7 @@ pub(crate) async fn run(
 
 /// The results of one task of a batch, or the sum over all tasks.
 #[derive(Default)]
-struct Done {
+struct TaskResults {
     /// The duration of each cycle after the warm-up.
     counted: Vec<Duration>,
     warm: usize,
@@ -77,8 +77,8 @@ struct Done {
     error: Option<Error>,
 }
 
-async fn cycles(side: &Locker, name: &str, end: Instant) -> Done {
-    let mut done = Done::default();
+async fn cycles(side: &Locker, name: &str, end: Instant) -> TaskResults {
+    let mut done = TaskResults::default();
     let mut last = Instant::now();
     loop {
         if let Err(error) = side.cycle(name).await {

@@ -37,7 +37,7 @@ pub fn memory(figure: &str) -> usize {
 /// # Errors
 ///
 /// Fails if a node does not reply.
-pub fn calls(nodes: &dyn Nodes, commands: &[&str]) -> Result<Vec<u64>, Error> {
+pub fn command_calls(nodes: &dyn Nodes, commands: &[&str]) -> Result<Vec<u64>, Error> {
     let mut of_nodes = Vec::new();
     for node in 0..nodes.count() {
         let reply = nodes.ask(node, &["INFO", "commandstats"])?;
@@ -59,7 +59,7 @@ pub fn calls(nodes: &dyn Nodes, commands: &[&str]) -> Result<Vec<u64>, Error> {
 /// # Errors
 ///
 /// Fails if a node does not reply.
-pub fn busy_micros(nodes: &dyn Nodes) -> Result<Vec<f64>, Error> {
+pub fn node_cpu_micros(nodes: &dyn Nodes) -> Result<Vec<f64>, Error> {
     let mut busy = Vec::new();
     for node in 0..nodes.count() {
         let reply = nodes.ask(node, &["INFO", "cpu"])?;

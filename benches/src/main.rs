@@ -24,11 +24,11 @@ use redlock_quorum::testing::support::Random;
 use rustix::system::uname;
 use serde_json::json;
 
-use plan::{Cell, Condition, PLAIN, Record, Runtime, Section};
+use plan::{BASELINE, Cell, Condition, Record, Runtime, Section};
 use plot::CHARTS;
 use report::{Row, of_section, rows, table};
-use targets::Bar;
-use testbed::{Bed, Runtimes};
+use targets::Target;
+use testbed::{Runtimes, Testbed};
 
 /// Latency, throughput and CPU of redlock-quorum, its floor and other crates, interleaved, against local
 /// masters.
@@ -90,11 +90,11 @@ async fn measure(options: &Options, runtimes: &Runtimes) -> Result<ExitCode, Err
     }
     eprintln!();
 
-    let bars = targets::bars(&records);
+    let bars = targets::evaluate_targets(&records);
     let text = write(options, runtimes, &sections, &records, &bars)?;
     print!("{text}");
     eprintln!("\nwritten to {}", options.out.display());
-    let is_missed = options.check && !bars.iter().all(Bar::is_met);
+    let is_missed = options.check && !bars.iter().all(Target::is_met);
     Ok(ExitCode::from(u8::from(is_missed)))
 }
 
@@ -104,10 +104,10 @@ fn write(
     runtimes: &Runtimes,
     sections: &[Section],
     records: &[Record],
-    bars: &[Bar],
+    bars: &[Target],
 ) -> Result<String, Error> {
     let machine = machine()?;
-    let server = Bed::start(PLAIN, runtimes)?.server()?;
+    let server = Testbed::start(BASELINE, runtimes)?.server()?;
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let command = format!("make bench ARGS=\"{}\"", arguments.join(" "));
     let seed = options.seed;
@@ -134,7 +134,7 @@ fn write(
         text += &format!("\n## {}\n\n{}", section.title, table(&Row::HEAD, cells));
         figures.insert(section.name, rows.iter().map(Row::json).collect::<Vec<_>>());
     }
-    let cells = bars.iter().map(Bar::cells).collect();
+    let cells = bars.iter().map(Target::cells).collect();
     text += &format!("\n## Bars\n\n{}", table(&["", "ratio", "bar", ""], cells));
     let counts = fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("counts.json"))?;
     let counts: Counts = serde_json::from_slice(&counts)?;
@@ -146,8 +146,8 @@ fn write(
 
     let results = json!({
         "machine": machine, "server": server, "command": command, "seed": seed, "sections": figures,
-        "bars": bars.iter().map(Bar::json).collect::<Vec<_>>(), "counts": counts,
-        "pass": bars.iter().all(Bar::is_met),
+        "bars": bars.iter().map(Target::json).collect::<Vec<_>>(), "counts": counts,
+        "pass": bars.iter().all(Target::is_met),
     });
     fs::write(options.out.join("results.json"), format!("{results:#}\n"))?;
     Ok(text)
@@ -206,9 +206,9 @@ async fn profile(options: &Options, runtimes: &Runtimes, side: Side) -> Result<E
     let condition = Condition {
         runtime,
         tasks: options.tasks.into(),
-        ..PLAIN
+        ..BASELINE
     };
-    let mut bed = Bed::start(PLAIN, runtimes)?;
+    let mut bed = Testbed::start(BASELINE, runtimes)?;
     let length = Duration::from_secs(options.seconds);
     let sample = bed.run(Cell { condition, side }, length).await?;
     println!(

@@ -14,7 +14,7 @@ use redlock_bench::sides::Side;
 use redlock_quorum::testing::support::Random;
 
 use crate::batch::Sample;
-use crate::testbed::{Bed, Runtimes};
+use crate::testbed::{Runtimes, Testbed};
 
 /// The duration of one batch: a few hundred cycles of one task. Batches are short so that
 /// neighbouring batches see the same noise.
@@ -22,7 +22,7 @@ const BATCH: Duration = Duration::from_millis(100);
 /// The minimum duration of a batch over a slow link, in round trips.
 const ROUND_TRIPS_MIN: u32 = 12;
 /// The pause between batches, in which late replies to the previous batch arrive.
-const BREATHER: Duration = Duration::from_millis(3);
+const BATCH_PAUSE: Duration = Duration::from_millis(3);
 /// A batch counts as slow if it takes more than this multiple of its planned duration. For example,
 /// rslock takes a second per cycle while a node hangs.
 const SLOW: u32 = 8;
@@ -63,12 +63,12 @@ pub(crate) enum Runtime {
 pub(crate) struct Fault {
     /// The number of faulty nodes.
     pub(crate) nodes: usize,
-    pub(crate) kind: Broken,
-    pub(crate) since: Since,
+    pub(crate) kind: FaultKind,
+    pub(crate) phase: FaultPhase,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Broken {
+pub(crate) enum FaultKind {
     /// The node is killed, so connections are refused.
     Dead,
     /// The node is stopped by a signal, so connections stay open but get no replies.
@@ -76,22 +76,22 @@ pub(crate) enum Broken {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Since {
+pub(crate) enum FaultPhase {
     /// The steady state, after the clients have detected the fault.
-    Long,
+    Steady,
     /// The first moments, before the clients have detected the fault.
     Onset,
 }
 
 /// The baseline condition, from which the other conditions are derived.
-pub(crate) const PLAIN: Condition = Condition {
+pub(crate) const BASELINE: Condition = Condition {
     runtime: Runtime::MultiThread,
     nodes: 5,
     round_trip: Duration::ZERO,
     fault: Fault {
         nodes: 0,
-        kind: Broken::Dead,
-        since: Since::Long,
+        kind: FaultKind::Dead,
+        phase: FaultPhase::Steady,
     },
     tasks: 64,
 };
@@ -105,7 +105,7 @@ pub(crate) struct Cell {
 
 impl Cell {
     /// Returns the cell for another side under the same condition.
-    pub(crate) fn of(self, side: Side) -> Self {
+    pub(crate) fn with_side(self, side: Side) -> Self {
         Self { side, ..self }
     }
 }
@@ -135,23 +135,23 @@ pub(crate) fn sections() -> Vec<Section> {
         tasks.extend([1, 8, 64, 512, 4096].map(|tasks| Condition {
             runtime,
             tasks,
-            ..PLAIN
+            ..BASELINE
         }));
     }
-    let nodes = [1, 3, 5, 7, 9].map(|nodes| Condition { nodes, ..PLAIN });
+    let nodes = [1, 3, 5, 7, 9].map(|nodes| Condition { nodes, ..BASELINE });
     let links = [1, 20].map(|ms| Condition {
         round_trip: Duration::from_millis(ms),
-        ..PLAIN
+        ..BASELINE
     });
-    let mut faults = vec![PLAIN];
+    let mut faults = vec![BASELINE];
     for nodes in [1, 2] {
-        faults.extend([Broken::Hung, Broken::Dead].map(|kind| Condition {
+        faults.extend([FaultKind::Hung, FaultKind::Dead].map(|kind| Condition {
             fault: Fault {
                 nodes,
                 kind,
-                since: Since::Long,
+                phase: FaultPhase::Steady,
             },
-            ..PLAIN
+            ..BASELINE
         }));
     }
     let few_and_many = |conditions: &[Condition]| {
@@ -192,7 +192,7 @@ pub(crate) fn sections() -> Vec<Section> {
         Section {
             name: "guards",
             title: "Guards switched off",
-            conditions: few_and_many(&[PLAIN]),
+            conditions: few_and_many(&[BASELINE]),
             sides: &[
                 Ours,
                 NoFencing,
@@ -206,7 +206,7 @@ pub(crate) fn sections() -> Vec<Section> {
         Section {
             name: "kinds",
             title: "Other locks than a mutex",
-            conditions: few_and_many(&[PLAIN]),
+            conditions: few_and_many(&[BASELINE]),
             sides: &[Ours, TwoResources, Reader, Permit, Floor],
         },
     ]
@@ -230,7 +230,7 @@ impl Section {
         plan.start(runtimes).await?;
         let end = Instant::now() + length;
         for bed in 0..plan.beds.len() {
-            plan.onset(bed, random).await?;
+            plan.measure_fault_onset(bed, random).await?;
         }
         let mut round = 0;
         while Instant::now() < end || round == 0 {
@@ -240,7 +240,7 @@ impl Section {
                 for side in random.shuffled(self.sides_of(&condition)) {
                     let cell = Cell { condition, side };
                     if !plan.is_too_slow(cell) {
-                        plan.record(ONSET_BATCHES + round, cell, condition.batch())
+                        plan.record(ONSET_BATCHES + round, cell, condition.batch_duration())
                             .await?;
                     }
                 }
@@ -265,7 +265,7 @@ impl Section {
 /// The state of a section's measurement: its testbeds and the results so far.
 struct Plan<'a> {
     section: &'a Section,
-    beds: Vec<Bed>,
+    beds: Vec<Testbed>,
     records: Vec<Record>,
 }
 
@@ -276,7 +276,8 @@ impl Plan<'_> {
         let section = self.section;
         for condition in &section.conditions {
             if self.bed(condition).is_none() {
-                self.beds.push(Bed::start(condition.of_nodes(), runtimes)?);
+                self.beds
+                    .push(Testbed::start(condition.testbed_key(), runtimes)?);
             }
             let bed = self.bed(condition).ok_or("the bed was made")?;
             for side in section.sides_of(condition) {
@@ -290,20 +291,23 @@ impl Plan<'_> {
         Ok(())
     }
 
-    fn bed(&mut self, condition: &Condition) -> Option<&mut Bed> {
-        let nodes = condition.of_nodes();
+    fn bed(&mut self, condition: &Condition) -> Option<&mut Testbed> {
+        let nodes = condition.testbed_key();
         self.beds.iter_mut().find(|bed| bed.condition == nodes)
     }
 
     /// Injects a testbed's fault and measures its first moments, while this library still sends to
     /// the faulty nodes. Then waits until the library has stopped sending to them.
-    async fn onset(&mut self, bed: usize, random: &mut Random) -> Result<(), Error> {
+    async fn measure_fault_onset(&mut self, bed: usize, random: &mut Random) -> Result<(), Error> {
         let mut fault = self.beds[bed].condition.fault;
         if fault.nodes == 0 {
             return Ok(());
         }
-        fault.since = Since::Onset;
-        let healthy = Condition { tasks: 1, ..PLAIN };
+        fault.phase = FaultPhase::Onset;
+        let healthy = Condition {
+            tasks: 1,
+            ..BASELINE
+        };
         let broken = Condition { fault, ..healthy };
         let side = Side::Ours;
         self.beds[bed].break_nodes()?;
@@ -314,7 +318,7 @@ impl Plan<'_> {
             }
         }
         let limit = Instant::now() + GIVE_UP_LIMIT;
-        while !self.beds[bed].has_given_up() {
+        while !self.beds[bed].has_detected_fault() {
             if Instant::now() > limit {
                 return Err("this library did not notice the broken nodes".into());
             }
@@ -328,7 +332,7 @@ impl Plan<'_> {
     }
 
     async fn record(&mut self, round: usize, cell: Cell, length: Duration) -> Result<(), Error> {
-        tokio::time::sleep(BREATHER).await;
+        tokio::time::sleep(BATCH_PAUSE).await;
         let bed = self
             .bed(&cell.condition)
             .ok_or("no nodes for a condition")?;
@@ -343,7 +347,7 @@ impl Plan<'_> {
     }
 
     fn is_too_slow(&self, cell: Cell) -> bool {
-        let limit = cell.condition.batch() * SLOW;
+        let limit = cell.condition.batch_duration() * SLOW;
         let is_slow = |record: &&Record| record.cell == cell && record.sample.took > limit;
         self.records.iter().filter(is_slow).count() >= SLOW_BATCHES
     }
@@ -352,19 +356,19 @@ impl Plan<'_> {
 impl Condition {
     /// Returns this condition with the client-side parameters reset. Conditions with the same
     /// result share a testbed.
-    fn of_nodes(&self) -> Self {
+    fn testbed_key(&self) -> Self {
         let mut fault = self.fault;
-        fault.since = Since::Long;
+        fault.phase = FaultPhase::Steady;
         Self {
-            runtime: PLAIN.runtime,
-            tasks: PLAIN.tasks,
+            runtime: BASELINE.runtime,
+            tasks: BASELINE.tasks,
             fault,
             ..*self
         }
     }
 
     /// Returns the duration of one batch under this condition.
-    fn batch(&self) -> Duration {
+    fn batch_duration(&self) -> Duration {
         BATCH.max(self.round_trip * ROUND_TRIPS_MIN)
     }
 }
@@ -375,12 +379,12 @@ impl fmt::Display for Fault {
             return f.write_str("healthy");
         }
         let kind = match self.kind {
-            Broken::Dead => "dead",
-            Broken::Hung => "hung",
+            FaultKind::Dead => "dead",
+            FaultKind::Hung => "hung",
         };
-        let since = match self.since {
-            Since::Long => "",
-            Since::Onset => ", first moments",
+        let since = match self.phase {
+            FaultPhase::Steady => "",
+            FaultPhase::Onset => ", first moments",
         };
         write!(f, "{} {kind}{since}", self.nodes)
     }

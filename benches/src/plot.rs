@@ -74,7 +74,7 @@ impl Chart {
                 lines.entry(row.cell.side).or_default().push((x, y));
             }
         }
-        let top = nice(highest);
+        let top = round_up_axis(highest);
         let [left, above, right, below] = MARGINS;
         let step = (WIDTH - left - right) / (ticks.len().max(2) - 1) as f64;
         let at_x = |x: usize| left + step * ticks.range(..x).count() as f64;
@@ -129,7 +129,7 @@ fn colour(side: Side) -> &'static str {
 
 /// Rounds `value` up to the next of 1, 2, 4, 8, 10, 20, … for the top of an axis, so that the ticks
 /// at its quarters are short numbers.
-fn nice(value: f64) -> f64 {
+fn round_up_axis(value: f64) -> f64 {
     let decade = 10_f64.powf(value.log10().floor());
     let steps = [1.0, 2.0, 4.0, 8.0, 10.0].map(|step| step * decade);
     steps.into_iter().find(|top| *top >= value).unwrap_or(value)

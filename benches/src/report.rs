@@ -62,8 +62,8 @@ fn row(records: &[&Record], cell: Cell) -> Option<Row> {
                 .collect(),
         )
     };
-    let floor = cell.of(Side::Floor);
-    let to_floor = |figure| paired(records, figure, cell, floor).filter(|_| cell != floor);
+    let floor = cell.with_side(Side::Floor);
+    let to_floor = |figure| median_ratio(records, figure, cell, floor).filter(|_| cell != floor);
     let is_local = cell.condition.round_trip.is_zero();
     Some(Row {
         cell,
@@ -82,7 +82,12 @@ fn row(records: &[&Record], cell: Cell) -> Option<Row> {
 
 /// Returns the median ratio of `figure` between two cells of one section, pairing their batches
 /// round by round.
-pub(crate) fn paired(records: &[&Record], figure: Figure, cell: Cell, other: Cell) -> Option<f64> {
+pub(crate) fn median_ratio(
+    records: &[&Record],
+    figure: Figure,
+    cell: Cell,
+    other: Cell,
+) -> Option<f64> {
     let mut ratios = Vec::new();
     for record in records.iter().filter(|record| record.cell == cell) {
         let mut others = records.iter().filter(|record| record.cell == other);

@@ -136,7 +136,7 @@ impl Locker {
     /// Fails if the lock cannot be acquired or released.
     pub async fn cycle(&self, name: &str) -> Result<(), Error> {
         match self {
-            Self::Ours(redlock, side) => ours(redlock, *side, name).await,
+            Self::Ours(redlock, side) => cycle_of_ours(redlock, *side, name).await,
             Self::Floor(floor) => floor.cycle(name).await,
             Self::Rslock(manager) => {
                 let lock = manager.lock(name.as_bytes(), TTL).await?;
@@ -158,7 +158,7 @@ impl Locker {
     }
 }
 
-async fn ours(redlock: &Redlock, side: Side, name: &str) -> Result<(), Error> {
+async fn cycle_of_ours(redlock: &Redlock, side: Side, name: &str) -> Result<(), Error> {
     let guard = if side == Side::TwoResources {
         let names = [name, &format!("{name}:also")];
         redlock.multi(names)?.ttl(TTL).lock().await?

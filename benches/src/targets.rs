@@ -8,17 +8,17 @@ use redlock_bench::Bound::{self, AtLeast, AtMost};
 use redlock_bench::sides::Side;
 use serde_json::{Value, json};
 
-use crate::plan::{Broken, Cell, Condition, Fault, PLAIN, Record, Runtime, Since};
-use crate::report::{CPU, Figure, P50, P99, RATE, of_section, paired};
+use crate::plan::{BASELINE, Cell, Condition, Fault, FaultKind, FaultPhase, Record, Runtime};
+use crate::report::{CPU, Figure, P50, P99, RATE, median_ratio, of_section};
 
-pub(crate) struct Bar {
+pub(crate) struct Target {
     name: String,
     /// The measured ratio, or `None` if its section was not measured.
     ratio: Option<f64>,
     bound: Bound,
 }
 
-impl Bar {
+impl Target {
     pub(crate) fn is_met(&self) -> bool {
         self.ratio.is_some_and(|ratio| self.bound.is_met(ratio))
     }
@@ -55,19 +55,19 @@ impl Bar {
     }
 }
 
-pub(crate) fn bars(records: &[Record]) -> Vec<Bar> {
+pub(crate) fn evaluate_targets(records: &[Record]) -> Vec<Target> {
     let ratio = |section, figure: Figure, cell, other| {
-        paired(&of_section(records, section), figure, cell, other)
+        median_ratio(&of_section(records, section), figure, cell, other)
     };
     let mut bars = Vec::new();
-    let mut add = |name: String, ratio, bound| bars.push(Bar { name, ratio, bound });
+    let mut add = |name: String, ratio, bound| bars.push(Target { name, ratio, bound });
 
     for runtime in [Runtime::MultiThread, Runtime::CurrentThread] {
         let at = |tasks, side| Cell {
             condition: Condition {
                 runtime,
                 tasks,
-                ..PLAIN
+                ..BASELINE
             },
             side,
         };
@@ -97,7 +97,7 @@ pub(crate) fn bars(records: &[Record]) -> Vec<Bar> {
             ("one task, p50", 1, P50, AtMost(1.2)),
             ("64 tasks, cycles/s", 64, RATE, AtLeast(0.9)),
         ] {
-            let condition = Condition { tasks, ..PLAIN };
+            let condition = Condition { tasks, ..BASELINE };
             let floor = Cell {
                 condition,
                 side: Side::Floor,
@@ -113,7 +113,7 @@ pub(crate) fn bars(records: &[Record]) -> Vec<Bar> {
             .collect();
         let ratios = cells
             .into_iter()
-            .filter_map(|(section, cell)| ratio(section, RATE, cell.of(Side::Ours), cell));
+            .filter_map(|(section, cell)| ratio(section, RATE, cell.with_side(Side::Ours), cell));
         let lowest = ratios.min_by(f64::total_cmp);
         add(
             format!("cycles/s: ours / {peer}, the lowest of all rows"),
@@ -123,14 +123,17 @@ pub(crate) fn bars(records: &[Record]) -> Vec<Bar> {
     }
 
     let one = Cell {
-        condition: Condition { tasks: 1, ..PLAIN },
+        condition: Condition {
+            tasks: 1,
+            ..BASELINE
+        },
         side: Side::Ours,
     };
     let mut hung = one;
     hung.condition.fault = Fault {
         nodes: 2,
-        kind: Broken::Hung,
-        since: Since::Long,
+        kind: FaultKind::Hung,
+        phase: FaultPhase::Steady,
     };
     for (what, figure, bound) in [("p50", P50, AtMost(1.1)), ("p99", P99, AtMost(1.5))] {
         let to_healthy = ratio("faults", figure, hung, one);
@@ -141,7 +144,7 @@ pub(crate) fn bars(records: &[Record]) -> Vec<Bar> {
         );
     }
     let five = Cell {
-        condition: PLAIN,
+        condition: BASELINE,
         ..one
     };
     let mut nine = five;
@@ -153,7 +156,7 @@ pub(crate) fn bars(records: &[Record]) -> Vec<Bar> {
     );
     let mut far = one;
     far.condition.round_trip = Duration::from_millis(20);
-    let to_floor = ratio("links", P50, far, far.of(Side::Floor));
+    let to_floor = ratio("links", P50, far, far.with_side(Side::Floor));
     add(
         "links of 20 ms, p50: ours / floor".into(),
         to_floor,

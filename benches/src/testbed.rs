@@ -11,7 +11,7 @@ use redlock_quorum::testing::{Clients, Durability, Link, Linked, LocalCluster};
 use tokio::runtime::{Builder, Handle};
 
 use crate::batch::{self, Sample};
-use crate::plan::{Broken, Cell, Condition, Runtime};
+use crate::plan::{Cell, Condition, FaultKind, Runtime};
 
 /// Handles to the two tokio runtimes under test. The multi-thread runtime is the program's main
 /// runtime. The current-thread runtime runs on a separate thread.
@@ -43,14 +43,14 @@ impl Runtimes {
 
 /// A testbed: one set of nodes, with a connected client for each runtime and side that a section
 /// uses.
-pub(crate) struct Bed {
+pub(crate) struct Testbed {
     nodes: Linked<LocalCluster>,
     pub(crate) condition: Condition,
     runtimes: Runtimes,
     connected: BTreeMap<(Runtime, Side), Locker>,
 }
 
-impl Bed {
+impl Testbed {
     /// Starts the nodes for a condition. The condition's fault is applied later, by `break_nodes`.
     pub(crate) fn start(condition: Condition, runtimes: &Runtimes) -> Result<Self, Error> {
         let cluster = LocalCluster::builder()
@@ -100,20 +100,20 @@ impl Bed {
 
     /// Applies the condition's fault to the last nodes of the testbed.
     pub(crate) fn break_nodes(&self) -> Result<(), Error> {
-        for node in self.broken() {
+        for node in self.faulty_nodes() {
             match self.condition.fault.kind {
-                Broken::Hung => self.cluster().pause(node)?,
-                Broken::Dead => self.cluster().kill(node)?,
+                FaultKind::Hung => self.cluster().pause(node)?,
+                FaultKind::Dead => self.cluster().kill(node)?,
             }
         }
         Ok(())
     }
 
     /// Whether every redlock-quorum client has stopped sending to the faulty nodes.
-    pub(crate) fn has_given_up(&self) -> bool {
+    pub(crate) fn has_detected_fault(&self) -> bool {
         let has_given_up = |locker: &Locker| match locker {
             Locker::Ours(redlock, _) => {
-                let nodes = &redlock.nodes()[self.broken()];
+                let nodes = &redlock.nodes()[self.faulty_nodes()];
                 nodes.iter().all(|node| node.failure().is_some())
             }
             Locker::Floor(_) | Locker::Rslock(_) | Locker::Redlock(_) => true,
@@ -121,7 +121,7 @@ impl Bed {
         self.connected.values().all(has_given_up)
     }
 
-    fn broken(&self) -> Range<usize> {
+    fn faulty_nodes(&self) -> Range<usize> {
         let nodes = self.condition.nodes;
         nodes - self.condition.fault.nodes..nodes
     }

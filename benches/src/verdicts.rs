@@ -37,7 +37,7 @@ impl Report {
     }
 
     /// Prints whether a required condition holds. If it does not, that counts as a missed target.
-    pub fn holds(&mut self, what: &str, holds: bool) {
+    pub fn require(&mut self, what: &str, holds: bool) {
         let mark = self.mark(holds);
         println!("  {what:<58} {mark}");
     }

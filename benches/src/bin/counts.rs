@@ -45,7 +45,7 @@ const SIDES: [(&str, Side); 6] = [
 ];
 /// The connect timeout and node timeout: long enough for valgrind on a slow machine, and less than
 /// half of the TTL.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 const INSTRUCTIONS: &str = "instructions";
 /// The number of uncounted warm-up cycles, which let the client's buffers grow to their final size.
 const WARM_UP: usize = 50;
@@ -56,7 +56,7 @@ const CYCLES: usize = 1000;
 /// increase a count.
 const RUNS: usize = 5;
 /// The maximum ratio of a measured count to the recorded count.
-const BAR: f64 = 1.05;
+const RATIO_MAX: f64 = 1.05;
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/counts.json");
 const PROFILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/counts");
 
@@ -139,8 +139,8 @@ fn instructions(side: &str, urls: &[String]) -> Result<f64, Error> {
 fn client(name: &str, urls: &[String]) -> Result<ExitCode, Error> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let builder = Redlock::builder()
-        .connect_timeout(PATIENCE)
-        .node_timeout(PATIENCE);
+        .connect_timeout(TIMEOUT)
+        .node_timeout(TIMEOUT);
     let side = SIDES.iter().find(|(known, _)| *known == name);
     let (_, side) = side.ok_or("no such side")?;
     let locker = runtime.block_on(side.connect(urls, builder))?;
@@ -193,12 +193,12 @@ fn compare(sides: &BTreeMap<String, Counts>) -> Result<ExitCode, Error> {
             if name == INSTRUCTIONS {
                 ratio /= sides[FLOOR][name] / recorded[FLOOR][name];
             }
-            let verdict = if ratio <= BAR {
+            let verdict = if ratio <= RATIO_MAX {
                 ""
             } else {
                 "   MISSED: at most 1.05"
             };
-            is_missed |= ratio > BAR;
+            is_missed |= ratio > RATIO_MAX;
             println!("{side:<15}{name:<18}{before:>10}{count:>10}{ratio:>8.3}{verdict}");
         }
     }

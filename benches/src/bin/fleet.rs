@@ -18,7 +18,7 @@ use futures::future::try_join_all;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client};
 use redlock_bench::verdicts::Report;
-use redlock_bench::{Bound, Error, busy_micros, calls};
+use redlock_bench::{Bound, Error, command_calls, node_cpu_micros};
 use redlock_quorum::testing::{Data, Durability, LocalCluster};
 use redlock_quorum::{Guard, Redlock};
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -27,7 +27,7 @@ use tokio::time::sleep;
 
 const NODES: usize = 3;
 /// The clients' timeout, chosen to be longer than any scenario takes.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the clients get to settle after they have started.
 const SETTLING: Duration = Duration::from_secs(10);
 /// How long the cost of idle clients is measured: long enough for several cycles of all periodic
@@ -91,7 +91,7 @@ fn cluster() -> Result<LocalCluster, Error> {
 }
 
 /// The cost of starting all clients, until each has acquired one lock.
-struct Start {
+struct StartupCost {
     seconds: f64,
     /// A node's CPU time per client, in microseconds.
     micros: f64,
@@ -120,7 +120,7 @@ async fn start(clients: usize, rounds: u8, report: &mut Report) -> Result<(), Er
         "",
         Bound::AtMost(1.5),
     );
-    let times = |figure: fn(&Start) -> f64| median(&ours, figure) / median(&plain, figure);
+    let times = |figure: fn(&StartupCost) -> f64| median(&ours, figure) / median(&plain, figure);
     let cpu = times(|start| start.micros);
     Report::note("a node's CPU for each client", &format!("{cpu:.1} x"));
     let time = times(|start| start.seconds);
@@ -128,7 +128,7 @@ async fn start(clients: usize, rounds: u8, report: &mut Report) -> Result<(), Er
     Ok(())
 }
 
-fn median(starts: &[Start], figure: fn(&Start) -> f64) -> f64 {
+fn median(starts: &[StartupCost], figure: fn(&StartupCost) -> f64) -> f64 {
     let mut figures: Vec<_> = starts.iter().map(figure).collect();
     figures.sort_by(f64::total_cmp);
     figures[figures.len() / 2]
@@ -137,14 +137,14 @@ fn median(starts: &[Start], figure: fn(&Start) -> f64) -> f64 {
 async fn measure_start<C: Send + 'static, F: Future<Output = Result<C, Error>> + Send + 'static>(
     clients: usize,
     client: fn(Vec<String>, usize) -> F,
-) -> Result<Start, Error> {
+) -> Result<StartupCost, Error> {
     // Wait for the previous round's clients to finish closing their connections.
     sleep(Duration::from_secs(1)).await;
     let cluster = cluster()?;
     let busy = mean_busy(&cluster)?;
     let began = Instant::now();
-    let _connected = all(clients, |number| client(cluster.urls(), number)).await?;
-    Ok(Start {
+    let _connected = spawn_all(clients, |number| client(cluster.urls(), number)).await?;
+    Ok(StartupCost {
         seconds: began.elapsed().as_secs_f64(),
         micros: (mean_busy(&cluster)? - busy) / clients as f64,
         hellos: mean_hellos(&cluster)? / clients as f64,
@@ -152,7 +152,7 @@ async fn measure_start<C: Send + 'static, F: Future<Output = Result<C, Error>> +
 }
 
 /// Spawns one task for each client, and collects the results.
-async fn all<C: Send + 'static, F: Future<Output = Result<C, Error>> + Send + 'static>(
+async fn spawn_all<C: Send + 'static, F: Future<Output = Result<C, Error>> + Send + 'static>(
     clients: usize,
     client: impl FnMut(usize) -> F,
 ) -> Result<Vec<C>, Error> {
@@ -161,18 +161,18 @@ async fn all<C: Send + 'static, F: Future<Output = Result<C, Error>> + Send + 's
 }
 
 fn mean_busy(cluster: &LocalCluster) -> Result<f64, Error> {
-    Ok(busy_micros(cluster)?.iter().sum::<f64>() / NODES as f64)
+    Ok(node_cpu_micros(cluster)?.iter().sum::<f64>() / NODES as f64)
 }
 
 fn mean_hellos(cluster: &LocalCluster) -> Result<f64, Error> {
-    Ok(calls(cluster, &["hello"])?.iter().sum::<u64>() as f64 / NODES as f64)
+    Ok(command_calls(cluster, &["hello"])?.iter().sum::<u64>() as f64 / NODES as f64)
 }
 
 /// The redis-rs baseline: connects to each node, and sets a key there.
 async fn plain_lock(urls: Vec<String>, number: usize) -> Result<Vec<MultiplexedConnection>, Error> {
     let config = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(PATIENCE))
-        .set_response_timeout(Some(PATIENCE));
+        .set_connection_timeout(Some(TIMEOUT))
+        .set_response_timeout(Some(TIMEOUT));
     let set = urls.into_iter().map(async |url| {
         let client = Client::open(url)?;
         let mut connection = client
@@ -189,7 +189,7 @@ async fn plain_lock(urls: Vec<String>, number: usize) -> Result<Vec<MultiplexedC
 async fn connect(urls: Vec<String>) -> Result<Redlock, Error> {
     Ok(Redlock::builder()
         .nodes(urls)
-        .max_wait(PATIENCE)
+        .max_wait(TIMEOUT)
         .connect()
         .await?)
 }
@@ -204,7 +204,7 @@ async fn idle(clients: usize, report: &mut Report) -> Result<(), Error> {
     Report::heading(&format!("{clients} clients do nothing"));
     let unused = cluster()?;
     let cluster = cluster()?;
-    let _connected = all(clients, |number| first_lock(cluster.urls(), number)).await?;
+    let _connected = spawn_all(clients, |number| first_lock(cluster.urls(), number)).await?;
     sleep(SETTLING).await;
     let before = mean_busy(&cluster)? - mean_busy(&unused)?;
     sleep(IDLE).await;
@@ -228,7 +228,7 @@ async fn restarts(clients: usize, report: &mut Report) -> Result<(), Error> {
         "{clients} clients hold a lock each while all nodes restart"
     ));
     let cluster = cluster()?;
-    let guards = all(clients, |number| hold(cluster.urls(), number)).await?;
+    let guards = spawn_all(clients, |number| hold(cluster.urls(), number)).await?;
     let before = mean_busy(&cluster)?;
     sleep(BETWEEN_RESTARTS).await;
     let each = (mean_busy(&cluster)? - before) / BETWEEN_RESTARTS.as_secs_f64() / clients as f64;
@@ -262,14 +262,14 @@ async fn waiters(clients: usize, report: &mut Report) -> Result<(), Error> {
     ));
     let cluster = cluster()?;
     let guard = hold(cluster.urls(), 0).await?;
-    let connected = all(clients, |_| connect(cluster.urls())).await?;
+    let connected = spawn_all(clients, |_| connect(cluster.urls())).await?;
     let holders = Arc::new(AtomicUsize::new(0));
     let turns = connected
         .iter()
         .map(|redlock| take_turn(redlock.clone(), Arc::clone(&holders)));
     let turns: JoinSet<_> = turns.collect();
     sleep(Duration::from_secs(10)).await;
-    let registrations = calls(&cluster, &["eval", "evalsha"])?;
+    let registrations = command_calls(&cluster, &["eval", "evalsha"])?;
     let queue_node = (0..NODES).max_by_key(|node| registrations[*node]);
     cluster.kill(queue_node.unwrap_or_default())?;
     let began = Instant::now();
@@ -278,7 +278,7 @@ async fn waiters(clients: usize, report: &mut Report) -> Result<(), Error> {
     drop(guard);
     let were_alone: Result<Vec<_>, _> = turns.join_all().await.into_iter().collect();
     Report::note("until all have had it", &format!("{:.1?}", began.elapsed()));
-    report.holds(
+    report.require(
         "none had it beside another",
         were_alone?.into_iter().all(|was| was),
     );

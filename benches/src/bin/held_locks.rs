@@ -22,14 +22,14 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use redlock_bench::{Error, calls, cpu_time, memory};
+use redlock_bench::{Error, command_calls, cpu_time, memory};
 use redlock_console::settings::duration;
 use redlock_quorum::testing::{LocalCluster, RemoteNodes};
 use redlock_quorum::{Guard, Redlock};
 
 const NODES: usize = 5;
 /// The number of tasks that acquire the locks.
-const TAKERS: usize = 64;
+const ACQUIRING_TASKS: usize = 64;
 /// The maximum number of lost locks whose reason is printed.
 const LOST_SHOWN: usize = 5;
 /// The number of leases that are left to expire, one after another, to measure how soon a loss is
@@ -100,22 +100,22 @@ async fn hold(
         .await?;
     // Acquire and drop some locks before measuring the baseline, so that memory shared by all locks
     // is not counted as a cost per lock.
-    drop(take(&redlock, TAKERS).await?);
+    drop(acquire_locks(&redlock, ACQUIRING_TASKS).await?);
     let empty = memory("VmRSS");
     let started = Instant::now();
-    let guards = take(&redlock, locks).await?;
+    let guards = acquire_locks(&redlock, locks).await?;
     let taken_in = started.elapsed().as_secs_f64();
 
-    let leases: u64 = calls(&nodes, &["pexpire"])?.iter().sum();
-    let commands: u64 = calls(&nodes, &["evalsha"])?.iter().sum();
+    let leases: u64 = command_calls(&nodes, &["pexpire"])?.iter().sum();
+    let commands: u64 = command_calls(&nodes, &["evalsha"])?.iter().sum();
     let started = Instant::now();
     let cpu = cpu_time();
     let late = watch_losses(&redlock).await?;
     tokio::time::sleep(Duration::from_secs(seconds).saturating_sub(started.elapsed())).await;
     let cpu = (cpu_time() - cpu).as_secs_f64();
     let seconds = started.elapsed().as_secs_f64();
-    let leases = calls(&nodes, &["pexpire"])?.iter().sum::<u64>() - leases;
-    let commands = calls(&nodes, &["evalsha"])?.iter().sum::<u64>() - commands;
+    let leases = command_calls(&nodes, &["pexpire"])?.iter().sum::<u64>() - leases;
+    let commands = command_calls(&nodes, &["evalsha"])?.iter().sum::<u64>() - commands;
     // Subtract the commands that released the expiring leases, one per lease and node. They are not
     // renewals.
     let commands = commands.saturating_sub((WATCHED * NODES) as u64).max(1);
@@ -141,13 +141,13 @@ async fn hold(
     Ok(ExitCode::from(u8::from(!lost.is_empty())))
 }
 
-async fn take(redlock: &Redlock, locks: usize) -> Result<Vec<Guard>, Error> {
+async fn acquire_locks(redlock: &Redlock, locks: usize) -> Result<Vec<Guard>, Error> {
     let mut takers = Vec::new();
-    for first in 0..TAKERS {
+    for first in 0..ACQUIRING_TASKS {
         let redlock = redlock.clone();
         takers.push(tokio::spawn(async move {
             let mut guards = Vec::new();
-            for lock in (first..locks).step_by(TAKERS) {
+            for lock in (first..locks).step_by(ACQUIRING_TASKS) {
                 guards.push(redlock.mutex(format!("order:{lock:09}"))?.lock().await?);
             }
             Ok::<_, Error>(guards)

@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 const TASKS: usize = 64;
 /// How long nodes retain a fencing token.
 const RETENTION: Duration = Duration::from_secs(10 * 60);
-const COMPARED: Duration = Duration::from_secs(10);
+const BASELINE_DURATION: Duration = Duration::from_secs(10);
 
 /// What is left of names that are locked once.
 #[derive(Parser)]
@@ -53,11 +53,11 @@ async fn main() -> Result<(), Error> {
         cluster.command(0, &["CONFIG", "SET", setting, value])?;
     }
     let redlock = connect(&cluster, Redlock::builder()).await?;
-    let before = used_by(&cluster)?;
+    let before = used_memory(&cluster)?;
     let report = |phase: &str, locks: usize, took: Duration| -> Result<(), Error> {
         // Read and reset the slow log first, because it also uses memory on the node.
-        let slowest = slowest_step(&cluster)?;
-        let left = used_by(&cluster)?.saturating_sub(before);
+        let slowest = slowest_gc_step(&cluster)?;
+        let left = used_memory(&cluster)?.saturating_sub(before);
         println!(
             "{phase}: {:.0} locks a second for {:.0} s; {:.1} MB on a node; slowest step {slowest} us; client {:.0} MB",
             locks as f64 / took.as_secs_f64(),
@@ -77,9 +77,9 @@ async fn main() -> Result<(), Error> {
     let took = began.elapsed();
     report("each name once", names, took)?;
 
-    let again = lock_again(&redlock, COMPARED).await?;
-    report("a few names again", again, COMPARED)?;
-    tokio::time::sleep(RETENTION - COMPARED).await;
+    let again = lock_again(&redlock, BASELINE_DURATION).await?;
+    report("a few names again", again, BASELINE_DURATION)?;
+    tokio::time::sleep(RETENTION - BASELINE_DURATION).await;
     let again = if options.idle {
         tokio::time::sleep(took).await;
         0
@@ -127,7 +127,7 @@ async fn lock(
     Ok(locks?.into_iter().sum())
 }
 
-fn used_by(cluster: &LocalCluster) -> Result<usize, Error> {
+fn used_memory(cluster: &LocalCluster) -> Result<usize, Error> {
     let info = cluster.command(0, &["INFO", "memory"])?;
     let used = info.text().unwrap_or_default().lines();
     let mut used = used.filter_map(|line| line.strip_prefix("used_memory:"));
@@ -140,7 +140,7 @@ fn used_by(cluster: &LocalCluster) -> Result<usize, Error> {
 
 /// Returns the duration of the slowest garbage collection of fencing tokens since the last call, in
 /// microseconds.
-fn slowest_step(cluster: &LocalCluster) -> Result<i64, Error> {
+fn slowest_gc_step(cluster: &LocalCluster) -> Result<i64, Error> {
     let log = cluster.command(0, &["SLOWLOG", "GET", "-1"])?;
     cluster.command(0, &["SLOWLOG", "RESET"])?;
     let Reply::Array(entries) = log else {

@@ -18,7 +18,7 @@ use stateright::semantics::{ConsistencyTester as _, LinearizabilityTester, Seque
 
 /// Timeout of one search, after which the result is [`Finding::Unknown`]. The more calls overlap,
 /// the longer a search takes.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Stack size of the search thread. The search recurses once for each operation.
 const STACK: usize = 256 << 20;
 
@@ -26,7 +26,7 @@ const STACK: usize = 256 << 20;
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let path = std::env::args().nth(1).ok_or("which history.edn?")?;
     let found = judge(&std::fs::read_to_string(path)?)?;
-    for Judged {
+    for ObjectVerdict {
         key,
         calls,
         finding,
@@ -56,7 +56,7 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
 
 /// The verdict on one lock, or on one object in the store.
 #[derive(Debug)]
-pub(crate) struct Judged {
+pub(crate) struct ObjectVerdict {
     pub(crate) key: String,
     pub(crate) calls: usize,
     pub(crate) finding: Finding,
@@ -84,7 +84,7 @@ struct Line {
 
 /// The sequential specification: a lock with fencing tokens, or a store that checks them.
 #[derive(Clone, Debug, Default)]
-struct Object {
+struct LockModel {
     writer: Option<u64>,
     readers: BTreeSet<u64>,
     /// The highest fencing token of an exclusive holder. `largest` is the highest of any operation,
@@ -102,16 +102,16 @@ struct Operation {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum OpResult {
     Done,
     Refused,
 }
 
-impl SequentialSpec for Object {
+impl SequentialSpec for LockModel {
     type Op = Operation;
-    type Ret = Answer;
+    type Ret = OpResult;
 
-    fn invoke(&mut self, operation: &Operation) -> Answer {
+    fn invoke(&mut self, operation: &Operation) -> OpResult {
         let Operation {
             process,
             function,
@@ -145,9 +145,9 @@ impl SequentialSpec for Object {
         };
         self.largest = self.largest.max(token.unwrap_or(0));
         if is_legal {
-            Answer::Done
+            OpResult::Done
         } else {
-            Answer::Refused
+            OpResult::Refused
         }
     }
 }
@@ -156,14 +156,14 @@ impl SequentialSpec for Object {
 #[derive(Clone, Debug)]
 struct Call {
     operation: Operation,
-    answer: Answer,
+    answer: OpResult,
     began: usize,
     ended: usize,
-    story: String,
+    description: String,
 }
 
 /// Checks each object of the history separately.
-pub(crate) fn judge(history: &str) -> Result<Vec<Judged>, Box<dyn Error>> {
+pub(crate) fn judge(history: &str) -> Result<Vec<ObjectVerdict>, Box<dyn Error>> {
     let mut calls: BTreeMap<String, Vec<Call>> = BTreeMap::new();
     let mut begun: BTreeMap<(u64, String), (usize, u64)> = BTreeMap::new();
     for (number, line) in history.lines().enumerate() {
@@ -183,10 +183,10 @@ pub(crate) fn judge(history: &str) -> Result<Vec<Judged>, Box<dyn Error>> {
             .remove(&(process, key.clone()))
             .ok_or("a return without a call")?;
         let answer = match (kind.as_str(), function.as_str()) {
-            ("fail", "write") => Answer::Refused,
+            ("fail", "write") => OpResult::Refused,
             // A failed acquisition does not affect other calls.
             ("fail", _) => continue,
-            _ => Answer::Done,
+            _ => OpResult::Done,
         };
         let seconds = |time: u64| Duration::from_nanos(time).as_secs_f64();
         let (from, until, token_shown) = (
@@ -207,12 +207,12 @@ pub(crate) fn judge(history: &str) -> Result<Vec<Judged>, Box<dyn Error>> {
             answer,
             began,
             ended: number,
-            story,
+            description: story,
         });
     }
     Ok(calls
         .into_iter()
-        .map(|(key, calls)| Judged {
+        .map(|(key, calls)| ObjectVerdict {
             key,
             calls: calls.len(),
             finding: search(&calls),
@@ -225,7 +225,7 @@ pub(crate) fn judge(history: &str) -> Result<Vec<Judged>, Box<dyn Error>> {
 /// The calls are split wherever the lock is free or no write is in progress. All earlier calls have
 /// finished at such a point, so each part can be searched separately.
 fn search(calls: &[Call]) -> Finding {
-    let (mut object, mut holders, mut part) = (Object::default(), 0_u32, Vec::new());
+    let (mut object, mut holders, mut part) = (LockModel::default(), 0_u32, Vec::new());
     for (number, call) in calls.iter().enumerate() {
         part.push(call.clone());
         let is_quiet = match call.operation.function.as_str() {
@@ -243,8 +243,8 @@ fn search(calls: &[Call]) -> Finding {
             }
         };
         if is_quiet || number + 1 == calls.len() {
-            let stories = part.iter().map(|call| call.story.clone()).collect();
-            match order(object, std::mem::take(&mut part)) {
+            let stories = part.iter().map(|call| call.description.clone()).collect();
+            match linearize(object, std::mem::take(&mut part)) {
                 Some(Some(after)) => object = after,
                 Some(None) => return Finding::Broken(stories),
                 None => return Finding::Unknown,
@@ -256,7 +256,7 @@ fn search(calls: &[Call]) -> Finding {
 
 /// Searches for a linearization of `calls`, and returns the object's state after them. Returns
 /// `Some(None)` if there is no linearization, and `None` if the search timed out.
-fn order(object: Object, calls: Vec<Call>) -> Option<Option<Object>> {
+fn linearize(object: LockModel, calls: Vec<Call>) -> Option<Option<LockModel>> {
     let (sender, found) = mpsc::channel();
     let search = move || {
         let mut tester = LinearizabilityTester::new(object.clone());
@@ -287,5 +287,5 @@ fn order(object: Object, calls: Vec<Call>) -> Option<Option<Object>> {
         .stack_size(STACK)
         .spawn(search)
         .ok()?;
-    found.recv_timeout(PATIENCE).ok()
+    found.recv_timeout(SEARCH_TIMEOUT).ok()
 }

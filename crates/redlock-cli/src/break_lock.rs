@@ -9,7 +9,7 @@ use redlock_quorum::{
 use serde_json::{Value, json};
 
 use crate::confirm::{self, Change, ChangeArgs, Client, NodeOutcome, Outcome};
-use crate::holders::{self, Found};
+use crate::holders::{self, InspectedResource};
 
 const ABOUT: &str = "\
 Take a lock from its holder
@@ -28,10 +28,10 @@ Examples:
   redlock break --readers index
   redlock break --slot 2 exports";
 
-const MEANING: &str = "\
+const WARNING: &str = "\
 The holder continues until it notices, and until then it and the next holder may work at the same time.";
-/// Replaces [`MEANING`] for locks whose job has ended and has left the keys to expire.
-const MEANING_AFTER_END: &str = "Nobody works under it. The next host that starts the job, or still waits for it, runs it again.";
+/// Replaces [`WARNING`] for locks whose job has ended and has left the keys to expire.
+const WARNING_AFTER_END: &str = "Nobody works under it. The next host that starts the job, or still waits for it, runs it again.";
 
 /// The options of `redlock break`. Has no `Debug`, because URLs hold passwords.
 #[derive(clap::Args)]
@@ -86,7 +86,8 @@ impl Change for Break {
         // no node knows the number of slots any more.
         let last = self.slot.iter().max().map(|last| last.saturating_add(1));
         let slots = self.slots.or(last);
-        let Found { lock, slots } = Found::look(&client.redlock, &self.key, slots).await?;
+        let InspectedResource { lock, slots } =
+            InspectedResource::inspect(&client.redlock, &self.key, slots).await?;
         let of = slots.len();
         if let Some(slot) = self.slot.iter().find(|slot| 0 < of && of <= **slot) {
             return Err(SettingsError::OutOfRange {
@@ -122,18 +123,23 @@ impl Change for Break {
     fn explain(&self, _: &Client, before: &Vec<Target>) -> Option<String> {
         let medium = Medium::of_stderr();
         let mut told = String::new();
-        for target in before.iter().filter(|target| self.is_to_break(target)) {
+        for target in before
+            .iter()
+            .filter(|target| self.has_keys_to_remove(target))
+        {
             let holder = format!("{}{}", target.prefix(), holders::summary(&target.before));
             told += &format!("{}.\n", medium.fill("", &holder));
-            for other in self.others(target) {
+            for other in self.non_holder_keys(target) {
                 told += &format!("{}\n", medium.fill("  ", &other));
             }
         }
-        let mut meant = before.iter().filter(|target| self.is_to_break(target));
+        let mut meant = before
+            .iter()
+            .filter(|target| self.has_keys_to_remove(target));
         let meaning = if meant.all(Target::has_ended) {
-            MEANING_AFTER_END
+            WARNING_AFTER_END
         } else {
-            MEANING
+            WARNING
         };
         (!told.is_empty()).then(|| told + &medium.fill("", meaning))
     }
@@ -150,7 +156,7 @@ impl Change for Break {
             present.is_empty() || present.iter().any(|holder| is_among(holder, &former))
         };
         now.iter()
-            .filter(|target| self.is_to_break(target))
+            .filter(|target| self.has_keys_to_remove(target))
             .all(was_shown)
     }
 
@@ -159,8 +165,8 @@ impl Change for Break {
         let mut nodes = Vec::new();
         let mut told = Vec::new();
         let mut objects = Vec::new();
-        // The variants of `End` are ordered from best to worst.
-        let mut worst = End::NothingThere;
+        // The variants of `BreakOutcome` are ordered from best to worst.
+        let mut worst = BreakOutcome::NothingThere;
         for target in &before {
             let broken = self.break_one(client, target).await?;
             let prefix = target.prefix();
@@ -172,12 +178,14 @@ impl Change for Break {
         }
         let json = match before[..] {
             [Target { slot: None, .. }] => objects.remove(0),
-            _ => json!({ "result": worst.word(), "slots": objects }),
+            _ => json!({ "result": worst.json_name(), "slots": objects }),
         };
         let exit = match worst {
-            End::NothingThere | End::Broken => Exit::SUCCESS,
-            End::Readers | End::Permits | End::OtherData => Exit::UNCLEAN,
-            End::NotKnown => Exit::NO_QUORUM,
+            BreakOutcome::NothingThere | BreakOutcome::Broken => Exit::SUCCESS,
+            BreakOutcome::Readers | BreakOutcome::Permits | BreakOutcome::OtherData => {
+                Exit::UNCLEAN
+            }
+            BreakOutcome::NotKnown => Exit::NO_QUORUM,
         };
         Ok(Outcome {
             nodes,
@@ -189,10 +197,10 @@ impl Change for Break {
 }
 
 impl Break {
-    async fn break_one(&self, client: &Client, target: &Target) -> Result<Broken, Failure> {
+    async fn break_one(&self, client: &Client, target: &Target) -> Result<BreakResult, Failure> {
         let Target { slot, before } = target;
         let redlock = &client.redlock;
-        let nodes = if !self.is_to_break(target) {
+        let nodes = if !self.has_keys_to_remove(target) {
             Vec::new()
         } else if self.readers && target.has_readers() {
             redlock.dangerous_break_seen_readers(before).await?
@@ -207,12 +215,12 @@ impl Break {
                 slots.swap_remove(*number)
             }
         };
-        let end = End::of(target, &nodes, &after);
-        Ok(Broken { nodes, after, end })
+        let end = BreakOutcome::of(target, &nodes, &after);
+        Ok(BreakResult { nodes, after, end })
     }
 
     /// Whether any node has a key of `target` that the command line asks to remove.
-    fn is_to_break(&self, target: &Target) -> bool {
+    fn has_keys_to_remove(&self, target: &Target) -> bool {
         let is_meant = |content: KeyContent| match content {
             KeyContent::Lock(_) => target.slot.is_none() || !self.slot.is_empty(),
             KeyContent::Readers(_) => self.readers,
@@ -224,7 +232,7 @@ impl Break {
 
     /// Describes the keys that are removed as well although their owners do not hold the lock, one
     /// line for each node and owner.
-    fn others(&self, target: &Target) -> Vec<String> {
+    fn non_holder_keys(&self, target: &Target) -> Vec<String> {
         let holders = holders::of(&target.before);
         let mut others = Vec::new();
         for node in target.before.nodes() {
@@ -267,7 +275,7 @@ impl Target {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+enum BreakOutcome {
     NothingThere,
     /// The previous holders have lost their quorum.
     Broken,
@@ -281,7 +289,7 @@ enum End {
     NotKnown,
 }
 
-impl End {
+impl BreakOutcome {
     fn of(
         Target { before, slot }: &Target,
         broken: &[NodeResult<Removal>],
@@ -311,7 +319,7 @@ impl End {
         }
     }
 
-    fn word(self) -> &'static str {
+    fn json_name(self) -> &'static str {
         match self {
             Self::NothingThere => "nothing_there",
             Self::Broken => "broken",
@@ -324,51 +332,53 @@ impl End {
 }
 
 /// The result of trying to break one target.
-struct Broken {
+struct BreakResult {
     /// The result on each node. Empty if there was nothing to remove.
     nodes: Vec<NodeResult<Removal>>,
     after: Inspection,
-    end: End,
+    end: BreakOutcome,
 }
 
-impl Broken {
+impl BreakResult {
     /// Returns the summary sentence that is printed below the per-node lines.
     fn conclusion(&self, before: &Inspection, medium: Medium) -> String {
         let key = before.resource();
         match self.end {
-            End::Broken => match before.state() {
+            BreakOutcome::Broken => match before.state() {
                 LockState::Held(holder) => {
                     let owner = holder.owner();
-                    let left = self.left_over(before);
+                    let left = self.leftover_warning(before);
                     format!(
                         "{owner} does not hold {key:?} any more{}{left}",
-                        self.next()
+                        self.new_holder_clause()
                     )
                 }
                 LockState::HeldByReaders(_) => {
-                    let left = self.left_over(before);
+                    let left = self.leftover_warning(before);
                     format!(
                         "the readers do not hold {key:?} any more{}{left}",
-                        self.next()
+                        self.new_holder_clause()
                     )
                 }
                 LockState::NotHeld | LockState::Unknown | _ => {
                     format!("nobody holds {key:?} through the removed keys")
                 }
             },
-            End::Readers => format!(
+            BreakOutcome::Readers => format!(
                 "readers hold {key:?}, and are not removed without --readers; each ends with its TTL"
             ),
-            End::Permits => format!(
+            BreakOutcome::Permits => format!(
                 "held by {}; --slot takes it away",
                 holders::owners([before])
             ),
-            End::OtherData => format!(
+            BreakOutcome::OtherData => format!(
                 "{key:?} is no lock, and was let be: {}",
                 holders::OTHER_DATA
             ),
-            End::NothingThere => format!("nobody holds {key:?}; there is nothing to break"),
-            End::NotKnown => {
+            BreakOutcome::NothingThere => {
+                format!("nobody holds {key:?}; there is nothing to break")
+            }
+            BreakOutcome::NotKnown => {
                 let is_any_silent = self.nodes.iter().any(|node| node.result().is_err())
                     || holders::failures(&self.after).next().is_some();
                 let told = if is_any_silent {
@@ -391,7 +401,7 @@ impl Broken {
     /// Returns a warning that the nodes that did not reply may still have the key, or an empty
     /// string if all replied. Once they are back and other nodes are down, the lock appears to be
     /// held.
-    fn left_over(&self, before: &Inspection) -> String {
+    fn leftover_warning(&self, before: &Inspection) -> String {
         let silent = self.nodes.iter().filter(|node| node.result().is_err());
         let silent: Vec<_> = silent.map(NodeResult::name).collect();
         if silent.is_empty() {
@@ -409,7 +419,7 @@ impl Broken {
     }
 
     /// Returns a clause that names the new holder, or an empty string if the lock is not held.
-    fn next(&self) -> String {
+    fn new_holder_clause(&self) -> String {
         if holders::is_held(&self.after) {
             format!("; taken since by {}", holders::owners([&self.after]))
         } else {
@@ -420,7 +430,7 @@ impl Broken {
     fn as_json(&self, target: &Target) -> Value {
         let nodes: Vec<_> = self.nodes.iter().map(node_as_json).collect();
         let mut object = json!({
-            "result": self.end.word(),
+            "result": self.end.json_name(),
             "before": holders::as_json(&target.before),
             "nodes": nodes,
         });

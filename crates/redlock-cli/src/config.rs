@@ -105,19 +105,19 @@ fn check(args: CheckArgs) -> Result<Exit, Failure> {
         } else {
             Exit::CONFIGURATION
         };
-        let mistakes: Vec<_> = mistakes.iter().map(mistake_as_json).collect();
+        let mistakes: Vec<_> = mistakes.iter().map(error_as_json).collect();
         output::print_json(&json!({ "mistakes": mistakes }))?;
         return Ok(exit);
     }
     let settings = result.map_err(Failure::Settings)?;
     let medium = Medium::of_stdout();
-    let told = format!("{}.", survival(&settings));
+    let told = format!("{}.", quorum_summary(&settings));
     let text = format!("{}\n", medium.paragraph("no mistakes", Tone::Good, &told));
     output::print(&(text + &warnings("", &settings, medium)))?;
     Ok(Exit::SUCCESS)
 }
 
-fn mistake_as_json(mistake: &SettingsError) -> Value {
+fn error_as_json(mistake: &SettingsError) -> Value {
     let origin = mistake.origin().map(origin_as_json);
     json!({
         "setting": mistake.setting(),
@@ -184,7 +184,7 @@ fn as_text(settings: &Settings, medium: Medium) -> String {
         );
     }
     let mut text = match medium {
-        Medium::Terminal { .. } => aligned(&rows, medium),
+        Medium::Terminal { .. } => aligned_rows(&rows, medium),
         // Tab-separated, for `cut` and `awk`.
         Medium::Pipe => rows
             .iter()
@@ -192,13 +192,13 @@ fn as_text(settings: &Settings, medium: Medium) -> String {
             .collect(),
     };
     let _ = writeln!(text, "\n{}", medium.paint("What this means", Tone::Strong));
-    for sentence in meaning(settings) {
+    for sentence in explain_settings(settings) {
         let _ = writeln!(text, "{}", medium.fill("  ", &sentence));
     }
     text + &warnings("  ", settings, medium)
 }
 
-fn aligned(rows: &[(&str, String, &SettingOrigin)], medium: Medium) -> String {
+fn aligned_rows(rows: &[(&str, String, &SettingOrigin)], medium: Medium) -> String {
     let name_width = rows
         .iter()
         .map(|(name, _, _)| name.len())
@@ -234,11 +234,11 @@ fn warnings(indent: &str, settings: &Settings, medium: Medium) -> String {
     text
 }
 
-fn meaning(settings: &Settings) -> Vec<String> {
+fn explain_settings(settings: &Settings) -> Vec<String> {
     let ttl = settings.ttl();
     let max_ttl = settings.max_ttl();
     let mut sentences = vec![
-        format!("{}.", survival(settings)),
+        format!("{}.", quorum_summary(settings)),
         format!(
             "A lease of {ttl:?} is good for {:?} after drift;",
             settings.validity_after(Duration::ZERO)
@@ -268,7 +268,7 @@ fn meaning(settings: &Settings) -> Vec<String> {
     sentences
 }
 
-fn survival(settings: &Settings) -> String {
+fn quorum_summary(settings: &Settings) -> String {
     let nodes = settings.nodes();
     let quorum = settings.quorum();
     let losses = match settings.tolerated_failures() {

@@ -18,7 +18,7 @@ struct Row {
     summary: &'static str,
     /// The meaning for specific subcommands, as (subcommands, meaning). The first matching entry
     /// applies, and [`ALL`] matches every subcommand.
-    each: &'static [(&'static [&'static str], &'static str)],
+    per_subcommand: &'static [(&'static [&'static str], &'static str)],
 }
 
 enum Code {
@@ -34,7 +34,7 @@ const TABLE: [Row; 14] = [
     Row {
         code: Code::Of(Exit::SUCCESS),
         summary: "success. doctor: healthy. inspect, leader, list: there is one",
-        each: &[
+        per_subcommand: &[
             (&["bench"], "each lock was granted and released"),
             (
                 &["break"],
@@ -67,7 +67,7 @@ const TABLE: [Row; 14] = [
                   went well.\n\
                   members: clients use several lists of nodes.\n\
                   tune --check: a setting in use is unsafe or wasteful",
-        each: &[
+        per_subcommand: &[
             (&["bench"], "some locks were not granted, or not released"),
             (
                 &["break"],
@@ -107,12 +107,12 @@ const TABLE: [Row; 14] = [
     Row {
         code: Code::Of(Exit::INCONCLUSIVE),
         summary: "chaos: nothing is wrong, but not all was tested",
-        each: &[(&["chaos"], "nothing is wrong, but not all was tested")],
+        per_subcommand: &[(&["chaos"], "nothing is wrong, but not all was tested")],
     },
     Row {
         code: Code::Of(Exit::USAGE),
         summary: "wrong usage, or no nodes given",
-        each: &[
+        per_subcommand: &[
             (
                 &[
                     "chaos",
@@ -134,7 +134,7 @@ const TABLE: [Row; 14] = [
     Row {
         code: Code::Of(Exit::NO_QUORUM),
         summary: "no quorum: too few nodes answered, or too slowly",
-        each: &[
+        per_subcommand: &[
             (
                 &["bench", "run"],
                 "no quorum: too few nodes answered, or too slowly",
@@ -166,12 +166,12 @@ const TABLE: [Row; 14] = [
     Row {
         code: Code::Of(Exit::INTERNAL),
         summary: "a bug of redlock; please report it",
-        each: &[(ALL, "a bug of redlock; please report it")],
+        per_subcommand: &[(ALL, "a bug of redlock; please report it")],
     },
     Row {
         code: Code::Of(Exit::SYSTEM),
         summary: "the operating system refused something",
-        each: &[
+        per_subcommand: &[
             (
                 &["demo", "dev"],
                 "the operating system refused something, or there is no\nredis-server",
@@ -186,7 +186,7 @@ const TABLE: [Row; 14] = [
     Row {
         code: Code::Of(Exit::LOCK_LOST),
         summary: "run, elect: the lock was lost, and the command was ended",
-        each: &[(
+        per_subcommand: &[(
             &["elect", "run"],
             "the lock was lost while the command ran, which was ended",
         )],
@@ -195,7 +195,7 @@ const TABLE: [Row; 14] = [
         code: Code::Of(Exit::CONTENDED),
         summary: "another owner holds the lock; try again later.\n\
                   run: or the code of --conflict-exit-code",
-        each: &[
+        per_subcommand: &[
             (
                 &["run"],
                 "another owner holds the lock; try again later.\nOr the code of --conflict-exit-code",
@@ -208,7 +208,7 @@ const TABLE: [Row; 14] = [
         summary: "a setting, key or node URL cannot be used.\n\
                   run, elect: other clients use other nodes or another quorum.\n\
                   run: this machine's clock is wrong",
-        each: &[
+        per_subcommand: &[
             (&["completions", "config example", "demo", "dev", "man"], ""),
             (&["chaos"], "a setting or the scenario cannot be used"),
             (&["config check"], "there are mistakes"),
@@ -226,7 +226,7 @@ const TABLE: [Row; 14] = [
     Row {
         code: Code::Of(Exit::NOT_EXECUTABLE),
         summary: "run, elect, chaos: the command was found but cannot be executed",
-        each: &[(
+        per_subcommand: &[(
             &["chaos", "elect", "run"],
             "the command was found but cannot be executed",
         )],
@@ -234,12 +234,12 @@ const TABLE: [Row; 14] = [
     Row {
         code: Code::Of(Exit::NOT_FOUND),
         summary: "run, elect, chaos: the command was not found",
-        each: &[(&["chaos", "elect", "run"], "the command was not found")],
+        per_subcommand: &[(&["chaos", "elect", "run"], "the command was not found")],
     },
     Row {
         code: Code::Signal,
         summary: "ended by signal n",
-        each: &[
+        per_subcommand: &[
             (&["dev", "serve"], "ended by another signal, n"),
             (ALL, "ended by signal n"),
         ],
@@ -247,19 +247,19 @@ const TABLE: [Row; 14] = [
     Row {
         code: Code::Command,
         summary: "run, elect: the command's own exit code",
-        each: &[(&["elect", "run"], "the command's own exit code")],
+        per_subcommand: &[(&["elect", "run"], "the command's own exit code")],
     },
 ];
 
 /// Adds the exit codes to the help of the tool and of each of its subcommands.
-pub(crate) fn explain(command: Command) -> Command {
+pub(crate) fn add_to_help(command: Command) -> Command {
     let all = text(TABLE.iter().map(|row| (&row.code, row.summary)));
-    explain_subcommands(command, "").after_help(all)
+    add_to_subcommand_help(command, "").after_help(all)
 }
 
 /// Adds the exit codes to each visible subcommand, recursively. `path` is the full name of
 /// `command`, such as `config`, and is empty at the top level.
-fn explain_subcommands(command: Command, path: &str) -> Command {
+fn add_to_subcommand_help(command: Command, path: &str) -> Command {
     command.mut_subcommands(|subcommand| {
         let path = format!("{path} {}", subcommand.get_name())
             .trim_start()
@@ -268,21 +268,24 @@ fn explain_subcommands(command: Command, path: &str) -> Command {
             return subcommand;
         }
         if subcommand.has_subcommands() {
-            return explain_subcommands(subcommand, &path);
+            return add_to_subcommand_help(subcommand, &path);
         }
         let help = subcommand
             .get_after_long_help()
             .map(|help| format!("{help}\n\n"))
             .unwrap_or_default();
-        subcommand.after_long_help(help + &text(of(&path)))
+        subcommand.after_long_help(help + &text(codes_of(&path)))
     })
 }
 
 /// Returns the exit codes of the subcommand `path`, each with its meaning for that subcommand.
-fn of(path: &str) -> impl Iterator<Item = (&'static Code, &'static str)> {
+fn codes_of(path: &str) -> impl Iterator<Item = (&'static Code, &'static str)> {
     TABLE.iter().filter_map(move |row| {
         let fits = |subcommands: &[&str]| subcommands.is_empty() || subcommands.contains(&path);
-        let (_, meaning) = row.each.iter().find(|(subcommands, _)| fits(subcommands))?;
+        let (_, meaning) = row
+            .per_subcommand
+            .iter()
+            .find(|(subcommands, _)| fits(subcommands))?;
         (!meaning.is_empty()).then_some((&row.code, *meaning))
     })
 }

@@ -9,7 +9,7 @@ use redlock_quorum::{
 };
 use serde_json::{Value, json};
 
-use crate::time_format::{self, on_the_clock};
+use crate::time_format::{self, local_time};
 
 /// Explanation and advice for a lock that cannot be acquired because its key has another Redis
 /// type.
@@ -17,16 +17,16 @@ pub(crate) const OTHER_DATA: &str = "the nodes have a key of another type under 
                                      let it be, and give the lock another name in all clients";
 
 /// The inspected state of one resource name: its lock and its semaphore slots.
-pub(crate) struct Found {
+pub(crate) struct InspectedResource {
     pub(crate) lock: Inspection,
     /// The slots of the semaphore; empty if there is none.
     pub(crate) slots: Vec<Inspection>,
 }
 
-impl Found {
+impl InspectedResource {
     /// Inspects the lock and the semaphore called `name`. The number of `slots` is used only if no
     /// node knows it.
-    pub(crate) async fn look(
+    pub(crate) async fn inspect(
         redlock: &Redlock,
         name: &str,
         slots: Option<usize>,
@@ -42,13 +42,13 @@ impl Found {
 
 /// Whether at least one of several locks is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum HoldStatus {
     Held,
     NotHeld,
     Unknown,
 }
 
-impl Answer {
+impl HoldStatus {
     pub(crate) fn of<'a>(mut locks: impl Iterator<Item = &'a Inspection> + Clone) -> Self {
         if locks.clone().any(is_held) {
             Self::Held
@@ -68,7 +68,7 @@ impl Answer {
     }
 
     /// Returns the state's name in JSON output.
-    pub(crate) fn word(self) -> &'static str {
+    pub(crate) fn json_name(self) -> &'static str {
         match self {
             Self::Held => "held",
             Self::NotHeld => "not_held",
@@ -94,11 +94,15 @@ pub(crate) fn of(lock: &Inspection) -> Vec<Holder> {
 /// Returns the OWNER and LEFT cells of a table row. `content` is `None` if it is unknown.
 pub(crate) fn cells(content: Option<KeyContent>) -> [(String, Tone); 2] {
     let (owner, tone, left) = match content {
-        Some(KeyContent::Lock(holder)) => (holder.owner().to_owned(), Tone::Strong, left(&holder)),
+        Some(KeyContent::Lock(holder)) => (
+            holder.owner().to_owned(),
+            Tone::Strong,
+            remaining_text(&holder),
+        ),
         Some(KeyContent::Readers(readers)) => {
             let longest = readers.iter().max_by_key(|reader| reader.remaining());
-            let left = longest.map_or_else(|| "-".to_owned(), left);
-            (reading(&readers), Tone::Strong, left)
+            let left = longest.map_or_else(|| "-".to_owned(), remaining_text);
+            (describe_readers(&readers), Tone::Strong, left)
         }
         Some(KeyContent::Nothing) => ("nobody".to_owned(), Tone::Faint, "-".to_owned()),
         Some(KeyContent::Other | _) => (
@@ -111,13 +115,13 @@ pub(crate) fn cells(content: Option<KeyContent>) -> [(String, Tone); 2] {
     [(owner, tone), plain(&left)]
 }
 
-fn left(holder: &Holder) -> String {
+fn remaining_text(holder: &Holder) -> String {
     holder
         .remaining()
         .map_or_else(|| "for ever".to_owned(), short)
 }
 
-fn reading(readers: &[Holder]) -> String {
+fn describe_readers(readers: &[Holder]) -> String {
     let owners: Vec<_> = readers.iter().map(Holder::owner).collect();
     format!("read by {}", owners.join(", "))
 }
@@ -131,13 +135,13 @@ pub(crate) fn owners<'a>(locks: impl IntoIterator<Item = &'a Inspection>) -> Str
 
 /// Describes the holder in a phrase that follows the lock's name, such as "is held by ...". `None`
 /// if no holder is known.
-pub(crate) fn told(lock: &Inspection) -> Option<String> {
+pub(crate) fn describe_holder(lock: &Inspection) -> Option<String> {
     match lock.state() {
         LockState::Held(holder) => {
             let owner = holder.owner();
             let time = match (holder.ended(), holder.remaining()) {
                 (Some(ended), Some(left)) => {
-                    let until = on_the_clock(time_format::now() + left);
+                    let until = local_time(time_format::now() + left);
                     let ended = how_ended(ended);
                     return Some(format!("{ended} on {owner}, and is taken until {until}"));
                 }
@@ -146,7 +150,7 @@ pub(crate) fn told(lock: &Inspection) -> Option<String> {
             };
             Some(format!("is held by {owner} {time}"))
         }
-        LockState::HeldByReaders(readers) => Some(format!("is {}", reading(&readers))),
+        LockState::HeldByReaders(readers) => Some(format!("is {}", describe_readers(&readers))),
         LockState::NotHeld | LockState::Unknown | _ => None,
     }
 }
@@ -155,7 +159,7 @@ pub(crate) fn told(lock: &Inspection) -> Option<String> {
 const UNNAMED: &str = "a client without a name";
 
 /// Lists each waiter's owner and how long it has waited.
-pub(crate) fn waiting(waiters: &[Waiter]) -> String {
+pub(crate) fn describe_waiters(waiters: &[Waiter]) -> String {
     let waiters = waiters.iter().map(|waiter| {
         let owner = waiter.owner().unwrap_or(UNNAMED);
         format!("{owner} for {}", short(waiter.waited()))
@@ -169,14 +173,14 @@ fn how_ended(ended: WorkEnd) -> String {
     let code = code.map(|code| format!(" with exit code {code}"));
     format!(
         "ended at {}{}",
-        on_the_clock(ended.at()),
+        local_time(ended.at()),
         code.unwrap_or_default()
     )
 }
 
 /// Returns the ENDED cell of a table row.
 pub(crate) fn ended_cell(ended: WorkEnd) -> (String, Tone) {
-    let time = on_the_clock(ended.at());
+    let time = local_time(ended.at());
     match ended.exit_code() {
         None | Some(0) => plain(&time),
         Some(code) => (format!("{time}, exit code {code}"), Tone::Bad),
@@ -189,7 +193,7 @@ pub(crate) fn summary(lock: &Inspection) -> String {
     if lock.is_other_data() {
         return format!("{key:?} is no lock: {OTHER_DATA}");
     }
-    if let Some(told) = told(lock) {
+    if let Some(told) = describe_holder(lock) {
         return format!("{key:?} {told}");
     }
     if lock.state() != LockState::NotHeld {
@@ -233,12 +237,12 @@ pub(crate) fn failures(lock: &Inspection) -> impl Iterator<Item = String> {
 /// Formats one output line for each node that did not reply.
 pub(crate) fn failure_lines(lock: &Inspection, medium: Medium) -> String {
     failures(lock)
-        .map(|failure| not_known(&failure, medium))
+        .map(|failure| unknown_line(&failure, medium))
         .collect()
 }
 
 /// Formats a highlighted `not known: ...` line.
-pub(crate) fn not_known(what: &str, medium: Medium) -> String {
+pub(crate) fn unknown_line(what: &str, medium: Medium) -> String {
     medium.paragraph("not known", Tone::Bad, what) + "\n"
 }
 

@@ -33,7 +33,7 @@ Examples:
   redlock init --yes --json | jq '.nodes[] | select(.votes | not)'";
 
 /// Explains the consequences of the declaration. Shown before the prompt.
-const MEANING: &str = "\
+const WARNING: &str = "\
 Answer yes only if nobody can hold a lock on them: if one lost its data while a client held a lock, another client \
 gets the same lock, and two work at the same time. When in doubt, wait until the quarantines are over: then each vote counts \
 by itself.";
@@ -65,7 +65,7 @@ impl Change for Declare {
     }
 
     fn explain(&self, _: &Client, before: &Vec<NodeStatus>) -> Option<String> {
-        Some(known(before))
+        Some(prompt_text(before))
     }
 
     /// Whether the servers are unchanged. A node that has restarted since the prompt may have lost
@@ -76,7 +76,8 @@ impl Change for Declare {
 
     async fn apply(&self, client: &Client, _: Vec<NodeStatus>) -> Result<Outcome, Failure> {
         let settings = &client.settings;
-        let nodes = observed(client.redlock.dangerous_declare_new().await, settings).await;
+        let nodes =
+            with_current_status(client.redlock.dangerous_declare_new().await, settings).await;
         let votes = nodes.iter().filter(|node| node.failure.is_none()).count();
         let needed = settings.quorum();
         let all = settings.nodes();
@@ -110,7 +111,10 @@ impl Node {
 
 /// Adds each node's current status to its declaration result. Uses a new client, because a
 /// connected client only notices a declaration when it reconnects.
-async fn observed(declared: Vec<NodeResult<Declared>>, settings: &Settings) -> Vec<Node> {
+async fn with_current_status(
+    declared: Vec<NodeResult<Declared>>,
+    settings: &Settings,
+) -> Vec<Node> {
     let newcomer: Redlock = settings.clone().connect().await;
     newcomer.survey().await;
     let after = newcomer.nodes();
@@ -122,7 +126,7 @@ async fn observed(declared: Vec<NodeResult<Declared>>, settings: &Settings) -> V
 }
 
 /// Returns the text shown before the prompt: the state of each node, and warnings.
-fn known(nodes: &[NodeStatus]) -> String {
+fn prompt_text(nodes: &[NodeStatus]) -> String {
     let medium = Medium::of_stderr();
     let mut text = String::new();
     for node in nodes {
@@ -139,7 +143,7 @@ fn known(nodes: &[NodeStatus]) -> String {
             medium.fill(&format!("{}{up}: ", node.name()), &now)
         );
     }
-    for (advice, names) in overruled(nodes) {
+    for (advice, names) in overridden_quarantines(nodes) {
         let told = format!("the quarantine of {}. {advice}", names.join(", "));
         let _ = write!(
             text,
@@ -147,7 +151,7 @@ fn known(nodes: &[NodeStatus]) -> String {
             medium.paragraph("overrules", Tone::Doubtful, &told)
         );
     }
-    let _ = write!(text, "\n\n{}", medium.fill("", MEANING));
+    let _ = write!(text, "\n\n{}", medium.fill("", WARNING));
     let is_voting = |node: &&NodeStatus| node.failure().is_none();
     let voting = nodes.iter().filter(is_voting).count();
     if 0 < voting && voting < nodes.len() {
@@ -166,7 +170,7 @@ fn known(nodes: &[NodeStatus]) -> String {
 
 /// Returns the nodes whose quarantine a declaration would end, grouped by the advice for the
 /// quarantine's cause.
-fn overruled(nodes: &[NodeStatus]) -> BTreeMap<&'static str, Vec<&str>> {
+fn overridden_quarantines(nodes: &[NodeStatus]) -> BTreeMap<&'static str, Vec<&str>> {
     let mut overruled: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for node in nodes {
         let Some(NodeFailure::Quarantined { cause, .. }) = node.failure() else {

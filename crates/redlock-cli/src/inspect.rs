@@ -9,7 +9,7 @@ use redlock_console::{Exit, Failure};
 use redlock_quorum::{Holder, Inspection, KeyContent, LockState, NodeInspection, Waiter};
 use serde_json::{Value, json};
 
-use crate::holders::{self, Answer, Found};
+use crate::holders::{self, HoldStatus, InspectedResource};
 use crate::node_report::SurveyedNode;
 use crate::watch::{self, View, WatchArgs};
 
@@ -47,8 +47,8 @@ pub(crate) struct Args {
 
 /// The result of inspecting a lock, or the slots of a semaphore.
 struct Inspected {
-    found: Found,
-    answer: Answer,
+    found: InspectedResource,
+    answer: HoldStatus,
     /// The node states that `--watch` shows below the lock.
     nodes: Vec<SurveyedNode>,
 }
@@ -64,14 +64,14 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     let settings = checked(nodes.builder().only_looks())?;
     let redlock = settings.clone().connect().await;
     let look = async || {
-        let mut found = Found::look(&redlock, &key, slots).await?;
+        let mut found = InspectedResource::inspect(&redlock, &key, slots).await?;
         if slots.is_none() && holders::is_held(&found.lock) {
             found.slots.clear();
         }
         let answer = if found.slots.is_empty() {
-            Answer::of([&found.lock].into_iter())
+            HoldStatus::of([&found.lock].into_iter())
         } else {
-            Answer::of(found.slots.iter())
+            HoldStatus::of(found.slots.iter())
         };
         let nodes = watch.nodes(&redlock, &settings).await;
         Ok(Inspected {
@@ -85,9 +85,9 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
 
 impl View for Inspected {
     fn as_text(&self, medium: Medium) -> String {
-        let Found { lock, slots } = &self.found;
+        let InspectedResource { lock, slots } = &self.found;
         let (table, summary) = if slots.is_empty() {
-            (of_nodes(lock), holders::summary(lock))
+            (node_table(lock), holders::summary(lock))
         } else {
             let held = slots.iter().filter(|slot| holders::is_held(slot)).count();
             let all = slots.len();
@@ -98,7 +98,7 @@ impl View for Inspected {
                     format!("{held} of {all} slots of {:?} are held", lock.resource())
                 }
             };
-            (of_slots(slots), summary)
+            (slot_table(slots), summary)
         };
         let mut text = table.render(medium) + "\n";
         // All slots were queried together, so the first slot's node failures stand for all of them.
@@ -117,18 +117,18 @@ impl View for Inspected {
         }
         let waiters = lock.waiters();
         if !waiters.is_empty() {
-            let waiting = holders::waiting(&waiters);
+            let waiting = holders::describe_waiters(&waiters);
             let _ = writeln!(text, "{}", medium.fill("waiting: ", &waiting));
         }
-        text + &watch::table_of(&self.nodes, medium)
+        text + &watch::node_table(&self.nodes, medium)
     }
 
     /// Returns the result as JSON. A semaphore counts as held if any of its slots is held.
     fn as_json(&self) -> Value {
-        let Found { lock, slots } = &self.found;
+        let InspectedResource { lock, slots } = &self.found;
         let mut value = lock_as_json(lock);
         if !slots.is_empty() {
-            value["state"] = self.answer.word().into();
+            value["state"] = self.answer.json_name().into();
             let held = slots.iter().filter(|slot| holders::is_held(slot));
             value["held"] = held.count().into();
             value["slots"] = slots.iter().map(lock_as_json).collect();
@@ -141,7 +141,7 @@ impl View for Inspected {
     }
 }
 
-fn of_nodes(lock: &Inspection) -> Table {
+fn node_table(lock: &Inspection) -> Table {
     let mut table = Table::new(&["NODE", "OWNER", "LEFT", "FENCE"]);
     for node in lock.nodes() {
         let [owner, left] = holders::cells(node.content());
@@ -153,7 +153,7 @@ fn of_nodes(lock: &Inspection) -> Table {
     table
 }
 
-fn of_slots(slots: &[Inspection]) -> Table {
+fn slot_table(slots: &[Inspection]) -> Table {
     let mut table = Table::new(&["SLOT", "OWNER", "LEFT"]);
     for (number, slot) in slots.iter().enumerate() {
         let content = match slot.state() {

@@ -52,7 +52,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     if watch {
         let mut signals = Signals::listen(&ENDING)?;
         return tokio::select! {
-            failure = watched(&election, &name, json, report) => failure.map(|()| Exit::SUCCESS),
+            failure = print_changes(&election, &name, json, report) => failure.map(|()| Exit::SUCCESS),
             signal = signals.next() => Ok(Exit::by_signal(signal)),
         };
     }
@@ -60,7 +60,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     if json {
         output::print_json(&as_json(&name, &state))?;
     } else {
-        output::print(&format!("{}\n", sentence(&name, &state)))?;
+        output::print(&format!("{}\n", describe_state(&name, &state)))?;
     }
     Ok(match state {
         LeaderState::Leads(_) => Exit::SUCCESS,
@@ -71,7 +71,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
 
 /// Prints each change of leader until stdout is closed. An unknown state does not count as a
 /// change, and is reported on stderr.
-async fn watched(
+async fn print_changes(
     election: &Election,
     name: &str,
     json: bool,
@@ -82,13 +82,13 @@ async fn watched(
     loop {
         let state = watch.next_state().await;
         if state == LeaderState::Unknown || last.as_ref() == Some(&state) {
-            report.notice(sentence(name, &state));
+            report.notice(describe_state(name, &state));
             continue;
         }
         let line = if json {
             as_json(name, &state).to_string()
         } else {
-            sentence(name, &state)
+            describe_state(name, &state)
         };
         if !output::print_on(&format!("{line}\n"))? {
             return Ok(());
@@ -97,7 +97,7 @@ async fn watched(
     }
 }
 
-fn sentence(name: &str, state: &LeaderState) -> String {
+fn describe_state(name: &str, state: &LeaderState) -> String {
     match state {
         LeaderState::Leads(leader) => {
             let value = leader.value().escape_debug();

@@ -14,9 +14,9 @@ use redlock_quorum::{
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::holders::{self, Answer, Found, not_known, why_unknown};
+use crate::holders::{self, HoldStatus, InspectedResource, unknown_line, why_unknown};
 use crate::node_report::SurveyedNode;
-use crate::prometheus::{begin, escaped};
+use crate::prometheus::{escaped, write_gauge_header};
 use crate::watch::{self, View, WatchArgs};
 
 /// The maximum number of names that are inspected. Each name costs a request to every node.
@@ -25,7 +25,7 @@ const SHOWN_MAX: usize = 1000;
 /// The name of a semaphore that is never acquired. Inspecting its slot shows whether the nodes
 /// could be missing a lock that none of them reported. Every Redis user that may take locks can
 /// read it.
-const UNUSED: &str = "a name for redlock list alone";
+const PROBE_SEMAPHORE: &str = "a name for redlock list alone";
 
 /// The longest remaining TTL for which the quarantine prevents a second holder after nodes restart.
 /// Locks with more time left are marked with `*`.
@@ -35,7 +35,7 @@ const HELD_HELP: &str = "How long the lock has been held, while the work under i
 const CODE_HELP: &str = "The exit code of the job that has left the lock taken";
 
 /// The footnote for the locks that are marked with `*`.
-const LONG: &str =
+const LONG_TTL_FOOTNOTE: &str =
     "A restart of the nodes may end it, if nobody renews it: use `redis-cli shutdown save` before.";
 
 const ABOUT: &str = "\
@@ -131,23 +131,26 @@ async fn list(redlock: &Redlock, settings: &Settings, prefix: &str) -> Result<Li
     let left_out = names.len().saturating_sub(SHOWN_MAX);
     let mut looks = JoinSet::new();
     for name in names.into_iter().take(SHOWN_MAX) {
-        looks.spawn(look(redlock.clone(), name));
+        looks.spawn(inspect_name(redlock.clone(), name));
     }
     let mut rows: Vec<Row> = Vec::new();
     while let Some(found) = looks.join_next().await {
         rows.extend(found.map_err(|error| Failure::Internal(error.to_string()))??);
     }
     rows.sort_unstable_by(|one, other| (&one.name, one.slot).cmp(&(&other.name, other.slot)));
-    let answer = Answer::of(rows.iter().map(|row| &row.lock));
+    let answer = HoldStatus::of(rows.iter().map(|row| &row.lock));
     let (held, unknown): (Vec<Row>, _) = rows
         .into_iter()
         .partition(|row| holders::is_held(&row.lock));
-    let unseen = redlock.inspect_semaphore(UNUSED, 1).await?.remove(0);
+    let unseen = redlock
+        .inspect_semaphore(PROBE_SEMAPHORE, 1)
+        .await?
+        .remove(0);
     // A held lock has keys on a quorum, so the search found it if fewer than a quorum of nodes
     // failed.
     let is_searched = failures.len() < settings.quorum() && unseen.state() != LockState::Unknown;
     // The names that were not inspected may include locks.
-    let is_complete = is_searched && (left_out == 0 || answer == Answer::Held);
+    let is_complete = is_searched && (left_out == 0 || answer == HoldStatus::Held);
     // A node may allow this user to search, but not to read a lock.
     if let Some(row) = unknown.first().filter(|_| failures.is_empty()) {
         failures.extend(holders::failures(&row.lock));
@@ -174,9 +177,11 @@ async fn list(redlock: &Redlock, settings: &Settings, prefix: &str) -> Result<Li
 
 /// Inspects the lock and the semaphore slots called `name`. Returns a row for each of them that is
 /// held or may be held.
-async fn look(redlock: Redlock, name: String) -> Result<Vec<Row>, SettingsError> {
+async fn inspect_name(redlock: Redlock, name: String) -> Result<Vec<Row>, SettingsError> {
     // An application's key may have a name that is invalid for a lock.
-    let Ok(Found { lock, slots }) = Found::look(&redlock, &name, None).await else {
+    let Ok(InspectedResource { lock, slots }) =
+        InspectedResource::inspect(&redlock, &name, None).await
+    else {
         return Ok(Vec::new());
     };
     let waiting = lock.waiters();
@@ -187,7 +192,7 @@ async fn look(redlock: Redlock, name: String) -> Result<Vec<Row>, SettingsError>
         LockState::Held(holder) => holder.remaining().is_some(),
         LockState::HeldByReaders(_) => true,
         LockState::NotHeld => false,
-        LockState::Unknown | _ => !lock.nodes().any(has_data),
+        LockState::Unknown | _ => !lock.nodes().any(has_application_data),
     });
     let row = |(slot, lock)| Row {
         name: name.clone(),
@@ -199,7 +204,7 @@ async fn look(redlock: Redlock, name: String) -> Result<Vec<Row>, SettingsError>
 }
 
 /// Whether the node's key has no expiry, which marks it as application data.
-fn has_data(node: &NodeInspection) -> bool {
+fn has_application_data(node: &NodeInspection) -> bool {
     matches!(node.content(), Some(KeyContent::Lock(holder)) if holder.remaining().is_none())
 }
 
@@ -235,12 +240,16 @@ impl View for Listed {
                 let Row { name, waiting, .. } = &rows[0];
                 if !waiting.is_empty() {
                     let head = format!("waiting for {name}: ");
-                    let _ = writeln!(text, "{}", medium.fill(&head, &holders::waiting(waiting)));
+                    let _ = writeln!(
+                        text,
+                        "{}",
+                        medium.fill(&head, &holders::describe_waiters(waiting))
+                    );
                 }
             }
         }
         if is_any_long {
-            let _ = writeln!(text, "\n{}", medium.fill("* ", LONG));
+            let _ = writeln!(text, "\n{}", medium.fill("* ", LONG_TTL_FOOTNOTE));
         }
         let mut unknown = self.failures.clone();
         if let Some(row) = self.unknown.first() {
@@ -255,9 +264,9 @@ impl View for Listed {
             ));
         }
         for what in unknown {
-            let _ = write!(text, "\n{}", not_known(&what, medium));
+            let _ = write!(text, "\n{}", unknown_line(&what, medium));
         }
-        text + &watch::table_of(&self.nodes, medium)
+        text + &watch::node_table(&self.nodes, medium)
     }
 
     fn as_json(&self) -> Value {
@@ -279,9 +288,9 @@ impl Listed {
     /// expire, and the time held for any other lock.
     fn as_gauges(&self) -> String {
         let mut held = String::new();
-        begin(&mut held, "redlock_lock_held_seconds", HELD_HELP);
+        write_gauge_header(&mut held, "redlock_lock_held_seconds", HELD_HELP);
         let mut codes = String::new();
-        begin(&mut codes, "redlock_lock_exit_code", CODE_HELP);
+        write_gauge_header(&mut codes, "redlock_lock_exit_code", CODE_HELP);
         for row in &self.held {
             let lock = escaped(&row.title());
             let holders = holders::of(&row.lock);

@@ -88,7 +88,7 @@ enum Command {
 fn main() -> ExitCode {
     let cli = match parse() {
         Ok(cli) => cli,
-        Err(error) => return usage_errors::tell(&error),
+        Err(error) => return usage_errors::report(&error),
     };
     let report = cli.report.start();
     let is_load = matches!(
@@ -100,7 +100,7 @@ fn main() -> ExitCode {
     } else {
         Threads::One
     };
-    report.conclude(carry_out(cli.command, report), threads)
+    report.conclude(dispatch(cli.command, report), threads)
 }
 
 fn parse() -> Result<Cli, clap::Error> {
@@ -111,10 +111,10 @@ fn parse() -> Result<Cli, clap::Error> {
 
 /// Builds the clap command, including the grouped subcommand list and the exit codes.
 fn command_line() -> clap::Command {
-    help::group(exit_codes::explain(Cli::command()))
+    help::group(exit_codes::add_to_help(Cli::command()))
 }
 
-async fn carry_out(command: Command, report: Report) -> Result<Exit, Failure> {
+async fn dispatch(command: Command, report: Report) -> Result<Exit, Failure> {
     match command {
         Command::Bench(args) => bench::run(args, report).await,
         Command::Break(args) => break_lock::run(args, report).await,

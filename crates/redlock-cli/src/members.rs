@@ -9,9 +9,9 @@ use redlock_console::{Exit, Failure};
 use redlock_quorum::{ChangeProgress, ListInUse, NodeFailure, NodeStatus, Settings};
 use serde_json::{Value, json};
 
-use crate::node_lists::{self, Moved, Others, named, state};
-use crate::node_report::{are_quorum, is_of_newcomers};
-use crate::run::conflicting_lists::{self, OtherList};
+use crate::node_lists::{self, OtherListClients, PossiblyMovedNodes, display_list, state};
+use crate::node_report::{affects_only_new_clients, are_quorum};
+use crate::run::conflicting_lists::{self, ConflictingList};
 
 const ABOUT: &str = "\
 Show which node lists clients use, how far a change has got, and what to do next
@@ -51,11 +51,11 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     let nodes = redlock.nodes();
     let stage = Stage::of(&nodes, &settings);
     let others = if matches!(stage, Stage::Hindered { .. } | Stage::Divided { .. }) {
-        Others::among(&redlock.clients().await)
+        OtherListClients::from_client_lists(&redlock.clients().await)
     } else {
-        Others::Named(BTreeSet::new())
+        OtherListClients::Named(BTreeSet::new())
     };
-    let next = stage.next(&nodes, &others);
+    let next = stage.next_step(&nodes, &others);
     let as_text = |medium: Medium| {
         let table = node_lists::table(&nodes).render(medium);
         let next = medium.paragraph(stage.name(), stage.tone(), &next);
@@ -84,7 +84,7 @@ enum Stage {
     /// This client has a single node list, and too few of its nodes vote.
     NoVotes,
     /// This client has a single node list, and other clients use the conflicting lists in `others`.
-    Divided { others: Vec<OtherList> },
+    Divided { others: Vec<ConflictingList> },
     /// The change is blocked until the clients that use `lists` are restarted with both lists.
     Hindered { lists: Vec<String> },
     /// The old node list is being closed.
@@ -111,7 +111,7 @@ impl Stage {
             return Self::NoQuorum;
         }
         if !settings.changes_nodes() {
-            let votes = |node: &NodeStatus| node.failure().is_none_or(is_of_newcomers);
+            let votes = |node: &NodeStatus| node.failure().is_none_or(affects_only_new_clients);
             let others = conflicting_lists::in_use(nodes, settings);
             let is_in_dispute = fails(&NodeFailure::NodesInDispute) && !others.is_empty();
             return if !are_quorum(nodes, settings, votes) && !is_in_dispute {
@@ -184,21 +184,21 @@ impl Stage {
         }
     }
 
-    fn next(&self, nodes: &[NodeStatus], others: &Others) -> String {
+    fn next_step(&self, nodes: &[NodeStatus], others: &OtherListClients) -> String {
         match self {
             Self::NoQuorum => "Too few nodes answered to know. `redlock doctor` says what to do about each.".to_owned(),
             Self::NoVotes => "The votes of too few of these nodes count, so clients with this list get no lock. `redlock \
                               doctor` says why, and for how long."
                 .to_owned(),
-            Self::Steady => match Moved::among(nodes) {
-                Some(moved) => format!("{} did not answer, and {}. {}", moved.nodes.join(", "), moved.what(), Moved::ADVICE),
+            Self::Steady => match PossiblyMovedNodes::detect(nodes) {
+                Some(moved) => format!("{} did not answer, and {}. {}", moved.nodes.join(", "), moved.description(), PossiblyMovedNodes::ADVICE),
                 None => "Nothing to do. To change the nodes, give every client the new ones as next_nodes beside its nodes, \
                          and restart the clients one by one."
                     .to_owned(),
             },
             Self::Divided { others: lists } => {
                 let told = lists.iter().map(|other| {
-                    format!("Other clients use {}. {}", named(&other.list, nodes), other.advice())
+                    format!("Other clients use {}. {}", display_list(&other.list, nodes), other.advice())
                 });
                 let told = told.collect::<Vec<_>>().join(" ");
                 if lists.iter().any(|other| other.keeps_ours_out) {
@@ -207,17 +207,17 @@ impl Stage {
                 format!(
                     "{told} Until then two of you may hold one lock. {} If it is only that a node lost its data or was replaced, this \
                      passes within a longest lease.",
-                    others.told()
+                    others.describe()
                 )
             }
             Self::Hindered { lists } => format!(
                 "Give both lists to the clients that use {} alone, and restart them, or wait until their leases are over. {}",
                 lists
                     .iter()
-                    .map(|list| named(list, nodes))
+                    .map(|list| display_list(list, nodes))
                     .collect::<Vec<_>>()
                     .join("; or "),
-                others.told()
+                others.describe()
             ),
             Self::Waiting => "Wait for the longest lease and a few seconds, with at least one client of both lists \
                               running: the clients close the former list by themselves."
@@ -236,11 +236,11 @@ impl Stage {
     }
 }
 
-fn as_json(nodes: &[NodeStatus], stage: &Stage, next: &str, others: &Others) -> Value {
+fn as_json(nodes: &[NodeStatus], stage: &Stage, next: &str, others: &OtherListClients) -> Value {
     let list = |list: &ListInUse| {
         json!({
             "list": list.list,
-            "names": named(&list.list, nodes),
+            "names": display_list(&list.list, nodes),
             "ours": list.is_ours,
             "begun_s": list.begun.as_secs_f64(),
             "announced_s": list.announced.as_secs_f64(),
@@ -261,8 +261,8 @@ fn as_json(nodes: &[NodeStatus], stage: &Stage, next: &str, others: &Others) -> 
         "stage": stage.name(),
         "next": next,
         "others": match others {
-            Others::Named(clients) => Some(clients),
-            Others::Hidden => None,
+            OtherListClients::Named(clients) => Some(clients),
+            OtherListClients::Hidden => None,
         },
     })
 }

@@ -7,7 +7,7 @@ use redlock_console::output::{Table, Tone, known, plain, short};
 use redlock_quorum::{ChangeProgress, ListInUse, NodeFailure, NodeResult, NodeStatus};
 
 /// The label for a node that is not in our node list. Its id follows.
-const STRANGER: &str = "one that is none of yours, id";
+const UNKNOWN_NODE: &str = "one that is none of yours, id";
 
 /// Builds a table with one row for each node list in each node's record.
 pub(crate) fn table(nodes: &[NodeStatus]) -> Table {
@@ -17,7 +17,7 @@ pub(crate) fn table(nodes: &[NodeStatus]) -> Table {
             let (state, tone) = state(list);
             table.row(vec![
                 plain(&node.name()),
-                plain(&named(&list.list, nodes)),
+                plain(&display_list(&list.list, nodes)),
                 plain(&ago(list.begun)),
                 plain(&ago(list.announced)),
                 (state.to_owned(), tone),
@@ -54,20 +54,20 @@ pub(crate) fn state(list: &ListInUse) -> (&'static str, Tone) {
 ///
 /// Records identify nodes by id, and the id of an unreachable node is unknown, so only the operator
 /// can confirm the suspicion.
-pub(crate) struct Moved {
+pub(crate) struct PossiblyMovedNodes {
     pub(crate) nodes: Vec<String>,
     /// How long ago a client last announced both lists.
     ago: Duration,
 }
 
-impl Moved {
+impl PossiblyMovedNodes {
     pub(crate) const ADVICE: &str = "Compare `nodes` with the settings of the other clients. If they name another server in its \
                                      place, name that one, and do not start the former one.";
 
-    pub(crate) fn among(nodes: &[NodeStatus]) -> Option<Self> {
+    pub(crate) fn detect(nodes: &[NodeStatus]) -> Option<Self> {
         let lists = nodes.iter().flat_map(NodeStatus::lists);
         let done = lists.filter(|list| list.progress == Some(ChangeProgress::Done));
-        let moves = done.filter(|change| gives_up_a_node(&change.list));
+        let moves = done.filter(|change| removes_a_node(&change.list));
         let ago = moves.map(|change| change.announced).min()?;
         let unmet = nodes.iter().filter(|node| node.id().is_none());
         let nodes: Vec<_> = unmet.map(|node| node.name().to_owned()).collect();
@@ -75,7 +75,7 @@ impl Moved {
     }
 
     /// Returns the message that follows the nodes' names in the output.
-    pub(crate) fn what(&self) -> String {
+    pub(crate) fn description(&self) -> String {
         format!(
             "it may have moved: clients changed their list {}, and gave up a node",
             ago(self.ago)
@@ -84,7 +84,7 @@ impl Moved {
 }
 
 /// Whether a membership change, given as `OLD > NEW`, removes a node.
-fn gives_up_a_node(change: &str) -> bool {
+fn removes_a_node(change: &str) -> bool {
     let (present, next) = change.split_once(" > ").unwrap_or_default();
     let (_, ids) = present.split_once(" of ").unwrap_or_default();
     ids.split(' ').any(|id| !next.contains(id))
@@ -92,17 +92,17 @@ fn gives_up_a_node(change: &str) -> bool {
 
 /// The clients that use a different node list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Others {
+pub(crate) enum OtherListClients {
     /// The program, process and host of each such client that is currently connected.
     Named(BTreeSet<String>),
     /// The Redis user may not run `CLIENT LIST`.
     Hidden,
 }
 
-impl Others {
+impl OtherListClients {
     /// Finds the clients that are connected to only some of our nodes, given each node's client
     /// list. A client with our node list is connected to all of them.
-    pub(crate) fn among(clients: &[NodeResult<BTreeSet<String>>]) -> Self {
+    pub(crate) fn from_client_lists(clients: &[NodeResult<BTreeSet<String>>]) -> Self {
         let answers: Vec<_> = clients
             .iter()
             .filter_map(|node| node.result().ok())
@@ -122,7 +122,7 @@ impl Others {
         )
     }
 
-    pub(crate) fn told(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self {
             Self::Named(clients) if clients.is_empty() => {
                 "Who they are is not known: they use more nodes than these, or another quorum, or have ended.".to_owned()
@@ -137,7 +137,7 @@ impl Others {
     }
 }
 
-pub(crate) fn named(list: &str, nodes: &[NodeStatus]) -> String {
+pub(crate) fn display_list(list: &str, nodes: &[NodeStatus]) -> String {
     with_names(list, |id| {
         nodes
             .iter()
@@ -157,7 +157,7 @@ pub(crate) fn with_names<'a>(list: &str, name: impl Fn(&str) -> Option<&'a str>)
         let name = |id: &str| match (id, name(id)) {
             ("~", _) => "one not met".to_owned(),
             (_, Some(name)) => name.to_owned(),
-            (id, None) => format!("{STRANGER} {id}"),
+            (id, None) => format!("{UNKNOWN_NODE} {id}"),
         };
         let names: Vec<_> = ids.split(' ').map(name).collect();
         format!("{quorum} of {}: {}", names.len(), names.join(", "))

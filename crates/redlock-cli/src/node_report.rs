@@ -19,20 +19,20 @@ pub(crate) struct SurveyedNode {
     /// The reason why the node's vote currently does not count.
     pub(crate) failure: Option<NodeFailure>,
     /// The reason why the last survey could not measure the node.
-    pub(crate) silence: Option<NodeFailure>,
+    pub(crate) survey_failure: Option<NodeFailure>,
     pub(crate) facts: Option<NodeFacts>,
     /// Host and port of the current master, if it is discovered through Sentinels.
     pub(crate) master: Option<String>,
     /// The connection's certificate that expires first, if it expires soon.
-    pub(crate) expiring: Option<Expiring>,
-    pub(crate) measured: Option<Measured>,
-    pub(crate) pace: Pace,
+    pub(crate) expiring: Option<ExpiringCertificate>,
+    pub(crate) measured: Option<Measurements>,
+    pub(crate) pace: VoteTimeliness,
     /// The baseline survey for measuring the clock rate.
-    pub(crate) first: Option<NodeSurvey>,
+    pub(crate) baseline: Option<NodeSurvey>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Measured {
+pub(crate) struct Measurements {
     /// The median round trip of each survey.
     pub(crate) round_trips: Vec<Duration>,
     /// The 99th percentile of the round trips in the last survey.
@@ -52,7 +52,7 @@ pub(crate) struct Measured {
 
 /// Whether a node's votes arrive within the node timeout, judged by the writes of all surveys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Pace {
+pub(crate) enum VoteTimeliness {
     #[default]
     InTime,
     /// Some votes arrive too late, which slows locks down.
@@ -61,7 +61,7 @@ pub(crate) enum Pace {
     TooLate,
 }
 
-impl Pace {
+impl VoteTimeliness {
     /// Classifies vote latencies. A single late vote among others is ignored, because this machine
     /// may have caused it.
     pub(crate) fn of(votes: &[Duration], node_timeout: Duration) -> Self {
@@ -76,7 +76,7 @@ impl Pace {
 
 /// A certificate that is overdue for renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Expiring {
+pub(crate) struct ExpiringCertificate {
     pub(crate) is_ours: bool,
     pub(crate) left: Duration,
 }
@@ -114,9 +114,9 @@ const RENEWED_BEFORE_PART: u32 = 5;
 
 impl SurveyedNode {
     /// Creates an entry that uses `first` as the baseline for the clock rate.
-    pub(crate) fn since(first: &NodeSurvey) -> Self {
+    pub(crate) fn with_baseline(first: &NodeSurvey) -> Self {
         Self {
-            first: Some(first.clone()),
+            baseline: Some(first.clone()),
             ..Self::default()
         }
     }
@@ -128,29 +128,31 @@ impl SurveyedNode {
         self.id = status.id().map(str::to_owned);
         self.addresses = survey.addresses().to_vec();
         // Fall back to the survey's failure: a hung node is only detected by sending it a request.
-        let failure = status.failure().filter(|failure| !is_of_newcomers(failure));
+        let failure = status
+            .failure()
+            .filter(|failure| !affects_only_new_clients(failure));
         self.failure = failure.or(survey.failure()).cloned();
-        self.silence = survey.failure().cloned();
+        self.survey_failure = survey.failure().cloned();
         self.facts = status.facts().cloned();
         self.master = status.master().map(str::to_owned);
         let now = now();
         let certificates = status.certificates().iter();
         self.expiring = certificates
-            .filter_map(|certificate| Expiring::of(certificate, now))
+            .filter_map(|certificate| ExpiringCertificate::of(certificate, now))
             .min_by_key(|expiring| expiring.left);
         if survey.failure().is_some() {
             return;
         }
-        let first = self.first.as_ref();
+        let first = self.baseline.as_ref();
         let writes_before = first.map_or_else(Vec::new, |first| first.writes().to_vec());
         let rate = first.and_then(|first| survey.clock_rate_since(first));
         if rate.is_none() {
-            self.first = Some(survey.clone());
+            self.baseline = Some(survey.clone());
         }
         let write = survey.longest_write();
-        let measured = self.measured.get_or_insert_with(|| Measured {
+        let measured = self.measured.get_or_insert_with(|| Measurements {
             votes: writes_before,
-            ..Measured::default()
+            ..Measurements::default()
         });
         measured
             .round_trips
@@ -159,7 +161,7 @@ impl SurveyedNode {
         match write {
             Some(_) => {
                 measured.votes.extend(survey.writes());
-                self.pace = Pace::of(&measured.votes, node_timeout);
+                self.pace = VoteTimeliness::of(&measured.votes, node_timeout);
             }
             None => measured.votes.extend(survey.round_trip(1.0)),
         }
@@ -172,8 +174,8 @@ impl SurveyedNode {
     pub(crate) fn state(&self) -> State {
         match &self.failure {
             None => match self.pace {
-                Pace::InTime | Pace::LateAtTimes => State::Votes,
-                Pace::TooLate => State::Late,
+                VoteTimeliness::InTime | VoteTimeliness::LateAtTimes => State::Votes,
+                VoteTimeliness::TooLate => State::Late,
             },
             Some(NodeFailure::Quarantined { left, .. }) => State::Quarantined(*left),
             Some(failure) if failure.cause() == Some(FailureCause::TooSlow) => State::Late,
@@ -195,7 +197,7 @@ impl SurveyedNode {
     /// Returns the addresses that the node's name resolves to on this machine, because the name may
     /// resolve to a different server on other hosts. `None` if there are none, or if the name
     /// already contains one.
-    pub(crate) fn destination(&self) -> Option<String> {
+    pub(crate) fn resolved_addresses(&self) -> Option<String> {
         let addresses: Vec<_> = self.addresses.iter().map(ToString::to_string).collect();
         let is_told = addresses.iter().any(|address| self.name.contains(address));
         (!addresses.is_empty() && !is_told).then(|| addresses.join(" or "))
@@ -259,7 +261,7 @@ impl SurveyedNode {
     }
 
     /// Returns the given percentile of the vote latency, or `None` if the node never replied.
-    pub(crate) fn vote(&self, percent: usize) -> Option<Duration> {
+    pub(crate) fn vote_latency(&self, percent: usize) -> Option<Duration> {
         percentile(self.vote_times().iter().copied(), percent)
     }
 
@@ -277,7 +279,7 @@ pub(crate) fn add(nodes: &mut Vec<SurveyedNode>, surveys: &[NodeSurvey], node_ti
     }
 }
 
-impl Expiring {
+impl ExpiringCertificate {
     fn of(certificate: &Certificate, now: SystemTime) -> Option<Self> {
         let valid = &certificate.valid;
         let lasts = valid.end.duration_since(valid.start).unwrap_or_default();
@@ -300,7 +302,7 @@ fn now() -> SystemTime {
 
 /// Whether `failure` affects only newly started clients, such as this one. Such a client reaches
 /// too few other nodes to learn which node lists this node is used in, or to compare its clock.
-pub(crate) fn is_of_newcomers(failure: &NodeFailure) -> bool {
+pub(crate) fn affects_only_new_clients(failure: &NodeFailure) -> bool {
     matches!(
         failure,
         NodeFailure::NotObserved
@@ -318,7 +320,7 @@ pub(crate) fn are_quorum<T>(nodes: &[T], settings: &Settings, counts: impl Fn(&T
 }
 
 /// Formats a clock rate for the RATE cell of a table row.
-pub(crate) fn rate(rate: ClockRate) -> String {
+pub(crate) fn format_clock_rate(rate: ClockRate) -> String {
     // Adding zero turns negative zero, such as a rounded -0.3, into zero.
     format!(
         "{:+.0} ± {:.0} ppm",

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use crate::confirm::{self, Change, ChangeArgs, Client, NodeOutcome, Outcome};
-use crate::node_lists::{self, Others, named};
-use crate::run::conflicting_lists::{self, OtherList};
+use crate::node_lists::{self, OtherListClients, display_list};
+use crate::run::conflicting_lists::{self, ConflictingList};
 
 const ABOUT: &str = "\
 Have the nodes forget what clients have announced
@@ -30,7 +30,7 @@ seen. If such a client is left, or a lock is held on the replaced server, two cl
 /// The longest interval at which a running client announces its node list.
 const ANNOUNCED_EVERY: Duration = Duration::from_secs(4);
 /// How often to check whether a conflicting node list is still being announced.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -40,7 +40,7 @@ Examples:
   redlock nodes forget --yes --json | jq '.nodes[] | select(.failure)'";
 
 /// Explains the consequences of confirming. Shown before the prompt.
-const MEANING: &str = "\
+const WARNING: &str = "\
 Answer yes only if no client is left that uses other nodes, another quorum or longer leases, and nobody can hold a \
 lock on a server that was replaced: otherwise two clients can hold one lock at the same time. When in doubt, wait until \
 the longest lease would have expired: then the nodes forget it by themselves.";
@@ -60,47 +60,48 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
 struct Forget;
 
 /// The announcements that the nodes' records currently hold.
-struct Remembered {
+struct Announcements {
     nodes: Vec<NodeStatus>,
     longest_max_ttl: Duration,
 }
 
 impl Change for Forget {
-    type Before = Remembered;
+    type Before = Announcements;
 
     const QUESTION: &'static str = "Forget what clients have announced?";
     const DECLINED: &'static str = "nothing was forgotten";
 
-    async fn look(&self, client: &Client) -> Result<Remembered, Failure> {
+    async fn look(&self, client: &Client) -> Result<Announcements, Failure> {
         // The survey ensures that every node has been contacted.
         client.redlock.survey().await;
         // A client that has just exited still appears active, so wait for its announcement to age.
         let are_gone = async {
-            while others_there(&client.redlock.nodes(), &client.settings).is_some() {
-                sleep(LOOK_EVERY).await;
+            while active_conflicting_list(&client.redlock.nodes(), &client.settings).is_some() {
+                sleep(POLL_INTERVAL).await;
             }
         };
         if timeout(ANNOUNCED_EVERY * 2, are_gone).await.is_err() {
             let nodes = client.redlock.nodes();
-            if let Some(other) = others_there(&nodes, &client.settings) {
+            if let Some(other) = active_conflicting_list(&nodes, &client.settings) {
                 return Err(Failure::OthersThere {
-                    list: named(&other.list, &nodes),
+                    list: display_list(&other.list, &nodes),
                     advice: other.advice(),
-                    clients: Others::among(&client.redlock.clients().await).told(),
+                    clients: OtherListClients::from_client_lists(&client.redlock.clients().await)
+                        .describe(),
                 });
             }
         }
-        Ok(Remembered {
+        Ok(Announcements {
             nodes: client.redlock.nodes(),
             longest_max_ttl: client.redlock.longest_max_ttl(),
         })
     }
 
-    fn explain(&self, client: &Client, before: &Remembered) -> Option<String> {
-        Some(known(before, client.settings.max_ttl()))
+    fn explain(&self, client: &Client, before: &Announcements) -> Option<String> {
+        Some(prompt_text(before, client.settings.max_ttl()))
     }
 
-    fn is_still_meant(&self, shown: &Remembered, now: &Remembered) -> bool {
+    fn is_still_meant(&self, shown: &Announcements, now: &Announcements) -> bool {
         let is_new = |(shown, now): (&NodeStatus, &NodeStatus)| {
             matches!(now.other_clients(), OtherClients::Different(_))
                 && now.other_clients() != shown.other_clients()
@@ -110,7 +111,7 @@ impl Change for Forget {
             && now.longest_max_ttl <= shown.longest_max_ttl
     }
 
-    async fn apply(&self, client: &Client, _: Remembered) -> Result<Outcome, Failure> {
+    async fn apply(&self, client: &Client, _: Announcements) -> Result<Outcome, Failure> {
         let settings = &client.settings;
         let told = client.redlock.dangerous_forget_clients().await;
         let forgotten = told.iter().filter(|node| node.result().is_ok()).count();
@@ -131,8 +132,8 @@ impl Change for Forget {
 }
 
 /// Returns a node list that running clients still announce, and whose locks may not exclude ours.
-fn others_there(nodes: &[NodeStatus], settings: &Settings) -> Option<OtherList> {
-    let is_there = |other: &OtherList| {
+fn active_conflicting_list(nodes: &[NodeStatus], settings: &Settings) -> Option<ConflictingList> {
+    let is_there = |other: &ConflictingList| {
         let mut lists = nodes.iter().flat_map(NodeStatus::lists);
         lists.any(|list| list.list == other.list && list.announced <= ANNOUNCED_EVERY)
     };
@@ -142,8 +143,8 @@ fn others_there(nodes: &[NodeStatus], settings: &Settings) -> Option<OtherList> 
 }
 
 /// Returns the text shown before the prompt: the announced node lists and the longest lease.
-fn known(before: &Remembered, ours: Duration) -> String {
-    let Remembered {
+fn prompt_text(before: &Announcements, ours: Duration) -> String {
+    let Announcements {
         nodes,
         longest_max_ttl: longest,
     } = before;
@@ -157,7 +158,7 @@ fn known(before: &Remembered, ours: Duration) -> String {
             setting(ours)
         );
     }
-    let _ = write!(text, "\n{}", medium.fill("", MEANING));
+    let _ = write!(text, "\n{}", medium.fill("", WARNING));
     text
 }
 

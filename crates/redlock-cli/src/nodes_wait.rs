@@ -23,7 +23,7 @@ Examples:
   redlock nodes wait && ssh lock-2 sudo systemctl restart redis-server
   redlock nodes wait --limit 1h";
 
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The options of `redlock nodes wait`. Has no `Debug`, because URLs hold passwords.
 #[derive(clap::Args)]
@@ -42,13 +42,13 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     let redlock = settings.clone().connect().await;
     let all_vote = async {
         while redlock.nodes().iter().any(|node| node.failure().is_some()) {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     let waited = async {
         tokio::select! {
             () = all_vote => {}
-            never = tell(&redlock, report) => match never {},
+            never = report_nonvoting_nodes(&redlock, report) => match never {},
         }
     };
     let is_over = timeout(limit, waited).await.is_ok();
@@ -76,7 +76,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
 }
 
 /// Reports each node whose vote does not count, and reports it again whenever the reason changes.
-async fn tell(redlock: &Redlock, report: Report) -> Infallible {
+async fn report_nonvoting_nodes(redlock: &Redlock, report: Report) -> Infallible {
     let mut told = HashMap::new();
     loop {
         // Sleep first: a new client needs a moment to learn what other clients have recorded.

@@ -14,7 +14,7 @@ const CLEAR: &str = "\r\u{1b}[K";
 
 /// Shows a progress bar until `duration` has elapsed. `done` supplies the status text after the
 /// bar. Cancel safe.
-pub(crate) async fn until_over(duration: Duration, report: Report, done: impl Fn() -> String) {
+pub(crate) async fn show_for(duration: Duration, report: Report, done: impl Fn() -> String) {
     let is_shown = report == Report::Speaking && io::stderr().is_terminal();
     let bar = is_shown.then(|| Bar);
     let began = clock::now();

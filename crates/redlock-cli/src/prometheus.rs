@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 /// Appends the `HELP` and `TYPE` lines of a gauge. The caller appends the samples.
-pub(crate) fn begin(text: &mut String, name: &str, help: &str) {
+pub(crate) fn write_gauge_header(text: &mut String, name: &str, help: &str) {
     let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
 }
 

@@ -23,11 +23,11 @@ run, because each keeps nothing: a lock that was taken through one is released t
 
 /// How many node timeouts a request waits for a quorum before it gets an error. With the default
 /// settings, that is less than the one second after which many clients time out.
-const PATIENCE: u32 = 3;
+const NODE_TIMEOUTS_TO_WAIT: u32 = 3;
 
 /// How long shutdown waits for unreachable nodes in order to release locks. Kubernetes kills a
 /// process after 30 s.
-const RELEASED_WITHIN: Duration = Duration::from_secs(20);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The maximum number of lock names in one log line.
 const NAMES_SHOWN: usize = 100;
@@ -89,7 +89,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         "ttl",
         &flag(max_ttl.min(Duration::from_secs(10))),
     ))?;
-    options.patience = settings.node_timeout() * PATIENCE;
+    options.patience = settings.node_timeout() * NODE_TIMEOUTS_TO_WAIT;
     let mut signals = Signals::listen(&ENDING)?;
     let listener = TcpListener::bind(listen)
         .await
@@ -141,9 +141,9 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     if !left.is_empty() {
         let names = names(&left);
         report.notice(format_args!(
-            "too few nodes answer. Waits for them for up to {RELEASED_WITHIN:?}, to release locks that nobody has: {names}"
+            "too few nodes answer. Waits for them for up to {SHUTDOWN_TIMEOUT:?}, to release locks that nobody has: {names}"
         ));
-        let released = tokio::time::timeout(RELEASED_WITHIN, released(&redlock));
+        let released = tokio::time::timeout(SHUTDOWN_TIMEOUT, released(&redlock));
         let is_released = tokio::select! {
             released = released => released.is_ok(),
             _ = signals.next() => false,

@@ -7,12 +7,12 @@ use jiff::{Timestamp, Zoned};
 
 /// Formats a time as `02:04`, or as `2026-12-23 02:04` if it is not today. Uses the local time
 /// zone, as cron does.
-pub(crate) fn on_the_clock(moment: SystemTime) -> String {
-    named(moment, now(), &TimeZone::system())
+pub(crate) fn local_time(moment: SystemTime) -> String {
+    format_in_zone(moment, now(), &TimeZone::system())
 }
 
 /// Formats a local time with seconds, as `02:04:11`.
-pub(crate) fn to_the_second(moment: SystemTime) -> String {
+pub(crate) fn local_time_with_seconds(moment: SystemTime) -> String {
     let moment = local(moment, &TimeZone::system());
     moment.strftime("%H:%M:%S").to_string()
 }
@@ -32,7 +32,7 @@ pub(crate) fn unix_ms(moment: SystemTime) -> u64 {
     u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }
 
-fn named(moment: SystemTime, now: SystemTime, zone: &TimeZone) -> String {
+fn format_in_zone(moment: SystemTime, now: SystemTime, zone: &TimeZone) -> String {
     let moment = local(moment, zone);
     let is_today = moment.date() == local(now, zone).date();
     let format = if is_today { "%H:%M" } else { "%Y-%m-%d %H:%M" };

@@ -13,7 +13,7 @@ use crate::Cli;
 
 /// Prints clap's message and returns the exit code: 0 for help and version, and 64 instead of
 /// clap's 2 for a usage error.
-pub(crate) fn tell(error: &clap::Error) -> ExitCode {
+pub(crate) fn report(error: &clap::Error) -> ExitCode {
     let exit = if error.use_stderr() {
         Exit::USAGE
     } else {
@@ -28,7 +28,7 @@ pub(crate) fn tell(error: &clap::Error) -> ExitCode {
         // If stderr or stdout is closed, the message is lost.
         None => drop(error.print()),
     }
-    if let Some(meant) = forgotten_dashes(error, arguments) {
+    if let Some(meant) = suggest_missing_dashes(error, arguments) {
         stderr::say(
             format!("\nredlock: the command must follow `--`; did you mean\n  redlock {meant}\n")
                 .into_bytes(),
@@ -56,7 +56,7 @@ fn without_passwords(error: &clap::Error, arguments: &[OsString]) -> Option<Stri
 
 /// Suggests a corrected command line for `run KEY COMMAND` without `--`. The first word after the
 /// options is taken as the key, and the second as the command.
-fn forgotten_dashes(error: &clap::Error, arguments: Vec<OsString>) -> Option<String> {
+fn suggest_missing_dashes(error: &clap::Error, arguments: Vec<OsString>) -> Option<String> {
     let words: Vec<String> = arguments
         .into_iter()
         .map(OsString::into_string)

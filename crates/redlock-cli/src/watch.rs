@@ -42,7 +42,7 @@ impl WatchArgs {
         if self.watch {
             let mut signals = Signals::listen(&ENDING)?;
             return tokio::select! {
-                ended = show_again(format, look) => ended,
+                ended = refresh_loop(format, look) => ended,
                 signal = signals.next() => Ok(Exit::by_signal(signal)),
             };
         }
@@ -62,7 +62,7 @@ impl WatchArgs {
 }
 
 /// Renders the node status table that is shown below the locks. Empty if `nodes` is empty.
-pub(crate) fn table_of(nodes: &[SurveyedNode], medium: Medium) -> String {
+pub(crate) fn node_table(nodes: &[SurveyedNode], medium: Medium) -> String {
     if nodes.is_empty() {
         return String::new();
     }
@@ -80,7 +80,7 @@ pub(crate) fn table_of(nodes: &[SurveyedNode], medium: Medium) -> String {
 }
 
 /// Prints the result of `look` repeatedly, until stdout is closed.
-async fn show_again<V: View>(
+async fn refresh_loop<V: View>(
     format: Format,
     look: impl AsyncFn() -> Result<V, Failure>,
 ) -> Result<Exit, Failure> {
@@ -111,7 +111,7 @@ async fn show_again<V: View>(
 }
 
 fn heading() -> String {
-    let time = time_format::to_the_second(time_format::now());
+    let time = time_format::local_time_with_seconds(time_format::now());
     format!("{time}, every {}; Ctrl-C ends it\n", setting(PERIOD))
 }
 
@@ -124,34 +124,34 @@ const ROWS: usize = 24;
 fn screen(text: &str, width: usize, rows: usize) -> String {
     // The last row is reserved for the cursor.
     let room = if rows == 0 { ROWS } else { rows } - 1;
-    let height = |line: &str| shown_chars(line).div_ceil(width).max(1);
+    let height = |line: &str| visible_width(line).div_ceil(width).max(1);
     let lines: Vec<&str> = text.lines().collect();
-    let mut first = fitting(lines.iter().map(|line| height(line)), room);
+    let mut first = lines_that_fit(lines.iter().map(|line| height(line)), room);
     let mut last = 0;
     if first < lines.len() {
-        last = fitting(lines.iter().rev().map(|line| height(line)), room / 3);
+        last = lines_that_fit(lines.iter().rev().map(|line| height(line)), room / 3);
         let taken: usize = lines.iter().rev().take(last).map(|line| height(line)).sum();
         let left = room.saturating_sub(taken + 1);
-        first = fitting(lines.iter().map(|line| height(line)), left);
+        first = lines_that_fit(lines.iter().map(|line| height(line)), left);
     }
     let left_out = lines.len() - first - last;
     let mut screen = "\u{1b}[H".to_owned();
     for line in &lines[..first] {
-        screen += &drawn_over(line, width);
+        screen += &overwrite_line(line, width);
     }
     if left_out > 0 {
         let _ = writeln!(screen, "... {left_out} lines ...\u{1b}[K");
     }
     for line in &lines[lines.len() - last..] {
-        screen += &drawn_over(line, width);
+        screen += &overwrite_line(line, width);
     }
     screen + "\u{1b}[J"
 }
 
 /// Returns `line` followed by the sequence that erases the rest of its row. A line that fills its
 /// row gets no such sequence: the cursor stays on the last character, which xterm would erase.
-fn drawn_over(line: &str, width: usize) -> String {
-    if !line.is_empty() && shown_chars(line).is_multiple_of(width) {
+fn overwrite_line(line: &str, width: usize) -> String {
+    if !line.is_empty() && visible_width(line).is_multiple_of(width) {
         format!("{line}\n")
     } else {
         format!("{line}\u{1b}[K\n")
@@ -159,7 +159,7 @@ fn drawn_over(line: &str, width: usize) -> String {
 }
 
 /// Returns how many leading lines with the given `heights` fit into `rows`.
-fn fitting(heights: impl Iterator<Item = usize>, rows: usize) -> usize {
+fn lines_that_fit(heights: impl Iterator<Item = usize>, rows: usize) -> usize {
     let ends = heights.scan(0, |end, height| {
         *end += height;
         Some(*end)
@@ -168,7 +168,7 @@ fn fitting(heights: impl Iterator<Item = usize>, rows: usize) -> usize {
 }
 
 /// Counts the visible characters of a line, excluding colour escape sequences.
-fn shown_chars(line: &str) -> usize {
+fn visible_width(line: &str) -> usize {
     let coloured = line.split("\u{1b}[").enumerate();
     let parts = coloured.map(|(i, part)| match part.split_once('m') {
         Some((_, text)) if i > 0 => text,

@@ -111,8 +111,8 @@ pub enum Failure {
     /// The command could not be started.
     #[error(
         "cannot run {program:?}: {source}{}{}",
-        why_not_found(program, source),
-        which_limit(source)
+        not_found_hint(program, source),
+        resource_limit_hint(source)
     )]
     Command {
         /// The program's name, without arguments.
@@ -124,10 +124,10 @@ pub enum Failure {
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// A chaos scenario is invalid. Holds at least one error message.
-    #[error("{}", several("scenario", .0))]
+    #[error("{}", format_errors("scenario", .0))]
     Scenario(Vec<String>),
     /// An operating system call failed.
-    #[error("could not {action}: {source}{}", which_limit(source))]
+    #[error("could not {action}: {source}{}", resource_limit_hint(source))]
     System {
         /// The action that failed, worded to follow "could not".
         action: &'static str,
@@ -176,7 +176,7 @@ impl Failure {
             Self::Usage(_) => Exit::USAGE,
             Self::Settings(mistakes) if are_nodes_missing(mistakes) => Exit::USAGE,
             Self::Settings(_) | Self::TtlTooLong(_) => Exit::CONFIGURATION,
-            Self::Lock(error) => of_lock(error),
+            Self::Lock(error) => lock_error_exit(error),
             Self::Held { exit, .. } | Self::OtherData { exit, .. } | Self::Nested { exit, .. } => {
                 *exit
             }
@@ -211,11 +211,11 @@ fn settings_text(mistakes: &[SettingsError]) -> String {
     if are_nodes_missing(mistakes) {
         return NO_NODES.to_owned();
     }
-    several("settings", mistakes)
+    format_errors("settings", mistakes)
 }
 
 /// Formats the errors found in `what`, one per line.
-fn several(what: &str, mistakes: &[impl ToString]) -> String {
+fn format_errors(what: &str, mistakes: &[impl ToString]) -> String {
     if let [mistake] = mistakes {
         return mistake.to_string();
     }
@@ -226,7 +226,7 @@ fn several(what: &str, mistakes: &[impl ToString]) -> String {
     text
 }
 
-fn of_lock(error: &LockError) -> Exit {
+fn lock_error_exit(error: &LockError) -> Exit {
     match error.reason() {
         LockError::Contended { .. } => Exit::CONTENDED,
         LockError::NoQuorum { .. } | LockError::TooLate { .. } => Exit::NO_QUORUM,
@@ -288,7 +288,7 @@ fn lock_text(error: &LockError) -> String {
 
 /// Returns a hint about which resource limit may have been reached, because the OS error does not
 /// name it. Empty for other errors.
-fn which_limit(error: &io::Error) -> &'static str {
+fn resource_limit_hint(error: &io::Error) -> &'static str {
     match error.raw_os_error().map(Errno::from_raw) {
         Some(Errno::EAGAIN) => {
             "; there may be no more processes: look at `ulimit -u`, TasksMax= of the service, and the limit of the container"
@@ -300,7 +300,7 @@ fn which_limit(error: &io::Error) -> &'static str {
 
 /// Returns a hint for a misleading "not found" error, such as a program outside `PATH` or a script
 /// with a bad interpreter line. Empty if there is nothing to add.
-fn why_not_found(program: &OsStr, error: &io::Error) -> String {
+fn not_found_hint(program: &OsStr, error: &io::Error) -> String {
     if error.kind() != io::ErrorKind::NotFound {
         return String::new();
     }

@@ -15,7 +15,7 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
 use crate::output::Medium;
-use crate::signals::end_of_first_process;
+use crate::signals::pid1_termination_signal;
 use crate::stderr::{self, Stderr};
 use crate::{Exit, Failure};
 
@@ -130,7 +130,7 @@ fn in_runtime(
     let result = runtime.block_on(async {
         tokio::select! {
             result = command => result,
-            signal = end_of_first_process() => signal.map(Exit::by_signal),
+            signal = pid1_termination_signal() => signal.map(Exit::by_signal),
         }
     });
     // Dropping the runtime would wait for DNS lookups, which may hang.

@@ -93,7 +93,7 @@ impl Signals {
 ///
 /// Resolves when this process is PID 1, receives such a signal, and runs a subcommand that has no
 /// handlers of its own. Cancel safe.
-pub(crate) async fn end_of_first_process() -> Result<Signal, Failure> {
+pub(crate) async fn pid1_termination_signal() -> Result<Signal, Failure> {
     if std::process::id() != 1 {
         return pending().await;
     }

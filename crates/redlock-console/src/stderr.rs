@@ -47,7 +47,7 @@ impl Write for Stderr {
 
 /// Queues a message for stderr, and returns immediately.
 pub fn say(bytes: Vec<u8>) {
-    match texts().try_send(Text::Bytes(bytes)) {
+    match writer_queue().try_send(Text::Bytes(bytes)) {
         // If the queue is full, the message is dropped.
         Ok(()) | Err(TrySendError::Full(_) | TrySendError::Disconnected(Text::Flush(_))) => {}
         // The writer thread could not be started. Write directly: reporting a failure is worth the
@@ -66,7 +66,7 @@ pub fn end_log() {
 pub fn flush() {
     let (sender, receiver) = sync_channel(1);
     for _ in 0..FLUSH_TRIES {
-        match texts().try_send(Text::Flush(sender.clone())) {
+        match writer_queue().try_send(Text::Flush(sender.clone())) {
             Ok(()) => break,
             Err(TrySendError::Full(_)) => thread::sleep(FLUSH_PAUSE),
             Err(TrySendError::Disconnected(_)) => return,
@@ -75,7 +75,7 @@ pub fn flush() {
     let _ = receiver.recv_timeout(FLUSH_LIMIT);
 }
 
-fn texts() -> &'static SyncSender<Text> {
+fn writer_queue() -> &'static SyncSender<Text> {
     TEXTS.get_or_init(|| {
         let (sender, receiver) = sync_channel(WAITING_MAX);
         // If the thread cannot be started, the receiver is dropped.

@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
 /// How often the servers are checked for an unexpected exit.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Start Redis masters on this machine, and keep them until Ctrl-C.
 ///
@@ -67,7 +67,7 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
 /// Reports each server that exits unexpectedly, once. Never returns.
 async fn report_deaths(cluster: &LocalCluster, report: Report) {
     let mut running: Vec<usize> = (0..cluster.len()).collect();
-    let mut looks = interval(LOOK_INTERVAL);
+    let mut looks = interval(CHECK_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;

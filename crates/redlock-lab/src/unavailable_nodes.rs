@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 /// A node that is unavailable to a client, and the kind of its failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MissingNode {
+pub(crate) struct UnavailableNode {
     pub(crate) node: usize,
     pub(crate) reason: String,
 }
 
-impl MissingNode {
+impl UnavailableNode {
     pub(crate) fn of_votes(votes: &Votes) -> Vec<Self> {
         let nodes = votes.iter().map(|(name, _)| name);
         nodes
@@ -33,9 +33,13 @@ impl MissingNode {
             .collect()
     }
 
-    /// Polls [`of_client`](Self::of_client) until its result differs from `known`, and returns the
+    /// Polls [`client_arguments`](Self::client_arguments) until its result differs from `known`, and returns the
     /// new result. Cancel safe.
-    pub(crate) async fn change(redlock: &Redlock, known: &[Self], every: Duration) -> Vec<Self> {
+    pub(crate) async fn wait_for_change(
+        redlock: &Redlock,
+        known: &[Self],
+        every: Duration,
+    ) -> Vec<Self> {
         loop {
             let lost = Self::of_client(redlock);
             if lost != known {

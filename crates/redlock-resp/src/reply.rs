@@ -112,29 +112,31 @@ impl Reply {
         let is_resp3 = protocol == Protocol::Resp3;
         let items = self.items();
         match self {
-            Self::Status(text) => line('+', text, out),
-            Self::Error(text) => line('-', &text.replace(['\r', '\n'], " "), out),
-            Self::Int(number) => line(':', &number.to_string(), out),
-            Self::Nil | Self::NilArray if is_resp3 => line('_', "", out),
-            Self::Nil => line('$', "-1", out),
-            Self::NilArray => line('*', "-1", out),
-            Self::Bulk(bytes) => string('$', bytes, out),
-            Self::Double(number) if is_resp3 => line(',', number, out),
-            Self::Verbatim(text) if is_resp3 => string('=', format!("txt:{text}").as_bytes(), out),
-            Self::Double(text) | Self::Verbatim(text) => string('$', text.as_bytes(), out),
-            Self::Map(pairs) if is_resp3 => line('%', &pairs.len().to_string(), out),
-            Self::Push(_) if is_resp3 => line('>', &items.len().to_string(), out),
+            Self::Status(text) => write_line('+', text, out),
+            Self::Error(text) => write_line('-', &text.replace(['\r', '\n'], " "), out),
+            Self::Int(number) => write_line(':', &number.to_string(), out),
+            Self::Nil | Self::NilArray if is_resp3 => write_line('_', "", out),
+            Self::Nil => write_line('$', "-1", out),
+            Self::NilArray => write_line('*', "-1", out),
+            Self::Bulk(bytes) => write_string('$', bytes, out),
+            Self::Double(number) if is_resp3 => write_line(',', number, out),
+            Self::Verbatim(text) if is_resp3 => {
+                write_string('=', format!("txt:{text}").as_bytes(), out)
+            }
+            Self::Double(text) | Self::Verbatim(text) => write_string('$', text.as_bytes(), out),
+            Self::Map(pairs) if is_resp3 => write_line('%', &pairs.len().to_string(), out),
+            Self::Push(_) if is_resp3 => write_line('>', &items.len().to_string(), out),
             Self::Pairs(pairs) if is_resp3 => {
-                line('*', &pairs.len().to_string(), out);
+                write_line('*', &pairs.len().to_string(), out);
                 for (one, other) in pairs {
-                    line('*', "2", out);
+                    write_line('*', "2", out);
                     one.write(protocol, out);
                     other.write(protocol, out);
                 }
                 return;
             }
             Self::Array(_) | Self::Map(_) | Self::Pairs(_) | Self::Push(_) => {
-                line('*', &items.len().to_string(), out);
+                write_line('*', &items.len().to_string(), out);
             }
             Self::Several(_) => {}
         }
@@ -154,14 +156,14 @@ impl Reply {
     }
 }
 
-fn line(kind: char, text: &str, out: &mut Vec<u8>) {
+fn write_line(kind: char, text: &str, out: &mut Vec<u8>) {
     out.push(kind as u8);
     out.extend_from_slice(text.as_bytes());
     out.extend_from_slice(b"\r\n");
 }
 
-fn string(kind: char, bytes: &[u8], out: &mut Vec<u8>) {
-    line(kind, &bytes.len().to_string(), out);
+fn write_string(kind: char, bytes: &[u8], out: &mut Vec<u8>) {
+    write_line(kind, &bytes.len().to_string(), out);
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
 }
@@ -175,23 +177,23 @@ fn read(from: &mut impl BufRead, depth: usize) -> io::Result<Reply> {
     let kind = characters.next();
     let rest = characters.as_str();
     let mut list = |each: u64| -> io::Result<Vec<Reply>> {
-        let length = length(rest)?.unwrap_or(0);
+        let length = parse_length(rest)?.unwrap_or(0);
         (0..length * each).map(|_| read(from, depth)).collect()
     };
     match kind {
         Some('+') => Ok(Reply::Status(rest.to_owned())),
         Some('-') => Ok(Reply::Error(rest.to_owned())),
-        Some(':') => int(rest).map(Reply::Int),
+        Some(':') => parse_int(rest).map(Reply::Int),
         Some(',') => Ok(Reply::Double(rest.to_owned())),
         Some('_') => Ok(Reply::Nil),
-        Some('$') if length(rest)?.is_none() => Ok(Reply::Nil),
+        Some('$') if parse_length(rest)?.is_none() => Ok(Reply::Nil),
         Some('$') => read_string(from, rest).map(Reply::Bulk),
         Some('=') => {
             let text = read_string(from, rest)?;
             let text = String::from_utf8_lossy(&text);
             Ok(Reply::Verbatim(text.trim_start_matches("txt:").to_owned()))
         }
-        Some('*') if length(rest)?.is_none() => Ok(Reply::NilArray),
+        Some('*') if parse_length(rest)?.is_none() => Ok(Reply::NilArray),
         Some('*') => list(1).map(Reply::Array),
         Some('>') => list(1).map(Reply::Push),
         Some('%') => {
@@ -214,7 +216,7 @@ fn read_line(from: &mut impl BufRead) -> io::Result<String> {
 }
 
 fn read_string(from: &mut impl BufRead, header: &str) -> io::Result<Vec<u8>> {
-    let length = length(header)?.unwrap_or(0);
+    let length = parse_length(header)?.unwrap_or(0);
     let mut bytes = Vec::new();
     from.take(length + 2).read_to_end(&mut bytes)?;
     match bytes.strip_suffix(b"\r\n") {
@@ -224,8 +226,8 @@ fn read_string(from: &mut impl BufRead, header: &str) -> io::Result<Vec<u8>> {
 }
 
 /// Parses the length of a string or array. Returns `None` for -1, which means nil.
-fn length(text: &str) -> io::Result<Option<u64>> {
-    let length = int(text)?;
+fn parse_length(text: &str) -> io::Result<Option<u64>> {
+    let length = parse_int(text)?;
     if length == -1 {
         return Ok(None);
     }
@@ -236,7 +238,7 @@ fn length(text: &str) -> io::Result<Option<u64>> {
         .ok_or_else(|| invalid("a length is negative or too large"))
 }
 
-fn int(text: &str) -> io::Result<i64> {
+fn parse_int(text: &str) -> io::Result<i64> {
     number(text.as_bytes()).ok_or_else(|| invalid("a number is unreadable"))
 }
 

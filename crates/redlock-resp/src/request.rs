@@ -28,7 +28,7 @@ impl Limits {
 /// The request is malformed or exceeds a limit. The error text begins with the words that Redis
 /// puts after `Protocol error: `.
 pub fn read_request(bytes: &[u8], limits: Limits) -> Result<Option<(Request, usize)>, String> {
-    let Some((count, mut at)) = length(bytes, 0, b'*')? else {
+    let Some((count, mut at)) = read_length_header(bytes, 0, b'*')? else {
         return Ok(None);
     };
     let count = match count {
@@ -44,7 +44,7 @@ pub fn read_request(bytes: &[u8], limits: Limits) -> Result<Option<(Request, usi
     }
     let mut request = Vec::with_capacity(count.min(8));
     while request.len() < count {
-        let Some((length, start)) = length(bytes, at, b'$')? else {
+        let Some((length, start)) = read_length_header(bytes, at, b'$')? else {
             return Ok(None);
         };
         let length = length.and_then(|length| usize::try_from(length).ok());
@@ -63,7 +63,11 @@ pub fn read_request(bytes: &[u8], limits: Limits) -> Result<Option<(Request, usi
 
 /// Parses the length header at offset `at`. Returns the length (`None` if it is not a number) and
 /// the offset of the next line, or `None` if the header is incomplete.
-fn length(bytes: &[u8], at: usize, kind: u8) -> Result<Option<(Option<i64>, usize)>, String> {
+fn read_length_header(
+    bytes: &[u8],
+    at: usize,
+    kind: u8,
+) -> Result<Option<(Option<i64>, usize)>, String> {
     let Some(first) = bytes.get(at) else {
         return Ok(None);
     };

@@ -23,7 +23,7 @@ const RELEASE: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 
 /// How a benchmark client locks: with Redis commands over a connection, or through the library.
-enum Side {
+enum BenchClient {
     Commands(TcpStream),
     Library(Redlock),
 }
@@ -55,9 +55,9 @@ async fn main() -> Result<(), Error> {
                     Some(address) => {
                         let stream = TcpStream::connect(address).await?;
                         stream.set_nodelay(true)?;
-                        Side::Commands(stream)
+                        BenchClient::Commands(stream)
                     }
-                    None => Side::Library(redlock.clone()),
+                    None => BenchClient::Library(redlock.clone()),
                 };
                 let names = (0..tasks).map(|task| format!("lock:{connection}:{task}"));
                 clients.push((names.collect::<Vec<_>>(), side));
@@ -91,23 +91,23 @@ async fn main() -> Result<(), Error> {
 async fn lock_until(
     until: Instant,
     names: &[String],
-    side: &mut Side,
+    side: &mut BenchClient,
 ) -> Result<Vec<Duration>, Error> {
     let mut times = Vec::new();
     while Instant::now() < until {
         let began = Instant::now();
         match side {
-            Side::Commands(stream) => {
+            BenchClient::Commands(stream) => {
                 let take = names
                     .iter()
                     .map(|name| encode(&["SET", name, "value", "NX", "PX", "10000"]));
-                ask(stream, take.collect(), b"+OK\r\n").await?;
+                send_pipeline(stream, take.collect(), b"+OK\r\n").await?;
                 let release = names
                     .iter()
                     .map(|name| encode(&["EVAL", RELEASE, "1", name, "value"]));
-                ask(stream, release.collect(), b":1\r\n").await?;
+                send_pipeline(stream, release.collect(), b":1\r\n").await?;
             }
-            Side::Library(redlock) => {
+            BenchClient::Library(redlock) => {
                 let locks = names.iter().map(|name| lock_once(redlock, name));
                 try_join_all(locks).await?;
             }
@@ -123,7 +123,11 @@ async fn lock_once(redlock: &Redlock, name: &str) -> Result<(), Error> {
 }
 
 /// Sends the requests as one pipeline, and checks that each gets the `expected` reply.
-async fn ask(stream: &mut TcpStream, requests: Vec<Vec<u8>>, expected: &[u8]) -> Result<(), Error> {
+async fn send_pipeline(
+    stream: &mut TcpStream,
+    requests: Vec<Vec<u8>>,
+    expected: &[u8],
+) -> Result<(), Error> {
     stream.write_all(&requests.concat()).await?;
     let expected = expected.repeat(requests.len());
     let mut replies = vec![0; expected.len()];

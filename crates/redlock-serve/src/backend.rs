@@ -8,13 +8,15 @@ use redlock_quorum::{
     ExtendError, Holder, LockError, LockState, Redlock, ReleaseError, Released, TokenLock,
 };
 
-use crate::coalesce::{Finding, Turn, Turns};
+use crate::coalesce::{AttemptOutcome, AttemptQueues, QueueTicket};
 use crate::commands::Client;
-use crate::log_limit::seldom;
+use crate::log_limit::warn_rate_limited;
 use crate::refusal::Refusal;
-use crate::stale_delete::{LastLock, LastLocks, Whose};
-use crate::transaction::{Change, Draft, Held, OnlyIf, Owner, SetOptions, split, takes_away};
-use crate::unconfirmed::Left;
+use crate::stale_delete::{LastLock, LastLocks, LockUser};
+use crate::transaction::{
+    Change, HeldLock, LockDraft, Owner, SetCondition, SetOptions, refuse_overwrite, split_command,
+};
+use crate::unconfirmed::UnconfirmedReleases;
 use redlock_resp::{Reply, Request};
 
 /// How often a command is tried when other clients keep changing the lock between its read and its
@@ -23,7 +25,7 @@ const TRIES_MAX: usize = 16;
 
 /// The minimum TTL of a lock on the nodes. A client that keeps a lock for the remainder of a period
 /// may request less.
-const SHORTEST: Duration = Duration::from_millis(10);
+const MIN_TTL: Duration = Duration::from_millis(10);
 
 /// The bytes that are percent-encoded when a value is stored, in addition to non-ASCII bytes. `%`
 /// is included so that different values never have the same encoding.
@@ -32,16 +34,16 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 /// The lock backend that all connections share: the quorum client, and the server's own state about
 /// locks.
 #[derive(Debug)]
-pub(crate) struct Locks {
+pub(crate) struct LockBackend {
     redlock: Redlock,
     /// The longest TTL that a client may request. A lock that is requested without a TTL gets this
     /// one.
-    longest: Duration,
+    max_ttl: Duration,
     /// Timeout for an operation on the nodes.
-    patience: Duration,
+    timeout: Duration,
     last: LastLocks,
-    turns: Arc<Turns>,
-    pub(crate) left: Left,
+    turns: Arc<AttemptQueues>,
+    pub(crate) unconfirmed: UnconfirmedReleases,
 }
 
 /// A handle to one lock, for the duration of one command.
@@ -49,18 +51,18 @@ pub(crate) struct Lock {
     client: Client,
     name: String,
     lock: TokenLock,
-    turn: Turn,
+    turn: QueueTicket,
 }
 
-impl Locks {
+impl LockBackend {
     pub(crate) fn new(redlock: Redlock, longest: Duration, patience: Duration) -> Self {
         Self {
             redlock,
-            longest,
-            patience,
+            max_ttl: longest,
+            timeout: patience,
             last: LastLocks::default(),
             turns: Arc::default(),
-            left: Left::default(),
+            unconfirmed: UnconfirmedReleases::default(),
         }
     }
 }
@@ -84,39 +86,39 @@ impl Lock {
         })
     }
 
-    fn locks(&self) -> &Locks {
+    fn locks(&self) -> &LockBackend {
         &self.client.server.locks
     }
 
     /// The last lock of this name that the connection acquired or read.
     fn last(&self) -> Option<LastLock> {
-        let whose = Whose::Connection(self.client.connection);
+        let whose = LockUser::Connection(self.client.connection);
         self.locks().last.get(whose, &self.name)
     }
 
     fn put_last(&self, lock: LastLock) {
-        let whose = Whose::Connection(self.client.connection);
+        let whose = LockUser::Connection(self.client.connection);
         self.locks().last.put(whose, &self.name, lock);
     }
 
     fn forget_last(&self) {
-        let whose = Whose::Connection(self.client.connection);
+        let whose = LockUser::Connection(self.client.connection);
         self.locks().last.forget(whose, &self.name);
     }
 
     /// Whether a client on this connection's host acquired the lock with `token` through this
     /// server.
-    fn is_of_this_host(&self, token: &str) -> bool {
+    fn was_acquired_by_this_host(&self, token: &str) -> bool {
         self.last_of_host().is_some_and(|last| last.token == token)
     }
 
     fn last_of_host(&self) -> Option<LastLock> {
-        let whose = Whose::Host(self.client.host);
+        let whose = LockUser::Host(self.client.host);
         self.locks().last.get(whose, &self.name)
     }
 
-    fn draft<'a>(&'a self, found: Option<&'a Held>) -> Draft<'a> {
-        Draft::new(self.name.as_bytes(), found, self.locks().longest)
+    fn draft<'a>(&'a self, found: Option<&'a HeldLock>) -> LockDraft<'a> {
+        LockDraft::new(self.name.as_bytes(), found, self.locks().max_ttl)
     }
 
     /// Runs a single command outside a script or transaction. A command that deletes the lock or
@@ -125,10 +127,10 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// As [`change`](Self::change).
+    /// As [`run_transaction`](Self::run_transaction).
     pub(crate) async fn run(&self, request: &Request) -> Result<Reply, Refusal> {
-        let (command, arguments) = split(request);
-        let longest = self.locks().longest;
+        let (command, arguments) = split_command(request);
+        let longest = self.locks().max_ttl;
         // A guess at the lock's state, which is tried before the state is read.
         let mut likely = None;
         // The reply if the command turns out to be meant for an earlier lock.
@@ -142,25 +144,29 @@ impl Lock {
             "SET" if arguments.len() > 1 => {
                 let options = SetOptions::parse(&arguments[2..])?;
                 match options.only_if {
-                    None => return Err(takes_away()),
-                    Some(OnlyIf::Present) => no = Some(Reply::Nil),
-                    Some(OnlyIf::Free) => {
+                    None => return Err(refuse_overwrite()),
+                    Some(SetCondition::Present) => no = Some(Reply::Nil),
+                    Some(SetCondition::Free) => {
                         let ttl = options.ttl.unwrap_or(longest);
-                        let is_taken = self.take(&arguments[1], ttl, self.turn.came).await?;
+                        let is_taken = self.take(&arguments[1], ttl, self.turn.arrived_at).await?;
                         return Ok(if is_taken { Reply::ok() } else { Reply::Nil });
                     }
-                    Some(OnlyIf::Is(value)) => likely = Some(Held::of_value(&value)),
+                    Some(SetCondition::Is(value)) => likely = Some(HeldLock::with_value(&value)),
                 }
             }
-            "MSET" | "SETEX" | "PSETEX" if arguments.len() > 1 => return Err(takes_away()),
+            "MSET" | "SETEX" | "PSETEX" if arguments.len() > 1 => return Err(refuse_overwrite()),
             "SETNX" | "MSETNX" if arguments.len() == 2 => {
-                let is_taken = self.take(&arguments[1], longest, self.turn.came).await?;
+                let is_taken = self
+                    .take(&arguments[1], longest, self.turn.arrived_at)
+                    .await?;
                 return Ok(Reply::Int(is_taken.into()));
             }
             "DEL" | "UNLINK" | "EXPIRE" | "PEXPIRE" | "EXPIREAT" | "PEXPIREAT" | "PERSIST" => {
                 no = Some(Reply::Int(0));
             }
-            "DELIFEQ" | "DELEX" => likely = arguments.last().map(|value| Held::of_value(value)),
+            "DELIFEQ" | "DELEX" => {
+                likely = arguments.last().map(|value| HeldLock::with_value(value))
+            }
             _ => {}
         }
         if let Some(no) = no
@@ -170,9 +176,9 @@ impl Lock {
             let is_delete = matches!(command, "DEL" | "UNLINK");
             if left.is_zero() {
                 let found = self.read().await?;
-                let is_own = |held: &Held| match &held.owner {
-                    Owner::Token(found) => *found == token || self.is_of_this_host(found),
-                    Owner::OfValue | Owner::Other => false,
+                let is_own = |held: &HeldLock| match &held.owner {
+                    Owner::Token(found) => *found == token || self.was_acquired_by_this_host(found),
+                    Owner::ByValue | Owner::Other => false,
                 };
                 let own = found.as_ref().filter(|held| is_own(held));
                 if found.is_some() && own.is_none() {
@@ -181,11 +187,11 @@ impl Lock {
                          next one",
                         self.name
                     );
-                    seldom("late", line);
+                    warn_rate_limited("late", line);
                 }
                 // Try once, and only on the lock that was read: a new holder may acquire it after
                 // the read.
-                let changed = self.try_change(own, now(), |draft| draft.call(request));
+                let changed = self.try_transaction(own, now(), |draft| draft.call(request));
                 let changed = changed.await?;
                 if is_delete {
                     self.forget_last();
@@ -196,10 +202,11 @@ impl Lock {
             likely = Some(if is_delete {
                 held_by(&token, Some(left))
             } else {
-                Held::of_value(&value_of(&token))
+                HeldLock::with_value(&value_from_token(&token))
             });
         }
-        self.change(&[likely], |draft| draft.call(request)).await
+        self.run_transaction(&[likely], |draft| draft.call(request))
+            .await
     }
 
     /// Validates a command by running it against a free lock, without contacting the nodes.
@@ -211,7 +218,7 @@ impl Lock {
         let mut draft = self.draft(None);
         draft.call(request)?;
         match draft.into_change()? {
-            Change::Take { ttl, .. } | Change::Last(ttl) => self.checked(ttl).map(drop),
+            Change::Take { ttl, .. } | Change::SetTtl(ttl) => self.validate_ttl(ttl).map(drop),
             Change::Nothing | Change::Delete => Ok(()),
         }
     }
@@ -224,19 +231,19 @@ impl Lock {
     ///
     /// A command was refused, or too few nodes replied. Nothing was changed, except that a release
     /// may continue in the background.
-    pub(crate) async fn change(
+    pub(crate) async fn run_transaction(
         &self,
-        likely: &[Option<Held>],
-        run: impl Fn(&mut Draft<'_>) -> Result<Reply, Refusal>,
+        likely: &[Option<HeldLock>],
+        run: impl Fn(&mut LockDraft<'_>) -> Result<Reply, Refusal>,
     ) -> Result<Reply, Refusal> {
         for found in likely {
             let mut draft = self.draft(found.as_ref());
             let reply = run(&mut draft);
-            if !draft.has_told_time()
+            if !draft.depends_on_ttl()
                 && let (Ok(reply), Ok(change)) = (reply, draft.into_change())
                 && change != Change::Nothing
                 && self
-                    .carry_out(change, found.as_ref(), self.turn.came)
+                    .apply_change(change, found.as_ref(), self.turn.arrived_at)
                     .await?
             {
                 return Ok(reply);
@@ -245,7 +252,7 @@ impl Lock {
         for _ in 0..TRIES_MAX {
             let asked = now();
             let found = self.read().await?;
-            if let Some(reply) = self.try_change(found.as_ref(), asked, &run).await? {
+            if let Some(reply) = self.try_transaction(found.as_ref(), asked, &run).await? {
                 return Ok(reply);
             }
         }
@@ -254,19 +261,19 @@ impl Lock {
         ))
     }
 
-    /// Makes one try of [`change`](Self::change), with the state `found` that was read after
+    /// Makes one try of [`run_transaction`](Self::run_transaction), with the state `found` that was read after
     /// `asked`. Returns `None` if the lock is no longer in that state.
-    async fn try_change(
+    async fn try_transaction(
         &self,
-        found: Option<&Held>,
+        found: Option<&HeldLock>,
         asked: Instant,
-        run: impl Fn(&mut Draft<'_>) -> Result<Reply, Refusal>,
+        run: impl Fn(&mut LockDraft<'_>) -> Result<Reply, Refusal>,
     ) -> Result<Option<Reply>, Refusal> {
         let mut draft = self.draft(found);
         let reply = run(&mut draft);
         let change = draft.into_change()?;
         let reply = reply?;
-        let is_done = self.carry_out(change, found, asked).await?;
+        let is_done = self.apply_change(change, found, asked).await?;
         Ok(is_done.then_some(reply))
     }
 
@@ -275,18 +282,18 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// As [`change`](Self::change).
-    pub(crate) async fn execute(
+    /// As [`run_transaction`](Self::run_transaction).
+    pub(crate) async fn exec_multi(
         &self,
         requests: &[Request],
-        watched: Option<&Option<Held>>,
+        watched: Option<&Option<HeldLock>>,
     ) -> Result<Reply, Refusal> {
-        let run = |draft: &mut Draft<'_>| {
+        let run = |draft: &mut LockDraft<'_>| {
             let replies = requests.iter().map(|request| draft.call(request));
             replies.collect::<Result<_, _>>().map(Reply::Array)
         };
         let Some(watched) = watched else {
-            return self.change(&[None], run).await;
+            return self.run_transaction(&[None], run).await;
         };
         let watched = watched.as_ref();
         let mut draft = self.draft(watched);
@@ -295,48 +302,49 @@ impl Lock {
         let is_same = if change == Change::Nothing {
             // Compare only the owner and the value, because the TTL may have changed.
             let found = self.read().await?;
-            let who = |held: &Held| (held.owner.clone(), held.value.clone());
+            let who = |held: &HeldLock| (held.owner.clone(), held.value.clone());
             found.as_ref().map(who) == watched.map(who)
         } else {
-            self.carry_out(change, watched, self.turn.came).await?
+            self.apply_change(change, watched, self.turn.arrived_at)
+                .await?
         };
         if is_same { reply } else { Ok(Reply::NilArray) }
     }
 
     /// Applies a change on the nodes. Returns `false` if, at some time after `since`, the lock was
     /// not in the state `found`, which was read or guessed.
-    async fn carry_out(
+    async fn apply_change(
         &self,
         change: Change,
-        found: Option<&Held>,
+        found: Option<&HeldLock>,
         since: Instant,
     ) -> Result<bool, Refusal> {
         match (change, found) {
             (Change::Nothing, _) => Ok(true),
             (Change::Take { value, ttl }, _) => self.take(&value, ttl, since).await,
-            (Change::Last(ttl), Some(held)) => self.extend(held, ttl).await,
+            (Change::SetTtl(ttl), Some(held)) => self.extend(held, ttl).await,
             (Change::Delete, Some(held)) => self.release(held).await,
-            (Change::Last(_) | Change::Delete, None) => Ok(false),
+            (Change::SetTtl(_) | Change::Delete, None) => Ok(false),
         }
     }
 
-    async fn extend(&self, held: &Held, ttl: Duration) -> Result<bool, Refusal> {
-        let ttl = self.checked(ttl)?;
+    async fn extend(&self, held: &HeldLock, ttl: Duration) -> Result<bool, Refusal> {
+        let ttl = self.validate_ttl(ttl)?;
         let lock = &self.lock;
         let extending = async {
             match &held.owner {
-                Owner::Token(token) if held.left.is_some_and(|left| ttl < left) => {
+                Owner::Token(token) if held.remaining.is_some_and(|left| ttl < left) => {
                     lock.shorten(token, ttl).await.map(|()| true)
                 }
                 Owner::Token(token) => lock.extend(token, ttl).await.map(|()| true),
-                Owner::OfValue => {
-                    let value = stored(&held.value);
+                Owner::ByValue => {
+                    let value = encode_value(&held.value);
                     lock.extend_of_value(&value, ttl).await.map(|()| true)
                 }
                 Owner::Other => Ok(false),
             }
         };
-        match self.in_time(extending).await? {
+        match self.with_timeout(extending).await? {
             Ok(is_ours) => {
                 self.handle_extended(held, ttl);
                 Ok(is_ours)
@@ -352,16 +360,16 @@ impl Lock {
 
     /// Updates the expiry of the connection's last lock, if that is the lock that was extended. A
     /// `DEL` then counts as stale only after the new `ttl`.
-    fn handle_extended(&self, held: &Held, ttl: Duration) {
+    fn handle_extended(&self, held: &HeldLock, ttl: Duration) {
         if let Some(LastLock { token, .. }) = self.last()
-            && value_of(&token) == held.value
+            && value_from_token(&token) == held.value
         {
             let until = now() + ttl;
             self.put_last(LastLock { token, until });
         }
     }
 
-    async fn release(&self, held: &Held) -> Result<bool, Refusal> {
+    async fn release(&self, held: &HeldLock) -> Result<bool, Refusal> {
         if held.owner == Owner::Other {
             return Ok(false);
         }
@@ -370,7 +378,7 @@ impl Lock {
         let of_host = self.last_of_host();
         let releasing = release(self.lock.clone(), held.clone(), self.last());
         let mut releasing = Box::pin(releasing);
-        let released = match self.in_time(&mut releasing).await {
+        let released = match self.with_timeout(&mut releasing).await {
             Ok(released) => released.map_err(|error| Refusal::Outage(error.to_string())),
             Err(outage) => {
                 // The release continues in the background until the nodes have replied.
@@ -378,14 +386,14 @@ impl Lock {
                 Err(outage)
             }
         };
-        let released = released.inspect_err(|_| self.locks().left.add(&self.name, now()))?;
-        self.locks().left.handle_answer(now());
+        let released = released.inspect_err(|_| self.locks().unconfirmed.add(&self.name, now()))?;
+        self.locks().unconfirmed.handle_quorum_reply(now());
         let is_released = released == Released::InTime;
         if is_released {
             self.turn.attempts.handle_released(now());
             self.forget_last();
             if let Some(ended) = of_host {
-                let host = Whose::Host(self.client.host);
+                let host = LockUser::Host(self.client.host);
                 self.locks().last.forget_ended(host, &self.name, &ended);
             }
         }
@@ -398,8 +406,8 @@ impl Lock {
     }
 
     /// Awaits an operation on the nodes, and turns a timeout into an outage error.
-    async fn in_time<T>(&self, asking: impl Future<Output = T>) -> Result<T, Refusal> {
-        let patience = self.locks().patience;
+    async fn with_timeout<T>(&self, asking: impl Future<Output = T>) -> Result<T, Refusal> {
+        let patience = self.locks().timeout;
         let answer = tokio::time::timeout(patience, asking).await;
         answer.map_err(|_| {
             Refusal::Outage(format!(
@@ -413,7 +421,7 @@ impl Lock {
     /// the lock held after `since`, and it was not released here since, returns `false` without
     /// contacting the nodes.
     async fn take(&self, value: &[u8], ttl: Duration, since: Instant) -> Result<bool, Refusal> {
-        let ttl = self.checked(ttl)?;
+        let ttl = self.validate_ttl(ttl)?;
         let attempts = &self.turn.attempts;
         let mut finding = attempts.last.lock().await;
         if let Some(finding) = &*finding
@@ -423,9 +431,9 @@ impl Lock {
             return finding.is_held.clone().map(|()| false);
         }
         let asked = now();
-        let value = stored(value);
-        let taken = self.in_time(self.lock.take(&value, ttl)).await;
-        let found = |at, is_held| Some(Finding { at, is_held });
+        let value = encode_value(value);
+        let taken = self.with_timeout(self.lock.take(&value, ttl)).await;
+        let found = |at, is_held| Some(AttemptOutcome { at, is_held });
         let outage = match taken {
             Ok(Ok(taking)) => {
                 let now = now();
@@ -433,10 +441,10 @@ impl Lock {
                     token: taking.token,
                     until: now + ttl,
                 };
-                let host = Whose::Host(self.client.host);
+                let host = LockUser::Host(self.client.host);
                 self.locks().last.put(host, &self.name, lock.clone());
                 self.put_last(lock);
-                self.locks().left.handle_answer(now);
+                self.locks().unconfirmed.handle_quorum_reply(now);
                 *finding = found(now, Ok(()));
                 return Ok(true);
             }
@@ -452,7 +460,7 @@ impl Lock {
         };
         *finding = found(now(), Err(outage.clone()));
         // A hung node may still set the key.
-        self.locks().left.add(&self.name, now());
+        self.locks().unconfirmed.add(&self.name, now());
         Err(outage)
     }
 
@@ -461,11 +469,13 @@ impl Lock {
     /// # Errors
     ///
     /// The result depends on nodes that do not reply.
-    pub(crate) async fn read(&self) -> Result<Option<Held>, Refusal> {
-        match self.in_time(self.lock.holder()).await? {
+    pub(crate) async fn read(&self) -> Result<Option<HeldLock>, Refusal> {
+        match self.with_timeout(self.lock.holder()).await? {
             LockState::NotHeld => Ok(None),
-            LockState::Held(holder) => Ok(Some(self.found(&holder))),
-            LockState::HeldByReaders(readers) => Ok(readers.first().map(|one| self.found(one))),
+            LockState::Held(holder) => Ok(Some(self.held_from_holder(&holder))),
+            LockState::HeldByReaders(readers) => {
+                Ok(readers.first().map(|one| self.held_from_holder(one)))
+            }
             LockState::Unknown | _ => Err(Refusal::Outage(format!(
                 "who holds {:?} depends on nodes that do not answer: `redlock doctor` says what is wrong",
                 self.name
@@ -473,28 +483,28 @@ impl Lock {
         }
     }
 
-    fn found(&self, holder: &Holder) -> Held {
+    fn held_from_holder(&self, holder: &Holder) -> HeldLock {
         let left = self.lock.left_of(holder);
         let stored = holder.token().unwrap_or(holder.owner());
         if holder.value().is_some() {
             return held_by(stored, left);
         }
-        Held {
+        HeldLock {
             // The value includes the random part, so no client of this server mistakes it for its
             // own.
             value: stored.as_bytes().to_vec(),
-            left,
+            remaining: left,
             owner: Owner::Other,
         }
     }
 
-    fn remember(&self, found: Option<&Held>) {
+    fn remember(&self, found: Option<&HeldLock>) {
         if let Some(held) = found
             && let Owner::Token(token) = &held.owner
         {
             let lock = LastLock {
                 token: token.clone(),
-                until: now() + held.left.unwrap_or_default(),
+                until: now() + held.remaining.unwrap_or_default(),
             };
             self.put_last(lock);
         }
@@ -502,10 +512,10 @@ impl Lock {
 
     /// Validates a requested TTL against the maximum, and raises it to the minimum if it is
     /// shorter.
-    fn checked(&self, ttl: Duration) -> Result<Duration, Refusal> {
-        let longest = self.locks().longest;
+    fn validate_ttl(&self, ttl: Duration) -> Result<Duration, Refusal> {
+        let longest = self.locks().max_ttl;
         if ttl <= longest {
-            return Ok(ttl.max(SHORTEST));
+            return Ok(ttl.max(MIN_TTL));
         }
         Err(Refusal::Lock(format!(
             "a lock lasts for at most {longest:?} here, and {ttl:?} were asked for: ask for less and extend it, or see \
@@ -519,36 +529,36 @@ impl Lock {
 /// node has replied. A release by value needs a second command.
 async fn release(
     lock: TokenLock,
-    held: Held,
+    held: HeldLock,
     last: Option<LastLock>,
 ) -> Result<Released, ReleaseError> {
     if let Owner::Token(token) = &held.owner {
         return lock.release(token).await;
     }
     if let Some(LastLock { token, .. }) = last
-        && value_of(&token) == held.value
+        && value_from_token(&token) == held.value
         && lock.release(&token).await? == Released::InTime
     {
         return Ok(Released::InTime);
     }
-    lock.release_of_value(&stored(&held.value)).await
+    lock.release_of_value(&encode_value(&held.value)).await
 }
 
 /// The state of a lock that was acquired through `redlock serve` with this token.
-fn held_by(token: &str, left: Option<Duration>) -> Held {
-    Held {
-        value: value_of(token),
-        left,
+fn held_by(token: &str, left: Option<Duration>) -> HeldLock {
+    HeldLock {
+        value: value_from_token(token),
+        remaining: left,
         owner: Owner::Token(token.to_owned()),
     }
 }
 
-fn stored(value: &[u8]) -> String {
+fn encode_value(value: &[u8]) -> String {
     percent_encode(value, ESCAPED).to_string()
 }
 
 /// Extracts from a token the value that the client sent when it acquired the lock.
-fn value_of(token: &str) -> Vec<u8> {
+fn value_from_token(token: &str) -> Vec<u8> {
     percent_decode_str(token.rsplit_once(':').map_or(token, |(value, _)| value)).collect()
 }
 

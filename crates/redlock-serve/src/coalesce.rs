@@ -12,18 +12,18 @@ use crate::refusal::Refusal;
 
 /// The attempt queues, by lock name, of all locks that have a command in progress.
 #[derive(Debug, Default)]
-pub(crate) struct Turns(Mutex<HashMap<String, Arc<Attempts>>>);
+pub(crate) struct AttemptQueues(Mutex<HashMap<String, Arc<AttemptQueue>>>);
 
 /// The attempt queue of one lock, which lets one attempt run at a time.
 #[derive(Debug, Default)]
-pub(crate) struct Attempts {
+pub(crate) struct AttemptQueue {
     /// The outcome of the latest attempt. An attempt holds this mutex while it runs.
-    pub(crate) last: tokio::sync::Mutex<Option<Finding>>,
+    pub(crate) last: tokio::sync::Mutex<Option<AttemptOutcome>>,
     /// When a client of this server last released the lock.
     released: Mutex<Option<Instant>>,
 }
 
-impl Attempts {
+impl AttemptQueue {
     pub(crate) fn handle_released(&self, now: Instant) {
         *self.released() = Some(now);
     }
@@ -40,7 +40,7 @@ impl Attempts {
 
 /// The outcome of an attempt. It also applies to all requests that arrived no later than `at`.
 #[derive(Clone, Debug)]
-pub(crate) struct Finding {
+pub(crate) struct AttemptOutcome {
     pub(crate) at: Instant,
     /// `Ok` if the lock was held; an error if too few nodes replied.
     pub(crate) is_held: Result<(), Refusal>,
@@ -48,30 +48,30 @@ pub(crate) struct Finding {
 
 /// One command's reference to the attempt queue of its lock, with the command's arrival time.
 #[derive(Debug)]
-pub(crate) struct Turn {
-    turns: Arc<Turns>,
+pub(crate) struct QueueTicket {
+    turns: Arc<AttemptQueues>,
     name: String,
-    pub(crate) attempts: Arc<Attempts>,
-    pub(crate) came: Instant,
+    pub(crate) attempts: Arc<AttemptQueue>,
+    pub(crate) arrived_at: Instant,
 }
 
-impl Turns {
-    pub(crate) fn join(self: &Arc<Self>, name: &str, now: Instant) -> Turn {
+impl AttemptQueues {
+    pub(crate) fn join(self: &Arc<Self>, name: &str, now: Instant) -> QueueTicket {
         let attempts = Arc::clone(self.lock().entry(name.to_owned()).or_default());
-        Turn {
+        QueueTicket {
             turns: Arc::clone(self),
             name: name.to_owned(),
             attempts,
-            came: now,
+            arrived_at: now,
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Arc<Attempts>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, Arc<AttemptQueue>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Turn {
+impl Drop for QueueTicket {
     fn drop(&mut self) {
         let mut names = self.turns.lock();
         // Only this reference and the map's are left.

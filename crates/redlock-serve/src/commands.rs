@@ -6,14 +6,16 @@ use std::sync::Arc;
 
 use crate::backend::Lock;
 use crate::refusal::Refusal;
-use crate::transaction::{Draft, Held, names, number, split, word};
+use crate::transaction::{
+    HeldLock, LockDraft, lock_names, parse_integer, split_command, upper_keyword,
+};
 use crate::{Shared, lua};
 use redlock_resp::{Reply, Request};
 
 /// A script argument is tried as the lock's current value only if it has at most this many bytes.
-/// At most `VALUES_MAX` arguments are tried.
-const VALUE_BYTES_MAX: usize = 512;
-const VALUES_MAX: usize = 3;
+/// At most `GUESSES_MAX` arguments are tried.
+const GUESS_BYTES_MAX: usize = 512;
+const GUESSES_MAX: usize = 3;
 
 /// The maximum number of locks that one command may name. The locks are processed sequentially.
 const NAMES_MAX: usize = 1024;
@@ -35,7 +37,7 @@ impl Client {
     /// Returns a handle for each lock that a command names. The handles record the current time as
     /// the command's arrival time.
     pub(crate) fn locks(&self, request: &Request) -> Result<Vec<Lock>, Refusal> {
-        let names = names(request);
+        let names = lock_names(request);
         if names.len() > NAMES_MAX {
             return Err(Refusal::Lock(format!(
                 "a command names at most {NAMES_MAX} locks here, and this one {}",
@@ -51,7 +53,7 @@ impl Client {
     ///
     /// The command is not supported, or too few nodes replied to determine the lock's state.
     pub(crate) async fn run(&self, request: &Request, locks: &[Lock]) -> Result<Reply, Refusal> {
-        let (command, arguments) = split(request);
+        let (command, arguments) = split_command(request);
         match (command, locks) {
             ("EVAL" | "EVALSHA", _) => self.evaluate(command, arguments, locks).await,
             ("DEL" | "UNLINK" | "EXISTS" | "MGET", [_, _, ..]) => {
@@ -69,7 +71,7 @@ impl Client {
             }
             (_, [lock]) => lock.run(request).await,
             // The command names no lock, or several. An empty draft produces the matching error.
-            _ => Draft::new(b"", None, std::time::Duration::ZERO).call(request),
+            _ => LockDraft::new(b"", None, std::time::Duration::ZERO).call(request),
         }
     }
 
@@ -80,9 +82,9 @@ impl Client {
         locks: &[Lock],
     ) -> Result<Reply, Refusal> {
         let [script, count, rest @ ..] = arguments else {
-            return Err(Refusal::arguments(command));
+            return Err(Refusal::wrong_arity(command));
         };
-        let count = usize::try_from(number(count)?)
+        let count = usize::try_from(parse_integer(count)?)
             .map_err(|_| Refusal::redis("ERR Number of keys can't be negative"))?;
         let (keys, arguments) = rest.split_at_checked(count).ok_or_else(|| {
             Refusal::redis("ERR Number of keys can't be greater than number of args")
@@ -96,10 +98,10 @@ impl Client {
                 .find(script)
                 .ok_or_else(|| Refusal::redis("NOSCRIPT No matching script. Please use EVAL."))?
         };
-        let run = |draft: &mut Draft<'_>| lua::run(&text, keys, arguments, draft);
+        let run = |draft: &mut LockDraft<'_>| lua::run(&text, keys, arguments, draft);
         let Some(lock) = locks.first() else {
             // A script without keys touches no lock, but may still compute a result.
-            let mut draft = Draft::new(b"", None, std::time::Duration::ZERO);
+            let mut draft = LockDraft::new(b"", None, std::time::Duration::ZERO);
             let reply = run(&mut draft);
             return draft.into_change().and(reply);
         };
@@ -107,25 +109,27 @@ impl Client {
         // these states saves a read from the nodes.
         let values = arguments
             .iter()
-            .filter(|value| value.len() <= VALUE_BYTES_MAX);
-        let values = values.take(VALUES_MAX);
-        let mut likely: Vec<_> = values.map(|value| Some(Held::of_value(value))).collect();
+            .filter(|value| value.len() <= GUESS_BYTES_MAX);
+        let values = values.take(GUESSES_MAX);
+        let mut likely: Vec<_> = values
+            .map(|value| Some(HeldLock::with_value(value)))
+            .collect();
         let free_at = if lock.is_remembered() {
             likely.len()
         } else {
             0
         };
         likely.insert(free_at, None);
-        lock.change(&likely, run).await
+        lock.run_transaction(&likely, run).await
     }
 
     /// Handles `SCRIPT LOAD`, `SCRIPT EXISTS` and `SCRIPT FLUSH`.
     pub(crate) fn manage_scripts(&self, arguments: &[Vec<u8>]) -> Result<Reply, Refusal> {
         let scripts = &self.server.scripts;
         let Some((subcommand, texts)) = arguments.split_first() else {
-            return Err(Refusal::arguments("SCRIPT"));
+            return Err(Refusal::wrong_arity("SCRIPT"));
         };
-        match (&*word(subcommand), texts) {
+        match (&*upper_keyword(subcommand), texts) {
             ("LOAD", [text]) => Ok(Reply::text(&scripts.load(text))),
             ("EXISTS", hashes) => {
                 let is_known = |hash: &Vec<u8>| Reply::Int(scripts.find(hash).is_some().into());
@@ -133,7 +137,7 @@ impl Client {
             }
             // Nothing needs to be flushed: clients resend any script that the server does not know.
             ("FLUSH", _) => Ok(Reply::ok()),
-            (other, _) => Err(Refusal::subcommand("SCRIPT", other)),
+            (other, _) => Err(Refusal::unknown_subcommand("SCRIPT", other)),
         }
     }
 }

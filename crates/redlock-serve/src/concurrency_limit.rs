@@ -15,15 +15,15 @@ const SLOW_AFTER: Duration = Duration::from_millis(50);
 
 /// Limits the number of concurrent commands, and admits waiting commands in FIFO order.
 #[derive(Debug)]
-pub(crate) struct Pace(Semaphore);
+pub(crate) struct ConcurrencyLimiter(Semaphore);
 
-impl Default for Pace {
+impl Default for ConcurrencyLimiter {
     fn default() -> Self {
         Self(Semaphore::new(COMMANDS_MAX))
     }
 }
 
-impl Pace {
+impl ConcurrencyLimiter {
     pub(crate) async fn run<T>(&self, command: impl Future<Output = T>) -> T {
         let permit = self.0.acquire().await;
         let mut command = pin!(command);

@@ -16,9 +16,9 @@ use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
 
 use crate::commands::Client;
-use crate::log_limit::seldom;
+use crate::log_limit::warn_rate_limited;
 use crate::requests::{REQUEST_BYTES_MAX, next_request};
-use crate::session::{Begun, Session};
+use crate::session::{Session, StartedCommand};
 use redlock_resp::{Protocol, Reply};
 
 /// The maximum number of concurrent commands on one connection. At this limit, the server stops
@@ -26,13 +26,13 @@ use redlock_resp::{Protocol, Reply};
 const RUNNING_MAX: usize = 64;
 
 /// Timeout for the TLS handshake, and likewise for authentication.
-const ADMITTED_WITHIN: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for shutting down the stream, which with TLS sends a closing message to the client.
-const CLOSED_WITHIN: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves a connection until it closes, or until the sender of `is_stopping` is dropped.
-pub(crate) async fn begin(
+pub(crate) async fn serve_connection(
     client: Client,
     stream: TcpStream,
     address: SocketAddr,
@@ -40,19 +40,19 @@ pub(crate) async fn begin(
 ) {
     let _ = stream.set_nodelay(true);
     let Some(tls) = client.server.options.tls.clone() else {
-        return talk(Session::new(client, address), stream, is_stopping).await;
+        return run_session(Session::new(client, address), stream, is_stopping).await;
     };
-    match tokio::time::timeout(ADMITTED_WITHIN, tls.accept(stream)).await {
-        Ok(Ok(stream)) => talk(Session::new(client, address), stream, is_stopping).await,
-        Ok(Err(error)) => seldom("TLS", format_args!("refused {address}: TLS: {error}")),
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
+        Ok(Ok(stream)) => run_session(Session::new(client, address), stream, is_stopping).await,
+        Ok(Err(error)) => warn_rate_limited("TLS", format_args!("refused {address}: TLS: {error}")),
         Err(_) => {
-            let line = format_args!("refused {address}: no TLS within {ADMITTED_WITHIN:?}");
-            seldom("no TLS", line);
+            let line = format_args!("refused {address}: no TLS within {HANDSHAKE_TIMEOUT:?}");
+            warn_rate_limited("no TLS", line);
         }
     }
 }
 
-async fn talk(
+async fn run_session(
     mut session: Session,
     stream: impl AsyncRead + AsyncWrite,
     mut is_stopping: watch::Receiver<()>,
@@ -60,15 +60,15 @@ async fn talk(
     let (mut reader, mut writer) = tokio::io::split(stream);
     let mut input = Vec::new();
     let mut output = Vec::new();
-    let mut running = Running::default();
+    let mut running = RunningCommands::default();
     let mut is_flushed = true;
     // Set when the client has stopped sending, or the server has stopped reading. Commands that
     // have started still get their replies.
     let mut is_over = false;
-    let mut patience = pin!(tokio::time::sleep(ADMITTED_WITHIN));
+    let mut patience = pin!(tokio::time::sleep(HANDSHAKE_TIMEOUT));
     loop {
         begin_requests(&mut session, &mut input, &mut running);
-        is_over |= session.is_done;
+        is_over |= session.is_closing;
         if is_over && running.replies.is_empty() && output.is_empty() && is_flushed {
             break;
         }
@@ -96,18 +96,18 @@ async fn talk(
                 Ok(_) => {}
                 Err(_) => break,
             },
-            _ = is_stopping.changed(), if !session.is_done => session.is_done = true,
-            () = &mut patience, if !session.is_admitted => {
+            _ = is_stopping.changed(), if !session.is_closing => session.is_closing = true,
+            () = &mut patience, if !session.is_authenticated => {
                 let address = session.address;
-                let line = format_args!("closed {address}: no password within {ADMITTED_WITHIN:?}");
-                seldom("no password", line);
+                let line = format_args!("closed {address}: no password within {HANDSHAKE_TIMEOUT:?}");
+                warn_rate_limited("no password", line);
                 break;
             }
         }
     }
     // A command that has started runs to completion, even if its client has disconnected.
     let ended = async { while running.replies.next().await.is_some() {} };
-    let closed = tokio::time::timeout(CLOSED_WITHIN, writer.shutdown());
+    let closed = tokio::time::timeout(CLOSE_TIMEOUT, writer.shutdown());
     let _ = futures::future::join(ended, closed).await;
 }
 
@@ -125,9 +125,9 @@ async fn send(writer: &mut (impl AsyncWrite + Unpin), output: &[u8]) -> io::Resu
 
 /// Starts the complete requests in `input`, up to the connection's limit, and removes them from the
 /// buffer.
-fn begin_requests(session: &mut Session, input: &mut Vec<u8>, running: &mut Running) {
+fn begin_requests(session: &mut Session, input: &mut Vec<u8>, running: &mut RunningCommands) {
     let mut rest = &input[..];
-    while !session.is_done && running.replies.len() < RUNNING_MAX {
+    while !session.is_closing && running.replies.len() < RUNNING_MAX {
         match next_request(&mut rest) {
             Ok(Some(request)) if request.is_empty() => {}
             Ok(Some(request)) => {
@@ -137,10 +137,10 @@ fn begin_requests(session: &mut Session, input: &mut Vec<u8>, running: &mut Runn
             Ok(None) => break,
             Err(error) => {
                 let line = format_args!("closed {}: {error}", session.address);
-                seldom("protocol", line);
+                warn_rate_limited("protocol", line);
                 let reply = Reply::Error(format!("ERR Protocol error: {error}"));
-                running.push(session.protocol, Begun::done(reply));
-                session.is_done = true;
+                running.push(session.protocol, StartedCommand::done(reply));
+                session.is_closing = true;
             }
         }
     }
@@ -150,30 +150,30 @@ fn begin_requests(session: &mut Session, input: &mut Vec<u8>, running: &mut Runn
 
 /// The running commands of a connection, in order of arrival.
 #[derive(Default)]
-struct Running {
+struct RunningCommands {
     /// The pending replies. Each is encoded in the protocol that was in effect for its command.
     replies: FuturesOrdered<BoxFuture<'static, Vec<u8>>>,
     /// For each lock name, a receiver that completes when the latest command on that lock has
     /// finished.
-    in_hand: HashMap<Vec<u8>, oneshot::Receiver<()>>,
+    last_by_lock: HashMap<Vec<u8>, oneshot::Receiver<()>>,
 }
 
-impl Running {
-    fn push(&mut self, protocol: Protocol, begun: Begun) {
-        let Begun { mut names, reply } = begun;
+impl RunningCommands {
+    fn push(&mut self, protocol: Protocol, begun: StartedCommand) {
+        let StartedCommand { mut names, reply } = begun;
         names.sort_unstable();
         names.dedup();
-        if self.in_hand.len() > 2 * RUNNING_MAX {
+        if self.last_by_lock.len() > 2 * RUNNING_MAX {
             let is_open = |end: &mut oneshot::Receiver<()>| {
                 end.try_recv() == Err(oneshot::error::TryRecvError::Empty)
             };
-            self.in_hand.retain(|_, end| is_open(end));
+            self.last_by_lock.retain(|_, end| is_open(end));
         }
         let mut earlier = Vec::new();
         let mut ends = Vec::new();
         for name in names {
             let (end, ended) = oneshot::channel::<()>();
-            earlier.extend(self.in_hand.insert(name, ended));
+            earlier.extend(self.last_by_lock.insert(name, ended));
             ends.push(end);
         }
         let answer = async move {

@@ -1,10 +1,10 @@
 //! The connection and server commands that clients send during their handshake and as health
 //! checks: `HELLO`, `AUTH`, `PING`, `CLIENT`, `INFO` and others.
 
-use crate::log_limit::seldom;
+use crate::log_limit::warn_rate_limited;
 use crate::refusal::Refusal;
 use crate::session::Session;
-use crate::transaction::{number, word};
+use crate::transaction::{parse_integer, upper_keyword};
 use redlock_resp::{Protocol, Reply};
 
 /// The Redis version that this server reports, and whose commands clients may expect.
@@ -13,10 +13,10 @@ const VERSION: &str = "7.2.0";
 /// The channels that clients may subscribe to. StackExchange.Redis listens on the first for
 /// configuration changes, and clients with key tracking listen on the second for invalidations.
 /// Nothing is ever published on them.
-const CHANGES: [&[u8]; 2] = [b"__Booksleeve_MasterChanged", b"__redis__:invalidate"];
+const ALLOWED_CHANNELS: [&[u8]; 2] = [b"__Booksleeve_MasterChanged", b"__redis__:invalidate"];
 
 /// Handles a connection or server command. Returns `None` for any other command.
-pub(crate) fn answer(
+pub(crate) fn handle_command(
     session: &mut Session,
     command: &str,
     arguments: &[Vec<u8>],
@@ -37,14 +37,14 @@ pub(crate) fn answer(
         }
         ("HELLO", _) => hello(session, arguments),
         ("SELECT", [database]) => {
-            session.is_lost = database != b"0";
-            if session.is_lost {
-                Err(other_database(database))
+            session.has_wrong_database = database != b"0";
+            if session.has_wrong_database {
+                Err(select_error(database))
             } else {
                 Ok(Reply::ok())
             }
         }
-        ("CLIENT", [subcommand, rest @ ..]) => match (&*word(subcommand), rest) {
+        ("CLIENT", [subcommand, rest @ ..]) => match (&*upper_keyword(subcommand), rest) {
             ("ID", []) => Ok(Reply::Int(session.client.connection.cast_signed())),
             ("GETNAME", []) if session.name.is_empty() => Ok(Reply::Nil),
             ("GETNAME", []) => Ok(Reply::Bulk(session.name.clone())),
@@ -58,17 +58,19 @@ pub(crate) fn answer(
             ("TRACKING", options)
                 if options
                     .iter()
-                    .any(|option| ["OFF", "OPTIN"].contains(&&*word(option))) =>
+                    .any(|option| ["OFF", "OPTIN"].contains(&&*upper_keyword(option))) =>
             {
                 Ok(Reply::ok())
             }
-            (other, _) => Err(Refusal::subcommand(command, other)),
+            (other, _) => Err(Refusal::unknown_subcommand(command, other)),
         },
         ("SCRIPT", _) => session.client.manage_scripts(arguments),
         ("INFO", _) => Ok(Reply::text(&info())),
-        ("CONFIG", [subcommand, names @ ..]) if word(subcommand) == "GET" => Ok(config(names)),
+        ("CONFIG", [subcommand, names @ ..]) if upper_keyword(subcommand) == "GET" => {
+            Ok(config_get(names))
+        }
         // Tools request the command list, but work with an empty one.
-        ("COMMAND", [count]) if word(count) == "COUNT" => Ok(Reply::Int(0)),
+        ("COMMAND", [count]) if upper_keyword(count) == "COUNT" => Ok(Reply::Int(0)),
         ("COMMAND", _) => Ok(Reply::Array(Vec::new())),
         ("ROLE", []) => Ok(Reply::Array(vec![
             Reply::text("master"),
@@ -79,16 +81,16 @@ pub(crate) fn answer(
             "ERR This instance has cluster support disabled",
         )),
         // A client that waits for a message about a lock would wait forever.
-        ("SUBSCRIBE" | "PSUBSCRIBE", [channel]) if !CHANGES.contains(&&channel[..]) => {
-            Err(nobody_is_notified())
+        ("SUBSCRIBE" | "PSUBSCRIBE", [channel]) if !ALLOWED_CHANNELS.contains(&&channel[..]) => {
+            Err(refuse_blocking_wait())
         }
         // Close the connection: phpredis leaves this error unread, and would mistake it for the
         // reply to its next command.
         ("SCAN" | "HSCAN" | "SSCAN" | "ZSCAN", _) => {
-            session.is_done = true;
-            Err(Refusal::unknown(command))
+            session.is_closing = true;
+            Err(Refusal::unknown_command(command))
         }
-        ("BLPOP" | "BRPOP", _) => Err(nobody_is_notified()),
+        ("BLPOP" | "BRPOP", _) => Err(refuse_blocking_wait()),
         ("SUBSCRIBE" | "UNSUBSCRIBE" | "PSUBSCRIBE" | "PUNSUBSCRIBE", [channel]) => {
             let change = if command.contains("UNSUB") { -1 } else { 1 };
             session.channels = (session.channels + change).max(0);
@@ -104,14 +106,14 @@ pub(crate) fn answer(
             Ok(Reply::Status("RESET".into()))
         }
         ("QUIT", _) => {
-            session.is_done = true;
+            session.is_closing = true;
             Ok(Reply::ok())
         }
         _ => return None,
     })
 }
 
-fn nobody_is_notified() -> Refusal {
+fn refuse_blocking_wait() -> Refusal {
     Refusal::Lock("nobody is notified here: ask for the lock again and again".to_owned())
 }
 
@@ -138,12 +140,12 @@ fn authenticate(
         .bytes()
         .zip(password)
         .fold(0, |differ, (a, b)| differ | (a ^ b));
-    session.is_admitted = expected.len() == password.len() && differ == 0;
-    if session.is_admitted {
+    session.is_authenticated = expected.len() == password.len() && differ == 0;
+    if session.is_authenticated {
         return Ok(());
     }
     let line = format_args!("refused {}: wrong password", session.address);
-    seldom("wrong password", line);
+    warn_rate_limited("wrong password", line);
     Err(wrong_password())
 }
 
@@ -151,8 +153,8 @@ fn wrong_password() -> Refusal {
     Refusal::redis("WRONGPASS invalid username-password pair or user is disabled.")
 }
 
-fn other_database(database: &[u8]) -> Refusal {
-    number(database).err().unwrap_or_else(|| {
+fn select_error(database: &[u8]) -> Refusal {
+    parse_integer(database).err().unwrap_or_else(|| {
         Refusal::redis("ERR DB index is out of range: this address has database 0 alone")
     })
 }
@@ -168,7 +170,7 @@ fn hello(session: &mut Session, arguments: &[Vec<u8>]) -> Result<Reply, Refusal>
     };
     let mut options = arguments.get(1..).unwrap_or_default();
     while let Some((option, rest)) = options.split_first() {
-        options = match (&*word(option), rest) {
+        options = match (&*upper_keyword(option), rest) {
             ("AUTH", [user, password, rest @ ..]) => {
                 authenticate(session, Some(user), password)?;
                 rest
@@ -180,7 +182,7 @@ fn hello(session: &mut Session, arguments: &[Vec<u8>]) -> Result<Reply, Refusal>
             (other, _) => return Err(Refusal::syntax(&format!("{other} in HELLO"))),
         };
     }
-    if !session.is_admitted {
+    if !session.is_authenticated {
         return Err(Refusal::Redis("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
                     <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
                     the same time"
@@ -211,7 +213,7 @@ fn info() -> String {
 
 /// Replies to `CONFIG GET` for the settings that clients query. The values are those of a server
 /// that never closes idle connections.
-fn config(names: &[Vec<u8>]) -> Reply {
+fn config_get(names: &[Vec<u8>]) -> Reply {
     let known = [
         ("timeout", "0"),
         ("databases", "1"),

@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 
 use crate::backend::now;
 
-const EVERY: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Logs a warning, unless a warning of the same kind was logged within the last minute.
-pub(crate) fn seldom(kind: &'static str, line: fmt::Arguments<'_>) {
-    static LINES: LazyLock<Mutex<Lines>> = LazyLock::new(Mutex::default);
+pub(crate) fn warn_rate_limited(kind: &'static str, line: fmt::Arguments<'_>) {
+    static LINES: LazyLock<Mutex<LogLimiter>> = LazyLock::new(Mutex::default);
     let due = LINES
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
-        .handle(kind, now());
+        .admit(kind, now());
     match due {
         Some(0) => tracing::warn!("{line}"),
         Some(repeated) => tracing::warn!(repeated, "{line}"),
@@ -26,17 +26,17 @@ pub(crate) fn seldom(kind: &'static str, line: fmt::Arguments<'_>) {
 
 /// For each kind of warning: when it was last logged, and how many have been suppressed since.
 #[derive(Default)]
-struct Lines(HashMap<&'static str, (Instant, u64)>);
+struct LogLimiter(HashMap<&'static str, (Instant, u64)>);
 
-impl Lines {
+impl LogLimiter {
     /// Decides whether to log a warning. Returns the number of warnings that were suppressed before
     /// it, or `None` if this warning is suppressed too.
-    fn handle(&mut self, kind: &'static str, now: Instant) -> Option<u64> {
+    fn admit(&mut self, kind: &'static str, now: Instant) -> Option<u64> {
         let Some((written, left_out)) = self.0.get_mut(kind) else {
             self.0.insert(kind, (now, 0));
             return Some(0);
         };
-        if now < *written + EVERY {
+        if now < *written + LOG_INTERVAL {
             *left_out += 1;
             return None;
         }

@@ -1,4 +1,4 @@
-//! A sandbox that runs the scripts of clients on a [`Draft`] of their lock. Uses Lua 5.1, as Redis
+//! A sandbox that runs the scripts of clients on a [`LockDraft`] of their lock. Uses Lua 5.1, as Redis
 //! does.
 
 use std::cell::RefCell;
@@ -10,7 +10,7 @@ use mlua::{
 };
 
 use crate::refusal::Refusal;
-use crate::transaction::Draft;
+use crate::transaction::LockDraft;
 use redlock_resp::{Reply, lua as values};
 
 /// The maximum number of instructions in one run of a script: a hundred times what a lock script
@@ -25,7 +25,7 @@ const COMPILED_MAX: usize = 32;
 /// Lua code that sets up the sandbox. It removes the functions that could read files, catch errors
 /// or spend a long time in one instruction, and adds the helpers that Redis provides. As in Redis,
 /// a script cannot create global variables.
-const BEGINNING: &str = "
+const SANDBOX_PRELUDE: &str = "
     for _, name in ipairs {'dofile', 'loadfile', 'load', 'loadstring', 'print', 'pcall', 'xpcall', 'coroutine', 'module',
                            'require', 'collectgarbage', 'newproxy'} do
         _G[name] = nil
@@ -46,10 +46,10 @@ const BEGINNING: &str = "
 thread_local! {
     /// This thread's compiled scripts, by source text. Each script has its own Lua state, so that
     /// no script can affect another.
-    static COMPILED: RefCell<HashMap<Box<[u8]>, Compiled>> = RefCell::default();
+    static COMPILED: RefCell<HashMap<Box<[u8]>, CompiledScript>> = RefCell::default();
 }
 
-struct Compiled {
+struct CompiledScript {
     lua: Lua,
     redis: Table,
     script: Function,
@@ -65,11 +65,11 @@ pub(crate) fn run(
     script: &[u8],
     keys: &[Vec<u8>],
     arguments: &[Vec<u8>],
-    draft: &mut Draft<'_>,
+    draft: &mut LockDraft<'_>,
 ) -> Result<Reply, Refusal> {
     let known = COMPILED.with_borrow_mut(|compiled| compiled.remove(script));
     let ran = known
-        .map_or_else(|| Compiled::new(script), Ok)
+        .map_or_else(|| CompiledScript::new(script), Ok)
         .and_then(|compiled| {
             let reply = compiled.run(keys, arguments, draft)?;
             // Cache the script only after a successful run: a failed run may leave its Lua state
@@ -90,7 +90,7 @@ pub(crate) fn run(
     })
 }
 
-impl Compiled {
+impl CompiledScript {
     fn new(script: &[u8]) -> mlua::Result<Self> {
         let libraries = StdLib::MATH | StdLib::STRING | StdLib::TABLE;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
@@ -103,7 +103,7 @@ impl Compiled {
         };
         redis.raw_set("sha1hex", lua.create_function(hash)?)?;
         lua.globals().raw_set("redis", &redis)?;
-        lua.load(BEGINNING).exec()?;
+        lua.load(SANDBOX_PRELUDE).exec()?;
         let script = lua
             .load(without_shebang(script))
             .set_name("=script")
@@ -116,7 +116,7 @@ impl Compiled {
         &self,
         keys: &[Vec<u8>],
         arguments: &[Vec<u8>],
-        draft: &mut Draft<'_>,
+        draft: &mut LockDraft<'_>,
     ) -> mlua::Result<Reply> {
         let Self { lua, redis, script } = self;
         for (name, words) in [("KEYS", keys), ("ARGV", arguments)] {
@@ -139,7 +139,7 @@ impl Compiled {
             if let Some(command) = request.first_mut() {
                 command.make_ascii_uppercase();
             }
-            draft.borrow_mut().call_of_script(&request)
+            draft.borrow_mut().call_from_script(&request)
         };
         lua.scope(|scope| {
             let call = |lua: &Lua, words| match command(words) {

@@ -25,7 +25,7 @@ const BUCKETS: [f64; 12] = [
 /// scraped.
 const UPKEEP: Duration = Duration::from_secs(5);
 /// Timeout for one HTTP request for the metrics page.
-const ASKED_WITHIN: Duration = Duration::from_secs(5);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The metrics page that Prometheus scrapes.
 pub struct Page(PrometheusHandle);
@@ -59,14 +59,14 @@ impl Page {
                 _ = upkeep.tick() => self.0.run_upkeep(),
                 accepted = listener.accept() => if let Ok((stream, _)) = accepted {
                     // Requests are served sequentially: Prometheus scrapes only every few seconds.
-                    let _ = tokio::time::timeout(ASKED_WITHIN, answer(stream, self.0.render())).await;
+                    let _ = tokio::time::timeout(SCRAPE_TIMEOUT, serve_scrape(stream, self.0.render())).await;
                 },
             }
         }
     }
 }
 
-async fn answer(mut stream: TcpStream, page: String) -> std::io::Result<()> {
+async fn serve_scrape(mut stream: TcpStream, page: String) -> std::io::Result<()> {
     let mut request = Vec::new();
     while !request.ends_with(b"\r\n\r\n")
         && request.len() < 8192
@@ -81,20 +81,20 @@ async fn answer(mut stream: TcpStream, page: String) -> std::io::Result<()> {
 }
 
 /// Counts a new client connection. All servers in one process share the gauge.
-pub(crate) fn connected() {
+pub(crate) fn record_connect() {
     gauge!(CONNECTIONS).increment(1);
 }
 
-pub(crate) fn disconnected() {
+pub(crate) fn record_disconnect() {
     gauge!(CONNECTIONS).decrement(1);
 }
 
-pub(crate) fn refused(kind: &'static str) {
+pub(crate) fn record_refusal(kind: &'static str) {
     counter!(REFUSED, "kind" => kind).increment(1);
 }
 
 /// Records the outcome and the latency of a lock command.
-pub(crate) fn handled(command: &str, began: Instant, answer: &Result<Reply, Refusal>) {
+pub(crate) fn record_command(command: &str, began: Instant, answer: &Result<Reply, Refusal>) {
     let command = command.to_lowercase();
     let outcome = match answer {
         Err(Refusal::Outage(_)) => "no quorum",

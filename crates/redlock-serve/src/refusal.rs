@@ -1,6 +1,6 @@
 //! The error replies of the server, with the prefixes and wording that clients react to.
 
-use crate::log_limit::seldom;
+use crate::log_limit::warn_rate_limited;
 use crate::metrics;
 
 /// The reason why a command is not executed.
@@ -26,15 +26,15 @@ impl Refusal {
     }
 
     /// The refusal of an unknown command. `command` is in upper case.
-    pub(crate) fn unknown(command: &str) -> Self {
-        Self::NotServed(format!("unknown command '{command}': {FOR_LOCKS}"))
+    pub(crate) fn unknown_command(command: &str) -> Self {
+        Self::NotServed(format!("unknown command '{command}': {LOCKS_ONLY_HINT}"))
     }
 
     /// The refusal of an unknown subcommand. Clients try subcommands of any Redis version, and
     /// carry on without them.
-    pub(crate) fn subcommand(command: &str, subcommand: &str) -> Self {
+    pub(crate) fn unknown_subcommand(command: &str, subcommand: &str) -> Self {
         Self::Redis(format!(
-            "ERR unknown subcommand '{subcommand}' of '{command}': {FOR_LOCKS}"
+            "ERR unknown subcommand '{subcommand}' of '{command}': {LOCKS_ONLY_HINT}"
         ))
     }
 
@@ -44,7 +44,7 @@ impl Refusal {
         Self::Redis(format!("ERR syntax error: {what}"))
     }
 
-    pub(crate) fn arguments(command: &str) -> Self {
+    pub(crate) fn wrong_arity(command: &str) -> Self {
         let command = command.to_lowercase();
         Self::Redis(format!(
             "ERR wrong number of arguments for '{command}' command"
@@ -62,13 +62,13 @@ impl Refusal {
     /// Converts the refusal into an `ERR` reply to a command that is being queued in a transaction.
     /// phpredis would throw any other error and stay inside the transaction. There it returns an
     /// object for every command, which programs mistake for success.
-    pub(crate) fn of_queued(&self) -> Self {
+    pub(crate) fn for_queued_command(&self) -> Self {
         Self::Redis(format!("ERR not in a transaction: {}", self.text()))
     }
 
     /// The error text for a refused `EXEC`. Clients treat any array as success, even an array of
     /// errors, and some recognize only `EXECABORT`.
-    pub(crate) fn text_of_transaction(&self) -> String {
+    pub(crate) fn exec_abort_text(&self) -> String {
         format!("EXECABORT Transaction discarded: {}", self.text())
     }
 
@@ -80,9 +80,9 @@ impl Refusal {
             Self::Lock(_) => "lock",
             Self::Outage(_) => "no quorum",
         };
-        metrics::refused(kind);
-        seldom(kind, format_args!("refused {command}: {}", self.text()));
+        metrics::record_refusal(kind);
+        warn_rate_limited(kind, format_args!("refused {command}: {}", self.text()));
     }
 }
 
-const FOR_LOCKS: &str = "this address is for locks, and keeps no other data";
+const LOCKS_ONLY_HINT: &str = "this address is for locks, and keeps no other data";

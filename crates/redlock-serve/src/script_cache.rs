@@ -9,9 +9,9 @@ const SCRIPTS_MAX: usize = 256;
 
 /// The source text of the cached scripts, by hash.
 #[derive(Debug, Default)]
-pub(crate) struct Scripts(Mutex<HashMap<String, Arc<[u8]>>>);
+pub(crate) struct ScriptCache(Mutex<HashMap<String, Arc<[u8]>>>);
 
-impl Scripts {
+impl ScriptCache {
     /// Caches a script, and returns its hash.
     pub(crate) fn load(&self, text: &[u8]) -> String {
         let hash = sha1_smol::Sha1::from(text).digest().to_string();

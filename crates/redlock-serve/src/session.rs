@@ -11,7 +11,7 @@ use crate::commands::Client;
 use crate::handshake;
 use crate::metrics;
 use crate::refusal::Refusal;
-use crate::transaction::{Held, names, split};
+use crate::transaction::{HeldLock, lock_names, split_command};
 use redlock_resp::{Protocol, Reply, Request};
 
 /// The maximum number of commands in a transaction.
@@ -26,14 +26,14 @@ pub(crate) struct Session {
     pub(crate) protocol: Protocol,
     pub(crate) name: Vec<u8>,
     /// Whether the client has authenticated, or needs no password.
-    pub(crate) is_admitted: bool,
+    pub(crate) is_authenticated: bool,
     /// Whether the client tried to select a database other than 0. Many clients ignore the error
     /// and carry on, so their lock commands are refused.
-    pub(crate) is_lost: bool,
+    pub(crate) has_wrong_database: bool,
     /// The number of channels to which the client has subscribed.
     pub(crate) channels: i64,
     /// Whether the server takes no further requests from this connection, for example after `QUIT`.
-    pub(crate) is_done: bool,
+    pub(crate) is_closing: bool,
     transaction: Option<Transaction>,
     watched: Vec<Watched>,
 }
@@ -49,11 +49,11 @@ struct Transaction {
 #[derive(Clone)]
 struct Watched {
     name: Vec<u8>,
-    found: Arc<OnceLock<Option<Held>>>,
+    found: Arc<OnceLock<Option<HeldLock>>>,
 }
 
 /// A command that has been started, with its future reply.
-pub(crate) struct Begun {
+pub(crate) struct StartedCommand {
     /// The names of the locks that the command acts on. Commands of one connection on the same lock
     /// run sequentially.
     pub(crate) names: Vec<Vec<u8>>,
@@ -63,14 +63,14 @@ pub(crate) struct Begun {
 impl Session {
     pub(crate) fn new(client: Client, address: SocketAddr) -> Self {
         Self {
-            is_admitted: client.server.options.password.is_none(),
+            is_authenticated: client.server.options.password.is_none(),
             client,
             address,
             protocol: Protocol::Resp2,
             name: Vec::new(),
-            is_lost: false,
+            has_wrong_database: false,
             channels: 0,
-            is_done: false,
+            is_closing: false,
             transaction: None,
             watched: Vec::new(),
         }
@@ -79,27 +79,27 @@ impl Session {
     /// Resets the session to that of a new connection, but keeps its authentication.
     pub(crate) fn reset(&mut self) {
         *self = Self {
-            is_admitted: self.is_admitted,
+            is_authenticated: self.is_authenticated,
             ..Self::new(self.client.clone(), self.address)
         };
     }
 
     /// Starts a command. Changes to the session's state take effect immediately; work on the nodes
     /// happens in the returned future.
-    pub(crate) fn begin(&mut self, mut request: Request) -> Begun {
+    pub(crate) fn begin(&mut self, mut request: Request) -> StartedCommand {
         if let Some(command) = request.first_mut() {
             command.make_ascii_uppercase();
         }
-        let command = split(&request).0.to_owned();
-        self.answer(request).unwrap_or_else(|refusal| {
+        let command = split_command(&request).0.to_owned();
+        self.dispatch(request).unwrap_or_else(|refusal| {
             refusal.report(&command);
-            Begun::done(Reply::Error(refusal.text()))
+            StartedCommand::done(Reply::Error(refusal.text()))
         })
     }
 
-    fn answer(&mut self, request: Request) -> Result<Begun, Refusal> {
-        let (command, arguments) = split(&request);
-        if !self.is_admitted && !matches!(command, "AUTH" | "HELLO" | "QUIT" | "RESET") {
+    fn dispatch(&mut self, request: Request) -> Result<StartedCommand, Refusal> {
+        let (command, arguments) = split_command(&request);
+        if !self.is_authenticated && !matches!(command, "AUTH" | "HELLO" | "QUIT" | "RESET") {
             return Err(Refusal::redis("NOAUTH Authentication required."));
         }
         match (command, &mut self.transaction) {
@@ -113,7 +113,7 @@ impl Session {
                     return Err(Refusal::redis("ERR DISCARD without MULTI"));
                 }
                 self.watched.clear();
-                return Ok(Begun::done(Reply::ok()));
+                return Ok(StartedCommand::done(Reply::ok()));
             }
             ("MULTI", Some(_)) => {
                 return Err(Refusal::redis("ERR MULTI calls can not be nested"));
@@ -124,48 +124,51 @@ impl Session {
             ("QUIT" | "RESET", _) => {}
             (_, Some(transaction)) => {
                 let queued = transaction.queue(request, &self.watched, &self.client);
-                return queued.map(Begun::done);
+                return queued.map(StartedCommand::done);
             }
-            ("MULTI", none) if !self.is_lost => {
+            ("MULTI", none) if !self.has_wrong_database => {
                 *none = Some(Transaction::default());
-                return Ok(Begun::done(Reply::ok()));
+                return Ok(StartedCommand::done(Reply::ok()));
             }
-            ("WATCH", None) if !arguments.is_empty() && !self.is_lost => {
+            ("WATCH", None) if !arguments.is_empty() && !self.has_wrong_database => {
                 return self.watch(&request);
             }
             ("UNWATCH", None) => {
                 self.watched.clear();
-                return Ok(Begun::done(Reply::ok()));
+                return Ok(StartedCommand::done(Reply::ok()));
             }
             (_, None) => {}
         }
-        if let Some(answer) = handshake::answer(self, command, arguments) {
-            return answer.map(Begun::done);
+        if let Some(answer) = handshake::handle_command(self, command, arguments) {
+            return answer.map(StartedCommand::done);
         }
-        if self.is_lost {
+        if self.has_wrong_database {
             return Err(Refusal::Lock(
                 "this connection has asked for another database, and this address has database 0 alone".to_owned(),
             ));
         }
-        let names = names(&request).into_iter().map(<[u8]>::to_vec).collect();
+        let names = lock_names(&request)
+            .into_iter()
+            .map(<[u8]>::to_vec)
+            .collect();
         let locks = self.client.locks(&request)?;
         let client = self.client.clone();
         let began = now();
         let reply = async move {
-            let (command, _) = split(&request);
+            let (command, _) = split_command(&request);
             let answer = client.run(&request, &locks).await;
             if !locks.is_empty() {
-                metrics::handled(command, began, &answer);
+                metrics::record_command(command, began, &answer);
             }
             answer.unwrap_or_else(|refusal| {
                 refusal.report(command);
                 Reply::Error(refusal.text())
             })
         };
-        Ok(self.about_locks(names, reply))
+        Ok(self.start_lock_command(names, reply))
     }
 
-    fn watch(&mut self, request: &Request) -> Result<Begun, Refusal> {
+    fn watch(&mut self, request: &Request) -> Result<StartedCommand, Refusal> {
         let names = request[1..].to_vec();
         if self.watched.len() + names.len() > WATCHED_MAX {
             return Err(Refusal::Lock(format!(
@@ -196,14 +199,14 @@ impl Session {
             }
             Reply::ok()
         };
-        Ok(self.about_locks(names, reply))
+        Ok(self.start_lock_command(names, reply))
     }
 
     fn execute(
         &self,
         transaction: Option<Transaction>,
         watched: Vec<Watched>,
-    ) -> Result<Begun, Refusal> {
+    ) -> Result<StartedCommand, Refusal> {
         let Some(transaction) = transaction else {
             return Err(Refusal::redis("ERR EXEC without MULTI"));
         };
@@ -217,7 +220,7 @@ impl Session {
             ));
         }
         let Some(name) = requests.first().and_then(|request| request.get(1)).cloned() else {
-            return Ok(Begun::done(Reply::Array(Vec::new())));
+            return Ok(StartedCommand::done(Reply::Array(Vec::new())));
         };
         let lock = self.client.lock(&name)?;
         let began = now();
@@ -226,32 +229,32 @@ impl Session {
                 Some(None) => Err(Refusal::Outage(
                     "too few nodes had answered to watch the lock".to_owned(),
                 )),
-                found => lock.execute(&requests, found.flatten()).await,
+                found => lock.exec_multi(&requests, found.flatten()).await,
             };
-            metrics::handled("EXEC", began, &answer);
+            metrics::record_command("EXEC", began, &answer);
             answer.unwrap_or_else(|refusal| {
                 refusal.report("EXEC");
-                Reply::Error(refusal.text_of_transaction())
+                Reply::Error(refusal.exec_abort_text())
             })
         };
-        Ok(self.about_locks(vec![name], reply))
+        Ok(self.start_lock_command(vec![name], reply))
     }
 
-    fn about_locks(
+    fn start_lock_command(
         &self,
         names: Vec<Vec<u8>>,
         reply: impl Future<Output = Reply> + Send + 'static,
-    ) -> Begun {
+    ) -> StartedCommand {
         let server = Arc::clone(&self.client.server);
-        let reply = async move { server.pace.run(reply).await };
-        Begun {
+        let reply = async move { server.limiter.run(reply).await };
+        StartedCommand {
             names,
             reply: reply.boxed(),
         }
     }
 }
 
-impl Begun {
+impl StartedCommand {
     pub(crate) fn done(reply: Reply) -> Self {
         Self {
             names: Vec::new(),
@@ -271,7 +274,7 @@ impl Transaction {
     ) -> Result<Reply, Refusal> {
         if let Err(refusal) = self.check(&request, watched, client) {
             self.is_refused = true;
-            return Err(refusal.of_queued());
+            return Err(refusal.for_queued_command());
         }
         self.requests.push(request);
         Ok(Reply::Status("QUEUED".into()))
@@ -288,8 +291,8 @@ impl Transaction {
                 "a transaction has at most {QUEUED_MAX} commands here"
             )));
         }
-        let (command, _) = split(request);
-        let name = match names(request)[..] {
+        let (command, _) = split_command(request);
+        let name = match lock_names(request)[..] {
             [name] if !command.starts_with("EVAL") => name,
             _ => {
                 return Err(Refusal::Lock(format!(

@@ -17,7 +17,7 @@ use std::time::Instant;
 /// at most. Until it is released, a lock has one entry for its connection and one for its host. A
 /// late `DEL` for a lock whose entry was evicted removes the next holder's lock, as on a single
 /// Redis.
-const REMEMBERED: usize = 50_000;
+const GENERATION_SIZE: usize = 50_000;
 
 /// The last lock of one name that a connection or a host acquired or read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,14 +29,14 @@ pub(crate) struct LastLock {
 
 /// The connection or host for which a last lock is remembered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Whose {
+pub(crate) enum LockUser {
     /// A connection, identified by its number.
     Connection(u64),
     Host(IpAddr),
 }
 
 /// The key of an entry: a connection or host, and the name of a lock.
-type Place = (Whose, String);
+type EntryKey = (LockUser, String);
 
 /// The last locks of all connections and hosts, in a bounded cache of two generations.
 #[derive(Debug, Default)]
@@ -44,27 +44,27 @@ pub(crate) struct LastLocks(Mutex<Generations>);
 
 #[derive(Debug, Default)]
 struct Generations {
-    young: HashMap<Place, LastLock>,
-    old: HashMap<Place, LastLock>,
+    young: HashMap<EntryKey, LastLock>,
+    old: HashMap<EntryKey, LastLock>,
 }
 
 impl LastLocks {
-    pub(crate) fn put(&self, whose: Whose, name: &str, lock: LastLock) {
+    pub(crate) fn put(&self, whose: LockUser, name: &str, lock: LastLock) {
         let mut locks = self.lock();
-        if locks.young.len() == REMEMBERED {
+        if locks.young.len() == GENERATION_SIZE {
             locks.old = std::mem::take(&mut locks.young);
         }
         locks.young.insert((whose, name.to_owned()), lock);
     }
 
-    pub(crate) fn get(&self, whose: Whose, name: &str) -> Option<LastLock> {
+    pub(crate) fn get(&self, whose: LockUser, name: &str) -> Option<LastLock> {
         let locks = self.lock();
         let place = (whose, name.to_owned());
         let lock = locks.young.get(&place).or_else(|| locks.old.get(&place));
         lock.cloned()
     }
 
-    pub(crate) fn forget(&self, whose: Whose, name: &str) {
+    pub(crate) fn forget(&self, whose: LockUser, name: &str) {
         let mut locks = self.lock();
         let place = (whose, name.to_owned());
         locks.young.remove(&place);
@@ -72,7 +72,7 @@ impl LastLocks {
     }
 
     /// Removes the entry of a lock that has ended, unless a later lock has replaced that entry.
-    pub(crate) fn forget_ended(&self, whose: Whose, name: &str, ended: &LastLock) {
+    pub(crate) fn forget_ended(&self, whose: LockUser, name: &str, ended: &LastLock) {
         let Generations { young, old } = &mut *self.lock();
         let place = (whose, name.to_owned());
         for locks in [young, old] {

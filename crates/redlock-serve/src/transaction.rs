@@ -5,17 +5,17 @@
 use std::time::Duration;
 
 use crate::refusal::Refusal;
-use crate::wakeups::Signals;
+use crate::wakeups::WakeupCommands;
 use redlock_resp::Reply;
 
 /// A held lock as clients see it. The state was either read from the nodes or guessed; if a guess
 /// is wrong, the nodes change nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct HeldLock {
     pub(crate) value: Vec<u8>,
     /// The remaining time that the holder may rely on; `None` for a key without expiry, or in a
     /// guess.
-    pub(crate) left: Option<Duration>,
+    pub(crate) remaining: Option<Duration>,
     pub(crate) owner: Owner,
 }
 
@@ -26,16 +26,16 @@ pub(crate) enum Owner {
     Other,
     Token(String),
     /// The lock is identified by the value with which it was acquired, whatever its token.
-    OfValue,
+    ByValue,
 }
 
-impl Held {
+impl HeldLock {
     /// A lock that is assumed to have been acquired with this value.
-    pub(crate) fn of_value(value: &[u8]) -> Self {
+    pub(crate) fn with_value(value: &[u8]) -> Self {
         Self {
             value: value.to_vec(),
-            left: None,
-            owner: Owner::OfValue,
+            remaining: None,
+            owner: Owner::ByValue,
         }
     }
 
@@ -54,38 +54,38 @@ pub(crate) enum Change {
         ttl: Duration,
     },
     /// Set the lock's TTL to this duration, counted from now.
-    Last(Duration),
+    SetTtl(Duration),
     Delete,
 }
 
 /// The local copy of one lock on which commands run. It records their net change.
 #[derive(Debug)]
-pub(crate) struct Draft<'a> {
+pub(crate) struct LockDraft<'a> {
     name: &'a [u8],
-    found: Option<&'a Held>,
+    found: Option<&'a HeldLock>,
     /// The TTL of a lock for which the client specifies none.
-    longest: Duration,
+    max_ttl: Duration,
     change: Change,
     /// Whether the result of a command depended on the lock's remaining TTL.
-    has_told_time: bool,
+    depends_on_ttl: bool,
     /// Whether a command tried to delete the lock.
     is_released: bool,
-    signals: Signals,
+    signals: WakeupCommands,
     /// The first refusal of a command. It aborts the whole transaction, even if a script catches
     /// the error.
     refusal: Option<Refusal>,
 }
 
-impl<'a> Draft<'a> {
-    pub(crate) fn new(name: &'a [u8], found: Option<&'a Held>, longest: Duration) -> Self {
+impl<'a> LockDraft<'a> {
+    pub(crate) fn new(name: &'a [u8], found: Option<&'a HeldLock>, longest: Duration) -> Self {
         Self {
             name,
             found,
-            longest,
+            max_ttl: longest,
             change: Change::Nothing,
-            has_told_time: false,
+            depends_on_ttl: false,
             is_released: false,
-            signals: Signals::default(),
+            signals: WakeupCommands::default(),
             refusal: None,
         }
     }
@@ -99,19 +99,21 @@ impl<'a> Draft<'a> {
         if let Some(refusal) = self.refusal {
             return Err(refusal);
         }
-        if let Some(request) = self.signals.other() {
-            let (command, arguments) = split(request);
-            return Err(names_another(command, &arguments[0]));
+        if let Some(request) = self.signals.command_on_other_key() {
+            let (command, arguments) = split_command(request);
+            return Err(refuse_second_lock(command, &arguments[0]));
         }
         match &self.signals.first {
-            Some(request) if !self.is_released => Err(Refusal::unknown(split(request).0)),
+            Some(request) if !self.is_released => {
+                Err(Refusal::unknown_command(split_command(request).0))
+            }
             Some(_) | None => Ok(self.change),
         }
     }
 
     /// Whether the result of any command depended on the lock's remaining TTL.
-    pub(crate) fn has_told_time(&self) -> bool {
-        self.has_told_time
+    pub(crate) fn depends_on_ttl(&self) -> bool {
+        self.depends_on_ttl
     }
 
     /// Runs one command on the draft. The command's name must be in upper case.
@@ -120,7 +122,7 @@ impl<'a> Draft<'a> {
     ///
     /// The command cannot be executed on a quorum. This aborts the whole transaction.
     pub(crate) fn call(&mut self, request: &[Vec<u8>]) -> Result<Reply, Refusal> {
-        let reply = self.answer(request);
+        let reply = self.dispatch(request);
         if let Err(refusal) = &reply {
             self.refusal.get_or_insert(refusal.clone());
         }
@@ -129,37 +131,43 @@ impl<'a> Draft<'a> {
 
     /// Runs one command of a script. Works like [`call`](Self::call), but also accepts the commands
     /// with which a release script wakes waiters.
-    pub(crate) fn call_of_script(&mut self, request: &[Vec<u8>]) -> Result<Reply, Refusal> {
-        match self.signals.answer(request, self.name) {
+    pub(crate) fn call_from_script(&mut self, request: &[Vec<u8>]) -> Result<Reply, Refusal> {
+        match self.signals.intercept(request, self.name) {
             Some(reply) => Ok(reply),
             None => self.call(request),
         }
     }
 
-    fn answer(&mut self, request: &[Vec<u8>]) -> Result<Reply, Refusal> {
-        let (command, arguments) = split(request);
-        if let Some(other) = names(request).iter().find(|name| **name != self.name) {
-            return Err(names_another(command, other));
+    fn dispatch(&mut self, request: &[Vec<u8>]) -> Result<Reply, Refusal> {
+        let (command, arguments) = split_command(request);
+        if let Some(other) = lock_names(request).iter().find(|name| **name != self.name) {
+            return Err(refuse_second_lock(command, other));
         }
         // Every supported command needs at least the name of a lock.
         let (command, rest) = match arguments {
             [_, rest @ ..] => (command, rest),
-            [] if COMMANDS.contains(&command) => return Err(Refusal::arguments(command)),
-            [] => return Err(Refusal::unknown(command)),
+            [] if COMMANDS.contains(&command) => return Err(Refusal::wrong_arity(command)),
+            [] => return Err(Refusal::unknown_command(command)),
         };
         match (command, rest) {
             ("GET", []) => Ok(self.value()),
             ("MGET", []) => Ok(Reply::Array(vec![self.value()])),
             ("GETRANGE", [start, end]) => {
                 let value = self.held().map_or(Vec::new(), |held| held.value);
-                Ok(Reply::Bulk(range(&value, number(start)?, number(end)?)))
+                Ok(Reply::Bulk(substring(
+                    &value,
+                    parse_integer(start)?,
+                    parse_integer(end)?,
+                )))
             }
             ("EXISTS", []) => Ok(Reply::Int(self.held().is_some().into())),
-            ("TTL", []) => Ok(self.left(|left| (left.as_millis() + 500) / 1000)),
-            ("PTTL", []) => Ok(self.left(|left| left.as_millis())),
+            ("TTL", []) => Ok(self.ttl_reply(|left| (left.as_millis() + 500) / 1000)),
+            ("PTTL", []) => Ok(self.ttl_reply(|left| left.as_millis())),
             ("DEL" | "UNLINK" | "DELEX", []) => Ok(self.delete()),
             ("DELIFEQ", [value]) => Ok(self.delete_if(value)),
-            ("DELEX", [condition, value]) if word(condition) == "IFEQ" => Ok(self.delete_if(value)),
+            ("DELEX", [condition, value]) if upper_keyword(condition) == "IFEQ" => {
+                Ok(self.delete_if(value))
+            }
             ("DELEX", _) => Err(Refusal::syntax("'DELEX' has IFEQ alone here")),
             ("EXPIRE", [time, conditions @ ..]) => self.expire("EX", time, conditions),
             ("PEXPIRE", [time, conditions @ ..]) => self.expire("PX", time, conditions),
@@ -169,37 +177,37 @@ impl<'a> Draft<'a> {
             ("PERSIST", []) => {
                 let is_ours = self.held().is_some_and(|held| held.is_ours());
                 if is_ours {
-                    self.last(self.longest);
+                    self.set_ttl(self.max_ttl);
                 }
                 Ok(Reply::Int(is_ours.into()))
             }
             ("SET", [value, options @ ..]) => self.set(value, &SetOptions::parse(options)?),
             ("MSET", [value]) => self.set(value, &SetOptions::default()),
-            ("SETEX", [time, value]) => self.set_for("EX", time, value),
-            ("PSETEX", [time, value]) => self.set_for("PX", time, value),
+            ("SETEX", [time, value]) => self.set_with_ttl("EX", time, value),
+            ("PSETEX", [time, value]) => self.set_with_ttl("PX", time, value),
             ("SETNX" | "MSETNX", [value]) => {
                 let options = SetOptions {
-                    only_if: Some(OnlyIf::Free),
+                    only_if: Some(SetCondition::Free),
                     ..SetOptions::default()
                 };
                 let reply = self.set(value, &options)?;
                 Ok(Reply::Int((reply == Reply::ok()).into()))
             }
-            _ if COMMANDS.contains(&command) => Err(Refusal::arguments(command)),
-            _ => Err(Refusal::unknown(command)),
+            _ if COMMANDS.contains(&command) => Err(Refusal::wrong_arity(command)),
+            _ => Err(Refusal::unknown_command(command)),
         }
     }
 
     /// The state of the lock after the commands so far; `None` if it is free.
-    fn held(&self) -> Option<Held> {
+    fn held(&self) -> Option<HeldLock> {
         match &self.change {
             Change::Nothing => self.found.cloned(),
-            Change::Take { value, ttl } => Some(Held {
-                left: Some(*ttl),
-                ..Held::of_value(value)
+            Change::Take { value, ttl } => Some(HeldLock {
+                remaining: Some(*ttl),
+                ..HeldLock::with_value(value)
             }),
-            Change::Last(ttl) => self.found.map(|held| Held {
-                left: Some(*ttl),
+            Change::SetTtl(ttl) => self.found.map(|held| HeldLock {
+                remaining: Some(*ttl),
                 ..held.clone()
             }),
             Change::Delete => None,
@@ -211,13 +219,16 @@ impl<'a> Draft<'a> {
             .map_or(Reply::Nil, |held| Reply::Bulk(held.value))
     }
 
-    fn left(&mut self, unit: impl Fn(Duration) -> u128) -> Reply {
-        self.has_told_time = true;
+    fn ttl_reply(&mut self, unit: impl Fn(Duration) -> u128) -> Reply {
+        self.depends_on_ttl = true;
         Reply::Int(match self.held() {
             None => -2,
-            Some(Held { left: None, .. }) => -1,
-            Some(Held {
-                left: Some(left), ..
+            Some(HeldLock {
+                remaining: None, ..
+            }) => -1,
+            Some(HeldLock {
+                remaining: Some(left),
+                ..
             }) => i64::try_from(unit(left)).unwrap_or(i64::MAX),
         })
     }
@@ -228,7 +239,7 @@ impl<'a> Draft<'a> {
         if is_ours {
             self.change = match self.change {
                 Change::Take { .. } => Change::Nothing,
-                Change::Nothing | Change::Last(_) | Change::Delete => Change::Delete,
+                Change::Nothing | Change::SetTtl(_) | Change::Delete => Change::Delete,
             };
         }
         Reply::Int(is_ours.into())
@@ -248,9 +259,9 @@ impl<'a> Draft<'a> {
         time: &[u8],
         conditions: &[Vec<u8>],
     ) -> Result<Reply, Refusal> {
-        let ttl = duration(unit, time)?;
+        let ttl = parse_ttl(unit, time)?;
         for condition in conditions {
-            if !self.is_met(&word(condition), ttl)? {
+            if !self.is_expire_condition_met(&upper_keyword(condition), ttl)? {
                 return Ok(Reply::Int(0));
             }
         }
@@ -259,15 +270,15 @@ impl<'a> Draft<'a> {
         }
         let is_ours = self.held().is_some_and(|held| held.is_ours());
         if is_ours {
-            self.last(ttl);
+            self.set_ttl(ttl);
         }
         Ok(Reply::Int(is_ours.into()))
     }
 
     /// Whether a condition of `EXPIRE` (`XX`, `GT`, `LT`) allows the lock to get this TTL.
-    fn is_met(&mut self, condition: &str, ttl: Duration) -> Result<bool, Refusal> {
-        self.has_told_time = true;
-        let left = self.held().and_then(|held| held.left);
+    fn is_expire_condition_met(&mut self, condition: &str, ttl: Duration) -> Result<bool, Refusal> {
+        self.depends_on_ttl = true;
+        let left = self.held().and_then(|held| held.remaining);
         match condition {
             // Every lock has a TTL.
             "XX" => Ok(true),
@@ -282,28 +293,30 @@ impl<'a> Draft<'a> {
     }
 
     /// Sets the TTL of the lock, which must be held.
-    fn last(&mut self, time: Duration) {
+    fn set_ttl(&mut self, time: Duration) {
         match &mut self.change {
             Change::Take { ttl, .. } => *ttl = time,
-            change @ (Change::Nothing | Change::Last(_) | Change::Delete) => {
-                *change = Change::Last(time);
+            change @ (Change::Nothing | Change::SetTtl(_) | Change::Delete) => {
+                *change = Change::SetTtl(time);
             }
         }
     }
 
-    fn set_for(&mut self, unit: &str, time: &[u8], value: &[u8]) -> Result<Reply, Refusal> {
+    fn set_with_ttl(&mut self, unit: &str, time: &[u8], value: &[u8]) -> Result<Reply, Refusal> {
         let options = SetOptions::parse(&[unit.into(), time.to_vec()])?;
         self.set(value, &options)
     }
 
     fn set(&mut self, value: &[u8], options: &SetOptions) -> Result<Reply, Refusal> {
-        let ttl = options.ttl.unwrap_or(self.longest);
+        let ttl = options.ttl.unwrap_or(self.max_ttl);
         let held = self.held();
         let is_met = match &options.only_if {
             None => true,
-            Some(OnlyIf::Free) => held.is_none(),
-            Some(OnlyIf::Present) => held.as_ref().is_some_and(Held::is_ours),
-            Some(OnlyIf::Is(expected)) => held.as_ref().is_some_and(|held| held.value == *expected),
+            Some(SetCondition::Free) => held.is_none(),
+            Some(SetCondition::Present) => held.as_ref().is_some_and(HeldLock::is_ours),
+            Some(SetCondition::Is(expected)) => {
+                held.as_ref().is_some_and(|held| held.value == *expected)
+            }
         };
         match held {
             _ if !is_met => return Ok(Reply::Nil),
@@ -319,7 +332,7 @@ impl<'a> Draft<'a> {
                     ttl,
                 };
             }
-            Some(held) if options.keeps_time => {
+            Some(held) if options.keeps_ttl => {
                 if held.value != value {
                     return Err(Refusal::Lock(
                         "a lock keeps the value with which it was taken".to_owned(),
@@ -329,17 +342,17 @@ impl<'a> Draft<'a> {
             // Only the TTL changes. The lock keeps the value with which it was acquired.
             Some(held)
                 if held.is_ours()
-                    && (held.value == value || options.only_if == Some(OnlyIf::Present)) =>
+                    && (held.value == value || options.only_if == Some(SetCondition::Present)) =>
             {
-                self.last(ttl);
+                self.set_ttl(ttl);
             }
-            Some(_) => return Err(takes_away()),
+            Some(_) => return Err(refuse_overwrite()),
         }
         Ok(Reply::ok())
     }
 }
 
-fn names_another(command: &str, name: &[u8]) -> Refusal {
+fn refuse_second_lock(command: &str, name: &[u8]) -> Refusal {
     let name = String::from_utf8_lossy(name);
     Refusal::Lock(format!(
         "'{command}' names {name:?}: a command, script or transaction has one lock here, which a script names as KEYS[1]"
@@ -351,13 +364,13 @@ fn names_another(command: &str, name: &[u8]) -> Refusal {
 pub(crate) struct SetOptions {
     pub(crate) ttl: Option<Duration>,
     /// `KEEPTTL`: a held lock keeps its TTL.
-    pub(crate) keeps_time: bool,
-    pub(crate) only_if: Option<OnlyIf>,
+    pub(crate) keeps_ttl: bool,
+    pub(crate) only_if: Option<SetCondition>,
 }
 
 /// The condition of `SET`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum OnlyIf {
+pub(crate) enum SetCondition {
     /// `NX`: only if the lock is free.
     Free,
     /// `XX`: only if the lock is held. A holder uses this to set the TTL.
@@ -366,7 +379,7 @@ pub(crate) enum OnlyIf {
     Is(Vec<u8>),
 }
 
-pub(crate) fn takes_away() -> Refusal {
+pub(crate) fn refuse_overwrite() -> Refusal {
     Refusal::Lock("'SET' without NX would take the lock from its holder: add NX".to_owned())
 }
 
@@ -380,21 +393,21 @@ impl SetOptions {
         let mut parsed = Self::default();
         let mut rest = options.iter();
         while let Some(option) = rest.next() {
-            let option = word(option);
+            let option = upper_keyword(option);
             let only_if = match &*option {
-                "NX" => OnlyIf::Free,
-                "XX" => OnlyIf::Present,
+                "NX" => SetCondition::Free,
+                "XX" => SetCondition::Present,
                 "IFEQ" => {
                     let value = rest
                         .next()
                         .ok_or_else(|| Refusal::syntax("IFEQ lacks its value"))?;
-                    OnlyIf::Is(value.clone())
+                    SetCondition::Is(value.clone())
                 }
-                "EX" | "PX" | "EXAT" | "PXAT" if parsed.ttl.is_none() && !parsed.keeps_time => {
+                "EX" | "PX" | "EXAT" | "PXAT" if parsed.ttl.is_none() && !parsed.keeps_ttl => {
                     let time = rest
                         .next()
                         .ok_or_else(|| Refusal::syntax("the time is missing"))?;
-                    let ttl = duration(&option, time)?;
+                    let ttl = parse_ttl(&option, time)?;
                     if ttl.is_zero() {
                         return Err(Refusal::redis("ERR invalid expire time in 'set' command"));
                     }
@@ -402,7 +415,7 @@ impl SetOptions {
                     continue;
                 }
                 "KEEPTTL" if parsed.ttl.is_none() => {
-                    parsed.keeps_time = true;
+                    parsed.keeps_ttl = true;
                     continue;
                 }
                 // Not an `ERR`: phpredis would mistake that for the reply that the lock was free.
@@ -447,15 +460,15 @@ const COMMANDS: [&str; 24] = [
 ];
 
 /// Returns the names of the locks that a command acts on. Empty if it is not a lock command.
-pub(crate) fn names(request: &[Vec<u8>]) -> Vec<&[u8]> {
-    let (command, arguments) = split(request);
+pub(crate) fn lock_names(request: &[Vec<u8>]) -> Vec<&[u8]> {
+    let (command, arguments) = split_command(request);
     let names = match (command, arguments) {
         ("DEL" | "UNLINK" | "EXISTS" | "MGET" | "WATCH", names) => names,
         ("MSET" | "MSETNX", pairs) => {
             return pairs.iter().step_by(2).map(Vec::as_slice).collect();
         }
         ("EVAL" | "EVALSHA", [_, count, rest @ ..]) => {
-            let count = number(count).unwrap_or(0);
+            let count = parse_integer(count).unwrap_or(0);
             &rest[..usize::try_from(count).unwrap_or(0).min(rest.len())]
         }
         (command, [name, ..]) if COMMANDS.contains(&command) => std::slice::from_ref(name),
@@ -466,35 +479,35 @@ pub(crate) fn names(request: &[Vec<u8>]) -> Vec<&[u8]> {
 
 /// Splits a request into the command's name and its arguments. The name must already be in upper
 /// case.
-pub(crate) fn split(request: &[Vec<u8>]) -> (&str, &[Vec<u8>]) {
+pub(crate) fn split_command(request: &[Vec<u8>]) -> (&str, &[Vec<u8>]) {
     let Some((command, arguments)) = request.split_first() else {
         return ("", &[]);
     };
     (
-        str::from_utf8(known_part(command)).unwrap_or_default(),
+        str::from_utf8(truncate_keyword(command)).unwrap_or_default(),
         arguments,
     )
 }
 
 /// Converts a keyword, such as a subcommand or an option, to upper case.
-pub(crate) fn word(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(known_part(bytes)).to_uppercase()
+pub(crate) fn upper_keyword(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(truncate_keyword(bytes)).to_uppercase()
 }
 
 /// Truncates a keyword to the 32 bytes that are compared and shown in errors. All known keywords
 /// are shorter.
-fn known_part(word: &[u8]) -> &[u8] {
+fn truncate_keyword(word: &[u8]) -> &[u8] {
     &word[..word.len().min(32)]
 }
 
-pub(crate) fn number(text: &[u8]) -> Result<i64, Refusal> {
+pub(crate) fn parse_integer(text: &[u8]) -> Result<i64, Refusal> {
     redlock_resp::number(text)
         .ok_or_else(|| Refusal::redis("ERR value is not an integer or out of range"))
 }
 
 /// Returns a substring as `GETRANGE` does: both ends are inclusive, and negative indexes count from
 /// the end.
-fn range(value: &[u8], start: i64, end: i64) -> Vec<u8> {
+fn substring(value: &[u8], start: i64, end: i64) -> Vec<u8> {
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
     let place = |at: i64| if at < 0 { (length + at).max(0) } else { at };
     let first = place(start);
@@ -511,13 +524,13 @@ fn range(value: &[u8], start: i64, end: i64) -> Vec<u8> {
 
 /// Parses an expiry argument (`EX`, `PX`, `EXAT` or `PXAT`) into a TTL from now. Returns zero if
 /// the time has passed.
-fn duration(unit: &str, text: &[u8]) -> Result<Duration, Refusal> {
-    let number = u64::try_from(number(text)?).unwrap_or(0);
+fn parse_ttl(unit: &str, text: &[u8]) -> Result<Duration, Refusal> {
+    let number = u64::try_from(parse_integer(text)?).unwrap_or(0);
     Ok(match unit {
         "EX" => Duration::from_secs(number),
         "PX" => Duration::from_millis(number),
-        "EXAT" => since_1970(Duration::from_secs(number)),
-        _ => since_1970(Duration::from_millis(number)),
+        "EXAT" => until_unix_time(Duration::from_secs(number)),
+        _ => until_unix_time(Duration::from_millis(number)),
     })
 }
 
@@ -525,7 +538,7 @@ fn duration(unit: &str, text: &[u8]) -> Result<Duration, Refusal> {
     clippy::disallowed_methods,
     reason = "the client has given a time of day"
 )]
-fn since_1970(until: Duration) -> Duration {
+fn until_unix_time(until: Duration) -> Duration {
     let now = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap_or_default();

@@ -19,7 +19,7 @@ const NAMES_MAX: usize = 10_000;
 const RELEASED_AFTER: Duration = Duration::from_secs(4);
 
 /// Interval between two checks of whether the nodes are connected again.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until a quorum of nodes has been connected for long enough to have released every lock
 /// that has no holder.
@@ -31,13 +31,13 @@ pub async fn released(redlock: &Redlock) {
         if connected.count() < redlock.quorum() {
             since = now();
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The names of the locks whose release is unconfirmed.
 #[derive(Debug, Default)]
-pub(crate) struct Left(Mutex<Names>);
+pub(crate) struct UnconfirmedReleases(Mutex<Names>);
 
 #[derive(Debug, Default)]
 struct Names {
@@ -45,7 +45,7 @@ struct Names {
     last_added: Option<Instant>,
 }
 
-impl Left {
+impl UnconfirmedReleases {
     pub(crate) fn add(&self, name: &str, now: Instant) {
         let mut left = self.lock();
         left.last_added = Some(now);
@@ -56,7 +56,7 @@ impl Left {
 
     /// Records that a quorum has replied. Clears the names if none was added within
     /// `RELEASED_AFTER`.
-    pub(crate) fn handle_answer(&self, now: Instant) {
+    pub(crate) fn handle_quorum_reply(&self, now: Instant) {
         let mut left = self.lock();
         if left
             .last_added

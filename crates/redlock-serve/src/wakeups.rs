@@ -2,12 +2,12 @@
 //! its waiters by publishing a message, or by pushing a 1 onto a list. This server refuses to let
 //! clients wait that way, so it can accept these commands and ignore them.
 
-use crate::transaction::split;
+use crate::transaction::split_command;
 use redlock_resp::{Reply, Request};
 
 /// The wake-up commands that one run of a script has issued.
 #[derive(Debug, Default)]
-pub(crate) struct Signals {
+pub(crate) struct WakeupCommands {
     /// The script's first wake-up command.
     pub(crate) first: Option<Request>,
     lists: Vec<Vec<u8>>,
@@ -16,11 +16,11 @@ pub(crate) struct Signals {
     others: Vec<Request>,
 }
 
-impl Signals {
+impl WakeupCommands {
     /// Returns a stand-in reply if `request` may be part of a wake-up and does not act on `lock`.
     /// Returns `None` for any other command.
-    pub(crate) fn answer(&mut self, request: &[Vec<u8>], lock: &[u8]) -> Option<Reply> {
-        let (command, arguments) = split(request);
+    pub(crate) fn intercept(&mut self, request: &[Vec<u8>], lock: &[u8]) -> Option<Reply> {
+        let (command, arguments) = split_command(request);
         let reply = match (command, arguments) {
             ("PUBLISH", [_, _]) => Reply::Int(0),
             ("LPUSH", [list, value]) if value == b"1" => {
@@ -40,7 +40,7 @@ impl Signals {
 
     /// Returns the first recorded command whose key is not a wake-up list, and so may be another
     /// lock.
-    pub(crate) fn other(&self) -> Option<&Request> {
+    pub(crate) fn command_on_other_key(&self) -> Option<&Request> {
         let is_other = |request: &&Request| !self.lists.contains(&request[1]);
         self.others.iter().find(is_other)
     }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::keyspace::{Entry, Keyspace, Place, Snapshot, Value};
+use crate::keyspace::{DbKey, Entry, Keyspace, Snapshot, Value};
 use crate::server::Server;
 use crate::settings::{Persistence, Settings};
 use crate::state::{Process, Replication, State, digest};
@@ -148,7 +148,7 @@ impl Server {
 
     /// Evicts a key if it exists, and counts the eviction.
     pub fn evict(&mut self, db: usize, key: &[u8], now: WallTime) {
-        let place = Place::new(db, key);
+        let place = DbKey::new(db, key);
         let evict = |entry: &mut Option<Entry>| entry.take().is_some();
         if self.state.keyspace.change(&place, now, evict) {
             self.state.process.evicted_keys += 1;
@@ -164,13 +164,13 @@ impl Server {
     pub fn keys(&mut self, db: usize, now: WallTime) -> Vec<Vec<u8>> {
         let keyspace = &mut self.state.keyspace;
         let mut keys: Vec<_> = keyspace.keys(db).cloned().collect();
-        keys.retain(|key| keyspace.get(&Place::new(db, key), now).is_some());
+        keys.retain(|key| keyspace.get(&DbKey::new(db, key), now).is_some());
         keys
     }
 
     /// Returns the value of a string key, or `None` if it is missing, expired or of another type.
     pub fn text(&mut self, db: usize, key: &[u8], now: WallTime) -> Option<Vec<u8>> {
-        let entry = self.state.keyspace.get(&Place::new(db, key), now)?;
+        let entry = self.state.keyspace.get(&DbKey::new(db, key), now)?;
         match &entry.value {
             Value::Text(text) => Some(text.clone()),
             Value::Hash(_) | Value::Sorted(_) => None,
@@ -180,7 +180,7 @@ impl Server {
     /// Returns the members of a sorted set whose scores, read as Unix times in milliseconds, are in
     /// the future.
     pub fn members_alive(&mut self, db: usize, key: &[u8], now: WallTime) -> Vec<Vec<u8>> {
-        let entry = self.state.keyspace.get(&Place::new(db, key), now);
+        let entry = self.state.keyspace.get(&DbKey::new(db, key), now);
         match entry.map(|entry| &entry.value) {
             Some(Value::Sorted(set)) => {
                 let members = set.iter().filter(|(_, score)| *score > now.millis() as f64);

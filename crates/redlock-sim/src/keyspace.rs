@@ -9,11 +9,11 @@ use crate::time::WallTime;
 
 /// How long changes stay in the journal. This must exceed both the period that a crash loses and
 /// the lag of a replica.
-const UNDONE_AT_MOST: Duration = Duration::from_secs(5);
+const JOURNAL_RETENTION: Duration = Duration::from_secs(5);
 
 /// The full address of a key: its database number and its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct DbKey {
     pub(crate) db: usize,
     pub(crate) key: Vec<u8>,
 }
@@ -39,22 +39,22 @@ pub(crate) enum Value {
 /// All keys of a server, with a journal of the recent changes. Keys expire lazily, on access.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keyspace {
-    entries: BTreeMap<Place, Entry>,
+    entries: BTreeMap<DbKey, Entry>,
     journal: VecDeque<Change>,
 }
 
 #[derive(Clone, Debug)]
 struct Change {
     at: WallTime,
-    place: Place,
+    place: DbKey,
     before: Option<Entry>,
 }
 
 /// A copy of a server's data, which a [restart](crate::Data::Saved) can load.
 #[derive(Clone, Debug, Default)]
-pub struct Snapshot(BTreeMap<Place, Entry>);
+pub struct Snapshot(BTreeMap<DbKey, Entry>);
 
-impl Place {
+impl DbKey {
     pub(crate) fn new(db: usize, key: &[u8]) -> Self {
         let key = key.to_vec();
         Self { db, key }
@@ -84,7 +84,7 @@ impl Value {
 }
 
 impl Keyspace {
-    pub(crate) fn get(&mut self, place: &Place, now: WallTime) -> Option<&Entry> {
+    pub(crate) fn get(&mut self, place: &DbKey, now: WallTime) -> Option<&Entry> {
         if self.entries.get(place)?.is_expired(now) {
             let before = self.entries.remove(place);
             self.record(place, before, now);
@@ -96,7 +96,7 @@ impl Keyspace {
     /// removed.
     pub(crate) fn change<T>(
         &mut self,
-        place: &Place,
+        place: &DbKey,
         now: WallTime,
         change: impl FnOnce(&mut Option<Entry>) -> T,
     ) -> T {
@@ -114,7 +114,7 @@ impl Keyspace {
 
     /// Returns all keys of a database, including expired keys that have not been removed yet.
     pub(crate) fn keys(&self, db: usize) -> impl Iterator<Item = &Vec<u8>> {
-        let first = Place { db, key: vec![] };
+        let first = DbKey { db, key: vec![] };
         self.entries
             .range(first..)
             .map(|(place, _)| place)
@@ -147,7 +147,7 @@ impl Keyspace {
 
     /// Whether the journal already has the key's value from before `now`. This avoids one journal
     /// entry per field when a script updates a hash.
-    fn is_recorded(&self, place: &Place, now: WallTime) -> bool {
+    fn is_recorded(&self, place: &DbKey, now: WallTime) -> bool {
         self.journal
             .iter()
             .rev()
@@ -155,11 +155,11 @@ impl Keyspace {
             .any(|change| change.place == *place)
     }
 
-    fn record(&mut self, place: &Place, before: Option<Entry>, at: WallTime) {
+    fn record(&mut self, place: &DbKey, before: Option<Entry>, at: WallTime) {
         while self
             .journal
             .front()
-            .is_some_and(|change| change.at < at.before(UNDONE_AT_MOST))
+            .is_some_and(|change| change.at < at.before(JOURNAL_RETENTION))
         {
             self.journal.pop_front();
         }

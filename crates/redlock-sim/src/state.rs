@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sha1_smol::Sha1;
 
 use crate::connection::{Connection, ConnectionId};
-use crate::keyspace::{Keyspace, Place, Value};
+use crate::keyspace::{DbKey, Keyspace, Value};
 use crate::settings::Settings;
 use crate::time::WallTime;
 use redlock_resp::Reply;
@@ -86,7 +86,7 @@ impl State {
 
     /// Returns the value of the key that argument `index` names.
     pub(crate) fn value(&mut self, call: &Call<'_>, index: usize) -> Option<&Value> {
-        let place = call.place(self, index);
+        let place = call.db_key(self, index);
         let entry = self.keyspace.get(&place, call.now);
         entry.map(|entry| &entry.value)
     }
@@ -142,16 +142,16 @@ impl Call<'_> {
     }
 
     /// Returns argument `index` in lowercase.
-    pub(crate) fn word(&self, index: usize) -> String {
+    pub(crate) fn lowercase_argument(&self, index: usize) -> String {
         String::from_utf8_lossy(self.argument(index)).to_ascii_lowercase()
     }
 
-    pub(crate) fn place(&self, state: &State, index: usize) -> Place {
+    pub(crate) fn db_key(&self, state: &State, index: usize) -> DbKey {
         let db = state
             .connections
             .get(&self.caller)
             .map_or(0, |connection| connection.db);
-        Place::new(db, self.argument(index))
+        DbKey::new(db, self.argument(index))
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) fn find() -> Result<PathBuf, ClusterError> {
 }
 
 /// Finds the executable that the caller specified, as a path or as a name on `PATH`.
-pub(super) fn named(program: &Path) -> Result<PathBuf, ClusterError> {
+pub(super) fn find_named(program: &Path) -> Result<PathBuf, ClusterError> {
     resolve(program, &env::var_os("PATH").unwrap_or_default())
         .ok_or_else(|| not_found(format!("{} is no program", program.display())))
 }

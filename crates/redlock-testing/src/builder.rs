@@ -11,8 +11,8 @@ use super::cleanup::Reaper;
 use super::clock;
 use super::cluster::{LocalCluster, MAX_NODES};
 use super::cluster_mode::ClusterMode;
-use super::error::{ClusterError, system};
-use super::port::Further;
+use super::error::{ClusterError, system_error};
+use super::port::ExtraPorts;
 use super::server::{Durability, Setup};
 
 /// The default number of nodes: the smallest cluster that tolerates the failure of a node.
@@ -23,12 +23,12 @@ const NODES: usize = 3;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A memory-backed directory, where `appendfsync always` costs no time and does not wear the disk.
-const MEMORY: &str = "/dev/shm";
+const SHM_DIRECTORY: &str = "/dev/shm";
 
 /// Free space required for the files of one node. An AOF is rewritten once it reaches 64 MB, and
 /// two AOFs exist during the rewrite. A smaller memory-backed directory (containers often get 64
 /// MB) is not used, because a server exits if it cannot write its AOF.
-const ROOM_PER_NODE: u64 = 160 * 1024 * 1024;
+const SPACE_PER_NODE: u64 = 160 * 1024 * 1024;
 
 /// The options of a [`LocalCluster`]. Created by [`LocalCluster::builder`].
 #[derive(Debug, Clone)]
@@ -153,7 +153,7 @@ impl LocalClusterBuilder {
         // If `nodes` was called after `ports`, its count wins.
         self.ports.truncate(count);
         let binary = match &self.server {
-            Some(program) => binary::named(program)?,
+            Some(program) => binary::find_named(program)?,
             None => binary::find()?,
         };
         let mut directives = self.directives.iter();
@@ -167,9 +167,9 @@ impl LocalClusterBuilder {
             clock_library = Some(clock::compile(directory.path())?);
         }
         let further = if self.mode.is_some() {
-            Further::Bus
+            ExtraPorts::Bus
         } else {
-            Further::None
+            ExtraPorts::None
         };
         let setup = Setup {
             binary,
@@ -242,16 +242,16 @@ fn quoted(path: &Path) -> String {
 fn temporary_directory(nodes: usize) -> Result<TempDir, ClusterError> {
     let mut options = tempfile::Builder::new();
     options.prefix("redlock-cluster-");
-    let room = rustix::fs::statvfs(MEMORY)
+    let room = rustix::fs::statvfs(SHM_DIRECTORY)
         .map_or(0, |memory| memory.f_bavail.saturating_mul(memory.f_frsize));
-    if room >= ROOM_PER_NODE * nodes as u64
-        && let Ok(directory) = options.tempdir_in(MEMORY)
+    if room >= SPACE_PER_NODE * nodes as u64
+        && let Ok(directory) = options.tempdir_in(SHM_DIRECTORY)
     {
         return Ok(directory);
     }
     options
         .tempdir()
-        .map_err(system("create a directory in", &std::env::temp_dir()))
+        .map_err(system_error("create a directory in", &std::env::temp_dir()))
 }
 
 #[cfg(test)]

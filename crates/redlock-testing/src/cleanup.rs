@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-use super::error::{ClusterError, system};
+use super::error::{ClusterError, system_error};
 
 /// The shell script of the cleanup process. It tracks which process groups start and end, until its
 /// input pipe closes, which happens however the test process exits. It then kills the remaining
@@ -50,13 +50,13 @@ impl Reaper {
             .current_dir("/")
             .process_group(0)
             .spawn()
-            .map_err(system("run", Path::new("/bin/sh")))?;
+            .map_err(system_error("run", Path::new("/bin/sh")))?;
         let pipe = Mutex::new(shell.stdin.take());
         Ok(Self { shell, pipe })
     }
 
     /// Notifies the shell that a process group has `started` or `ended`.
-    pub(super) fn tell(&self, event: &str, group: u32) {
+    pub(super) fn notify(&self, event: &str, group: u32) {
         let mut pipe = self.pipe.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(pipe) = pipe.as_mut() {
             // Ignore errors: a test must not fail because the reaper has exited, and `Drop` still

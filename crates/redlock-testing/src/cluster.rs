@@ -10,8 +10,8 @@ use tempfile::TempDir;
 use super::builder::LocalClusterBuilder;
 use super::clock::{Clock, is_loaded, not_adjustable};
 use super::error::ClusterError;
-use super::nemesis::{ClockStep, Memory};
-use super::port::Further;
+use super::nemesis::{ClockStep, MemoryLimits};
+use super::port::ExtraPorts;
 use super::resp::{self, Reply};
 use super::server::{Data, NodeState, Server, Setup, address};
 
@@ -21,12 +21,12 @@ pub const MAX_NODES: usize = 64;
 
 /// How many other ports a node tries if another program takes its port between reservation and
 /// startup.
-const OTHER_PORTS: u32 = 5;
+const PORT_RETRIES: u32 = 5;
 
 /// How long to wait for a server to notice a change of its clock. Valkey 9 reads the clock once a
 /// millisecond, and extrapolates from the processor's counter in between. There is no way to tell
 /// whether the server has read the clock.
-const CLOCK_KEPT: Duration = Duration::from_millis(2);
+const CLOCK_SETTLE_TIME: Duration = Duration::from_millis(2);
 
 /// Prefix of the library's internal keys.
 const INTERNAL_PREFIX: &str = "redlock-quorum:";
@@ -72,7 +72,7 @@ pub struct LocalCluster {
     ports: Vec<u16>,
     control_ports: Vec<u16>,
     command_timeout: Duration,
-    pub(super) memory: Memory,
+    pub(super) memory: MemoryLimits,
     // Field order matters: the directory is dropped after the processes and before `setup`, so that
     // the cleanup process finds nothing left to do.
     directory: TempDir,
@@ -104,7 +104,7 @@ impl LocalCluster {
             nodes: Vec::new(),
             ports: Vec::new(),
             control_ports: Vec::new(),
-            memory: Memory::default(),
+            memory: MemoryLimits::default(),
             directory,
             setup,
             command_timeout,
@@ -118,7 +118,7 @@ impl LocalCluster {
         }
         for node in 0..nodes {
             let mut server = cluster.server(node);
-            server.await_answer(&cluster.setup, OTHER_PORTS)?;
+            server.wait_until_ready(&cluster.setup, PORT_RETRIES)?;
             let port = server.port();
             let control = server.control_port();
             drop(server);
@@ -131,9 +131,9 @@ impl LocalCluster {
     /// Declares every node new. A node whose directives forbid writes stays undeclared.
     pub(super) fn declare(&self) -> Result<(), ClusterError> {
         let record = match self.setup.further {
-            Further::None => RECORD.to_owned(),
+            ExtraPorts::None => RECORD.to_owned(),
             // Only the master that owns the slot accepts this key.
-            Further::Bus => format!("{TAG}{RECORD}"),
+            ExtraPorts::Bus => format!("{TAG}{RECORD}"),
         };
         for node in 0..self.len() {
             self.command(node, &["HSET", &record, "declared", "1"])?;
@@ -213,7 +213,7 @@ impl LocalCluster {
         }
         server.launch(&self.setup)?;
         // No other port is tried, because the port is part of the node's URL.
-        server.await_answer(&self.setup, 0)
+        server.wait_until_ready(&self.setup, 0)
     }
 
     /// Pauses a node (SIGSTOP), as if its machine hung. Commands that arrive meanwhile are executed
@@ -267,7 +267,7 @@ impl LocalCluster {
             return Err(not_adjustable(reason));
         }
         change(self.server(node).clock())?;
-        std::thread::sleep(CLOCK_KEPT);
+        std::thread::sleep(CLOCK_SETTLE_TIME);
         Ok(())
     }
 
@@ -300,7 +300,7 @@ impl LocalCluster {
     pub fn command(&self, node: usize, arguments: &[&str]) -> Result<Reply, ClusterError> {
         let address = address(self.control_ports[node]);
         let login = self.setup.password.as_deref();
-        resp::ask(
+        resp::call_node(
             node,
             address,
             login.as_slice(),

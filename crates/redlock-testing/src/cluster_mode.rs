@@ -17,7 +17,7 @@ const SLOTS: usize = 16_384;
 const FORM_LIMIT: Duration = Duration::from_secs(60);
 
 /// Interval between two polls of a member.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How the servers of a [`LocalCluster`] are grouped into Redis Clusters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,12 +62,12 @@ impl ClusterMode {
                 for replica in masters..nodes {
                     let id = cluster.command(replica % masters, &["CLUSTER", "MYID"])?;
                     let follow = ["CLUSTER", "REPLICATE", id.text().unwrap_or_default()];
-                    until(cluster, replica, &follow, |answer| answer == "OK")?;
+                    poll_until_reply(cluster, replica, &follow, |answer| answer == "OK")?;
                 }
             }
         }
         for node in 0..nodes {
-            until(cluster, node, &["CLUSTER", "INFO"], |answer| {
+            poll_until_reply(cluster, node, &["CLUSTER", "INFO"], |answer| {
                 answer.contains("cluster_state:ok")
             })?;
         }
@@ -77,11 +77,11 @@ impl ClusterMode {
                     let replicas = answer.lines().filter(|line| line.contains("slave")).count();
                     answer.lines().count() == nodes && replicas == nodes - masters
                 };
-                until(cluster, node, &["CLUSTER", "NODES"], are_known)?;
+                poll_until_reply(cluster, node, &["CLUSTER", "NODES"], are_known)?;
             }
             for replica in masters..nodes {
                 let replication = ["INFO", "replication"];
-                until(cluster, replica, &replication, |answer| {
+                poll_until_reply(cluster, replica, &replication, |answer| {
                     answer.contains("master_link_status:up")
                 })?;
             }
@@ -102,7 +102,7 @@ fn add_slots(
 }
 
 /// Repeats a command until its reply satisfies `is_wanted`, for at most `FORM_LIMIT`.
-fn until(
+fn poll_until_reply(
     cluster: &LocalCluster,
     node: usize,
     command: &[&str],
@@ -120,7 +120,7 @@ fn until(
             return Ok(Some(()));
         }
         // Members gossip once a second.
-        thread::sleep(PAUSE);
+        thread::sleep(POLL_INTERVAL);
         Ok(None)
     })?;
     wanted.ok_or(ClusterError::NotFormed {

@@ -178,7 +178,10 @@ pub enum ClusterError {
 }
 
 /// Returns a function for `map_err` that wraps an IO error in [`ClusterError::System`].
-pub(super) fn system(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ClusterError {
+pub(super) fn system_error(
+    action: &'static str,
+    path: &Path,
+) -> impl FnOnce(io::Error) -> ClusterError {
     let path = path.to_path_buf();
     move |source| ClusterError::System {
         action,

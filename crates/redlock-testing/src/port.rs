@@ -13,7 +13,7 @@ const FIRST: u16 = 20_000;
 const LAST: u16 = 31_999;
 
 /// Offset from a Redis Cluster member's client port to its cluster bus port.
-const BUS: u16 = 10_000;
+const BUS_PORT_OFFSET: u16 = 10_000;
 /// The highest client port of a Redis Cluster member, chosen so that its bus port is also below
 /// 32768.
 const LAST_OF_MEMBER: u16 = 22_767;
@@ -23,7 +23,7 @@ const LAST_OF_MEMBER: u16 = 22_767;
 const PROCESS_STRIDE: u32 = 97;
 
 /// Number of ports that this process has tried.
-static LOOKED_AT: AtomicU32 = AtomicU32::new(0);
+static PORTS_TRIED: AtomicU32 = AtomicU32::new(0);
 
 /// A TCP port that no other cluster on this machine takes, even while no server listens on the
 /// port.
@@ -39,18 +39,18 @@ pub(super) struct ReservedPort {
 
 /// The extra ports that a server uses along with each port that it is given.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Further {
+pub(super) enum ExtraPorts {
     None,
     /// The cluster bus port of a Redis Cluster member.
     Bus,
 }
 
-impl Further {
+impl ExtraPorts {
     /// The offsets of all ports that a server uses, including 0 for the port that it is given.
-    fn distances(self) -> &'static [u16] {
+    fn offsets(self) -> &'static [u16] {
         match self {
             Self::None => &[0],
-            Self::Bus => &[0, BUS],
+            Self::Bus => &[0, BUS_PORT_OFFSET],
         }
     }
 }
@@ -61,16 +61,16 @@ impl ReservedPort {
     /// # Errors
     ///
     /// [`ClusterError::NoFreePort`] when every port of the range was tried.
-    pub(super) fn take(further: Further) -> Result<Self, ClusterError> {
+    pub(super) fn take(further: ExtraPorts) -> Result<Self, ClusterError> {
         let last = match further {
-            Further::None => LAST,
-            Further::Bus => LAST_OF_MEMBER,
+            ExtraPorts::None => LAST,
+            ExtraPorts::Bus => LAST_OF_MEMBER,
         };
         let span = u32::from(last - FIRST) + 1;
         let start = process::id().wrapping_mul(PROCESS_STRIDE);
         (0..span)
             .find_map(|_| {
-                let offset = start.wrapping_add(LOOKED_AT.fetch_add(1, Ordering::Relaxed)) % span;
+                let offset = start.wrapping_add(PORTS_TRIED.fetch_add(1, Ordering::Relaxed)) % span;
                 Self::try_take(FIRST + u16::try_from(offset).ok()?, further)
             })
             .ok_or(ClusterError::NoFreePort { first: FIRST, last })
@@ -81,14 +81,14 @@ impl ReservedPort {
     /// # Errors
     ///
     /// [`ClusterError::NoFreePort`] if the port is taken, or is not a valid port for a server.
-    pub(super) fn take_chosen(port: u16, further: Further) -> Result<Self, ClusterError> {
+    pub(super) fn take_chosen(port: u16, further: ExtraPorts) -> Result<Self, ClusterError> {
         Self::try_take(port, further).ok_or(ClusterError::NoFreePort {
             first: port,
             last: port,
         })
     }
 
-    fn try_take(port: u16, further: Further) -> Option<Self> {
+    fn try_take(port: u16, further: ExtraPorts) -> Option<Self> {
         if port == 0 {
             return None;
         }
@@ -99,7 +99,7 @@ impl ReservedPort {
             Some(reservation)
         };
         let reservations = further
-            .distances()
+            .offsets()
             .iter()
             .map(reserve)
             .collect::<Option<_>>()?;

@@ -46,7 +46,7 @@ impl Reply {
 
     /// Converts a decoded reply. This is not a `From` impl, because that would expose a type of
     /// `redlock-resp` in the public API.
-    fn of_wire(reply: redlock_resp::Reply) -> Self {
+    fn from_wire(reply: redlock_resp::Reply) -> Self {
         use redlock_resp::Reply as Wire;
         match reply {
             Wire::Nil | Wire::NilArray => Self::Nil,
@@ -57,14 +57,14 @@ impl Reply {
             Wire::Double(text) | Wire::Verbatim(text) => Self::Bulk(text),
             Wire::Array(_) | Wire::Push(_) | Wire::Several(_) | Wire::Map(_) | Wire::Pairs(_) => {
                 let items = reply.items().into_iter().cloned();
-                Self::Array(items.map(Self::of_wire).collect())
+                Self::Array(items.map(Self::from_wire).collect())
             }
         }
     }
 }
 
 /// Sends one command like [`call`], and maps an IO error to the [`ClusterError`] for `node`.
-pub(super) fn ask(
+pub(super) fn call_node(
     node: usize,
     address: SocketAddr,
     login: &[&str],
@@ -115,7 +115,7 @@ fn exchange(mut stream: &TcpStream, arguments: &[&str], deadline: Instant) -> io
     let request = redlock_resp::encode(arguments);
     stream.write_all(&request).map_err(timed_out)?;
     let reply = redlock_resp::Reply::read(&mut BufReader::new(stream));
-    reply.map(Reply::of_wire).map_err(timed_out)
+    reply.map(Reply::from_wire).map_err(timed_out)
 }
 
 /// Turns `WouldBlock` into `TimedOut`, because Unix reports a socket timeout as `WouldBlock`.

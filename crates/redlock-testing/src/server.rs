@@ -13,8 +13,8 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, wa
 
 use super::cleanup::Reaper;
 use super::clock::Clock;
-use super::error::{ClusterError, system};
-use super::port::{Further, ReservedPort};
+use super::error::{ClusterError, system_error};
+use super::port::{ExtraPorts, ReservedPort};
 use super::resp::{self, Reply};
 use super::wait::poll;
 
@@ -24,7 +24,7 @@ const START_LIMIT: Duration = Duration::from_secs(20);
 
 /// Timeout of one readiness check of a starting server. The check is repeated until
 /// [`START_LIMIT`].
-const LOOK_LIMIT: Duration = Duration::from_millis(250);
+const READY_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Timeout for SIGSTOP to take effect, which happens when the process returns from a system call.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
@@ -86,7 +86,7 @@ pub(super) struct Setup {
     pub(super) has_tls: bool,
     /// The ports that the caller chose for the first nodes. The remaining nodes take any free port.
     pub(super) chosen: Vec<u16>,
-    pub(super) further: Further,
+    pub(super) further: ExtraPorts,
     /// The lines of redis.conf, except for the ports.
     pub(super) directives: String,
     pub(super) password: Option<String>,
@@ -152,7 +152,7 @@ impl Server {
             return NodeState::Stopped;
         };
         if let Ok(Some(_)) = child.try_wait() {
-            setup.reaper.tell("ended", child.id());
+            setup.reaper.notify("ended", child.id());
             self.process = None;
             return NodeState::Stopped;
         }
@@ -168,7 +168,7 @@ impl Server {
     }
 
     /// Spawns the process without waiting for it. The caller must call
-    /// [`await_answer`](Self::await_answer) next.
+    /// [`wait_until_ready`](Self::wait_until_ready) next.
     pub(super) fn launch(&mut self, setup: &Setup) -> Result<(), ClusterError> {
         let configuration = self.directory.join(CONFIGURATION);
         let mut ports = format!("port {}\n", self.control_port());
@@ -176,13 +176,13 @@ impl Server {
             ports += &format!("tls-port {}\n", self.port());
         }
         fs::write(&configuration, ports + &setup.directives)
-            .map_err(system("write", &configuration))?;
+            .map_err(system_error("write", &configuration))?;
         let [log, errors] = self
             .open_log()
-            .map_err(system("open", &self.directory.join(LOG)))?;
+            .map_err(system_error("open", &self.directory.join(LOG)))?;
         let mut command = Command::new(&setup.binary);
         if let Some(library) = &setup.clock_library {
-            self.clock.lend(&mut command, library);
+            self.clock.preload_into(&mut command, library);
         }
         let child = command
             .arg(CONFIGURATION)
@@ -196,8 +196,8 @@ impl Server {
             // up.
             .process_group(0)
             .spawn()
-            .map_err(system("run", &setup.binary))?;
-        setup.reaper.tell("started", child.id());
+            .map_err(system_error("run", &setup.binary))?;
+        setup.reaper.notify("started", child.id());
         self.process = Some(child);
         self.is_paused = false;
         Ok(())
@@ -205,14 +205,14 @@ impl Server {
 
     /// Waits until the server responds. If its port was taken between reservation and startup,
     /// restarts the server on another port, up to `other_ports` times.
-    pub(super) fn await_answer(
+    pub(super) fn wait_until_ready(
         &mut self,
         setup: &Setup,
         other_ports: u32,
     ) -> Result<(), ClusterError> {
-        let failure = match poll(START_LIMIT, || self.look(setup))? {
-            Some(Start::Answered) => return Ok(()),
-            Some(Start::Ended(status)) => format!("it ended with {status}"),
+        let failure = match poll(START_LIMIT, || self.check_startup(setup))? {
+            Some(StartOutcome::Answered) => return Ok(()),
+            Some(StartOutcome::Ended(status)) => format!("it ended with {status}"),
             None => format!("it did not answer within {START_LIMIT:?}"),
         };
         self.kill(setup)?;
@@ -224,7 +224,7 @@ impl Server {
                 self.control = Some(ReservedPort::take(setup.further)?);
             }
             self.launch(setup)?;
-            return self.await_answer(setup, other_ports - 1);
+            return self.wait_until_ready(setup, other_ports - 1);
         }
         Err(ClusterError::StartFailed {
             node: self.node,
@@ -248,8 +248,8 @@ impl Server {
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
         child
             .wait()
-            .map_err(system("await the end of", &setup.binary))?;
-        setup.reaper.tell("ended", child.id());
+            .map_err(system_error("await the end of", &setup.binary))?;
+        setup.reaper.notify("ended", child.id());
         Ok(())
     }
 
@@ -258,9 +258,9 @@ impl Server {
         if self.state(setup) == NodeState::Paused {
             return Ok(());
         }
-        let stopped = stop(self.running("paused")?);
+        let stopped = suspend_process(self.require_pid("paused")?);
         self.is_paused = true;
-        stopped.map_err(system("pause", &setup.binary))
+        stopped.map_err(system_error("pause", &setup.binary))
     }
 
     /// Sends SIGCONT.
@@ -268,40 +268,41 @@ impl Server {
         if self.state(setup) == NodeState::Running {
             return Ok(());
         }
-        let resumed = kill_process_group(self.running("resumed")?, Signal::CONT);
+        let resumed = kill_process_group(self.require_pid("resumed")?, Signal::CONT);
         self.is_paused = false;
         resumed
             .map_err(io::Error::from)
-            .map_err(system("resume", &setup.binary))
+            .map_err(system_error("resume", &setup.binary))
     }
 
     /// Removes all data of a stopped server.
     pub(super) fn lose_data(&self) -> Result<(), ClusterError> {
         let data = self.directory.join(DATA);
-        fs::remove_dir_all(&data).map_err(system("remove", &data))?;
+        fs::remove_dir_all(&data).map_err(system_error("remove", &data))?;
         create(&data)
     }
 
     /// Checks once whether a starting server is ready or has exited. Returns `None` if it is not
     /// ready yet, for example while it loads its data.
-    fn look(&mut self, setup: &Setup) -> Result<Option<Start>, ClusterError> {
-        let pid = self.running("waited for")?.as_raw_nonzero().get();
+    fn check_startup(&mut self, setup: &Setup) -> Result<Option<StartOutcome>, ClusterError> {
+        let pid = self.require_pid("waited for")?.as_raw_nonzero().get();
         let ended = self.process.as_mut().map(Child::try_wait).transpose();
-        let ended = ended.map_err(system("look at", &setup.binary))?;
+        let ended = ended.map_err(system_error("look at", &setup.binary))?;
         if let Some(status) = ended.flatten() {
-            return Ok(Some(Start::Ended(status)));
+            return Ok(Some(StartOutcome::Ended(status)));
         }
         let ask = |command: &[&str]| {
             let login = setup.password.as_deref();
             let address = address(self.control_port());
-            resp::call(address, login.as_slice(), command, LOOK_LIMIT)
+            resp::call(address, login.as_slice(), command, READY_CHECK_TIMEOUT)
         };
         let loaded = match ask(&["PING"]) {
             Ok(Reply::Error(text)) => !text.starts_with("LOADING"),
             answered => answered.is_ok(),
         };
-        let answered = loaded && ask(&["INFO", "server"]).is_ok_and(|info| is_by(pid, &info));
-        Ok(answered.then_some(Start::Answered))
+        let answered =
+            loaded && ask(&["INFO", "server"]).is_ok_and(|info| is_from_process(pid, &info));
+        Ok(answered.then_some(StartOutcome::Answered))
     }
 
     /// Opens the log file, and returns one handle for the server's stdout and one for its stderr.
@@ -319,7 +320,7 @@ impl Server {
     }
 
     /// Returns the process id, or an error that names `action` if the server is stopped.
-    fn running(&self, action: &'static str) -> Result<Pid, ClusterError> {
+    fn require_pid(&self, action: &'static str) -> Result<Pid, ClusterError> {
         let process = self.process.as_ref().map(Pid::from_child);
         process.ok_or(ClusterError::WrongState {
             node: self.node,
@@ -330,7 +331,7 @@ impl Server {
 }
 
 /// The outcome of a server's startup.
-enum Start {
+enum StartOutcome {
     Answered,
     Ended(ExitStatus),
 }
@@ -342,7 +343,7 @@ pub(super) fn address(port: u16) -> SocketAddr {
 /// Whether an `INFO` reply comes from our process, and not from another server that has taken the
 /// port. If the reply has no process id, because the caller's directives forbid `INFO`, the server
 /// is assumed to be ours.
-fn is_by(pid: i32, info: &Reply) -> bool {
+fn is_from_process(pid: i32, info: &Reply) -> bool {
     let process = info.text().and_then(|text| {
         text.lines()
             .find_map(|line| line.strip_prefix("process_id:"))
@@ -351,7 +352,7 @@ fn is_by(pid: i32, info: &Reply) -> bool {
 }
 
 /// Sends SIGSTOP to a process group, and waits until the kernel reports the process as stopped.
-fn stop(pid: Pid) -> io::Result<()> {
+fn suspend_process(pid: Pid) -> io::Result<()> {
     kill_process_group(pid, Signal::STOP)?;
     let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
     match poll(STOP_LIMIT, || waitid(WaitId::Pid(pid), options))? {
@@ -361,7 +362,7 @@ fn stop(pid: Pid) -> io::Result<()> {
 }
 
 fn create(directory: &Path) -> Result<(), ClusterError> {
-    fs::create_dir(directory).map_err(system("create", directory))
+    fs::create_dir(directory).map_err(system_error("create", directory))
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub(crate) fn clock() -> u64 {
 pub(crate) async fn run(client: &str, mutex: &Mutex) -> Result<Section, Error> {
     let requested_at = clock();
     let guard = mutex.lock().await?;
-    let mut section = begun(client, requested_at, &guard);
+    let mut section = begin_section(client, requested_at, &guard);
     // Sleep on a thread, because tokio's timer has a resolution of one millisecond and would make
     // the section take two.
     tokio::task::spawn_blocking(|| std::thread::sleep(SECTION)).await?;
@@ -31,7 +31,7 @@ pub(crate) async fn run(client: &str, mutex: &Mutex) -> Result<Section, Error> {
     Ok(section)
 }
 
-pub(crate) fn begun(client: &str, requested_at: u64, guard: &Guard) -> Section {
+pub(crate) fn begin_section(client: &str, requested_at: u64, guard: &Guard) -> Section {
     Section {
         client: client.to_owned(),
         resource: RESOURCE.to_owned(),

@@ -30,7 +30,7 @@ async fn main() -> Result<ExitCode, Error> {
             [word, name, ttl, urls @ ..] if word == workers::HOLDER => {
                 workers::hold(name, ttl, urls).await
             }
-            only => scenarios::play(only).await,
+            only => scenarios::run(only).await,
         }
     };
     // Spawn the work as a service would. If it ran in `main` itself, every wake-up would have to

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use redlock_bench::verdicts::Report;
-use redlock_bench::{Bound, Error, calls};
+use redlock_bench::{Bound, Error, command_calls};
 use redlock_quorum::Redlock;
 use redlock_quorum::testing::LocalCluster;
 use tokio::task::JoinSet;
@@ -13,7 +13,7 @@ use crate::critical_section::{RESOURCE, clock};
 
 const CLIENTS: usize = 1000;
 /// How long a load is measured: two of the longest poll intervals.
-const WATCHED: Duration = Duration::from_secs(30);
+const MEASURED_FOR: Duration = Duration::from_secs(30);
 /// The commands that waiting clients send, and the commands that their scripts call. Idle clients
 /// send some of them too, and that load is subtracted.
 const COMMANDS: [&str; 8] = [
@@ -29,9 +29,9 @@ const COMMANDS: [&str; 8] = [
 
 /// Lets all clients wait for a lock held by another Redlock implementation, and measures the
 /// command rate. Then deletes the lock's key, and measures how soon a client acquires the lock.
-pub(crate) async fn wait(report: &mut Report) -> Result<(), Error> {
+pub(crate) async fn run(report: &mut Report) -> Result<(), Error> {
     Report::heading(&format!(
-        "{CLIENTS} clients wait for another implementation, watched for {WATCHED:?}"
+        "{CLIENTS} clients wait for another implementation, watched for {MEASURED_FOR:?}"
     ));
     let cluster = LocalCluster::builder()
         .nodes(1)
@@ -45,10 +45,10 @@ pub(crate) async fn wait(report: &mut Report) -> Result<(), Error> {
     let idle = command_rate(&cluster).await?;
     let mut waiters = JoinSet::new();
     for redlock in &clients {
-        let mutex = redlock.mutex(RESOURCE)?.max_wait(WATCHED * 3);
+        let mutex = redlock.mutex(RESOURCE)?.max_wait(MEASURED_FOR * 3);
         waiters.spawn(async move { mutex.lock().await });
     }
-    while waiting(&cluster)? < CLIENTS as i64 {
+    while queue_length(&cluster)? < CLIENTS as i64 {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let rate = command_rate(&cluster).await? - idle;
@@ -76,14 +76,14 @@ pub(crate) async fn wait(report: &mut Report) -> Result<(), Error> {
 
 /// How many of the [`COMMANDS`] the node runs per second.
 async fn command_rate(cluster: &LocalCluster) -> Result<f64, Error> {
-    let before = calls(cluster, &COMMANDS)?[0];
+    let before = command_calls(cluster, &COMMANDS)?[0];
     let began = clock();
-    tokio::time::sleep(WATCHED).await;
-    let sent = calls(cluster, &COMMANDS)?[0] - before;
+    tokio::time::sleep(MEASURED_FOR).await;
+    let sent = command_calls(cluster, &COMMANDS)?[0] - before;
     Ok(sent as f64 / (clock() - began) as f64 * 1e9)
 }
 
-fn waiting(cluster: &LocalCluster) -> Result<i64, Error> {
+fn queue_length(cluster: &LocalCluster) -> Result<i64, Error> {
     Ok(cluster
         .command(0, &["ZCARD", &format!("redlock-quorum:queue:{RESOURCE}")])?
         .int()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redlock_bench::verdicts::Report;
-use redlock_bench::{Bound, Error, busy_micros, memory};
+use redlock_bench::{Bound, Error, memory, node_cpu_micros};
 use redlock_quorum::Redlock;
 use redlock_quorum::testing::LocalCluster;
 use tokio::sync::Barrier;
@@ -16,20 +16,20 @@ use crate::critical_section::{RESOURCE, clock};
 const NODES: usize = 3;
 const SIZES: [usize; 2] = [1000, 10_000];
 /// The `max_wait` of the tasks, which is longer than the whole run.
-const PATIENCE: Duration = Duration::from_secs(600);
+const MAX_WAIT: Duration = Duration::from_secs(600);
 /// The factor by which the cost per task may grow from the smaller to the larger number of tasks.
 /// It allows only for the variation between runs.
 const GROWTH: f64 = 2.0;
 
 /// Runs the benchmark. All tasks queue behind a writer, and then acquire the lock: one after
 /// another as writers, or all at once as readers.
-pub(crate) async fn gather(report: &mut Report) -> Result<(), Error> {
+pub(crate) async fn run(report: &mut Report) -> Result<(), Error> {
     for are_readers in [false, true] {
         let mut costs = Vec::new();
         for size in SIZES {
             let what = if are_readers { "readers" } else { "waiters" };
             Report::heading(&format!("{size} {what} in one process"));
-            costs.push(crowd(size, are_readers).await?);
+            costs.push(measure_cost(size, are_readers).await?);
         }
         let growth = |cost: fn(&Cost) -> f64| cost(&costs[1]) / cost(&costs[0]);
         report.figure(
@@ -54,7 +54,7 @@ struct Cost {
     time: f64,
 }
 
-async fn crowd(size: usize, are_readers: bool) -> Result<Cost, Error> {
+async fn measure_cost(size: usize, are_readers: bool) -> Result<Cost, Error> {
     let cluster = LocalCluster::start(NODES)?;
     // Ten thousand simultaneous releases may take longer than the default node timeout.
     let builder = Redlock::builder()
@@ -67,7 +67,7 @@ async fn crowd(size: usize, are_readers: bool) -> Result<Cost, Error> {
     let together = Arc::new(Barrier::new(size));
     let mut tasks = JoinSet::new();
     for _ in 0..size {
-        let lock = redlock.rwlock(RESOURCE)?.max_wait(PATIENCE);
+        let lock = redlock.rwlock(RESOURCE)?.max_wait(MAX_WAIT);
         let together = Arc::clone(&together);
         tasks.spawn(async move {
             if are_readers {
@@ -86,14 +86,14 @@ async fn crowd(size: usize, are_readers: bool) -> Result<Cost, Error> {
     let each = |whole: f64| whole / size as f64;
     let memory = memory("VmRSS").saturating_sub(before) / size;
     Report::note("memory of a task that waits", &format!("{memory} B"));
-    let busy = busy_micros(&cluster)?;
+    let busy = node_cpu_micros(&cluster)?;
     let began = clock();
     guard.release().await?;
     while let Some(task) = tasks.join_next().await {
         task??;
     }
     let time = each((clock() - began) as f64 / 1000.0);
-    let node = busy_micros(&cluster)?
+    let node = node_cpu_micros(&cluster)?
         .into_iter()
         .zip(busy)
         .map(|(after, before)| each(after - before));

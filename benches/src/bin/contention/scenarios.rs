@@ -5,14 +5,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use redlock_bench::verdicts::Report;
-use redlock_bench::{Bound, Error, calls, memory};
+use redlock_bench::{Bound, Error, command_calls, memory};
 use redlock_quorum::Redlock;
 use redlock_quorum::testing::history::{Section, check};
 use redlock_quorum::testing::{LocalCluster, Reply};
 use tokio::task::JoinSet;
 
 use crate::critical_section::{self, RESOURCE, clock};
-use crate::workers::{Crew, HOLDER, Member};
+use crate::workers::{ChildProcess, HOLDER, WorkerPool};
 
 const NODES: usize = 5;
 const CONTENDERS: usize = 16;
@@ -34,34 +34,34 @@ const QUEUES_EXPIRE_WITHIN: Duration = Duration::from_secs(11);
 const RECONNECTED_WITHIN: Duration = Duration::from_secs(3);
 
 /// Runs the scenarios named in `only`, or all scenarios if `only` is empty.
-pub(crate) async fn play(only: &[String]) -> Result<ExitCode, Error> {
+pub(crate) async fn run(only: &[String]) -> Result<ExitCode, Error> {
     let cluster = LocalCluster::start(NODES)?;
-    let mut stage = Stage {
+    let mut stage = Benchmark {
         cluster,
         report: Report::default(),
     };
     println!("{NODES} local masters, {CONTENDERS} contenders, sections of 1 ms, all for one lock");
     let wanted = |name: &str| only.is_empty() || only.iter().any(|only| only == name);
     if wanted("tasks") {
-        stage.tasks().await?;
+        stage.run_tasks().await?;
     }
     if wanted("processes") {
-        stage.processes().await?;
+        stage.run_processes().await?;
     }
     if wanted("paused") {
-        stage.paused().await?;
+        stage.run_paused_nodes().await?;
     }
     if wanted("killed") {
-        stage.killed().await?;
+        stage.run_killed_holder().await?;
     }
     if wanted("waiting") {
-        stage.waiting().await?;
+        stage.run_idle_waiters().await?;
     }
     if wanted("clients") {
-        crate::many_clients::wait(&mut stage.report).await?;
+        crate::many_clients::run(&mut stage.report).await?;
     }
     if wanted("crowds") {
-        crate::many_tasks::gather(&mut stage.report).await?;
+        crate::many_tasks::run(&mut stage.report).await?;
     }
     let passes = stage.report.passes();
     println!(
@@ -75,13 +75,13 @@ pub(crate) async fn play(only: &[String]) -> Result<ExitCode, Error> {
     Ok(ExitCode::from(u8::from(!passes)))
 }
 
-struct Stage {
+struct Benchmark {
     cluster: LocalCluster,
     report: Report,
 }
 
-impl Stage {
-    async fn tasks(&mut self) -> Result<(), Error> {
+impl Benchmark {
+    async fn run_tasks(&mut self) -> Result<(), Error> {
         Report::heading(&format!(
             "{CONTENDERS} tasks of one process, {SECTIONS} sections"
         ));
@@ -107,25 +107,25 @@ impl Stage {
         let commands = per_section(self.commands()? - before, &sections);
         round_trips.extend(self::round_trips(&redlock).await?);
         redlock.shutdown().await;
-        self.rate(&sections, median(round_trips), 0.85);
+        self.report_rate(&sections, median(round_trips), 0.85);
         Report::note("commands a section", &format!("{commands:.2}"));
         self.judge(&sections, SETTLED_WITHIN).await
     }
 
-    async fn processes(&mut self) -> Result<(), Error> {
+    async fn run_processes(&mut self) -> Result<(), Error> {
         Report::heading(&format!("{CONTENDERS} processes, {SECTIONS} sections"));
         let redlock = Redlock::connect(self.cluster.urls()).await?;
         let mut round_trips = round_trips(&redlock).await?;
         let before = self.commands()?;
-        let mut crew = Crew::start(CONTENDERS, TTL, &self.cluster.urls()).await?;
+        let mut crew = WorkerPool::start(CONTENDERS, TTL, &self.cluster.urls()).await?;
         let mut sections = crew.sections(SECTIONS).await?;
         let measured = sections.len();
         let last = crew.stop().await?;
         sections.extend(last);
         let commands = per_section(self.commands()? - before, &sections);
         round_trips.extend(self::round_trips(&redlock).await?);
-        self.rate(&sections[..measured], median(round_trips), 0.5);
-        self.shares(&sections[..measured]);
+        self.report_rate(&sections[..measured], median(round_trips), 0.5);
+        self.report_fairness(&sections[..measured]);
         // Each node gets `SET`, `ZADD`, `ZSCORE` and the release. Five more commands are allowed
         // for the wait queue.
         let bar = 4.0 * NODES as f64 + 5.0;
@@ -134,11 +134,11 @@ impl Stage {
         self.judge(&sections, SETTLED_WITHIN).await
     }
 
-    async fn paused(&mut self) -> Result<(), Error> {
+    async fn run_paused_nodes(&mut self) -> Result<(), Error> {
         Report::heading(&format!(
             "{CONTENDERS} processes, while two of {NODES} nodes are paused"
         ));
-        let mut crew = Crew::start(CONTENDERS, TTL, &self.cluster.urls()).await?;
+        let mut crew = WorkerPool::start(CONTENDERS, TTL, &self.cluster.urls()).await?;
         let mut sections = crew.sections(SECTIONS / 2).await?;
         let healthy = rate(&sections);
         // Pause the queue node and the node after it.
@@ -182,7 +182,7 @@ impl Stage {
         self.judge(&sections, QUEUES_EXPIRE_WITHIN).await
     }
 
-    async fn killed(&mut self) -> Result<(), Error> {
+    async fn run_killed_holder(&mut self) -> Result<(), Error> {
         let ttl = KILLED_TTL.as_millis();
         Report::heading(&format!(
             "the holder is killed (SIGKILL), {KILLS} times; its TTL is {ttl} ms"
@@ -191,7 +191,7 @@ impl Stage {
         let mut sections = Vec::new();
         let mut worst = 0.0_f64;
         for kill in 0..KILLS {
-            let mut holder = Member::start(
+            let mut holder = ChildProcess::start(
                 HOLDER,
                 format!("holder {kill}"),
                 KILLED_TTL,
@@ -222,7 +222,7 @@ impl Stage {
         self.judge(&sections, SETTLED_WITHIN).await
     }
 
-    async fn waiting(&mut self) -> Result<(), Error> {
+    async fn run_idle_waiters(&mut self) -> Result<(), Error> {
         Report::heading(&format!(
             "{WAITERS} tasks of one process wait, and nothing happens"
         ));
@@ -274,7 +274,7 @@ impl Stage {
         self.judge(&[], SETTLED_WITHIN).await
     }
 
-    fn rate(&mut self, sections: &[Section], round_trip: f64, bar: f64) {
+    fn report_rate(&mut self, sections: &[Section], round_trip: f64, bar: f64) {
         let held = |section: &Section| seconds(section.acquired_at, section.ended_at.unwrap_or(0));
         let section = sections.iter().map(held).sum::<f64>() / sections.len() as f64;
         let ideal = 1.0 / (section + round_trip);
@@ -292,7 +292,7 @@ impl Stage {
             .figure("of the ideal rate", ours / ideal, "", Bound::AtLeast(bar));
     }
 
-    fn shares(&mut self, sections: &[Section]) {
+    fn report_fairness(&mut self, sections: &[Section]) {
         let mut shares: BTreeMap<&str, usize> = BTreeMap::new();
         for section in sections {
             *shares.entry(&section.client).or_default() += 1;
@@ -314,11 +314,13 @@ impl Stage {
 
     async fn judge(&mut self, sections: &[Section], queues_within: Duration) -> Result<(), Error> {
         self.report.verdict(&check(sections));
-        self.settles(SETTLED_WITHIN, Self::locks, "locks").await?;
-        self.settles(queues_within, Self::queues, "queues").await
+        self.check_keys_removed(SETTLED_WITHIN, Self::locks, "locks")
+            .await?;
+        self.check_keys_removed(queues_within, Self::queues, "queues")
+            .await
     }
 
-    async fn settles(
+    async fn check_keys_removed(
         &mut self,
         within: Duration,
         kept: fn(&Self) -> Result<Vec<String>, Error>,
@@ -330,7 +332,7 @@ impl Stage {
             tokio::time::sleep(Duration::from_millis(10)).await;
             left = kept(self)?;
         }
-        self.report.holds(
+        self.report.require(
             &format!("{what} left after {within:?}: {left:?}"),
             left.is_empty(),
         );
@@ -386,7 +388,7 @@ impl Stage {
     /// summed. Each `SET` is sent with a `ZADD` and a `ZSCORE`, so `set` is listed twice to stand
     /// in for the `ZADD`.
     fn commands_of_nodes(&self) -> Result<Vec<u64>, Error> {
-        calls(&self.cluster, &["set", "set", "zscore", "evalsha", "eval"])
+        command_calls(&self.cluster, &["set", "set", "zscore", "evalsha", "eval"])
     }
 }
 

@@ -41,7 +41,7 @@ pub(crate) async fn hold(name: &str, ttl: &str, urls: &[String]) -> Result<ExitC
     let (_redlock, mutex) = connect(ttl, urls).await?;
     let requested_at = critical_section::clock();
     let guard = mutex.lock().await?;
-    let mut section = critical_section::begun(name, requested_at, &guard);
+    let mut section = critical_section::begin_section(name, requested_at, &guard);
     critical_section::end(&guard, &mut section);
     println!("ready");
     println!("{}", critical_section::to_line(&section));
@@ -59,14 +59,14 @@ async fn connect(ttl: &str, urls: &[String]) -> Result<(Redlock, Mutex), Error> 
 }
 
 /// A child process that has reported that it is ready. Dropping this value kills the process.
-pub(crate) struct Member {
+pub(crate) struct ChildProcess {
     pub(crate) name: String,
     process: Child,
     input: Option<ChildStdin>,
     output: Lines<BufReader<ChildStdout>>,
 }
 
-impl Member {
+impl ChildProcess {
     pub(crate) async fn start(
         word: &str,
         name: String,
@@ -108,17 +108,17 @@ impl Member {
 }
 
 /// A group of worker processes that contend for the lock.
-pub(crate) struct Crew {
+pub(crate) struct WorkerPool {
     inputs: Vec<ChildStdin>,
     sections: mpsc::UnboundedReceiver<Result<Section, Error>>,
 }
 
-impl Crew {
+impl WorkerPool {
     /// Starts `size` worker processes, and lets them begin together once all are ready.
     pub(crate) async fn start(size: usize, ttl: Duration, urls: &[String]) -> Result<Self, Error> {
         let mut members = Vec::new();
         for i in 0..size {
-            members.push(Member::start(WORKER, format!("process {i}"), ttl, urls).await?);
+            members.push(ChildProcess::start(WORKER, format!("process {i}"), ttl, urls).await?);
         }
         let (tell, sections) = mpsc::unbounded_channel();
         let mut inputs = Vec::new();

@@ -24,7 +24,7 @@ pub(super) struct Load {
 }
 
 /// The results of a finished benchmark.
-pub(super) struct Measured {
+pub(super) struct Measurements {
     pub(super) tally: Tally,
     pub(super) elapsed: Duration,
 }
@@ -67,16 +67,16 @@ impl Load {
     }
 
     /// Stops the tasks, and waits until they have ended.
-    pub(super) async fn end(mut self) -> Measured {
+    pub(super) async fn end(mut self) -> Measurements {
         let elapsed = clock::since(self.started);
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
         let tally = locked(&self.tally).clone();
-        Measured { tally, elapsed }
+        Measurements { tally, elapsed }
     }
 }
 
-impl Measured {
+impl Measurements {
     pub(super) fn failed(&self) -> u64 {
         self.tally.failures().iter().map(|(_, count)| count).sum()
     }
@@ -115,7 +115,7 @@ async fn cycle(mutex: &redlock_quorum::Mutex, tally: &Mutex<Tally>) {
     let started = clock::now();
     let guard = match mutex.lock().await {
         Ok(guard) => guard,
-        Err(error) => return count(&error, &mut locked(tally)),
+        Err(error) => return count_error(&error, &mut locked(tally)),
     };
     let taken = clock::now();
     let released = guard.release().await;
@@ -128,7 +128,7 @@ async fn cycle(mutex: &redlock_quorum::Mutex, tally: &Mutex<Tally>) {
     }
 }
 
-fn count(error: &LockError, tally: &mut Tally) {
+fn count_error(error: &LockError, tally: &mut Tally) {
     match error.reason() {
         LockError::Contended { .. } => tally.contended += 1,
         LockError::NoQuorum { .. } => tally.no_quorum += 1,

@@ -86,13 +86,13 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     }
     let load = Load::start(mutexes)?;
     let ended = tokio::select! {
-        () = progress::until_over(duration, report, || format!("{} locks", load.locks())) => None,
+        () = progress::show_for(duration, report, || format!("{} locks", load.locks())) => None,
         signal = signals.next() => Some(signal),
     };
     let measured = load.end().await;
     // Waits for the releases that are still in flight.
     redlock.shutdown().await;
-    let plan = result::Plan {
+    let plan = result::Parameters {
         nodes: settings.nodes(),
         needed: settings.quorum(),
         tasks,

@@ -8,7 +8,7 @@ use redlock_console::output::{Medium, Table, Tone, millis, plain, short};
 use serde_json::{Value, json};
 
 use super::Keys;
-use super::load::Measured;
+use super::load::Measurements;
 
 /// The reported percentiles, as (column heading, JSON key, quantile).
 const PERCENTILES: [(&str, &str, f64); 5] = [
@@ -21,25 +21,25 @@ const PERCENTILES: [(&str, &str, f64); 5] = [
 
 /// The parameters of a benchmark run.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Plan {
+pub(super) struct Parameters {
     pub(super) nodes: usize,
     pub(super) needed: usize,
     pub(super) tasks: usize,
     pub(super) keys: Keys,
 }
 
-pub(super) fn as_text(measured: &Measured, plan: Plan, medium: Medium) -> String {
-    let Measured { tally, elapsed } = measured;
+pub(super) fn as_text(measured: &Measurements, plan: Parameters, medium: Medium) -> String {
+    let Measurements { tally, elapsed } = measured;
     let mut header = vec!["STEP"];
     header.extend(PERCENTILES.map(|(name, _, _)| name));
     let mut table = Table::new(&header);
     for (step, histogram) in [("lock", &tally.lock), ("release", &tally.release)] {
         let mut row = vec![plain(&step)];
-        row.extend(PERCENTILES.map(|(_, _, share)| plain(&short(at(histogram, share)))));
+        row.extend(PERCENTILES.map(|(_, _, share)| plain(&short(quantile(histogram, share)))));
         table.row(row);
     }
     let mut text = table.render(medium);
-    let Plan {
+    let Parameters {
         nodes,
         needed,
         tasks,
@@ -73,8 +73,8 @@ pub(super) fn as_text(measured: &Measured, plan: Plan, medium: Medium) -> String
     text
 }
 
-pub(super) fn as_json(measured: &Measured, plan: Plan) -> Value {
-    let Measured { tally, elapsed } = measured;
+pub(super) fn as_json(measured: &Measurements, plan: Parameters) -> Value {
+    let Measurements { tally, elapsed } = measured;
     let keys = match plan.keys {
         Keys::Own => "own",
         Keys::Same => "same",
@@ -98,16 +98,16 @@ pub(super) fn as_json(measured: &Measured, plan: Plan) -> Value {
 }
 
 fn percentiles(histogram: &Histogram<u64>) -> Value {
-    let values =
-        PERCENTILES.map(|(_, name, share)| (name.to_owned(), millis(at(histogram, share)).into()));
+    let values = PERCENTILES
+        .map(|(_, name, share)| (name.to_owned(), millis(quantile(histogram, share)).into()));
     values.into_iter().collect::<serde_json::Map<_, _>>().into()
 }
 
-fn at(histogram: &Histogram<u64>, share: f64) -> Duration {
+fn quantile(histogram: &Histogram<u64>, share: f64) -> Duration {
     Duration::from_nanos(histogram.value_at_quantile(share))
 }
 
-fn per_second(measured: &Measured) -> f64 {
+fn per_second(measured: &Measurements) -> f64 {
     #[expect(clippy::cast_precision_loss, reason = "a number to look at")]
     let locks = measured.tally.lock.len() as f64;
     locks / measured.elapsed.as_secs_f64().max(f64::MIN_POSITIVE)

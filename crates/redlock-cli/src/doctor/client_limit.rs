@@ -7,7 +7,7 @@ use crate::node_report::SurveyedNode;
 
 /// The recommended maximum of clients on a node. If this many connect at once, they occupy its CPU
 /// core for a second. See docs/nodes.md for the costs.
-const SERVED: u64 = 3000;
+const RECOMMENDED_MAX_CLIENTS: u64 = 3000;
 
 pub(super) fn findings(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
     nodes.iter().filter_map(|node| {
@@ -25,11 +25,11 @@ fn finding(node: &str, clients: u64, allowed: Option<u64>) -> Option<Finding> {
             "Raise maxclients, and with it the limit of open files. CLIENT LIST shows who is connected.",
         ));
     }
-    is_near(clients, SERVED).then(|| {
+    is_near(clients, RECOMMENDED_MAX_CLIENTS).then(|| {
         note(
             nodes,
             format!(
-                "it has {clients} connections, and a node should have {SERVED} clients at most"
+                "it has {clients} connections, and a node should have {RECOMMENDED_MAX_CLIENTS} clients at most"
             ),
             "Share one client in each process, or give a part of your services their own nodes.",
         )

@@ -26,17 +26,17 @@ pub(super) fn findings(
     let Some(median) = offsets.get(offsets.len() / 2).copied() else {
         return Vec::new();
     };
-    let skewed = skew.map(|skew| of_this_machine(skew, median, settings));
+    let skewed = skew.map(|skew| local_skew_finding(skew, median, settings));
     let mut findings = Vec::from_iter(skewed);
     // While the nodes agree with each other, the local offset is harmless until it exceeds
     // `max_clock_skew`.
     if clocks.iter().any(|clock| clock.is_away_from(median)) {
-        findings.extend(of_nodes(&clocks, settings));
+        findings.extend(outlier_findings(&clocks, settings));
     }
     findings
 }
 
-fn of_this_machine(skew: Duration, median: i64, settings: &Settings) -> Finding {
+fn local_skew_finding(skew: Duration, median: i64, settings: &Settings) -> Finding {
     let side = if median > 0 { "behind" } else { "ahead of" };
     problem(
         Vec::new(),
@@ -52,15 +52,15 @@ fn of_this_machine(skew: Duration, median: i64, settings: &Settings) -> Finding 
 }
 
 /// Returns a finding for each node whose clock deviates from the most common time.
-fn of_nodes(clocks: &[Clock<'_>], settings: &Settings) -> Vec<Finding> {
-    let common = Time::most_common(clocks);
+fn outlier_findings(clocks: &[Clock<'_>], settings: &Settings) -> Vec<Finding> {
+    let common = ClockGroup::most_common(clocks);
     let outliers = clocks
         .iter()
         .filter(|clock| clock.is_away_from(common.offset));
     // A tie: equally many clocks agree on a different time.
     let is_disputed = outliers
         .clone()
-        .any(|clock| Time::shown_by(clocks, clock.offset).clocks() == common.clocks());
+        .any(|clock| ClockGroup::agreeing_with(clocks, clock.offset).clocks() == common.clocks());
     let finding = |clock: &Clock<'_>| {
         let apart = clock.distance(common.offset);
         let side = if clock.offset > common.offset {
@@ -80,16 +80,16 @@ fn of_nodes(clocks: &[Clock<'_>], settings: &Settings) -> Vec<Finding> {
                 "its clock is {} {side} {}; a correction in one step would end leases early or late by that, and the drift of {} \
                  does not cover it",
                 short(apart),
-                common.owners(clocks.len() - 1),
+                common.describe_members(clocks.len() - 1),
                 short(settings.clock_drift())
             ),
-            format!("{doubt}{}", correction(apart)),
+            format!("{doubt}{}", correction_advice(apart)),
         )
     };
     outliers.map(finding).collect()
 }
 
-fn correction(apart: Duration) -> &'static str {
+fn correction_advice(apart: Duration) -> &'static str {
     if apart <= SLEWED_MAX {
         "Slew its clock instead of stepping it, and use NTP; a clock_drift_floor above the difference covers a step, but shortens \
          every lease by as much."
@@ -130,19 +130,19 @@ impl<'a> Clock<'a> {
 }
 
 /// A group of clocks that agree on the time, within their tolerance.
-struct Time {
+struct ClockGroup {
     /// How far the group's time is ahead of the local clock, in microseconds.
     offset: i64,
     is_ours: bool,
     nodes: usize,
 }
 
-impl Time {
+impl ClockGroup {
     /// Returns the largest group of agreeing clocks. The local clock's group wins a tie.
     fn most_common(clocks: &[Clock<'_>]) -> Self {
-        let ours = Self::shown_by(clocks, 0);
+        let ours = Self::agreeing_with(clocks, 0);
         let others = clocks.iter().filter(|clock| clock.is_away_from(0));
-        let others = others.map(|clock| Self::shown_by(clocks, clock.offset));
+        let others = others.map(|clock| Self::agreeing_with(clocks, clock.offset));
         others.fold(ours, |most, next| {
             if next.clocks() > most.clocks() {
                 next
@@ -152,7 +152,7 @@ impl Time {
         })
     }
 
-    fn shown_by(clocks: &[Clock<'_>], offset: i64) -> Self {
+    fn agreeing_with(clocks: &[Clock<'_>], offset: i64) -> Self {
         let nodes = clocks.iter().filter(|clock| !clock.is_away_from(offset));
         Self {
             offset,
@@ -167,7 +167,7 @@ impl Time {
 
     /// Describes the group's members for a message about one node. `others` is the number of the
     /// remaining nodes.
-    fn owners(&self, others: usize) -> String {
+    fn describe_members(&self, others: usize) -> String {
         let nodes = if self.nodes == others {
             "the other nodes'".to_owned()
         } else {

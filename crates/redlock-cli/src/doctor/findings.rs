@@ -7,9 +7,9 @@ use redlock_console::output::short;
 use redlock_quorum::{Persistence, Settings, TlsCause};
 
 use super::{client_limit, settings_checks};
-use crate::node_lists::{Moved, with_names};
-use crate::node_report::{Expiring, SurveyedNode};
-use crate::run::conflicting_lists::OtherList;
+use crate::node_lists::{PossiblyMovedNodes, with_names};
+use crate::node_report::{ExpiringCertificate, SurveyedNode};
+use crate::run::conflicting_lists::ConflictingList;
 
 /// A problem or possible improvement, with advice.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,21 +46,31 @@ pub(super) fn note(nodes: Vec<String>, what: String, advice: impl Into<String>) 
 }
 
 /// Returns all findings, with problems before notes.
-pub(super) fn of(
+pub(super) fn collect(
     nodes: &[SurveyedNode],
-    others: &[OtherList],
-    moved: Option<Moved>,
+    others: &[ConflictingList],
+    moved: Option<PossiblyMovedNodes>,
     settings: &Settings,
     longest_max_ttl: Duration,
     skew: Option<Duration>,
 ) -> Vec<Finding> {
     let mut findings: Vec<_> = nodes.iter().filter_map(lost_vote).collect();
-    findings.extend(others.iter().map(|other| of_other_list(other, nodes)));
-    findings.extend(moved.map(|moved| note(moved.nodes.clone(), moved.what(), Moved::ADVICE)));
-    findings.extend(expiring(nodes));
+    findings.extend(
+        others
+            .iter()
+            .map(|other| conflicting_list_finding(other, nodes)),
+    );
+    findings.extend(moved.map(|moved| {
+        note(
+            moved.nodes.clone(),
+            moved.description(),
+            PossiblyMovedNodes::ADVICE,
+        )
+    }));
+    findings.extend(expiring_certificates(nodes));
     findings.extend(eviction(nodes));
-    findings.extend(forgetful(nodes, settings.quarantine()));
-    findings.extend(not_tried(nodes));
+    findings.extend(durability_findings(nodes, settings.quarantine()));
+    findings.extend(no_write_permission(nodes));
     findings.extend(settings_checks::findings(
         nodes,
         settings,
@@ -78,7 +88,7 @@ fn names<'a>(nodes: impl IntoIterator<Item = &'a SurveyedNode>) -> Vec<String> {
 
 fn lost_vote(node: &SurveyedNode) -> Option<Finding> {
     let failure = node.failure.as_ref()?;
-    let what = match (&node.master, node.destination()) {
+    let what = match (&node.master, node.resolved_addresses()) {
         (Some(master), _) => format!("{failure}. Its master is {master} now"),
         (None, Some(address)) => format!("{failure}. Here its name leads to {address}"),
         (None, None) => failure.to_string(),
@@ -87,9 +97,9 @@ fn lost_vote(node: &SurveyedNode) -> Option<Finding> {
 }
 
 /// Returns a finding for each node whose connection relies on a certificate that expires soon.
-fn expiring(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
+fn expiring_certificates(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
     nodes.iter().filter_map(|node| {
-        let Expiring { is_ours, left } = node.expiring?;
+        let ExpiringCertificate { is_ours, left } = node.expiring?;
         let (whose, advice) = if is_ours {
             (
                 "our certificate for it (tls_cert_file)",
@@ -111,7 +121,7 @@ fn expiring(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
 
 /// Returns the finding for a conflicting node list of other clients. Such a list either allows two
 /// holders of one lock, or denies our list its votes.
-fn of_other_list(other: &OtherList, nodes: &[SurveyedNode]) -> Finding {
+fn conflicting_list_finding(other: &ConflictingList, nodes: &[SurveyedNode]) -> Finding {
     let theirs = with_names(&other.list, |id| {
         let mut known = nodes.iter();
         let node = known.find(|node| node.id.as_deref() == Some(id))?;
@@ -144,7 +154,7 @@ fn of_other_list(other: &OtherList, nodes: &[SurveyedNode]) -> Finding {
          two clients hold one lock"
     );
     let same = format!("{} redlock members names them.", other.advice());
-    let elsewhere = led_elsewhere(&other.list, nodes);
+    let elsewhere = differently_resolved_names(&other.list, nodes);
     if elsewhere.is_empty() {
         return problem(other.nodes.clone(), what, same);
     }
@@ -161,7 +171,7 @@ fn of_other_list(other: &OtherList, nodes: &[SurveyedNode]) -> Finding {
 /// Describes the addresses that our node names resolve to, for each node that `list` replaces with
 /// a different server. The other clients may be configured with the same host names, which resolve
 /// differently for them.
-fn led_elsewhere(list: &str, nodes: &[SurveyedNode]) -> Vec<String> {
+fn differently_resolved_names(list: &str, nodes: &[SurveyedNode]) -> Vec<String> {
     let (_, ids) = list.split_once(" of ").unwrap_or_default();
     let ids: Vec<_> = ids.split(' ').collect();
     let is_as_long = ids.len() == nodes.len();
@@ -169,8 +179,13 @@ fn led_elsewhere(list: &str, nodes: &[SurveyedNode]) -> Vec<String> {
         let id = node.id.as_deref();
         is_as_long && id.is_some_and(|id| !ids.contains(&id))
     });
-    let leads =
-        |node: &SurveyedNode| Some(format!("{} leads to {}", node.name, node.destination()?));
+    let leads = |node: &SurveyedNode| {
+        Some(format!(
+            "{} leads to {}",
+            node.name,
+            node.resolved_addresses()?
+        ))
+    };
     missing.filter_map(leads).collect()
 }
 
@@ -187,7 +202,7 @@ fn eviction(nodes: &[SurveyedNode]) -> Option<Finding> {
     })
 }
 
-fn forgetful(nodes: &[SurveyedNode], quarantine: Duration) -> Vec<Finding> {
+fn durability_findings(nodes: &[SurveyedNode], quarantine: Duration) -> Vec<Finding> {
     let of = |wanted| {
         nodes
             .iter()
@@ -224,7 +239,7 @@ fn forgetful(nodes: &[SurveyedNode], quarantine: Duration) -> Vec<Finding> {
 
 /// Returns a note for the nodes on which this Redis user may not write, so that no lock could be
 /// tried. Applies to monitoring users, and to users with an incomplete ACL rule.
-fn not_tried(nodes: &[SurveyedNode]) -> Option<Finding> {
+fn no_write_permission(nodes: &[SurveyedNode]) -> Option<Finding> {
     let may_not_write = |node: &&SurveyedNode| {
         let measured = node.measured.as_ref();
         measured.is_some_and(|measured| measured.write.is_none())

@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use findings::{Finding, Severity};
 
-use crate::node_lists::Moved;
+use crate::node_lists::PossiblyMovedNodes;
 use crate::node_report::{self, SurveyedNode, are_quorum};
 use crate::run::conflicting_lists;
 use crate::watch::{View, WatchArgs};
@@ -49,7 +49,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     nodes: NodeArgs,
     /// How long to follow the clocks before their rates are told. The longer, the more exact; up to 1h.
-    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = sample)]
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_sample)]
     sample: Duration,
     #[command(flatten)]
     format: Format,
@@ -67,7 +67,7 @@ const UNCERTAINTY_MAX_PPM: f64 = 1000.0;
 /// more accurate.
 const SAMPLE_MAX: Duration = Duration::from_secs(3600);
 
-fn sample(text: &str) -> Result<Duration, String> {
+fn parse_sample(text: &str) -> Result<Duration, String> {
     duration_of(text, Duration::ZERO..=SAMPLE_MAX, "must be at most 1h")
 }
 
@@ -105,7 +105,7 @@ enum Obstacle {
 }
 
 /// The complete result of one health check.
-struct Examined {
+struct Diagnosis {
     nodes: Vec<SurveyedNode>,
     findings: Vec<Finding>,
     quorum: Quorum,
@@ -123,7 +123,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     let settings = checked(nodes.builder().only_looks())?;
     if prometheus {
         let examined = examine(&settings, sample).await;
-        let Examined {
+        let Diagnosis {
             nodes,
             findings,
             quorum,
@@ -138,12 +138,12 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
 
 /// Runs one health check. Each check connects a new client, because a client reads a node's facts
 /// when it connects.
-async fn examine(settings: &Settings, sample: Duration) -> Examined {
+async fn examine(settings: &Settings, sample: Duration) -> Diagnosis {
     let redlock = settings.clone().connect().await;
     let earlier = redlock.survey().await;
     tokio::time::sleep(sample).await;
     let surveys = redlock.survey().await;
-    let mut nodes: Vec<_> = earlier.iter().map(SurveyedNode::since).collect();
+    let mut nodes: Vec<_> = earlier.iter().map(SurveyedNode::with_baseline).collect();
     node_report::add(&mut nodes, &surveys, settings.node_timeout());
     for measured in nodes.iter_mut().filter_map(|node| node.measured.as_mut()) {
         let rate = measured.clock_rate.take();
@@ -154,9 +154,9 @@ async fn examine(settings: &Settings, sample: Duration) -> Examined {
         Ok(()) | Err(_) => None,
     };
     let others = conflicting_lists::in_use(&redlock.nodes(), settings);
-    let moved = Moved::among(&redlock.nodes());
+    let moved = PossiblyMovedNodes::detect(&redlock.nodes());
     let longest = redlock.longest_max_ttl();
-    let findings = findings::of(&nodes, &others, moved, settings, longest, skew);
+    let findings = findings::collect(&nodes, &others, moved, settings, longest, skew);
     let voting = nodes.iter().filter(|node| node.votes()).count();
     let lost = settings.nodes() - voting;
     let quorum = Quorum {
@@ -169,14 +169,16 @@ async fn examine(settings: &Settings, sample: Duration) -> Examined {
         obstacle: match skew {
             Some(_) => Some(Obstacle::Clock),
             None if others.iter().any(|other| other.keeps_ours_out) => Some(Obstacle::OtherLists),
-            None if !conflicting_lists::differing(&redlock.nodes(), settings).is_empty() => {
+            None if !conflicting_lists::conflicting_nodes(&redlock.nodes(), settings)
+                .is_empty() =>
+            {
                 Some(Obstacle::OtherLists)
             }
             None => None,
         },
     };
     let health = quorum.health(&findings);
-    Examined {
+    Diagnosis {
         nodes,
         findings,
         quorum,
@@ -184,7 +186,7 @@ async fn examine(settings: &Settings, sample: Duration) -> Examined {
     }
 }
 
-impl View for Examined {
+impl View for Diagnosis {
     fn as_json(&self) -> Value {
         report::as_json(&self.nodes, &self.findings, self.quorum, self.health)
     }
@@ -210,12 +212,12 @@ impl View for Examined {
 
 impl Quorum {
     /// Whether a client on this host can acquire a lock.
-    fn gives_locks(self) -> bool {
+    fn can_lock(self) -> bool {
         self.is_met && self.obstacle != Some(Obstacle::Clock)
     }
 
     fn health(self, findings: &[Finding]) -> Health {
-        if !self.gives_locks() {
+        if !self.can_lock() {
             Health::NoQuorum
         } else if findings
             .iter()

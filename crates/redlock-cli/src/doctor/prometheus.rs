@@ -5,13 +5,13 @@ use std::fmt::Write as _;
 use super::Quorum;
 use super::findings::{Finding, Severity};
 use crate::node_report::{State, SurveyedNode};
-use crate::prometheus::{begin, escaped};
+use crate::prometheus::{escaped, write_gauge_header};
 
 /// Reads a gauge's value from a node. Returns `None` if the value is unknown.
-type OfNode = fn(&SurveyedNode) -> Option<f64>;
+type NodeGauge = fn(&SurveyedNode) -> Option<f64>;
 
 /// The per-node gauges, as (name, help text, value). A node whose value is unknown gets no series.
-const OF_NODES: [(&str, &str, OfNode); 6] = [
+const NODE_GAUGES: [(&str, &str, NodeGauge); 6] = [
     (
         "node_votes",
         "1 if the vote of the node counts, else 0",
@@ -64,7 +64,7 @@ pub(super) fn as_gauges(nodes: &[SurveyedNode], findings: &[Finding], quorum: Qu
         (
             "quorum_met",
             "1 if locks can be taken from this host, else 0",
-            usize::from(quorum.gives_locks()),
+            usize::from(quorum.can_lock()),
         ),
         (
             "tolerated_failures",
@@ -77,11 +77,11 @@ pub(super) fn as_gauges(nodes: &[SurveyedNode], findings: &[Finding], quorum: Qu
             problems,
         ),
     ] {
-        begin(&mut text, &format!("redlock_doctor_{name}"), help);
+        write_gauge_header(&mut text, &format!("redlock_doctor_{name}"), help);
         let _ = writeln!(text, "redlock_doctor_{name} {value}");
     }
-    for (name, help, value) in OF_NODES {
-        begin(&mut text, &format!("redlock_doctor_{name}"), help);
+    for (name, help, value) in NODE_GAUGES {
+        write_gauge_header(&mut text, &format!("redlock_doctor_{name}"), help);
         for (node, value) in nodes.iter().filter_map(|node| Some((node, value(node)?))) {
             let _ = writeln!(
                 text,

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::findings::{Finding, Severity};
 use super::{Health, Obstacle, Quorum};
-use crate::node_report::{Measured, State, SurveyedNode, rate};
+use crate::node_report::{Measurements, State, SurveyedNode, format_clock_rate};
 
 /// How many leading characters of a run id are shown: enough to distinguish two ids.
 const RUN_ID_CHARS: usize = 8;
@@ -97,7 +97,7 @@ fn verdict(nodes: &[SurveyedNode], quorum: Quorum) -> String {
         (true, None) | (false, _) => {}
     }
     match spare {
-        _ if !is_met => match recovery(nodes, needed.saturating_sub(voting).max(1)) {
+        _ if !is_met => match time_to_recovery(nodes, needed.saturating_sub(voting).max(1)) {
             // The text says "this host", because other hosts may reach more nodes or have other
             // settings.
             Some(left) => format!(
@@ -118,7 +118,7 @@ fn verdict(nodes: &[SurveyedNode], quorum: Quorum) -> String {
 
 /// Returns the time until `missing` nodes have left quarantine, or `None` if fewer nodes than that
 /// are quarantined.
-fn recovery(nodes: &[SurveyedNode], missing: usize) -> Option<Duration> {
+fn time_to_recovery(nodes: &[SurveyedNode], missing: usize) -> Option<Duration> {
     let mut left: Vec<_> = nodes
         .iter()
         .filter_map(|node| match node.state() {
@@ -137,8 +137,8 @@ fn row(node: &SurveyedNode) -> Vec<(String, Tone)> {
         Some(master) => format!("{} {master}", facts.role()),
         None => facts.role().to_owned(),
     };
-    let clock_rate = |measured: &Measured| match measured.clock_rate {
-        Some(known) => rate(known),
+    let clock_rate = |measured: &Measurements| match measured.clock_rate {
+        Some(known) => format_clock_rate(known),
         None => "not measured".to_owned(),
     };
     let cells = [

@@ -9,7 +9,7 @@ use redlock_quorum::{NodeFailure, Settings};
 
 use super::clocks;
 use super::findings::{Finding, Severity, note, problem};
-use crate::node_report::{Pace, SurveyedNode};
+use crate::node_report::{SurveyedNode, VoteTimeliness};
 use crate::tune::rules::{self, ROUND_TRIPS_IN_TTL, Verdict};
 
 /// Returns the findings about the settings.
@@ -23,10 +23,10 @@ pub(super) fn findings(
     skew: Option<Duration>,
 ) -> Vec<Finding> {
     let mut findings = clocks::findings(nodes, settings, skew);
-    findings.extend(rates(nodes, settings));
-    findings.extend(guard(settings));
-    findings.extend(clock_guard(settings));
-    findings.extend(slow(nodes, settings));
+    findings.extend(clock_rate_findings(nodes, settings));
+    findings.extend(restart_guard_disabled(settings));
+    findings.extend(clock_guard_disabled(settings));
+    findings.extend(slow_round_trips(nodes, settings));
     findings.extend(slow_writes(nodes, settings));
     findings.extend(longer_max_ttl(settings, longest_max_ttl));
     // During a membership change there are two node lists, so the total count is meaningless.
@@ -41,7 +41,7 @@ pub(super) fn findings(
 ///
 /// A fast node expires leases early. A slow node means that the local clock is too fast relative to
 /// it. In both cases the node keeps its vote.
-fn rates(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
+fn clock_rate_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
     let drift_factor = value_of(settings, "clock_drift_factor");
     let allowed_ppm = drift_factor.parse().unwrap_or(0.0) * 1e6;
     let finding = |node: &SurveyedNode| {
@@ -63,7 +63,7 @@ fn rates(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
     nodes.iter().filter_map(finding).collect()
 }
 
-fn guard(settings: &Settings) -> Option<Finding> {
+fn restart_guard_disabled(settings: &Settings) -> Option<Finding> {
     settings.quarantine().is_zero().then(|| {
         note(
             Vec::new(),
@@ -73,7 +73,7 @@ fn guard(settings: &Settings) -> Option<Finding> {
     })
 }
 
-fn clock_guard(settings: &Settings) -> Option<Finding> {
+fn clock_guard_disabled(settings: &Settings) -> Option<Finding> {
     let is_off = value_of(settings, "dangerous_no_clock_guard") == "true";
     is_off.then(|| {
         note(
@@ -84,7 +84,7 @@ fn clock_guard(settings: &Settings) -> Option<Finding> {
     })
 }
 
-fn slow(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
+fn slow_round_trips(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
     let measured = nodes
         .iter()
         .filter(|node| node.votes())
@@ -140,9 +140,9 @@ fn slow(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
 /// arrive too late.
 fn slow_writes(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
     let late = [
-        (Pace::TooLate, "its votes come too late"),
+        (VoteTimeliness::TooLate, "its votes come too late"),
         (
-            Pace::LateAtTimes,
+            VoteTimeliness::LateAtTimes,
             "some of its votes come too late, and locks are slow",
         ),
     ];
@@ -154,17 +154,20 @@ fn slow_writes(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
 fn slow_writes_of(
     nodes: &[SurveyedNode],
     settings: &Settings,
-    pace: Pace,
+    pace: VoteTimeliness,
     effect: &str,
 ) -> Option<Finding> {
     let slow = nodes
         .iter()
         .filter(|node| node.failure.is_none() && node.pace == pace);
-    let longest = slow.clone().filter_map(|node| node.vote(100)).max()?;
+    let longest = slow
+        .clone()
+        .filter_map(|node| node.vote_latency(100))
+        .max()?;
     let node_timeout = settings.node_timeout();
     let often = match pace {
-        Pace::LateAtTimes => " at times",
-        Pace::InTime | Pace::TooLate => "",
+        VoteTimeliness::LateAtTimes => " at times",
+        VoteTimeliness::InTime | VoteTimeliness::TooLate => "",
     };
     Some(problem(
         slow.map(|node| node.name.clone()).collect(),

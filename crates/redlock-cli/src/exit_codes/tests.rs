@@ -7,7 +7,7 @@ fn the_table_names_only_subcommands_that_exist() {
     tool.build();
     for name in TABLE
         .iter()
-        .flat_map(|row| row.each)
+        .flat_map(|row| row.per_subcommand)
         .flat_map(|(subcommands, _)| *subcommands)
     {
         let found = name

@@ -3,17 +3,17 @@ use super::*;
 /// The bug: one slow write in four, and "nobody can take a lock".
 #[test]
 fn a_node_is_too_late_when_none_of_its_votes_comes_in_time() {
-    let table: [(&[u64], Pace); 6] = [
-        (&[], Pace::InTime),
-        (&[9, 250, 9], Pace::InTime),
-        (&[9, 9, 300, 9, 9], Pace::InTime),
-        (&[9, 300, 9, 9, 300, 9], Pace::LateAtTimes),
-        (&[300, 400, 300], Pace::TooLate),
-        (&[1000], Pace::TooLate),
+    let table: [(&[u64], VoteTimeliness); 6] = [
+        (&[], VoteTimeliness::InTime),
+        (&[9, 250, 9], VoteTimeliness::InTime),
+        (&[9, 9, 300, 9, 9], VoteTimeliness::InTime),
+        (&[9, 300, 9, 9, 300, 9], VoteTimeliness::LateAtTimes),
+        (&[300, 400, 300], VoteTimeliness::TooLate),
+        (&[1000], VoteTimeliness::TooLate),
     ];
     for (millis, expected) in table {
         let votes: Vec<_> = millis.iter().copied().map(Duration::from_millis).collect();
-        let pace = Pace::of(&votes, Duration::from_millis(250));
+        let pace = VoteTimeliness::of(&votes, Duration::from_millis(250));
         assert_eq!(pace, expected, "{millis:?}");
     }
 }
@@ -26,7 +26,7 @@ fn a_name_is_told_with_the_address_to_which_it_leads() {
             addresses: vec![[10, 0, 0, 3].into()],
             ..SurveyedNode::default()
         };
-        node.destination()
+        node.resolved_addresses()
     };
     assert_eq!(leads("lock-3:6379").as_deref(), Some("10.0.0.3"));
     assert_eq!(leads("10.0.0.3:6379"), None);

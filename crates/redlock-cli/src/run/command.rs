@@ -17,12 +17,13 @@ use serde::{Deserialize, Serialize};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-use super::descendants::{Descendants, KILLED_BY};
+use super::descendants::{Descendants, KILL_TIMEOUT};
 use super::exec;
-use super::guardian::Charge;
-use super::guardian_protocol::{News, Order, Wire};
+use super::guardian::GuardianConfig;
+use super::guardian_protocol::{Channel, FromGuardian, ToGuardian};
 use super::platform::{
-    OUTSIDE, is_peer, process, remove_socket, socket_address, socket_name, this_program,
+    GROUP_OUTSIDE_NAMESPACE, is_peer, process, remove_socket, socket_address, socket_name,
+    this_program,
 };
 use super::reaper::{Reaped, Reaper};
 
@@ -33,7 +34,7 @@ pub(super) type Variable = (&'static str, String);
 /// this library, it takes an unknown variable with this prefix for a setting.
 const PREFIX: &str = "REDLOCK_";
 /// The prefix of each variable's alias, which no client takes for a setting.
-const OTHER_PREFIX: &str = "REDLOCKRUN_";
+const ALIAS_PREFIX: &str = "REDLOCKRUN_";
 
 /// The environment variable that holds the lock's resource name.
 const RESOURCE: &str = "REDLOCK_RESOURCE";
@@ -42,13 +43,13 @@ const RESOURCE: &str = "REDLOCK_RESOURCE";
 const FENCING_TOKEN: &str = "REDLOCK_FENCING_TOKEN";
 
 /// How long the guardian may take to start and connect, even on a busy machine.
-const STARTS_WITHIN: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// Extra time for the guardian after the command should have ended. The guardian is then killed.
 const GUARDIAN_DELAY: Duration = Duration::from_secs(2);
 
 /// The policy for terminating the command and its descendants.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Ending {
+pub(super) struct TerminationPolicy {
     /// Time from SIGTERM to SIGKILL.
     pub(super) kill_after: Duration,
     /// Whether a forwarded SIGTERM is also followed by SIGKILL after `kill_after`.
@@ -57,17 +58,17 @@ pub(super) struct Ending {
     pub(super) leave_running: bool,
 }
 
-impl Ending {
+impl TerminationPolicy {
     /// The longest time that terminating the command and its descendants can take.
-    pub(super) fn patience(self) -> Duration {
-        self.kill_after + KILLED_BY + GUARDIAN_DELAY
+    pub(super) fn max_duration(self) -> Duration {
+        self.kill_after + KILL_TIMEOUT + GUARDIAN_DELAY
     }
 }
 
 /// A handle to the running command and its guardian process.
 #[derive(Debug)]
 pub(super) struct Command {
-    wire: Wire,
+    wire: Channel,
     /// The socket that receives the error number if `exec` of the command fails.
     listener: net::UnixListener,
     socket: String,
@@ -88,7 +89,7 @@ impl Command {
         command: &[OsString],
         guard: &Guard,
         variables: &[Variable],
-        ending: Ending,
+        ending: TerminationPolicy,
         reaper: &mut Reaper,
     ) -> Result<Self, Failure> {
         let failed = Failure::refused("start the command's guardian");
@@ -102,7 +103,7 @@ impl Command {
             socket_address(&socket).and_then(|address| net::UnixListener::bind_addr(&address));
         let listener = listener.map_err(failed)?;
         let group = File::open("/dev/tty").ok().map(|_| getpgrp().as_raw());
-        let charge = Charge {
+        let charge = GuardianConfig {
             group,
             lease_until: lease_until(guard),
             ending,
@@ -120,11 +121,11 @@ impl Command {
         for (name, value) in about_lock.iter().chain(variables) {
             guardian
                 .env(name, value)
-                .env(name.replacen(PREFIX, OTHER_PREFIX, 1), value);
+                .env(name.replacen(PREFIX, ALIAS_PREFIX, 1), value);
         }
-        for name in exec::NAMES_OF_SERVICE {
+        for name in exec::SYSTEMD_PID_VARIABLES {
             if std::env::var(name).is_ok_and(|pid| pid == std::process::id().to_string()) {
-                guardian.env(name, exec::COMMAND_ITSELF);
+                guardian.env(name, exec::PID_PLACEHOLDER);
                 // Newer systemd versions also identify the process by LISTEN_PIDFDID. Without that
                 // variable, LISTEN_PID applies.
                 guardian.env_remove("LISTEN_PIDFDID");
@@ -133,7 +134,7 @@ impl Command {
         // Give the guardian its own process group, so that it survives a signal that kills ours.
         // The exception is a sandbox in which our group has no id: the command could not join that
         // group, and has to inherit it through the guardian.
-        if group != Some(OUTSIDE) {
+        if group != Some(GROUP_OUTSIDE_NAMESPACE) {
             guardian.process_group(0);
         }
         let guardian = Pid::from_child(&guardian.spawn().map_err(failed)?);
@@ -141,7 +142,7 @@ impl Command {
         let pid = None;
         let reaped = None;
         Ok(Self {
-            wire: Wire::new(stream),
+            wire: Channel::new(stream),
             listener,
             socket,
             program,
@@ -154,9 +155,9 @@ impl Command {
     }
 
     /// Receives the guardian's next message, or `None` if the guardian was killed. Cancel safe.
-    pub(super) async fn next(&mut self) -> Option<News> {
+    pub(super) async fn next(&mut self) -> Option<FromGuardian> {
         let news = self.wire.next().await;
-        if let Some(News::Started(pid)) = news {
+        if let Some(FromGuardian::Started(pid)) = news {
             self.pid = Pid::from_raw(pid);
         }
         news
@@ -164,7 +165,7 @@ impl Command {
 
     /// Returns the failure if the process ended because the command could not be executed.
     pub(super) fn failure(&self) -> Option<Failure> {
-        let source = exec::failure(&self.listener)?;
+        let source = exec::receive_exec_error(&self.listener)?;
         Some(Failure::Command {
             program: self.program.clone(),
             source,
@@ -172,7 +173,7 @@ impl Command {
     }
 
     /// Forwards a signal that we received, unless the terminal has sent it to the command as well.
-    pub(super) async fn pass_on(&mut self, signal: Signal) {
+    pub(super) async fn forward_signal(&mut self, signal: Signal) {
         // Some commands, such as `timeout`, create their own process group, which terminal signals
         // do not reach.
         let command = self.pid.and_then(|pid| process(pid.as_raw_nonzero().get()));
@@ -180,29 +181,31 @@ impl Command {
         match origin(signal) {
             Origin::Terminal if is_reached => {}
             Origin::Terminal | Origin::Process => {
-                self.wire.tell(&Order::Signal(signal.as_raw())).await;
+                self.wire.send(&ToGuardian::Signal(signal.as_raw())).await;
             }
         }
     }
 
-    pub(super) async fn end(&mut self) {
-        self.wire.tell(&Order::End).await;
+    pub(super) async fn terminate(&mut self) {
+        self.wire.send(&ToGuardian::End).await;
     }
 
-    pub(super) async fn tell_lease(&mut self, guard: &Guard) {
+    pub(super) async fn send_deadline(&mut self, guard: &Guard) {
         if guard.is_valid() {
-            self.wire.tell(&Order::LeaseUntil(lease_until(guard))).await;
+            self.wire
+                .send(&ToGuardian::LeaseUntil(lease_until(guard)))
+                .await;
         }
     }
 
     /// Kills an unresponsive guardian, which also kills the command.
-    pub(super) fn give_guardian_up(&self) {
+    pub(super) fn kill_guardian(&self) {
         let _ = kill_process(self.guardian, Signal::KILL);
     }
 
     /// Reaps the children that have ended.
     pub(super) fn reap(&mut self) {
-        while let Reaped::Ended(pid, status) = Reaper::look() {
+        while let Reaped::Ended(pid, status) = Reaper::try_reap() {
             if Some(pid) == self.pid {
                 self.reaped = Some(status);
             }
@@ -222,7 +225,7 @@ impl Command {
                 kill_after,
                 ..
             } = self;
-            descendants.end(*kill_after).await
+            descendants.terminate_and_wait(*kill_after).await
         };
         // Once the guardian has exited, the command is reparented to us, and we can reap its
         // status.
@@ -265,18 +268,18 @@ async fn accept(
                     }
                 }
                 () = reaper.until_changed() => {
-                    while let Reaped::Ended(pid, status) = Reaper::look() {
+                    while let Reaped::Ended(pid, status) = Reaper::try_reap() {
                         if pid == guardian {
                             let status = ExitStatus::from_raw(status);
                             let ended = || io::Error::other(format!("it ended at once with {status}"));
-                            return waiting(listener, guardian)?.ok_or_else(ended);
+                            return accept_pending(listener, guardian)?.ok_or_else(ended);
                         }
                     }
                 }
             }
         }
     };
-    timeout(STARTS_WITHIN, accepted)
+    timeout(START_TIMEOUT, accepted)
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
@@ -284,7 +287,7 @@ async fn accept(
 /// Accepts the pending connection of a guardian that has already exited, if there is one. On a busy
 /// machine, command and guardian may both finish before we accept. Their messages can still be read
 /// from the connection.
-fn waiting(listener: &net::UnixListener, guardian: Pid) -> io::Result<Option<UnixStream>> {
+fn accept_pending(listener: &net::UnixListener, guardian: Pid) -> io::Result<Option<UnixStream>> {
     while let Ok((stream, _)) = listener.accept() {
         if is_peer(&stream, Some(guardian)) {
             stream.set_nonblocking(true)?;

@@ -11,18 +11,18 @@ use redlock_quorum::{
 use tokio::time::{sleep, timeout};
 
 use super::options::Client;
-use crate::node_lists::{Others, named};
+use crate::node_lists::{OtherListClients, display_list};
 use crate::node_report::are_quorum;
 
 /// How often to check whether every node has reported the other clients' node lists.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// How often to check whether a conflicting node list denies us a quorum.
-const DISPUTE_LOOK: Duration = Duration::from_millis(100);
+const CONFLICT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether a command may run although other clients use a conflicting node list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OtherLists {
+pub(super) enum ConflictPolicy {
     Refused,
     Allowed,
 }
@@ -32,7 +32,7 @@ pub(super) enum OtherLists {
 ///
 /// # Errors
 ///
-/// [`Failure::OtherLists`] if other clients use a conflicting node list, and that is not allowed.
+/// [`Failure::ConflictPolicy`] if other clients use a conflicting node list, and that is not allowed.
 pub(super) async fn check(client: &Client) -> Result<(), Failure> {
     let Client {
         redlock, settings, ..
@@ -42,21 +42,21 @@ pub(super) async fn check(client: &Client) -> Result<(), Failure> {
             .nodes()
             .iter()
             .any(|node| *node.other_clients() == OtherClients::Unknown)
-            && redlock.nodes().iter().all(is_to_be_awaited)
+            && redlock.nodes().iter().all(is_connected_or_connecting)
         {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     // After the timeout, decide from the nodes that have replied.
     let _ = timeout(settings.node_timeout(), told).await;
-    check_whole(redlock)?;
-    let different = differing(&redlock.nodes(), settings);
+    check_not_subset(redlock)?;
+    let different = conflicting_nodes(&redlock.nodes(), settings);
     if different.is_empty() {
         return Ok(());
     }
     match client.other_lists {
-        OtherLists::Refused => Err(refusal(redlock, different).await),
-        OtherLists::Allowed => {
+        ConflictPolicy::Refused => Err(refusal(redlock, different).await),
+        ConflictPolicy::Allowed => {
             client.report.notice(format_args!(
                 "warning: other clients use {} together with other nodes or another quorum, so their locks and ours may not \
                  exclude each other; `redlock doctor` shows more",
@@ -72,12 +72,12 @@ pub(super) async fn check(client: &Client) -> Result<(), Failure> {
 /// # Errors
 ///
 /// [`Failure::NodesLeftOut`] if our nodes do not vote for that reason.
-pub(super) fn check_whole(redlock: &Redlock) -> Result<(), Failure> {
+pub(super) fn check_not_subset(redlock: &Redlock) -> Result<(), Failure> {
     let nodes = redlock.nodes();
     let mut lists = nodes.iter().flat_map(NodeStatus::lists);
     match lists.find(|list| list.keeps_ours_out) {
         Some(whole) => Err(Failure::NodesLeftOut {
-            list: named(&whole.list, &nodes),
+            list: display_list(&whole.list, &nodes),
         }),
         None => Ok(()),
     }
@@ -85,7 +85,7 @@ pub(super) fn check_whole(redlock: &Redlock) -> Result<(), Failure> {
 
 /// A conflicting node list: other clients use it, and their locks may not exclude ours.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OtherList {
+pub(crate) struct ConflictingList {
     /// The list in the notation of [`ListInUse`], such as `2 of ID ID ID`.
     pub(crate) list: String,
     /// The names of our nodes whose records contain the list.
@@ -96,7 +96,7 @@ pub(crate) struct OtherList {
     pub(crate) keeps_ours_out: bool,
 }
 
-impl OtherList {
+impl ConflictingList {
     /// Returns advice on which side should correct its node list.
     pub(crate) fn advice(&self) -> &'static str {
         if self.keeps_ours_out {
@@ -111,20 +111,20 @@ impl OtherList {
 
 /// Returns the other clients' node lists that currently allow two holders of one lock, or that deny
 /// our list its votes.
-pub(crate) fn in_use(nodes: &[NodeStatus], settings: &Settings) -> Vec<OtherList> {
-    let mut found: Vec<OtherList> = Vec::new();
+pub(crate) fn in_use(nodes: &[NodeStatus], settings: &Settings) -> Vec<ConflictingList> {
+    let mut found: Vec<ConflictingList> = Vec::new();
     for node in nodes {
         let lists = node.lists().iter();
         for list in lists.filter(|list| list.progress.is_none()) {
             let is_missed =
-                list.misses_ours && !is_explained(&list.list, nodes, settings, has_forgotten);
+                list.misses_ours && !is_harmless(&list.list, nodes, settings, has_lost_state);
             if !is_missed && !list.keeps_ours_out {
                 continue;
             }
             let name = node.name().to_owned();
             match found.iter_mut().find(|other| other.list == list.list) {
                 Some(other) => other.nodes.push(name),
-                None => found.push(OtherList {
+                None => found.push(ConflictingList {
                     list: list.list.clone(),
                     nodes: vec![name],
                     was_first: began_first(list, node),
@@ -144,16 +144,16 @@ fn began_first(list: &ListInUse, node: &NodeStatus) -> bool {
 
 /// Resolves with a failure once a conflicting node list denies us a quorum. That does not clear by
 /// itself, so waiting for the lock is pointless. Cancel safe.
-pub(super) async fn in_dispute(client: &Client) -> Failure {
+pub(super) async fn wait_for_conflict(client: &Client) -> Failure {
     loop {
-        sleep(DISPUTE_LOOK).await;
-        if let Err(failure) = check_whole(&client.redlock) {
+        sleep(CONFLICT_POLL_INTERVAL).await;
+        if let Err(failure) = check_not_subset(&client.redlock) {
             return failure;
         }
         let nodes = client.redlock.nodes();
-        let different = differing(&nodes, &client.settings);
+        let different = conflicting_nodes(&nodes, &client.settings);
         let is_possible = are_quorum(&nodes, &client.settings, |node| !is_in_dispute(node));
-        let is_refused = client.other_lists == OtherLists::Refused;
+        let is_refused = client.other_lists == ConflictPolicy::Refused;
         if is_refused && !is_possible && !different.is_empty() {
             return refusal(&client.redlock, different).await;
         }
@@ -161,16 +161,16 @@ pub(super) async fn in_dispute(client: &Client) -> Failure {
 }
 
 async fn refusal(redlock: &Redlock, nodes: Vec<String>) -> Failure {
-    let clients = Others::among(&redlock.clients().await).told();
+    let clients = OtherListClients::from_client_lists(&redlock.clients().await).describe();
     Failure::OtherLists { nodes, clients }
 }
 
 /// Returns the nodes because of which `redlock run` refuses to start. Other clients used these
 /// nodes before us, with different nodes or a different quorum, so their locks may not exclude
 /// ours.
-pub(crate) fn differing(nodes: &[NodeStatus], settings: &Settings) -> Vec<String> {
+pub(crate) fn conflicting_nodes(nodes: &[NodeStatus], settings: &Settings) -> Vec<String> {
     let differ = |node: &&NodeStatus| match node.other_clients() {
-        OtherClients::Different(theirs) => !is_explained(theirs, nodes, settings, is_in_quarantine),
+        OtherClients::Different(theirs) => !is_harmless(theirs, nodes, settings, is_in_quarantine),
         OtherClients::Unknown | OtherClients::Same | _ => false,
     };
     nodes
@@ -186,7 +186,7 @@ pub(crate) fn differing(nodes: &[NodeStatus], settings: &Settings) -> Vec<String
 /// A node that was wiped or replaced gets a new id, so our own earlier node list looks like a
 /// foreign one. The node's vote does not count during its quarantine, so each of our quorums still
 /// shares a node with each of theirs.
-fn is_explained(
+fn is_harmless(
     theirs: &str,
     nodes: &[NodeStatus],
     settings: &Settings,
@@ -197,10 +197,10 @@ fn is_explained(
         .filter(|node| !has_no_vote(node))
         .filter_map(NodeStatus::id)
         .collect();
-    nodes.iter().any(has_no_vote) && is_excluded(settings.quorum(), &voting, theirs)
+    nodes.iter().any(has_no_vote) && quorums_intersect(settings.quorum(), &voting, theirs)
 }
 
-fn is_to_be_awaited(node: &NodeStatus) -> bool {
+fn is_connected_or_connecting(node: &NodeStatus) -> bool {
     node.is_connected() || matches!(node.failure(), Some(NodeFailure::Connecting))
 }
 
@@ -215,7 +215,7 @@ fn is_in_dispute(node: &NodeStatus) -> bool {
 /// Whether a node is quarantined for any cause but a replacement. Its clients notice such a state
 /// loss before the node votes again, so no action is needed. After a replacement, in contrast,
 /// clients may keep using the old server.
-fn has_forgotten(node: &NodeStatus) -> bool {
+fn has_lost_state(node: &NodeStatus) -> bool {
     matches!(
         node.failure(),
         Some(NodeFailure::Quarantined { cause, .. }) if *cause != QuarantineCause::Replaced
@@ -224,7 +224,7 @@ fn has_forgotten(node: &NodeStatus) -> bool {
 
 /// Whether every quorum of our `voting` nodes intersects every quorum of `theirs`, which is given
 /// as `2 of ID ID ID`.
-fn is_excluded(quorum: usize, voting: &HashSet<&str>, theirs: &str) -> bool {
+fn quorums_intersect(quorum: usize, voting: &HashSet<&str>, theirs: &str) -> bool {
     let Some((their_quorum, ids)) = theirs.split_once(" of ") else {
         return false;
     };

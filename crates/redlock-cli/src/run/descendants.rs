@@ -11,10 +11,10 @@ use tokio::time::{Instant, sleep};
 use super::platform::{Process, processes};
 
 /// The polling interval while processes are being terminated.
-pub(super) const SWEEP: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a process may take to exit after SIGKILL. If it takes longer, it is stuck in the
 /// kernel, or we lack permission to kill it.
-pub(super) const KILLED_BY: Duration = Duration::from_secs(5);
+pub(super) const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The set of this process's descendants, except those in `strangers`.
 #[derive(Debug)]
@@ -22,12 +22,15 @@ pub(super) struct Descendants {
     /// The command's own process group, if it has one.
     group: Option<Pid>,
     /// Processes that the command has not started. Their descendants are excluded as well.
-    strangers: HashSet<Pid>,
+    excluded: HashSet<Pid>,
 }
 
 impl Descendants {
     pub(super) fn new(group: Option<Pid>, strangers: HashSet<Pid>) -> Self {
-        Self { group, strangers }
+        Self {
+            group,
+            excluded: strangers,
+        }
     }
 
     /// Returns the current children of this process. It inherits children when a script replaces
@@ -48,7 +51,7 @@ impl Descendants {
         loop {
             let before = found.len();
             let children = all.iter().filter(|process| {
-                found.contains(&process.parent) && !self.strangers.contains(&process.pid)
+                found.contains(&process.parent) && !self.excluded.contains(&process.pid)
             });
             let children: Vec<i32> = children
                 .map(|process| process.pid.as_raw_nonzero().get())
@@ -110,7 +113,7 @@ impl Descendants {
 
     /// Sends SIGTERM, and SIGKILL after `kill_after`, and waits until no descendant is left.
     /// Returns the names of any that could not be killed.
-    pub(super) async fn end(&self, kill_after: Duration) -> Vec<String> {
+    pub(super) async fn terminate_and_wait(&self, kill_after: Duration) -> Vec<String> {
         self.terminate();
         let kill_at = now() + kill_after;
         loop {
@@ -118,13 +121,13 @@ impl Descendants {
                 return Vec::new();
             }
             let now = now();
-            if now >= kill_at + KILLED_BY {
+            if now >= kill_at + KILL_TIMEOUT {
                 return self.names();
             }
             if now >= kill_at {
                 self.signal(Signal::KILL);
             }
-            sleep(SWEEP).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

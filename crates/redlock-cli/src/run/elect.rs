@@ -10,9 +10,9 @@ use redlock_console::settings::after_help;
 use redlock_console::{Exit, Failure, Report};
 use rustix::process::Signal;
 
-use super::job::{Job, Stays};
+use super::job::{Job, MinimumHold};
 use super::locks::Kind;
-use super::nested::{HELD, Held};
+use super::nested::{EnclosingLocks, HELD};
 use super::options::{Client, CommonArgs, Events};
 use super::{conflicting_lists, help, outage};
 use crate::holders::OTHER_DATA;
@@ -49,9 +49,9 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         if let Some(value) = value {
             election = election.value(value);
         }
-        let held = Held::of(client, Kind::Exclusive);
+        let held = EnclosingLocks::of(client, Kind::Exclusive);
         held.check(std::slice::from_ref(&name), Exit::CONTENDED)?;
-        let variables = [(HELD, held.with(std::slice::from_ref(&name)))];
+        let variables = [(HELD, held.env_value_with(std::slice::from_ref(&name)))];
         let has_terminal = File::open("/dev/tty").is_ok();
         loop {
             let elected = async {
@@ -59,20 +59,20 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
                     leadership = election.campaign() => leadership?,
                     // Runs concurrently with the campaign, which a node that drops packets would
                     // otherwise delay.
-                    never = tell_other_data(client, &name) => match never {},
+                    never = report_other_data(client, &name) => match never {},
                 };
                 conflicting_lists::check(client).await?;
                 Ok::<_, Failure>(leadership)
             };
             let leadership = tokio::select! {
                 elected = elected => elected?,
-                signal = next_ending(events, has_terminal) => return Ok(Exit::by_signal(signal)),
-                never = outage::tell(client) => match never {},
+                signal = next_terminating_signal(events, has_terminal) => return Ok(Exit::by_signal(signal)),
+                never = outage::report_outages(client) => match never {},
             };
             report.notice(format_args!("leads {name:?} in term {}", leadership.term()));
             let job = Job {
                 guard: leadership.into(),
-                stays: Stays::default(),
+                minimum_hold: MinimumHold::default(),
                 client,
             };
             match job.run(&command, &variables, events).await {
@@ -88,11 +88,11 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
             }
         }
     };
-    common.connected(None, report, work).await
+    common.with_client(None, report, work).await
 }
 
 /// Reports once if application data under the lock's key blocks all candidates. Never returns.
-async fn tell_other_data(client: &Client, name: &str) -> Infallible {
+async fn report_other_data(client: &Client, name: &str) -> Infallible {
     let inspection = client.redlock.inspect(name).await;
     if inspection.is_ok_and(|inspection| inspection.is_other_data()) {
         client.report.notice(format_args!(
@@ -110,9 +110,9 @@ async fn tell_other_data(client: &Client, name: &str) -> Infallible {
 ///
 /// `has_terminal` must be sampled at startup, because the terminal is already gone when SIGHUP
 /// arrives.
-async fn next_ending(events: &mut Events, has_terminal: bool) -> Signal {
+async fn next_terminating_signal(events: &mut Events, has_terminal: bool) -> Signal {
     loop {
-        let signal = events.next_ending().await;
+        let signal = events.next_terminating_signal().await;
         let is_for_the_command = match signal {
             Signal::USR1 | Signal::USR2 => true,
             Signal::HUP => !has_terminal,

@@ -19,10 +19,10 @@ const READ_LIMIT: Duration = Duration::from_secs(1);
 
 /// The variables in which systemd names the process that receives its sockets and the process that
 /// must send watchdog pings.
-pub(super) const NAMES_OF_SERVICE: [&str; 2] = ["LISTEN_PID", "WATCHDOG_PID"];
-/// Placeholder in [`NAMES_OF_SERVICE`] variables for the command's pid, which is unknown until its
+pub(super) const SYSTEMD_PID_VARIABLES: [&str; 2] = ["LISTEN_PID", "WATCHDOG_PID"];
+/// Placeholder in [`SYSTEMD_PID_VARIABLES`] variables for the command's pid, which is unknown until its
 /// process starts.
-pub(super) const COMMAND_ITSELF: &str = "the command of redlock run";
+pub(super) const PID_PLACEHOLDER: &str = "the command of redlock run";
 
 /// The options of the program that the guardian starts.
 #[derive(Debug, clap::Args)]
@@ -54,14 +54,14 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     };
     let mut becomes = Command::new(program);
     becomes.args(arguments);
-    for name in NAMES_OF_SERVICE {
-        if std::env::var(name).is_ok_and(|named| named == COMMAND_ITSELF) {
+    for name in SYSTEMD_PID_VARIABLES {
+        if std::env::var(name).is_ok_and(|named| named == PID_PLACEHOLDER) {
             becomes.env(name, std::process::id().to_string());
         }
     }
     let error = becomes.exec();
     // Sending fails if `redlock run` has died.
-    let _ = tell(&socket, &error);
+    let _ = send_exec_error(&socket, &error);
     Ok(Failure::Command {
         program: program.clone(),
         source: error,
@@ -69,14 +69,14 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     .exit())
 }
 
-fn tell(socket: &str, error: &io::Error) -> io::Result<()> {
+fn send_exec_error(socket: &str, error: &io::Error) -> io::Result<()> {
     let number = error.raw_os_error().unwrap_or_default();
     UnixStream::connect_addr(&socket_address(socket)?)?.write_all(number.to_string().as_bytes())
 }
 
 /// Receives the error of a failed `exec` from `listener`. `None` if the process ended for another
 /// reason.
-pub(super) fn failure(listener: &UnixListener) -> Option<io::Error> {
+pub(super) fn receive_exec_error(listener: &UnixListener) -> Option<io::Error> {
     while let Ok((mut stream, _)) = listener.accept() {
         if !is_peer(&stream, None) {
             continue;

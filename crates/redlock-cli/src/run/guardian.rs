@@ -19,10 +19,12 @@ use serde::{Deserialize, Serialize};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::command::Ending;
-use super::descendants::{Descendants, KILLED_BY, SWEEP, now};
-use super::guardian_protocol::{News, Order, Wire};
-use super::platform::{OUTSIDE, adopt_orphans, children_of_shell, socket_address, this_program};
+use super::command::TerminationPolicy;
+use super::descendants::{Descendants, KILL_TIMEOUT, POLL_INTERVAL, now};
+use super::guardian_protocol::{Channel, FromGuardian, ToGuardian};
+use super::platform::{
+    GROUP_OUTSIDE_NAMESPACE, adopt_orphans, children_of_shell, socket_address, this_program,
+};
 use super::reaper::{Reaped, Reaper};
 
 /// How long descendants may take to exit by themselves after the command: long enough to drain a
@@ -30,7 +32,7 @@ use super::reaper::{Reaped, Reaper};
 const LINGER: Duration = Duration::from_millis(500);
 /// The longest interval between checks of the lease deadline. One long timer is not enough, because
 /// timers do not advance while the machine is suspended.
-const LOOK: Duration = Duration::from_secs(1);
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The options with which `redlock run` starts the guardian.
 #[derive(Debug, clap::Args)]
@@ -39,21 +41,21 @@ pub(crate) struct Args {
     #[arg(long)]
     socket: String,
     /// As JSON.
-    #[arg(long, value_parser = |text: &str| serde_json::from_str::<Charge>(text))]
-    charge: Charge,
+    #[arg(long, value_parser = |text: &str| serde_json::from_str::<GuardianConfig>(text))]
+    charge: GuardianConfig,
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
 }
 
 /// The guardian's initial configuration, passed on its command line.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Charge {
-    /// The process group that the command joins. [`OUTSIDE`] means the guardian's own group, and
+pub(super) struct GuardianConfig {
+    /// The process group that the command joins. [`GROUP_OUTSIDE_NAMESPACE`] means the guardian's own group, and
     /// `None` gives the command a new group.
     pub(super) group: Option<i32>,
-    /// The lease deadline, in the format of [`Order::LeaseUntil`].
+    /// The lease deadline, in the format of [`ToGuardian::LeaseUntil`].
     pub(super) lease_until: u64,
-    pub(super) ending: Ending,
+    pub(super) ending: TerminationPolicy,
 }
 
 pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
@@ -64,19 +66,21 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     // ignored signals.
     let _unheard = Signals::listen(ALL)?;
     adopt_orphans();
-    let mut wire = Wire::new(connect(&args.socket).map_err(failed)?);
+    let mut wire = Channel::new(connect(&args.socket).map_err(failed)?);
     let command = match start(&args) {
         Ok(command) => command,
         Err(error) => {
-            wire.tell(&News::NotStarted(error.raw_os_error().unwrap_or_default()))
-                .await;
+            wire.send(&FromGuardian::NotStarted(
+                error.raw_os_error().unwrap_or_default(),
+            ))
+            .await;
             return Ok(Exit::SYSTEM);
         }
     };
     // Close our copies of the standard streams, so that readers of the command's pipes see EOF when
     // the command exits.
     let _ = close_streams();
-    wire.tell(&News::Started(command.as_raw_nonzero().get()))
+    wire.send(&FromGuardian::Started(command.as_raw_nonzero().get()))
         .await;
     let descendants = Descendants::new(
         args.charge.group.is_none().then_some(command),
@@ -91,7 +95,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
         kill_at: None,
         parent: Parent::Lives,
     };
-    guardian.watch(&mut reaper).await;
+    guardian.supervise(&mut reaper).await;
     Ok(Exit::SUCCESS)
 }
 
@@ -108,7 +112,7 @@ fn start(args: &Args) -> io::Result<Pid> {
         .arg(getpid().as_raw_nonzero().to_string());
     command.arg("--").args(&args.command);
     let group = args.charge.group;
-    if group != Some(OUTSIDE) {
+    if group != Some(GROUP_OUTSIDE_NAMESPACE) {
         command.process_group(group.unwrap_or(0));
     }
     Ok(Pid::from_child(&command.spawn()?))
@@ -123,8 +127,8 @@ fn close_streams() -> io::Result<()> {
 }
 
 struct Guardian {
-    charge: Charge,
-    wire: Wire,
+    charge: GuardianConfig,
+    wire: Channel,
     descendants: Descendants,
     /// The command's pid. `None` once the command has been reaped, because the pid may then be
     /// reused.
@@ -153,23 +157,23 @@ enum Parent {
 }
 
 /// Whether the guardian keeps running or exits.
-enum Work {
-    Goes,
-    Over,
+enum LoopControl {
+    Continue,
+    Exit,
 }
 
 impl Guardian {
     /// The guardian's event loop. Runs until no descendant is left.
-    async fn watch(mut self, reaper: &mut Reaper) {
+    async fn supervise(mut self, reaper: &mut Reaper) {
         loop {
-            if let Work::Over = self.handle_ends().await {
+            if let LoopControl::Exit = self.reap_children().await {
                 return;
             }
-            self.catch_up().await;
-            if let Work::Over = self.handle_time(now()).await {
+            self.read_pending_orders().await;
+            if let LoopControl::Exit = self.handle_timers(now()).await {
                 return;
             }
-            let pause = self.pause(now());
+            let pause = self.time_to_next_event(now());
             let Self { wire, parent, .. } = &mut self;
             tokio::select! {
                 () = reaper.until_changed() => {}
@@ -181,76 +185,80 @@ impl Guardian {
 
     /// If the lease appears to have expired, reads the messages that arrived while this process was
     /// paused. They may contain a later deadline.
-    async fn catch_up(&mut self) {
+    async fn read_pending_orders(&mut self) {
         while self.parent == Parent::Lives
             && self.state != State::Ending
             && clock::now() >= self.charge.lease_until
-            && let Ok(order) = timeout(SWEEP, self.wire.next()).await
+            && let Ok(order) = timeout(POLL_INTERVAL, self.wire.next()).await
         {
             self.handle_order(order);
         }
     }
 
-    async fn handle_ends(&mut self) -> Work {
+    async fn reap_children(&mut self) -> LoopControl {
         loop {
-            match Reaper::look() {
+            match Reaper::try_reap() {
                 Reaped::Ended(pid, status) if Some(pid) == self.command => {
                     self.command = None;
-                    self.wire.tell(&News::Ended(status)).await;
+                    self.wire.send(&FromGuardian::Ended(status)).await;
                     if self.state == State::Runs {
                         if self.charge.ending.leave_running {
-                            return Work::Over;
+                            return LoopControl::Exit;
                         }
                         self.state = State::Lingers(now() + LINGER);
                     }
                 }
                 Reaped::Ended(..) => {}
-                Reaped::NoneNow => return Work::Goes,
+                Reaped::NoneNow => return LoopControl::Continue,
                 // Only on Linux are orphaned descendants reparented to us.
                 Reaped::Childless
                     if cfg!(not(target_os = "linux")) && !self.descendants.is_gone() =>
                 {
-                    return Work::Goes;
+                    return LoopControl::Continue;
                 }
                 // Without children there are no descendants.
                 Reaped::Childless => {
-                    self.wire.tell(&News::Gone).await;
-                    return Work::Over;
+                    self.wire.send(&FromGuardian::Gone).await;
+                    return LoopControl::Exit;
                 }
             }
         }
     }
 
-    async fn handle_time(&mut self, now: Instant) -> Work {
+    async fn handle_timers(&mut self, now: Instant) -> LoopControl {
         if let Some(kill_at) = self.kill_at.filter(|kill_at| now >= *kill_at) {
-            if now >= kill_at + KILLED_BY {
-                self.wire.tell(&News::Stuck(self.descendants.names())).await;
-                return Work::Over;
+            if now >= kill_at + KILL_TIMEOUT {
+                self.wire
+                    .send(&FromGuardian::Stuck(self.descendants.names()))
+                    .await;
+                return LoopControl::Exit;
             }
             self.descendants.signal(Signal::KILL);
-            return Work::Goes;
+            return LoopControl::Continue;
         }
         match self.state {
             State::Runs | State::Lingers(_) if clock::now() >= self.charge.lease_until => {
-                self.end(now, self.charge.ending.kill_after);
+                self.terminate(now, self.charge.ending.kill_after);
             }
             State::Lingers(until) if now >= until => {
-                self.wire.tell(&News::Left(self.descendants.names())).await;
-                self.end(now, self.charge.ending.kill_after);
+                self.wire
+                    .send(&FromGuardian::Left(self.descendants.names()))
+                    .await;
+                self.terminate(now, self.charge.ending.kill_after);
             }
             State::Runs | State::Lingers(_) | State::Ending => {}
         }
-        Work::Goes
+        LoopControl::Continue
     }
 
-    fn handle_order(&mut self, order: Option<Order>) {
+    fn handle_order(&mut self, order: Option<ToGuardian>) {
         let now = now();
         match order {
-            Some(Order::LeaseUntil(until)) => self.charge.lease_until = until,
-            Some(Order::End) => self.end(now, self.charge.ending.kill_after),
-            Some(Order::Signal(number)) => {
+            Some(ToGuardian::LeaseUntil(until)) => self.charge.lease_until = until,
+            Some(ToGuardian::End) => self.terminate(now, self.charge.ending.kill_after),
+            Some(ToGuardian::Signal(number)) => {
                 if let Some(signal) = Signal::from_named_raw(number) {
-                    self.pass_on(signal, now);
+                    self.forward_signal(signal, now);
                 }
             }
             None => {
@@ -258,7 +266,7 @@ impl Guardian {
                 // The lease will not be renewed any more, so kill the command by its deadline.
                 let left =
                     Duration::from_nanos(self.charge.lease_until.saturating_sub(clock::now()));
-                self.end(now, self.charge.ending.kill_after.min(left));
+                self.terminate(now, self.charge.ending.kill_after.min(left));
             }
         }
     }
@@ -268,7 +276,7 @@ impl Guardian {
     ///
     /// Shells are the exception. A shell forwards no signals, and runs a trap only after its
     /// foreground child has exited, so a terminating signal is sent to a shell's children too.
-    fn pass_on(&mut self, signal: Signal, now: Instant) {
+    fn forward_signal(&mut self, signal: Signal, now: Instant) {
         if let Some(command) = self.command {
             // List the children before signalling, so that programs started by a trap are spared.
             let children = if ENDING.contains(&signal) {
@@ -286,7 +294,7 @@ impl Guardian {
         }
     }
 
-    fn end(&mut self, now: Instant, kill_after: Duration) {
+    fn terminate(&mut self, now: Instant, kill_after: Duration) {
         self.kill_by(now + kill_after);
         if self.state != State::Ending {
             self.descendants.terminate();
@@ -300,17 +308,17 @@ impl Guardian {
     }
 
     /// Returns how long to sleep until the next timed event.
-    fn pause(&self, now: Instant) -> Duration {
+    fn time_to_next_event(&self, now: Instant) -> Duration {
         let until = |at: Instant| at.saturating_duration_since(now);
-        let lease =
-            Duration::from_nanos(self.charge.lease_until.saturating_sub(clock::now())).min(LOOK);
+        let lease = Duration::from_nanos(self.charge.lease_until.saturating_sub(clock::now()))
+            .min(LEASE_CHECK_INTERVAL);
         let next = match self.state {
             // Poll, because outside Linux we are not notified when an orphan exits.
-            State::Ending => SWEEP,
+            State::Ending => POLL_INTERVAL,
             State::Lingers(at) => until(at).min(lease),
             State::Runs => lease,
         };
-        let kill = self.kill_at.map(|at| until(at).max(SWEEP));
+        let kill = self.kill_at.map(|at| until(at).max(POLL_INTERVAL));
         kill.map_or(next, |kill| kill.min(next))
     }
 }

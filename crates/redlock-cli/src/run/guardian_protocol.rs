@@ -10,7 +10,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 /// A message from `redlock run` to the guardian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Order {
+pub(super) enum ToGuardian {
     /// The lease deadline, in nanoseconds of [`redlock_console::clock`]. The guardian terminates
     /// the command at that time unless a later deadline has arrived. This covers the case in which
     /// `redlock run` is stopped.
@@ -23,7 +23,7 @@ pub(super) enum Order {
 
 /// A message from the guardian to `redlock run`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum News {
+pub(super) enum FromGuardian {
     /// The command has started with this process id.
     Started(i32),
     /// The command's process could not be spawned. Holds the OS error number.
@@ -41,12 +41,12 @@ pub(super) enum News {
 /// One end of the socket between `redlock run` and the guardian. When either process dies, the
 /// other reads EOF.
 #[derive(Debug)]
-pub(super) struct Wire {
+pub(super) struct Channel {
     lines: Lines<BufReader<OwnedReadHalf>>,
     writer: OwnedWriteHalf,
 }
 
-impl Wire {
+impl Channel {
     pub(super) fn new(stream: UnixStream) -> Self {
         let (reader, writer) = stream.into_split();
         Self {
@@ -56,7 +56,7 @@ impl Wire {
     }
 
     /// Sends a message. An error is ignored, because it means that the peer has died.
-    pub(super) async fn tell(&mut self, message: &impl Serialize) {
+    pub(super) async fn send(&mut self, message: &impl Serialize) {
         if let Ok(line) = serde_json::to_string(message) {
             let _ = self.writer.write_all(format!("{line}\n").as_bytes()).await;
         }

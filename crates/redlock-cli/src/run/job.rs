@@ -16,28 +16,28 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::command::{Command, Variable};
 use super::descendants::now;
-use super::guardian_protocol::News;
+use super::guardian_protocol::FromGuardian;
 use super::options::{Client, Events};
 use super::platform::adopt_orphans;
 use super::terminal::Terminal;
 
 /// How many times per TTL the lease deadline is sent to the guardian. For comparison, the lease is
 /// renewed after a third of the TTL.
-const TOLD_PER_TTL: u32 = 10;
-const TELL_MIN: Duration = Duration::from_millis(20);
-const TELL_MAX: Duration = Duration::from_secs(1);
+const DEADLINE_UPDATES_PER_TTL: u32 = 10;
+const UPDATE_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const UPDATE_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// A practically infinite timeout, used while there is no reason to kill the guardian.
 const FOR_EVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 pub(super) struct Job<'a> {
     pub(super) guard: Guard,
-    pub(super) stays: Stays,
+    pub(super) minimum_hold: MinimumHold,
     pub(super) client: &'a Client,
 }
 
 /// How long the lock remains held after the command has exited (`--hold-at-least`).
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Stays {
+pub(super) struct MinimumHold {
     /// The minimum hold time, counted from the acquisition.
     pub(super) at_least: Duration,
     /// Whether the minimum also applies if the command has failed.
@@ -45,7 +45,7 @@ pub(super) struct Stays {
 }
 
 /// The outcome of a command.
-struct End {
+struct CommandOutcome {
     status: ExitStatus,
     loss: Option<Loss>,
     /// Whether a signal was forwarded to the command. If so, a SIGKILL may be due to
@@ -65,21 +65,21 @@ impl Job<'_> {
         // If the guardian is killed, the command's descendants become our children.
         adopt_orphans();
         let ending = self.client.ending;
-        let terminal = Terminal::remember();
+        let terminal = Terminal::save();
         let reaper = &mut events.reaper;
         let mut command = Command::start(command, &self.guard, variables, ending, reaper).await?;
-        let End {
+        let CommandOutcome {
             status,
             loss,
             was_signalled,
-        } = self.until_gone(&mut command, events).await?;
+        } = self.wait_for_exit(&mut command, events).await?;
         if let Some(failure) = command.failure() {
             return Err(failure);
         }
         if let Some(terminal) = terminal
             && (loss.is_some() || status.signal().is_some())
         {
-            terminal.set_back();
+            terminal.restore();
         }
         // After a suspend, the command's exit and the lease's expiry may be noticed at the same
         // time.
@@ -92,10 +92,10 @@ impl Job<'_> {
                 "the command was killed (SIGKILL), and not by redlock: the kernel does so when memory is short, see dmesg",
             );
         }
-        let Stays {
+        let MinimumHold {
             at_least,
             after_failure,
-        } = self.stays;
+        } = self.minimum_hold;
         if at_least.is_zero() || !(status.success() || after_failure) {
             return self.release(status).await;
         }
@@ -103,7 +103,11 @@ impl Job<'_> {
     }
 
     /// Waits until the command and its descendants have exited, or have proved impossible to kill.
-    async fn until_gone(&self, command: &mut Command, events: &mut Events) -> Result<End, Failure> {
+    async fn wait_for_exit(
+        &self,
+        command: &mut Command,
+        events: &mut Events,
+    ) -> Result<CommandOutcome, Failure> {
         let Events {
             signals,
             reaper,
@@ -114,65 +118,67 @@ impl Job<'_> {
         let mut ended = None;
         let mut loss = None;
         let mut was_signalled = false;
-        let mut tick = interval((ttl / TOLD_PER_TTL).clamp(TELL_MIN, TELL_MAX));
+        let mut tick = interval(
+            (ttl / DEADLINE_UPDATES_PER_TTL).clamp(UPDATE_INTERVAL_MIN, UPDATE_INTERVAL_MAX),
+        );
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut patience = pin!(sleep(FOR_EVER));
         loop {
             tokio::select! {
                 biased;
                 news = command.next() => match news {
-                    Some(News::Started(_)) => {}
-                    Some(News::NotStarted(number)) => {
+                    Some(FromGuardian::Started(_)) => {}
+                    Some(FromGuardian::NotStarted(number)) => {
                         let source = io::Error::from_raw_os_error(number);
                         return Err(Failure::System { action: "start the command", source });
                     }
-                    Some(News::Ended(status)) => {
+                    Some(FromGuardian::Ended(status)) => {
                         ended = Some(ExitStatus::from_raw(status));
                         if ending.leave_running && loss.is_none() {
                             break;
                         }
                     }
-                    Some(News::Left(names)) => self.tell_left(&names),
-                    Some(News::Gone) => break,
-                    Some(News::Stuck(names)) => {
+                    Some(FromGuardian::Left(names)) => self.report_leftovers(&names),
+                    Some(FromGuardian::Gone) => break,
+                    Some(FromGuardian::Stuck(names)) => {
                         *is_ending |= !names.is_empty();
-                        self.tell_stuck(&names);
+                        self.report_unkillable(&names);
                         break;
                     }
                     None => {
                         let (status, stuck) = command.end_without_guardian(reaper).await;
                         ended = ended.or(Some(status));
                         *is_ending |= !stuck.is_empty();
-                        self.tell_stuck(&stuck);
+                        self.report_unkillable(&stuck);
                         break;
                     }
                 },
                 lost = self.guard.lost(), if loss.is_none() => {
                     loss = Some(lost);
-                    command.end().await;
-                    patience.as_mut().reset(now() + ending.patience());
+                    command.terminate().await;
+                    patience.as_mut().reset(now() + ending.max_duration());
                 }
                 signal = signals.next() => {
                     was_signalled = true;
                     *is_ending |= matches!(signal, Signal::INT | Signal::TERM);
-                    command.pass_on(signal).await;
+                    command.forward_signal(signal).await;
                 }
-                _ = tick.tick() => command.tell_lease(&self.guard).await,
+                _ = tick.tick() => command.send_deadline(&self.guard).await,
                 () = reaper.until_changed() => command.reap(),
                 () = patience.as_mut() => {
-                    command.give_guardian_up();
+                    command.kill_guardian();
                     patience.as_mut().reset(now() + FOR_EVER);
                 }
             }
         }
-        Ok(End {
+        Ok(CommandOutcome {
             status: ended.unwrap_or_else(|| ExitStatus::from_raw(Signal::KILL.as_raw())),
             loss,
             was_signalled,
         })
     }
 
-    fn tell_left(&self, names: &[String]) {
+    fn report_leftovers(&self, names: &[String]) {
         if !names.is_empty() {
             self.client.report.notice(format_args!(
                 "the command left these running, which get SIGTERM now, and SIGKILL {} later (--kill-after; \
@@ -183,7 +189,7 @@ impl Job<'_> {
         }
     }
 
-    fn tell_stuck(&self, names: &[String]) {
+    fn report_unkillable(&self, names: &[String]) {
         if !names.is_empty() {
             self.client.report.notice(format_args!(
                 "warning: these could not be ended, and continue without the lock: {}",
@@ -206,7 +212,7 @@ impl Job<'_> {
     async fn leave(self, status: ExitStatus) -> Result<Exit, Failure> {
         let Self {
             guard,
-            stays: Stays { at_least, .. },
+            minimum_hold: MinimumHold { at_least, .. },
             client,
         } = self;
         let key = guard.resource().to_owned();

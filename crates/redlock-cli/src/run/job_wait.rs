@@ -11,8 +11,8 @@ use redlock_quorum::{LockError, Redlock};
 use tokio::time::Instant;
 
 use super::descendants::now;
-use super::locks::{Locks, Taken};
-use super::skipped::SAME_RUN;
+use super::locks::{AcquiredLock, Locks};
+use super::skipped::SAME_RUN_DIVISOR;
 
 /// The wait ends at least this long before `--hold-at-least` has elapsed. Another host may have
 /// started this much earlier, and acquired the lock just before the quorum was lost.
@@ -35,8 +35,12 @@ pub(super) struct JobWait {
 }
 
 impl JobWait {
-    pub(super) async fn lock(&self, redlock: &Redlock, locks: &Locks) -> Result<Taken, LockError> {
-        let if_contended = self.max_wait.min(self.hold_at_least / SAME_RUN);
+    pub(super) async fn lock(
+        &self,
+        redlock: &Redlock,
+        locks: &Locks,
+    ) -> Result<AcquiredLock, LockError> {
+        let if_contended = self.max_wait.min(self.hold_at_least / SAME_RUN_DIVISOR);
         let longest = self.max_wait.min(self.hold_at_least.saturating_sub(MARGIN));
         let mut last = match locks.lock(if_contended).await {
             Err(LockError::Timeout { last, .. })

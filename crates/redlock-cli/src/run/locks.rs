@@ -44,7 +44,7 @@ pub(super) enum Locks {
 }
 
 /// An acquired lock, with its slot number if it is a semaphore permit.
-pub(super) struct Taken {
+pub(super) struct AcquiredLock {
     pub(super) guard: Guard,
     pub(super) slot: Option<usize>,
 }
@@ -65,14 +65,14 @@ impl Locks {
         }
     }
 
-    pub(super) async fn lock(&self, max_wait: Duration) -> Result<Taken, LockError> {
+    pub(super) async fn lock(&self, max_wait: Duration) -> Result<AcquiredLock, LockError> {
         match self.clone() {
-            Self::One(mutex) => mutex.max_wait(max_wait).lock().await.map(Taken::of),
-            Self::Several(multi) => multi.max_wait(max_wait).lock().await.map(Taken::of),
-            Self::Reader(lock) => lock.max_wait(max_wait).read().await.map(Taken::of),
+            Self::One(mutex) => mutex.max_wait(max_wait).lock().await.map(AcquiredLock::of),
+            Self::Several(multi) => multi.max_wait(max_wait).lock().await.map(AcquiredLock::of),
+            Self::Reader(lock) => lock.max_wait(max_wait).read().await.map(AcquiredLock::of),
             Self::Slot(semaphore) => {
                 let semaphore = semaphore.max_wait(max_wait);
-                semaphore.acquire().await.map(Taken::of_permit)
+                semaphore.acquire().await.map(AcquiredLock::of_permit)
             }
         }
     }
@@ -83,13 +83,15 @@ impl Locks {
         &self,
         redlock: &Redlock,
         keys: &[String],
-    ) -> Result<Taken, LockError> {
+    ) -> Result<AcquiredLock, LockError> {
         let tried = match self {
-            Self::One(mutex) => mutex.try_lock().await.map(Taken::of),
-            Self::Several(multi) => multi.try_lock().await.map(Taken::of),
-            Self::Reader(lock) => lock.try_read().await.map(Taken::of),
+            Self::One(mutex) => mutex.try_lock().await.map(AcquiredLock::of),
+            Self::Several(multi) => multi.try_lock().await.map(AcquiredLock::of),
+            Self::Reader(lock) => lock.try_read().await.map(AcquiredLock::of),
             // No retry here, because the retry's guard would not carry the slot number.
-            Self::Slot(semaphore) => return semaphore.try_acquire().await.map(Taken::of_permit),
+            Self::Slot(semaphore) => {
+                return semaphore.try_acquire().await.map(AcquiredLock::of_permit);
+            }
         };
         let refusal = match tried {
             Err(error) if error.is_contended() => error,
@@ -105,11 +107,11 @@ impl Locks {
             Self::Reader(_) => redlock.try_lock_shared(&keys[0]).await?,
             Self::One(_) | Self::Several(_) | Self::Slot(_) => redlock.try_lock_all(keys).await?,
         };
-        guard.map(Taken::of).ok_or(refusal)
+        guard.map(AcquiredLock::of).ok_or(refusal)
     }
 }
 
-impl Taken {
+impl AcquiredLock {
     fn of(guard: Guard) -> Self {
         Self { guard, slot: None }
     }

@@ -25,12 +25,12 @@ use std::time::Duration;
 use redlock_console::settings::{after_help, duration};
 use redlock_console::{Exit, Failure, Report, clock};
 
-use self::job::{Job, Stays};
+use self::job::{Job, MinimumHold};
 use self::job_wait::JobWait;
-use self::locks::{Kind, Locks, Taken};
-use self::nested::{HELD, Held};
+use self::locks::{AcquiredLock, Kind, Locks};
+use self::nested::{EnclosingLocks, HELD};
 use self::options::{Client, CommonArgs, Events};
-use self::skipped::Skipping;
+use self::skipped::SkipContext;
 
 /// The environment variable that holds the semaphore slot number.
 const SLOT: &str = "REDLOCK_SLOT";
@@ -88,7 +88,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         command,
     } = args;
     let kind = Kind::of(shared, slots, &keys)?;
-    let skipping = Skipping {
+    let skipping = SkipContext {
         exit: conflict_exit_code.map_or(Exit::CONTENDED, Exit::chosen),
         hold_at_least,
         began: clock::now(),
@@ -100,7 +100,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     let work = async |client: &Client, events: &mut Events| {
         let redlock = &client.redlock;
         let locks = Locks::new(redlock, kind, &keys)?;
-        let held = Held::of(client, kind);
+        let held = EnclosingLocks::of(client, kind);
         held.check(&keys, skipping.exit)?;
         let taken = async {
             let taken = if no_wait {
@@ -123,18 +123,18 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
             conflicting_lists::check(client).await?;
             Ok(taken)
         };
-        let Taken { guard, slot } = tokio::select! {
+        let AcquiredLock { guard, slot } = tokio::select! {
             taken = taken => taken?,
             // Dropping the attempt rolls back its keys.
-            signal = events.next_ending() => return Ok(Exit::by_signal(signal)),
-            failure = conflicting_lists::in_dispute(client) => return Err(failure),
-            never = outage::tell(client) => match never {},
+            signal = events.next_terminating_signal() => return Ok(Exit::by_signal(signal)),
+            failure = conflicting_lists::wait_for_conflict(client) => return Err(failure),
+            never = outage::report_outages(client) => match never {},
         };
-        let mut variables = vec![(HELD, held.with(&keys))];
+        let mut variables = vec![(HELD, held.env_value_with(&keys))];
         variables.extend(slot.map(|slot| (SLOT, slot.to_string())));
         let job = Job {
             guard,
-            stays: Stays {
+            minimum_hold: MinimumHold {
                 at_least: hold_at_least.unwrap_or_default(),
                 after_failure: !release_on_failure,
             },
@@ -142,5 +142,5 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         };
         job.run(&command, &variables, events).await
     };
-    common.connected(wait, report, work).await
+    common.with_client(wait, report, work).await
 }

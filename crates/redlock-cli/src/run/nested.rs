@@ -18,7 +18,7 @@ const DEPTH: usize = 1000;
 
 /// The locks of the enclosing `redlock run` processes, with the client and lock kind to compare
 /// them against.
-pub(super) struct Held<'a> {
+pub(super) struct EnclosingLocks<'a> {
     above: Vec<Lock>,
     client: &'a Client,
     kind: Kind,
@@ -35,7 +35,7 @@ struct Lock {
     key: String,
 }
 
-impl<'a> Held<'a> {
+impl<'a> EnclosingLocks<'a> {
     pub(super) fn of(client: &'a Client, kind: Kind) -> Self {
         let above = std::env::var(HELD)
             .ok()
@@ -65,7 +65,7 @@ impl<'a> Held<'a> {
                 .above
                 .iter()
                 .filter(is_same)
-                .find(|lock| is_above(lock))
+                .find(|lock| is_held_by_ancestor(lock))
             {
                 return Err(Failure::Nested {
                     key: key.clone(),
@@ -78,7 +78,7 @@ impl<'a> Held<'a> {
     }
 
     /// Returns the value of [`HELD`] for our command: the inherited locks plus `keys`.
-    pub(super) fn with(&self, keys: &[String]) -> String {
+    pub(super) fn env_value_with(&self, keys: &[String]) -> String {
         let pid = i32::try_from(std::process::id()).unwrap_or_default();
         let started = process(pid).map_or(0, |process| process.started);
         let mut held = self.above.clone();
@@ -110,7 +110,7 @@ impl<'a> Held<'a> {
     }
 }
 
-fn is_above(lock: &Lock) -> bool {
+fn is_held_by_ancestor(lock: &Lock) -> bool {
     let mut pid = i32::try_from(std::process::id()).unwrap_or_default();
     for _ in 0..DEPTH {
         let Some(process) = process(pid) else {

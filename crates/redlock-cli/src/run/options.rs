@@ -8,8 +8,8 @@ use redlock_console::{Exit, Failure, Report};
 use redlock_quorum::{Redlock, Settings, SettingsError};
 use rustix::process::Signal;
 
-use super::command::Ending;
-use super::conflicting_lists::{OtherLists, check_whole};
+use super::command::TerminationPolicy;
+use super::conflicting_lists::{ConflictPolicy, check_not_subset};
 use super::reaper::Reaper;
 
 /// The smallest valid TTL. Used to tell a `--ttl` that is too short from one that is too long.
@@ -47,8 +47,8 @@ pub(super) struct CommonArgs {
 pub(super) struct Client {
     pub(super) redlock: Redlock,
     pub(super) settings: Settings,
-    pub(super) ending: Ending,
-    pub(super) other_lists: OtherLists,
+    pub(super) ending: TerminationPolicy,
+    pub(super) other_lists: ConflictPolicy,
     pub(super) report: Report,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Events {
 impl Events {
     /// Waits for a signal that terminates redlock while no command is running. Reaps orphans in the
     /// meantime. Cancel safe.
-    pub(super) async fn next_ending(&mut self) -> Signal {
+    pub(super) async fn next_terminating_signal(&mut self) -> Signal {
         tokio::select! {
             signal = self.signals.next_ending() => signal,
             never = self.reaper.reap_all() => match never {},
@@ -79,21 +79,21 @@ impl CommonArgs {
     }
 
     /// Connects, runs `work`, and shuts the client down. `wait` overrides the setting `max_wait`.
-    pub(super) async fn connected(
+    pub(super) async fn with_client(
         self,
         wait: Option<Duration>,
         report: Report,
         work: impl AsyncFnOnce(&Client, &mut Events) -> Result<Exit, Failure>,
     ) -> Result<Exit, Failure> {
-        let ending = Ending {
+        let ending = TerminationPolicy {
             kill_after: self.kill_after.unwrap_or(KILL_AFTER),
             limit_passed_on: self.kill_after.is_some(),
             leave_running: self.leave_running,
         };
         let other_lists = if self.allow_other_lists {
-            OtherLists::Allowed
+            ConflictPolicy::Allowed
         } else {
-            OtherLists::Refused
+            ConflictPolicy::Refused
         };
         let settings = self.settings(wait)?;
         let mut events = Events {
@@ -105,7 +105,7 @@ impl CommonArgs {
         };
         let redlock = tokio::select! {
             redlock = settings.clone().connect() => redlock,
-            signal = events.next_ending() => return Ok(Exit::by_signal(signal)),
+            signal = events.next_terminating_signal() => return Ok(Exit::by_signal(signal)),
         };
         let client = Client {
             redlock,
@@ -114,7 +114,7 @@ impl CommonArgs {
             other_lists,
             report,
         };
-        let result = match check_whole(&client.redlock) {
+        let result = match check_not_subset(&client.redlock) {
             Ok(()) => work(&client, &mut events).await,
             Err(failure) => Err(failure),
         };

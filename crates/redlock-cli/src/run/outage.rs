@@ -8,25 +8,25 @@ use redlock_quorum::{NodeFailure, NodeStatus, Settings};
 use tokio::time::sleep;
 
 use super::options::Client;
-use crate::node_report::{are_quorum, is_of_newcomers};
+use crate::node_report::{affects_only_new_clients, are_quorum};
 
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of consecutive failed checks that count as an outage. Together they take longer than
 /// a node restart.
-const LOOKS: u32 = 5;
+const CHECKS_FOR_OUTAGE: u32 = 5;
 
 /// Monitors the nodes, and reports the start and the end of each outage once. Cancel safe.
-pub(super) async fn tell(client: &Client) -> Infallible {
+pub(super) async fn report_outages(client: &Client) -> Infallible {
     let Client {
         redlock,
         settings,
         report,
         ..
     } = client;
-    let mut outage = Outage::default();
+    let mut outage = OutageDetector::default();
     let mut is_clock_wrong = false;
     loop {
-        sleep(LOOK).await;
+        sleep(CHECK_INTERVAL).await;
         // `redlock elect` retries failed attempts, so clock skew would otherwise go unreported.
         let clock = redlock.check_clock().await.map_err(Failure::from);
         if let Err(wrong) = &clock
@@ -35,9 +35,9 @@ pub(super) async fn tell(client: &Client) -> Infallible {
             report.notice(format_args!("waiting, but this host gets no lock: {wrong}"));
         }
         is_clock_wrong = clock.is_err();
-        match outage.handle_look(Outlook::of(&redlock.nodes(), settings)) {
-            Some(News::Over) => report.notice("enough nodes answer again"),
-            Some(News::Begun) => {
+        match outage.update(QuorumAvailability::of(&redlock.nodes(), settings)) {
+            Some(OutageEvent::Over) => report.notice("enough nodes answer again"),
+            Some(OutageEvent::Begun) => {
                 if let Err(error) = redlock.ready(Duration::ZERO).await {
                     let why = node_lines(error.votes());
                     report.notice(format_args!(
@@ -52,16 +52,16 @@ pub(super) async fn tell(client: &Client) -> Infallible {
 
 /// When this host can get a quorum, judging by the current state of the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outlook {
+enum QuorumAvailability {
     Now,
     /// A quorum is available once quarantines have ended. The library reports quarantines itself.
     Soon,
     Never,
 }
 
-impl Outlook {
+impl QuorumAvailability {
     fn of(nodes: &[NodeStatus], settings: &Settings) -> Self {
-        let votes = |node: &NodeStatus| node.failure().is_none_or(is_of_newcomers);
+        let votes = |node: &NodeStatus| node.failure().is_none_or(affects_only_new_clients);
         let is_quarantined =
             |node: &NodeStatus| node.failure().and_then(NodeFailure::quarantine).is_some();
         if are_quorum(nodes, settings, votes) {
@@ -76,25 +76,25 @@ impl Outlook {
 
 /// The outage detector. Counts the consecutive checks that found no quorum.
 #[derive(Debug, Default)]
-struct Outage(u32);
+struct OutageDetector(u32);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum News {
+enum OutageEvent {
     Begun,
     Over,
 }
 
-impl Outage {
-    fn handle_look(&mut self, outlook: Outlook) -> Option<News> {
+impl OutageDetector {
+    fn update(&mut self, outlook: QuorumAvailability) -> Option<OutageEvent> {
         match outlook {
-            Outlook::Now => {
+            QuorumAvailability::Now => {
                 let looks = std::mem::take(&mut self.0);
-                (looks >= LOOKS).then_some(News::Over)
+                (looks >= CHECKS_FOR_OUTAGE).then_some(OutageEvent::Over)
             }
-            Outlook::Soon => None,
-            Outlook::Never => {
+            QuorumAvailability::Soon => None,
+            QuorumAvailability::Never => {
                 self.0 = self.0.saturating_add(1);
-                (self.0 == LOOKS).then_some(News::Begun)
+                (self.0 == CHECKS_FOR_OUTAGE).then_some(OutageEvent::Begun)
             }
         }
     }

@@ -15,7 +15,7 @@ use rustix::process::Pid;
 
 /// The id that a process group outside our PID namespace appears to have, as under bwrap or
 /// firejail.
-pub(super) const OUTSIDE: i32 = 0;
+pub(super) const GROUP_OUTSIDE_NAMESPACE: i32 = 0;
 
 /// The names by which shells are recognized. docs/tool.md lists them.
 const SHELLS: [&str; 10] = [

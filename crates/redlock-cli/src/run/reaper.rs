@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 /// How often to check for exited children without a signal, because several SIGCHLDs may be merged
 /// into one.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reaps every child that exits, including adopted ones, so that none remains a zombie.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Reaper {
             .map_err(Failure::refused("listen for ended processes"))
     }
 
-    pub(super) fn look() -> Reaped {
+    pub(super) fn try_reap() -> Reaped {
         loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) => return Reaped::Ended(pid, status.as_raw()),
@@ -53,13 +53,13 @@ impl Reaper {
 
     /// Waits until a child may have exited. Cancel safe.
     pub(super) async fn until_changed(&mut self) {
-        let _ = timeout(LOOK_AGAIN, self.0.recv()).await;
+        let _ = timeout(POLL_INTERVAL, self.0.recv()).await;
     }
 
     /// Reaps children, and never returns. Cancel safe.
     pub(super) async fn reap_all(&mut self) -> Infallible {
         loop {
-            while let Reaped::Ended(..) = Self::look() {}
+            while let Reaped::Ended(..) = Self::try_reap() {}
             self.until_changed().await;
         }
     }

@@ -12,10 +12,10 @@ use crate::holders;
 
 /// Two runs that start within `--hold-at-least` divided by this number count as the same scheduled
 /// run on two hosts. `--hold-at-least` is slightly less than the interval between scheduled runs.
-pub(super) const SAME_RUN: u32 = 2;
+pub(super) const SAME_RUN_DIVISOR: u32 = 2;
 
 /// The information needed to report a skipped run.
-pub(super) struct Skipping {
+pub(super) struct SkipContext {
     /// The exit code of a skipped run, which `--conflict-exit-code` may override.
     pub(super) exit: Exit,
     pub(super) hold_at_least: Option<Duration>,
@@ -25,9 +25,9 @@ pub(super) struct Skipping {
     pub(super) config: String,
 }
 
-impl Skipping {
+impl SkipContext {
     fn same_run(&self) -> Option<Duration> {
-        self.hold_at_least.map(|time| time / SAME_RUN)
+        self.hold_at_least.map(|time| time / SAME_RUN_DIVISOR)
     }
 
     /// Whether `holder` acquired the lock so long before this run began that it must belong to an
@@ -53,7 +53,7 @@ impl Skipping {
         else {
             return error.into();
         };
-        let found = look(redlock, kind, keys).await;
+        let found = inspect_locks(redlock, kind, keys).await;
         if let Some(data) = found.iter().find(|lock| lock.is_other_data()) {
             return Failure::OtherData {
                 key: data.resource().to_owned(),
@@ -67,13 +67,13 @@ impl Skipping {
                 holder, freed_by, ..
             }) if holder.ended().is_some() => format!(
                 "{}; nothing was run. To run it again now: `{freed_by}`, and then this command without --hold-at-least",
-                by_whom(kind, &found, taken)
+                describe_holders(kind, &found, taken)
             ),
             Some(Blocker {
                 holder, freed_by, ..
             }) if holder.remaining().is_none() => format!(
                 "{}; nothing was run. If it is data of an application, give the lock another name. Otherwise `{freed_by}` removes it",
-                by_whom(kind, &found, taken)
+                describe_holders(kind, &found, taken)
             ),
             Some(Blocker {
                 holder,
@@ -91,7 +91,7 @@ impl Skipping {
                 } else {
                     String::new()
                 };
-                let held = by_whom(kind, &found, taken);
+                let held = describe_holders(kind, &found, taken);
                 format!("{held}{waited}; try again later, or give it longer with --wait")
             }
         };
@@ -114,7 +114,9 @@ impl Skipping {
         for (number, lock) in found.iter().enumerate() {
             let option = match kind {
                 Kind::Slots(_) => format!("--slot {number} "),
-                Kind::Shared | Kind::Exclusive if is_read(lock) => "--readers ".to_owned(),
+                Kind::Shared | Kind::Exclusive if is_held_by_readers(lock) => {
+                    "--readers ".to_owned()
+                }
                 Kind::Shared | Kind::Exclusive => String::new(),
             };
             let name = quote(lock.resource());
@@ -138,7 +140,7 @@ struct Blocker {
 }
 
 /// Inspects the requested locks or slots. Omits any that cannot be inspected.
-async fn look(redlock: &Redlock, kind: Kind, keys: &[String]) -> Vec<Inspection> {
+async fn inspect_locks(redlock: &Redlock, kind: Kind, keys: &[String]) -> Vec<Inspection> {
     let mut found = Vec::new();
     for key in keys {
         if let Kind::Slots(slots) = kind {
@@ -155,24 +157,26 @@ async fn look(redlock: &Redlock, kind: Kind, keys: &[String]) -> Vec<Inspection>
     found
 }
 
-fn is_read(lock: &Inspection) -> bool {
+fn is_held_by_readers(lock: &Inspection) -> bool {
     matches!(lock.state(), LockState::HeldByReaders(_))
 }
 
 /// Describes the holders in a phrase that follows the lock's name, such as "is held by ...".
-fn by_whom(kind: Kind, found: &[Inspection], taken: &[Taken]) -> String {
+fn describe_holders(kind: Kind, found: &[Inspection], taken: &[Taken]) -> String {
     let another = || "is held by another owner".to_owned();
     match (kind, found) {
         (Kind::Slots(slots), _) => format!("is held {slots} times, by {}", holders::owners(found)),
-        (Kind::Exclusive | Kind::Shared, [lock]) => match (holders::told(lock), lock.state()) {
-            // Readers do not block other readers, so a waiting writer must be the cause.
-            (Some(told), LockState::HeldByReaders(_)) if kind == Kind::Shared => {
-                told + ", and wanted by a writer, who comes first"
+        (Kind::Exclusive | Kind::Shared, [lock]) => {
+            match (holders::describe_holder(lock), lock.state()) {
+                // Readers do not block other readers, so a waiting writer must be the cause.
+                (Some(told), LockState::HeldByReaders(_)) if kind == Kind::Shared => {
+                    told + ", and wanted by a writer, who comes first"
+                }
+                (Some(told), _) => told,
+                // The lock has been released in the meantime, or its state is unknown.
+                (None, _) => another(),
             }
-            (Some(told), _) => told,
-            // The lock has been released in the meantime, or its state is unknown.
-            (None, _) => another(),
-        },
+        }
         // With several keys, the nodes' replies name the keys that are held.
         (Kind::Exclusive | Kind::Shared, _) if !taken.is_empty() => {
             let taken: Vec<_> = taken.iter().map(ToString::to_string).collect();

@@ -14,7 +14,7 @@ pub(super) struct Terminal {
 
 impl Terminal {
     /// Saves the current modes. Returns `None` if there is no terminal.
-    pub(super) fn remember() -> Option<Self> {
+    pub(super) fn save() -> Option<Self> {
         let file = File::open("/dev/tty").ok()?;
         let modes = tcgetattr(&file).ok()?;
         Some(Self { file, modes })
@@ -22,7 +22,7 @@ impl Terminal {
 
     /// Restores the saved modes, as shells do after a command was killed. Does nothing in the
     /// background, where another job owns the terminal and the attempt would stop this process.
-    pub(super) fn set_back(&self) {
+    pub(super) fn restore(&self) {
         if tcgetpgrp(&self.file).is_ok_and(|foreground| foreground == getpgrp()) {
             // Fails only if the terminal is gone.
             let _ = tcsetattr(&self.file, OptionalActions::Now, &self.modes);

@@ -10,6 +10,9 @@ fn only_another_day_is_named() {
     let moment = SystemTime::UNIX_EPOCH + Duration::from_secs(1_798_155_000);
     let later = moment + Duration::from_secs(3600);
     let east = TimeZone::fixed(offset(1));
-    assert_eq!(named(moment, later, &TimeZone::UTC), "2026-12-24 23:30");
-    assert_eq!(named(moment, later, &east), "00:30");
+    assert_eq!(
+        format_in_zone(moment, later, &TimeZone::UTC),
+        "2026-12-24 23:30"
+    );
+    assert_eq!(format_in_zone(moment, later, &east), "00:30");
 }

@@ -16,11 +16,11 @@ pub(super) fn check(path: &Path) -> Result<(), Failure> {
         .write(true)
         .open(path)
         .map_err(Failure::refused("write the settings file"))?;
-    changed(path, &[]).map(drop)
+    read_and_edit(path, &[]).map(drop)
 }
 
 pub(super) fn write(path: &Path, proposals: &[Proposal]) -> Result<(), Failure> {
-    let text = changed(path, proposals)?;
+    let text = read_and_edit(path, proposals)?;
     overwrite(path, text.as_bytes()).map_err(Failure::refused("write the settings file"))
 }
 
@@ -38,7 +38,7 @@ fn overwrite(path: &Path, text: &[u8]) -> io::Result<()> {
     file.set_len(text.len() as u64)
 }
 
-fn changed(path: &Path, proposals: &[Proposal]) -> Result<String, Failure> {
+fn read_and_edit(path: &Path, proposals: &[Proposal]) -> Result<String, Failure> {
     let text = fs::read_to_string(path).map_err(Failure::refused("read the settings file"))?;
     let text = edited(
         &text,
@@ -52,7 +52,7 @@ fn changed(path: &Path, proposals: &[Proposal]) -> Result<String, Failure> {
 
 /// The byte order mark that some editors write. The TOML parser drops it, as it drops CRLF line
 /// endings.
-const MARK: &str = "\u{feff}";
+const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 fn edited<'a>(
     text: &str,
@@ -75,19 +75,23 @@ fn edited<'a>(
         }
         document[setting] = new;
     }
-    let mark = if text.starts_with(MARK) { MARK } else { "" };
+    let mark = if text.starts_with(BYTE_ORDER_MARK) {
+        BYTE_ORDER_MARK
+    } else {
+        ""
+    };
     Ok(format!(
         "{mark}{}",
-        with_ends_of(
-            text.trim_start_matches(MARK),
-            document.to_string().trim_start_matches(MARK)
+        restore_line_endings(
+            text.trim_start_matches(BYTE_ORDER_MARK),
+            document.to_string().trim_start_matches(BYTE_ORDER_MARK)
         )
     ))
 }
 
 /// Restores the line endings of `before` in `edited`, because the parser normalizes them. A new
 /// line gets the ending of the line above it.
-fn with_ends_of(before: &str, edited: &str) -> String {
+fn restore_line_endings(before: &str, edited: &str) -> String {
     // Match lines by their key, which an edit does not change.
     let name = |line: &str| line.split('=').next().unwrap_or_default().trim().to_owned();
     let end = |line: &str| if line.ends_with("\r\n") { "\r\n" } else { "\n" };

@@ -28,7 +28,7 @@ const DURATION_MIN: Duration = Duration::from_secs(1);
 const DURATION_MAX: Duration = Duration::from_secs(3600);
 /// The minimum connect timeout during the measurement, so that nodes that are too distant for the
 /// configured timeout are measured too.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// The pause between two surveys, which keeps the load on production nodes low. Each survey sends
 /// about sixty small requests.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -97,14 +97,20 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     }
     let in_use = value_of(&settings, "connect_timeout");
     let in_use = humantime::parse_duration(&in_use).unwrap_or_default();
-    let patient = builder.clone().connect_timeout(in_use.max(PATIENCE));
+    let patient = builder
+        .clone()
+        .connect_timeout(in_use.max(CONNECT_TIMEOUT_MIN));
     let patient = checked(patient)?;
     let redlock = patient.connect().await;
     let nodes = measure(&redlock, settings.node_timeout(), duration, report).await;
-    let Some(proposals) = proposals::of(&settings, &nodes) else {
-        let failures = nodes
-            .iter()
-            .filter_map(|node| Some(format!("\n  {}: {}", node.name, node.silence.as_ref()?)));
+    let Some(proposals) = proposals::propose(&settings, &nodes) else {
+        let failures = nodes.iter().filter_map(|node| {
+            Some(format!(
+                "\n  {}: {}",
+                node.name,
+                node.survey_failure.as_ref()?
+            ))
+        });
         report.notice(format!(
             "too few nodes answered to judge the settings:{}",
             failures.collect::<String>()
@@ -170,7 +176,7 @@ async fn measure(
         format!("{} votes of each node", votes.min().unwrap_or(0))
     };
     tokio::select! {
-        () = progress::until_over(duration, report, done) => {}
+        () = progress::show_for(duration, report, done) => {}
         () = measuring => {}
     }
     if nodes.borrow().is_empty() {

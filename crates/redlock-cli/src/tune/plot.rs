@@ -11,7 +11,7 @@ use super::proposals::{Proposal, Value};
 use crate::node_report::SurveyedNode;
 
 /// The start of the axis. Lower latencies are drawn at this position.
-const LEAST: Duration = Duration::from_micros(50);
+const AXIS_START: Duration = Duration::from_micros(50);
 /// The block characters for the bars on a terminal, by increasing height.
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 /// The settings that are drawn, each with its marker on a terminal. The marker is lowercase for the
@@ -67,8 +67,8 @@ impl<'a> Plot<'a> {
         let times = limits
             .iter()
             .flat_map(|limit| [limit.in_use, limit.proposed]);
-        let times = times.chain(nodes.iter().filter_map(|node| node.vote(100)));
-        let longest = times.max().unwrap_or_default().max(LEAST * 10) * 5 / 4;
+        let times = times.chain(nodes.iter().filter_map(|node| node.vote_latency(100)));
+        let longest = times.max().unwrap_or_default().max(AXIS_START * 10) * 5 / 4;
         Self {
             nodes,
             limits,
@@ -77,9 +77,10 @@ impl<'a> Plot<'a> {
     }
 
     /// Returns the position of a duration on the axis, from 0 to 1.
-    fn place(&self, time: Duration) -> f64 {
-        let decades =
-            |time: Duration| (time.max(LEAST).as_secs_f64() / LEAST.as_secs_f64()).log10();
+    fn position(&self, time: Duration) -> f64 {
+        let decades = |time: Duration| {
+            (time.max(AXIS_START).as_secs_f64() / AXIS_START.as_secs_f64()).log10()
+        };
         decades(time) / decades(self.longest)
     }
 
@@ -90,12 +91,12 @@ impl<'a> Plot<'a> {
             clippy::cast_sign_loss,
             reason = "a few hundred columns"
         )]
-        let column = (self.place(time) * columns as f64) as usize;
+        let column = (self.position(time) * columns as f64) as usize;
         column.min(columns - 1)
     }
 
     /// Returns the histogram of a node's vote latencies, scaled so that the highest column is 1.
-    fn shares(&self, node: &SurveyedNode, columns: usize) -> Vec<f64> {
+    fn histogram(&self, node: &SurveyedNode, columns: usize) -> Vec<f64> {
         let mut counts = vec![0_u32; columns];
         for vote in node.vote_times() {
             counts[self.column(*vote, columns)] += 1;
@@ -130,7 +131,7 @@ impl<'a> Plot<'a> {
                 reason = "one of nine heights"
             )]
             let bar = |share: f64| BARS[(share * 8.0).ceil() as usize];
-            let bars: String = self.shares(node, columns).into_iter().map(bar).collect();
+            let bars: String = self.histogram(node, columns).into_iter().map(bar).collect();
             let _ = writeln!(text, "{:names$}  {}", node.name, bars.trim_end());
         }
         let mut marks = vec![' '; columns];
@@ -172,7 +173,7 @@ impl<'a> Plot<'a> {
     pub(super) fn as_svg(&self) -> String {
         #[expect(clippy::cast_precision_loss, reason = "a few dozen nodes")]
         let bottom = TOP + ROW * self.nodes.len() as f64;
-        let x = |time| LEFT + self.place(time) * (RIGHT - LEFT);
+        let x = |time| LEFT + self.position(time) * (RIGHT - LEFT);
         let title = "How long votes take, and the time limits";
         let mut picture = Picture::new(WIDTH, bottom + 40.0, LEFT, title);
         for tick in self.ticks() {
@@ -191,7 +192,7 @@ impl<'a> Plot<'a> {
             picture.text(LEFT - 10.0, foot, Anchor::End, "#000", &node.name);
             let mut path = String::new();
             for (column, share) in self
-                .shares(node, COLUMNS)
+                .histogram(node, COLUMNS)
                 .into_iter()
                 .enumerate()
                 .filter(|(_, share)| *share > 0.0)

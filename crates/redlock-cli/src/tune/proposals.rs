@@ -12,7 +12,7 @@ use super::rules::{self, Restarts, Verdict};
 use crate::node_report::SurveyedNode;
 
 /// The latency percentile on which proposals are based. The output calls it "at times".
-pub(super) const AT_TIMES: usize = 99;
+pub(super) const TAIL_PERCENTILE: usize = 99;
 
 /// The recommendation for one setting.
 #[derive(Clone, Debug)]
@@ -47,22 +47,25 @@ impl Proposal {
 
 /// Returns a proposal for each setting that the measurements can assess, or `None` if fewer than a
 /// quorum of nodes replied.
-pub(super) fn of(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec<Proposal>> {
+pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec<Proposal>> {
     let mut votes: Vec<_> = nodes
         .iter()
-        .filter_map(|node| Some((node.vote(AT_TIMES)?, &*node.name)))
+        .filter_map(|node| Some((node.vote_latency(TAIL_PERCENTILE)?, &*node.name)))
         .collect();
     votes.sort_unstable();
     let (of_quorum, _) = *votes.get(settings.quorum().saturating_sub(1))?;
     let (slowest, slowest_node) = *votes.last()?;
     let vote = format!("a vote of {slowest_node} takes {} at times", short(slowest));
-    let forgetful = forgetful(settings, nodes);
+    let forgetful = non_durable_nodes(settings, nodes);
     let restarts = if forgetful.is_empty() {
         Restarts::AreFree
     } else {
         Restarts::CostVotes
     };
-    let apart = nodes.iter().filter_map(certainly_apart).fold(0.0, f64::max);
+    let apart = nodes
+        .iter()
+        .filter_map(min_rate_difference)
+        .fold(0.0, f64::max);
 
     let mut told = Proposals {
         settings,
@@ -79,7 +82,7 @@ pub(super) fn of(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec<Prop
             )
         },
     );
-    let in_use = told.time("connect_timeout");
+    let in_use = told.duration_setting("connect_timeout");
     told.add(
         (
             "connect_timeout",
@@ -145,7 +148,7 @@ pub(super) fn of(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec<Prop
         ),
         |value| format!("each lease is shorter by {} %", percent(value)),
     );
-    let in_use = told.time("clock_drift_floor");
+    let in_use = told.duration_setting("clock_drift_floor");
     told.add(
         (
             "clock_drift_floor",
@@ -166,7 +169,7 @@ pub(super) fn of(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec<Prop
 }
 
 /// Returns the nodes that may lose locks in a restart, and are then quarantined.
-fn forgetful<'a>(settings: &Settings, nodes: &'a [SurveyedNode]) -> Vec<&'a str> {
+fn non_durable_nodes<'a>(settings: &Settings, nodes: &'a [SurveyedNode]) -> Vec<&'a str> {
     let is_forgetful = |node: &&SurveyedNode| match node.persistence() {
         Some(Persistence::Weak | Persistence::NotTold) => !settings.quarantine().is_zero(),
         Some(Persistence::Durable) | None => false,
@@ -180,7 +183,7 @@ fn forgetful<'a>(settings: &Settings, nodes: &'a [SurveyedNode]) -> Vec<&'a str>
 
 /// Returns a lower bound on the relative difference between the rates of the node's clock and the
 /// local clock: the measured difference minus its uncertainty.
-fn certainly_apart(node: &SurveyedNode) -> Option<f64> {
+fn min_rate_difference(node: &SurveyedNode) -> Option<f64> {
     let rate = node.clock_rate()?;
     Some((rate.ppm.abs() - rate.uncertainty_ppm).max(0.0) / 1e6)
 }
@@ -219,7 +222,7 @@ impl Proposals<'_> {
         value
     }
 
-    fn time(&self, name: &str) -> Duration {
+    fn duration_setting(&self, name: &str) -> Duration {
         humantime::parse_duration(&value_of(self.settings, name)).unwrap_or_default()
     }
 }

@@ -7,9 +7,9 @@ use redlock_quorum::{NodeFacts, Settings};
 use serde_json::{Value, json};
 
 use super::plot::Plot;
-use super::proposals::{AT_TIMES, Proposal};
+use super::proposals::{Proposal, TAIL_PERCENTILE};
 use super::rules::{QuorumSize, Verdict, quorums};
-use crate::node_report::{SurveyedNode, rate};
+use crate::node_report::{SurveyedNode, format_clock_rate};
 
 pub(super) fn as_text(
     settings: &Settings,
@@ -17,9 +17,9 @@ pub(super) fn as_text(
     proposals: &[Proposal],
     medium: Medium,
 ) -> String {
-    let mut text = of_nodes(nodes).render(medium);
+    let mut text = node_table(nodes).render(medium);
     for node in nodes.iter().filter(|node| node.measured.is_none()) {
-        let why = node.silence.as_ref().map(ToString::to_string);
+        let why = node.survey_failure.as_ref().map(ToString::to_string);
         let why = why.unwrap_or_else(|| "no answer".to_owned());
         let told = format!("{}: {why}; nothing below counts on it", node.name);
         let _ = write!(
@@ -32,7 +32,7 @@ pub(super) fn as_text(
     if let Medium::Terminal { width, .. } = medium {
         let _ = writeln!(text, "{}", Plot::new(nodes, proposals).as_text(width));
     }
-    text.push_str(&of_settings(proposals).render(medium));
+    text.push_str(&settings_table(proposals).render(medium));
     text.push('\n');
     for Proposal {
         setting,
@@ -42,7 +42,7 @@ pub(super) fn as_text(
         ..
     } in proposals
     {
-        let (word, tone) = word(*verdict);
+        let (word, tone) = verdict_label(*verdict);
         let told = format!("{setting}: {reason}");
         let _ = writeln!(
             text,
@@ -52,10 +52,10 @@ pub(super) fn as_text(
         );
     }
     text.push('\n');
-    text + &of_quorums(settings, nodes).render(medium)
+    text + &quorum_table(settings, nodes).render(medium)
 }
 
-fn of_nodes(nodes: &[SurveyedNode]) -> Table {
+fn node_table(nodes: &[SurveyedNode]) -> Table {
     let mut table = Table::new(&[
         "NODE",
         "ROUND TRIP",
@@ -70,22 +70,22 @@ fn of_nodes(nodes: &[SurveyedNode]) -> Table {
         let cells = [
             Some(node.name.clone()),
             node.round_trip().map(short),
-            node.vote(50).map(short),
-            node.vote(90).map(short),
-            node.vote(AT_TIMES).map(short),
-            node.vote(100).map(short),
+            node.vote_latency(50).map(short),
+            node.vote_latency(90).map(short),
+            node.vote_latency(TAIL_PERCENTILE).map(short),
+            node.vote_latency(100).map(short),
             node.durability(),
-            node.clock_rate().map(rate),
+            node.clock_rate().map(format_clock_rate),
         ];
         table.row(cells.map(known).to_vec());
     }
     table
 }
 
-fn of_settings(proposals: &[Proposal]) -> Table {
+fn settings_table(proposals: &[Proposal]) -> Table {
     let mut table = Table::new(&["SETTING", "IN USE", "PROPOSAL", "VERDICT"]);
     for proposal in proposals {
-        let (word, tone) = word(proposal.verdict);
+        let (word, tone) = verdict_label(proposal.verdict);
         table.row(vec![
             plain(&proposal.setting),
             plain(&proposal.in_use),
@@ -103,7 +103,7 @@ fn of_settings(proposals: &[Proposal]) -> Table {
     table
 }
 
-fn word(verdict: Verdict<super::proposals::Value>) -> (&'static str, Tone) {
+fn verdict_label(verdict: Verdict<super::proposals::Value>) -> (&'static str, Tone) {
     match verdict {
         Verdict::Keep => ("keep", Tone::Good),
         Verdict::Unsafe(_) => ("unsafe", Tone::Bad),
@@ -111,14 +111,17 @@ fn word(verdict: Verdict<super::proposals::Value>) -> (&'static str, Tone) {
     }
 }
 
-fn sizes(settings: &Settings, nodes: &[SurveyedNode]) -> Vec<QuorumSize> {
+fn quorum_sizes(settings: &Settings, nodes: &[SurveyedNode]) -> Vec<QuorumSize> {
     quorums(
         settings.nodes(),
-        nodes.iter().filter_map(|node| node.vote(50)).collect(),
+        nodes
+            .iter()
+            .filter_map(|node| node.vote_latency(50))
+            .collect(),
     )
 }
 
-fn of_quorums(settings: &Settings, nodes: &[SurveyedNode]) -> Table {
+fn quorum_table(settings: &Settings, nodes: &[SurveyedNode]) -> Table {
     let mut table = Table::new(&[
         "QUORUM",
         "MAY BE LOST",
@@ -126,7 +129,7 @@ fn of_quorums(settings: &Settings, nodes: &[SurveyedNode]) -> Table {
         "WITH THOSE LOST",
         "MAY FORGET",
     ]);
-    for size in sizes(settings, nodes) {
+    for size in quorum_sizes(settings, nodes) {
         let is_in_use = size.needed == settings.quorum();
         let tone = if is_in_use { Tone::Strong } else { Tone::Plain };
         table.row(vec![
@@ -140,7 +143,7 @@ fn of_quorums(settings: &Settings, nodes: &[SurveyedNode]) -> Table {
             ),
             plain(&size.may_be_lost),
             known(size.lock.map(short)),
-            known(size.lock_without_those.map(short)),
+            known(size.lock_with_failures.map(short)),
             plain(&size.may_forget),
         ]);
     }
@@ -155,15 +158,15 @@ pub(super) fn as_json(
     let node = |node: &SurveyedNode| {
         json!({
             "name": node.name,
-            "failure": node.silence.as_ref().map(ToString::to_string),
+            "failure": node.survey_failure.as_ref().map(ToString::to_string),
             "durable": node.is_durable(),
             "appendfsync": node.facts.as_ref().and_then(NodeFacts::append_fsync),
             "round_trip_median_ms": node.round_trip().map(millis),
             "votes": node.vote_times().len(),
-            "vote_median_ms": node.vote(50).map(millis),
-            "vote_p90_ms": node.vote(90).map(millis),
-            "vote_p99_ms": node.vote(AT_TIMES).map(millis),
-            "vote_max_ms": node.vote(100).map(millis),
+            "vote_median_ms": node.vote_latency(50).map(millis),
+            "vote_p90_ms": node.vote_latency(90).map(millis),
+            "vote_p99_ms": node.vote_latency(TAIL_PERCENTILE).map(millis),
+            "vote_max_ms": node.vote_latency(100).map(millis),
             "clock_rate_ppm": node.clock_rate().map(|rate| rate.ppm),
             "clock_rate_uncertainty_ppm": node.clock_rate().map(|rate| rate.uncertainty_ppm),
         })
@@ -173,7 +176,7 @@ pub(super) fn as_json(
             "setting": proposal.setting,
             "in_use": proposal.in_use.to_string(),
             "proposal": proposal.proposed().to_string(),
-            "verdict": word(proposal.verdict).0,
+            "verdict": verdict_label(proposal.verdict).0,
             "reason": proposal.reason,
             "cost": proposal.cost,
         })
@@ -184,13 +187,13 @@ pub(super) fn as_json(
             "in_use": size.needed == settings.quorum(),
             "tolerated_failures": size.may_be_lost,
             "lock_ms": size.lock.map(millis),
-            "lock_with_failures_ms": size.lock_without_those.map(millis),
+            "lock_with_failures_ms": size.lock_with_failures.map(millis),
             "may_forget": size.may_forget,
         })
     };
     json!({
         "nodes": nodes.iter().map(node).collect::<Vec<_>>(),
         "settings": proposals.iter().map(proposal).collect::<Vec<_>>(),
-        "quorums": sizes(settings, nodes).iter().map(quorum).collect::<Vec<_>>(),
+        "quorums": quorum_sizes(settings, nodes).iter().map(quorum).collect::<Vec<_>>(),
     })
 }

@@ -186,7 +186,7 @@ pub(super) struct QuorumSize {
     /// The lock latency; `None` if too few nodes were measured.
     pub(super) lock: Option<Duration>,
     /// The lock latency after the `may_be_lost` fastest nodes have failed.
-    pub(super) lock_without_those: Option<Duration>,
+    pub(super) lock_with_failures: Option<Duration>,
     /// How many nodes may lose a lock's key without a second client being able to acquire the lock.
     pub(super) may_forget: usize,
 }
@@ -199,7 +199,7 @@ pub(super) fn quorums(nodes: usize, mut votes: Vec<Duration>) -> Vec<QuorumSize>
         needed,
         may_be_lost: nodes - needed,
         lock: votes.get(needed - 1).copied(),
-        lock_without_those: votes.get(nodes - 1).copied(),
+        lock_with_failures: votes.get(nodes - 1).copied(),
         // Two quorums share at least `2 * needed - nodes` nodes, and one of them must keep the key.
         may_forget: 2 * needed - nodes - 1,
     };

@@ -14,5 +14,5 @@ fn a_screen_is_never_higher_than_the_terminal() {
     assert_eq!(drawn("a\nb\nc\nd", 4), cut);
     // A line of 11 characters takes two rows, colours take none.
     assert_eq!(drawn("a\n12345678901\nc\nd", 4), cut);
-    assert_eq!(shown_chars("\u{1b}[1mNODE\u{1b}[0m  a"), 7);
+    assert_eq!(visible_width("\u{1b}[1mNODE\u{1b}[0m  a"), 7);
 }

@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 
 use super::Args;
 use super::fenced_store::FencedStore;
-use super::report::Facts;
+use super::report::ReportData;
 
 /// The settings that reduce this library to Redlock as the Redis documentation specifies it: no
 /// restart guard, no clock guard, no renewals, and retries after random delays.
-const PLAIN: [(&str, &str); 4] = [
+const PLAIN_SETTINGS: [(&str, &str); 4] = [
     ("dangerous_no_restart_guard", "true"),
     ("dangerous_no_clock_guard", "true"),
     ("keep_alive", "false"),
@@ -26,12 +26,12 @@ const OUR_NAME: &str = "redlock-quorum";
 
 /// Runs the scenario twice: with plain Redlock, then with this library. The exit code is that of
 /// the second run, because the first run is expected to show violations.
-pub(super) async fn play(mut args: Args, report: Report) -> Result<Exit, Failure> {
+pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exit, Failure> {
     // Both runs use the same seed.
     args.seed = Some(args.seed.map_or_else(crate::seed::random_seed, Ok)?);
     let mut signals = Signals::listen(&ENDING)?;
     let mut plain = args.clone();
-    let settings = PLAIN.map(|(setting, value)| (setting.to_owned(), value.to_owned()));
+    let settings = PLAIN_SETTINGS.map(|(setting, value)| (setting.to_owned(), value.to_owned()));
     plain.set.extend(settings);
     // Plain Redlock has no fencing tokens, so its store cannot check them.
     let runs = [
@@ -45,11 +45,11 @@ pub(super) async fn play(mut args: Args, report: Report) -> Result<Exit, Failure
         args.report = directory.map(|directory| directory.join(name.replace(' ', "-")));
         report.notice(format_args!("{name}:"));
         let before = verdicts.len();
-        let keep = |facts: Facts<'_>| {
+        let keep = |facts: ReportData<'_>| {
             verdicts.push(facts.json());
             Ok(())
         };
-        exit = Box::pin(super::play(&args, store, report, keep)).await?;
+        exit = Box::pin(super::run_once(&args, store, report, keep)).await?;
         let interrupted = tokio::select! {
             biased;
             signal = signals.next() => Some(signal),
@@ -72,7 +72,7 @@ pub(super) async fn play(mut args: Args, report: Report) -> Result<Exit, Failure
     if args.json {
         output::print_json(&json!({ "plain": plain, "redlock_quorum": ours }))?;
     } else {
-        output::print(&text(plain, ours))?;
+        output::print(&comparison_table(plain, ours))?;
     }
     Ok(exit)
 }
@@ -82,24 +82,24 @@ const HELD_TWICE: [&str; 2] = ["overlap", "too_many"];
 const STALE_WRITE: [&str; 1] = ["stale_write"];
 
 /// Formats one cell of the comparison table from a run's JSON verdict.
-type Cell = fn(&Value) -> String;
+type CellFormatter = fn(&Value) -> String;
 
-fn text(plain: &Value, ours: &Value) -> String {
+fn comparison_table(plain: &Value, ours: &Value) -> String {
     let mut text = format!(
         "{}, seed {}: {}\n\n",
-        word(plain, "scenario"),
+        string_field(plain, "scenario"),
         plain["seed"],
-        word(plain, "about")
+        string_field(plain, "about")
     );
-    let rows: [(&str, Cell); 6] = [
+    let rows: [(&str, CellFormatter); 6] = [
         ("two held one lock", |verdict| {
-            times(violations(verdict, &HELD_TWICE).count() as u64)
+            format_times(violations(verdict, &HELD_TWICE).count() as u64)
         }),
         ("a late write replaced a newer one", |verdict| {
-            times(violations(verdict, &STALE_WRITE).count() as u64)
+            format_times(violations(verdict, &STALE_WRITE).count() as u64)
         }),
         ("the store refused a late write", |verdict| {
-            times(verdict["counts"]["stale_writes"].as_u64().unwrap_or(0))
+            format_times(verdict["counts"]["stale_writes"].as_u64().unwrap_or(0))
         }),
         ("locks", |verdict| verdict["counts"]["sections"].to_string()),
         ("locks were available", |verdict| {
@@ -108,7 +108,7 @@ fn text(plain: &Value, ours: &Value) -> String {
                 verdict["availability"]["share"].as_f64().unwrap_or(0.0) * 100.0
             )
         }),
-        ("verdict", |verdict| word(verdict, "verdict")),
+        ("verdict", |verdict| string_field(verdict, "verdict")),
     ];
     let _ = writeln!(text, "  {:<36}{:<20}{}", "", PLAIN_NAME, OUR_NAME);
     for (name, value) in rows {
@@ -116,16 +116,16 @@ fn text(plain: &Value, ours: &Value) -> String {
     }
     for (name, verdict) in [(PLAIN_NAME, plain), (OUR_NAME, ours)] {
         for kinds in [&HELD_TWICE[..], &STALE_WRITE] {
-            let first =
-                violations(verdict, kinds).min_by(|one, other| at(one).total_cmp(&at(other)));
+            let first = violations(verdict, kinds)
+                .min_by(|one, other| violation_time(one).total_cmp(&violation_time(other)));
             if let Some(first) = first {
                 let _ = writeln!(
                     text,
                     "\n{name} at {:.3} s: {}",
-                    at(first),
-                    word(first, "text")
+                    violation_time(first),
+                    string_field(first, "text")
                 );
-                text.push_str(&picture(first));
+                text.push_str(&overlap_diagram(first));
             }
         }
     }
@@ -136,7 +136,7 @@ fn text(plain: &Value, ours: &Value) -> String {
 const WIDTH: f64 = 60.0;
 
 /// Draws the overlapping holds of a violation as bars, one per line.
-fn picture(violation: &Value) -> String {
+fn overlap_diagram(violation: &Value) -> String {
     let holds: Vec<(&str, f64, f64)> = violation["holds"]
         .as_array()
         .into_iter()
@@ -163,7 +163,7 @@ fn picture(violation: &Value) -> String {
     holds.iter().map(bar).collect()
 }
 
-fn word(verdict: &Value, field: &str) -> String {
+fn string_field(verdict: &Value, field: &str) -> String {
     verdict[field].as_str().unwrap_or_default().to_owned()
 }
 
@@ -178,11 +178,11 @@ fn violations<'a>(verdict: &'a Value, kinds: &'a [&str]) -> impl Iterator<Item =
     })
 }
 
-fn at(violation: &Value) -> f64 {
+fn violation_time(violation: &Value) -> f64 {
     violation["at"].as_f64().unwrap_or(f64::INFINITY)
 }
 
-fn times(number: u64) -> String {
+fn format_times(number: u64) -> String {
     match number {
         0 => "never".to_owned(),
         1 => "once".to_owned(),

@@ -17,25 +17,25 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::client_processes::URLS;
-use super::event::{LEADER, Sharing, What, Why, resource_name};
-use super::event_writer::{ReportedLease, tell, tell_at};
-use super::scenario::Work;
+use super::event::{EventKind, LEADER, MissReason, Sharing, resource_name};
+use super::event_writer::{ReportedLease, emit, emit_at};
+use super::scenario::Workload;
 use super::shared_counter::Counter;
 use super::workload::NextLock;
-use crate::unavailable_nodes::MissingNode;
+use crate::unavailable_nodes::UnavailableNode;
 use redlock_testing::support::Random;
 
 /// How often a holder checks its deadline, and how often a client checks its connections.
-pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of lease checks per write to the store. During a long hold, a client thus writes five
 /// times a second.
-const LOOKS_PER_WRITE: u32 = 10;
+const CHECKS_PER_WRITE: u32 = 10;
 /// How long a client waits after losing its lease before it checks that the lease is still invalid.
 const WATCH_AFTER_LOSS: Duration = Duration::from_millis(60);
 /// The shortest pause between two jobs. Each job opens new connections to all nodes.
-const JOB_REST: Duration = Duration::from_millis(100);
+const JOB_PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The capacity of the channel for write acknowledgements. Only one write is in flight at a time.
-const ANSWERS_WAITING: usize = 4;
+const ACK_CAPACITY: usize = 4;
 
 /// One client of `redlock chaos`. Prints what it observes to stdout, as JSON lines, until stdin ends.
 #[derive(clap::Args)]
@@ -62,8 +62,8 @@ pub struct Args {
     #[arg(long)]
     seed: u64,
     /// What the client locks, how often and for how long, as JSON.
-    #[arg(long, value_parser = |text: &str| serde_json::from_str::<Work>(text))]
-    pub(super) work: Work,
+    #[arg(long, value_parser = |text: &str| serde_json::from_str::<Workload>(text))]
+    pub(super) work: Workload,
     /// Connect anew for each lock, as a job does that is started again and again, and hold none for long.
     #[arg(long)]
     pub(super) is_job: bool,
@@ -100,7 +100,7 @@ impl Args {
 ///
 /// Fails if the settings are invalid, or if a call to the operating system fails.
 pub async fn run(mut args: Args) -> Result<Exit, Failure> {
-    go_on_alone()?;
+    resume_on_parent_death()?;
     let settings = args.settings()?;
     let redlock = settings.clone().connect().await;
     // A job is too short-lived to watch the nodes or the leader.
@@ -109,17 +109,17 @@ pub async fn run(mut args: Args) -> Result<Exit, Failure> {
     let counter = args.counter.as_deref().map(Counter::open).transpose();
     let counter = counter.map_err(Failure::refused("open the shared file"))?;
     let stop = CancellationToken::new();
-    let (sender, answers) = mpsc::channel(ANSWERS_WAITING);
-    tokio::spawn(listen(sender, stop.clone()));
+    let (sender, answers) = mpsc::channel(ACK_CAPACITY);
+    tokio::spawn(forward_write_acks(sender, stop.clone()));
     let mut client = Client {
         redlock,
         settings,
         rng: Random::new(args.seed),
-        answers,
+        write_acks: answers,
         counter,
         args,
     };
-    tell(What::Ready);
+    emit(EventKind::Ready);
     let watch = async {
         match &watched {
             Some(redlock) => tokio::join!(watch_nodes(redlock), async {
@@ -131,7 +131,7 @@ pub async fn run(mut args: Args) -> Result<Exit, Failure> {
         }
     };
     tokio::select! {
-        () = client.work() => {}
+        () = client.run_workload() => {}
         _ = watch => {}
         // Dropping the work future cancels a pending wait and releases a held lock.
         () = stop.cancelled() => {}
@@ -145,7 +145,7 @@ pub async fn run(mut args: Args) -> Result<Exit, Failure> {
 /// A paused client then resumes and finds its stdin closed, instead of staying stopped for ever.
 /// The kernel also continues orphaned processes by itself, but too early for a client that is just
 /// about to be stopped.
-fn go_on_alone() -> Result<(), Failure> {
+fn resume_on_parent_death() -> Result<(), Failure> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::CONT))
         .map_err(std::io::Error::from)
@@ -157,24 +157,24 @@ struct Client {
     redlock: Redlock,
     settings: Settings,
     rng: Random,
-    answers: mpsc::Receiver<()>,
+    write_acks: mpsc::Receiver<()>,
     counter: Option<Counter>,
     args: Args,
 }
 
 impl Client {
     /// Runs one critical section after another, with a random pause in between. Never returns.
-    async fn work(&mut self) {
+    async fn run_workload(&mut self) {
         loop {
             let next = NextLock::draw(&self.args, self.settings.ttl(), &mut self.rng);
             if self.args.without_lock {
-                self.visit_unlocked(&next).await;
+                self.run_section_without_lock(&next).await;
             } else {
-                self.visit(&next).await;
+                self.run_section(&next).await;
             }
             let rest = self.rng.up_to(self.args.work.rest);
             sleep(if self.args.is_job {
-                rest.max(JOB_REST)
+                rest.max(JOB_PAUSE_MIN)
             } else {
                 rest
             })
@@ -182,9 +182,9 @@ impl Client {
         }
     }
 
-    async fn visit(&mut self, next: &NextLock) {
+    async fn run_section(&mut self, next: &NextLock) {
         let (guard, slot) = loop {
-            tell(next.attempt());
+            emit(next.attempt_event());
             if self.args.is_job {
                 // Shut the previous job's client down in the background, so that it does not delay
                 // this job.
@@ -194,7 +194,7 @@ impl Client {
             }
             match next.lock(&self.redlock).await {
                 Ok(won) => break won,
-                Err(error) => tell(missed(&error)),
+                Err(error) => emit(lock_error_event(&error)),
             }
         };
         // Declared after the guard and therefore dropped before it, so the end of the hold is
@@ -203,59 +203,61 @@ impl Client {
         let worked = tokio::select! {
             biased;
             loss = guard.lost() => Err(loss),
-            () = work_for(next, &guard, &mut reported, &mut self.answers, self.counter.as_ref()) => Ok(()),
+            () = work_under_lock(next, &guard, &mut reported, &mut self.write_acks, self.counter.as_ref()) => Ok(()),
         };
         match worked {
             Ok(()) => {
-                reported.look(&guard);
+                reported.report_changes(&guard);
                 if self.counter.is_none() && next.sharing == Sharing::Exclusive {
-                    self.write_at_last(&guard, &mut reported).await;
+                    self.final_write(&guard, &mut reported).await;
                 }
                 drop(reported);
                 release(guard).await;
             }
             Err(loss) => {
-                reported.lose(&loss);
+                reported.report_loss(&loss);
                 sleep(WATCH_AFTER_LOSS).await;
                 // The lease must not become valid again. If it does, the verdict reports a
                 // violation.
-                reported.look(&guard);
+                reported.report_changes(&guard);
             }
         }
     }
 
     /// Performs the write that ends a hold, if the lease is still valid. After that check, the
     /// write reaches the store even if the lease is lost in the meantime.
-    async fn write_at_last(&mut self, guard: &Guard, reported: &mut ReportedLease) {
+    async fn final_write(&mut self, guard: &Guard, reported: &mut ReportedLease) {
         if guard.is_valid() {
             let write_takes = self.args.work.write_takes;
             if !write_takes.is_zero() {
                 // Skew the delay towards zero, so that fast writes overtake the occasional slow
                 // one.
                 let share = self.rng.between(0.0, 1.0).powi(3);
-                reported.look_for(write_takes.mul_f64(share), guard).await;
+                reported
+                    .report_changes_for(write_takes.mul_f64(share), guard)
+                    .await;
             }
-            deliver(&mut self.answers).await;
+            write_to_store(&mut self.write_acks).await;
         }
     }
 
     /// Runs one critical section without acquiring the lock, but reports it as a regular hold.
-    async fn visit_unlocked(&self, next: &NextLock) {
+    async fn run_section_without_lock(&self, next: &NextLock) {
         let Some(counter) = &self.counter else { return };
-        tell(next.attempt());
+        emit(next.attempt_event());
         let at = clock::now();
         let ttl = clock::nanos(self.settings.ttl());
-        tell_at(
+        emit_at(
             at,
-            What::Acquired {
+            EventKind::Acquired {
                 deadline: at + ttl,
                 fencing_token: 0,
                 token: String::new(),
                 slot: None,
             },
         );
-        raise(counter, next.hold, || true).await;
-        tell(What::Released);
+        increment_counter(counter, next.hold, || true).await;
+        emit(EventKind::Released);
     }
 }
 
@@ -264,7 +266,7 @@ impl Client {
 ///
 /// There is no await point between the check and the write, or between the write and its event.
 /// Cancellation therefore cannot leave a write unreported.
-async fn raise(counter: &Counter, hold: Duration, is_valid: impl Fn() -> bool) {
+async fn increment_counter(counter: &Counter, hold: Duration, is_valid: impl Fn() -> bool) {
     let read = counter.read();
     sleep(hold).await;
     let raised = read.and_then(|read| {
@@ -274,9 +276,9 @@ async fn raise(counter: &Counter, hold: Duration, is_valid: impl Fn() -> bool) {
         counter.write(read + 1).map(|()| Some(read))
     });
     match raised {
-        Ok(Some(read)) => tell(What::Counted { read }),
+        Ok(Some(read)) => emit(EventKind::Counted { read }),
         Ok(None) => {}
-        Err(error) => tell(What::Failed {
+        Err(error) => emit(EventKind::Failed {
             error: format!("the shared file: {error}"),
         }),
     }
@@ -286,11 +288,11 @@ async fn release(guard: Guard) {
     match guard.release().await {
         Ok(_) => {}
         Err(ReleaseError::Unconfirmed { votes, .. }) => {
-            tell(What::Unconfirmed {
-                failures: MissingNode::of_votes(&votes),
+            emit(EventKind::Unconfirmed {
+                failures: UnavailableNode::of_votes(&votes),
             });
         }
-        Err(error) => tell(What::Failed {
+        Err(error) => emit(EventKind::Failed {
             error: error.to_string(),
         }),
     }
@@ -298,7 +300,7 @@ async fn release(guard: Guard) {
 
 /// Does the work that the lock protects: holds the lock for the chosen time while the lease is
 /// renewed, and writes to the store or increments the shared counter.
-async fn work_for(
+async fn work_under_lock(
     next: &NextLock,
     guard: &Guard,
     reported: &mut ReportedLease,
@@ -306,9 +308,9 @@ async fn work_for(
     counter: Option<&Counter>,
 ) {
     if let Some(counter) = counter {
-        return raise(counter, next.hold, || guard.is_valid()).await;
+        return increment_counter(counter, next.hold, || guard.is_valid()).await;
     }
-    let mut looks = interval(LOOK_INTERVAL);
+    let mut looks = interval(CHECK_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let ended = sleep(next.hold);
     tokio::pin!(ended);
@@ -317,47 +319,50 @@ async fn work_for(
             () = &mut ended => return,
             _ = looks.tick() => {}
         }
-        reported.look(guard);
-        let is_to_write = number.is_multiple_of(LOOKS_PER_WRITE);
+        reported.report_changes(guard);
+        let is_to_write = number.is_multiple_of(CHECKS_PER_WRITE);
         // As in a user's program, the client checks its lease and the store checks the fencing
         // token.
         if is_to_write && next.sharing == Sharing::Exclusive && guard.is_valid() {
-            deliver(answers).await;
+            write_to_store(answers).await;
         }
     }
 }
 
-async fn deliver(answers: &mut mpsc::Receiver<()>) {
+async fn write_to_store(answers: &mut mpsc::Receiver<()>) {
     // Discard acknowledgements of earlier writes that were cancelled by the loss of a lease.
     while answers.try_recv().is_ok() {}
-    tell(What::Write);
+    emit(EventKind::Write);
     // A closed channel means that the parent has closed stdin or exited.
     let _ = answers.recv().await;
 }
 
-fn missed(error: &LockError) -> What {
+fn lock_error_event(error: &LockError) -> EventKind {
     let why = match error.reason() {
-        LockError::Contended { .. } => Why::Contended,
-        LockError::NoQuorum { .. } => Why::NoQuorum,
-        LockError::TooLate { .. } => Why::TooLate,
-        LockError::ClockSkew { .. } | LockError::FenceTooHigh { .. } => Why::NoToken,
+        LockError::Contended { .. } => MissReason::Contended,
+        LockError::NoQuorum { .. } => MissReason::NoQuorum,
+        LockError::TooLate { .. } => MissReason::TooLate,
+        LockError::ClockSkew { .. } | LockError::FenceTooHigh { .. } => MissReason::NoToken,
         LockError::Invalid(_) | LockError::ShutDown => {
-            return What::Failed {
+            return EventKind::Failed {
                 error: error.to_string(),
             };
         }
         // `LockError` is non-exhaustive.
-        LockError::Timeout { .. } | _ => Why::Other,
+        LockError::Timeout { .. } | _ => MissReason::Other,
     };
-    What::Missed {
+    EventKind::Missed {
         why,
-        failures: error.votes().map(MissingNode::of_votes).unwrap_or_default(),
+        failures: error
+            .votes()
+            .map(UnavailableNode::of_votes)
+            .unwrap_or_default(),
     }
 }
 
 /// Forwards the store's write acknowledgements from stdin to `answers`. Cancels `stop` when the
 /// parent closes the pipe.
-async fn listen(answers: mpsc::Sender<()>, stop: CancellationToken) {
+async fn forward_write_acks(answers: mpsc::Sender<()>, stop: CancellationToken) {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Ok(Some(_)) = lines.next_line().await {
         if answers.send(()).await.is_err() {
@@ -371,8 +376,8 @@ async fn listen(answers: mpsc::Sender<()>, stop: CancellationToken) {
 async fn watch_nodes(redlock: &Redlock) {
     let mut known = Vec::new();
     loop {
-        known = MissingNode::change(redlock, &known, LOOK_INTERVAL).await;
-        tell(What::Nodes {
+        known = UnavailableNode::wait_for_change(redlock, &known, CHECK_INTERVAL).await;
+        emit(EventKind::Nodes {
             lost: known.clone(),
         });
     }
@@ -386,7 +391,7 @@ async fn watch_leader(redlock: &Redlock) {
     let mut watch = election.watch();
     loop {
         let leader = watch.changed().await;
-        tell(What::Leader {
+        emit(EventKind::Leader {
             term: leader.map(|leader| leader.term().get()),
         });
     }

@@ -18,18 +18,18 @@ use super::targets::Targets;
 
 /// The capacity of the channel from the pipe readers to the parent. When the channel is full, the
 /// pipes fill up and the clients block.
-const NEWS_WAITING: usize = 4096;
+const MESSAGE_CAPACITY: usize = 4096;
 /// How many bytes of a client's stderr are kept: enough for a panic message.
-const KEPT: u64 = 16 * 1024;
+const STDERR_BYTES_MAX: u64 = 16 * 1024;
 
 /// The environment variable that passes the node URLs to a client, separated by spaces.
 pub(super) const URLS: &str = "CHAOS_CLIENT_URLS";
 /// The name of the operation, for the error message if a client process cannot be started.
-const START: &str = "start a client process";
+const START_OPERATION: &str = "start a client process";
 
 /// A message from the task that reads a client process's output.
 #[derive(Debug)]
-pub(crate) enum News {
+pub(crate) enum ClientMessage {
     Event {
         client: usize,
         life: usize,
@@ -53,8 +53,8 @@ pub(crate) struct ClientProcesses {
     urls: Vec<String>,
     seed: u64,
     clients: Vec<ClientProcess>,
-    sender: mpsc::Sender<News>,
-    news: mpsc::Receiver<News>,
+    sender: mpsc::Sender<ClientMessage>,
+    receiver: mpsc::Receiver<ClientMessage>,
 }
 
 /// The current process of one client. A client may be killed and restarted several times.
@@ -70,8 +70,8 @@ impl ClientProcesses {
         targets: &Targets,
         seed: u64,
     ) -> Result<Self, Failure> {
-        let program = std::env::current_exe().map_err(Failure::refused(START))?;
-        let (sender, news) = mpsc::channel(NEWS_WAITING);
+        let program = std::env::current_exe().map_err(Failure::refused(START_OPERATION))?;
+        let (sender, news) = mpsc::channel(MESSAGE_CAPACITY);
         let clients = arguments.iter().map(|_| ClientProcess::default()).collect();
         let urls = (0..arguments.len()).map(|client| targets.urls(client).join(" "));
         let mut processes = Self {
@@ -81,7 +81,7 @@ impl ClientProcesses {
             seed,
             clients,
             sender,
-            news,
+            receiver: news,
         };
         for client in 0..processes.clients.len() {
             processes.start_process(client)?;
@@ -110,27 +110,33 @@ impl ClientProcesses {
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
-            .map_err(Failure::refused(START))?;
+            .map_err(Failure::refused(START_OPERATION))?;
         let stdout = child.stdout.take();
         let stderr = child.stderr.take();
         process.child = Some(child);
-        tokio::spawn(read(client, life, stdout, stderr, self.sender.clone()));
+        tokio::spawn(forward_output(
+            client,
+            life,
+            stdout,
+            stderr,
+            self.sender.clone(),
+        ));
         Ok(())
     }
 
     /// Waits for the next message from any client process. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Option<News> {
-        self.news.recv().await
+    pub(crate) async fn next(&mut self) -> Option<ClientMessage> {
+        self.receiver.recv().await
     }
 
     /// Returns the number of the client's current process, counted from 1.
-    pub(crate) fn life(&self, client: usize) -> usize {
+    pub(crate) fn process_number(&self, client: usize) -> usize {
         self.clients[client].life
     }
 
     /// Acknowledges a write to the client's process number `life`, unless that process has already
     /// ended.
-    pub(crate) async fn answer(&mut self, client: usize, life: usize) {
+    pub(crate) async fn acknowledge_write(&mut self, client: usize, life: usize) {
         let process = &mut self.clients[client];
         let stdin = process
             .child
@@ -184,7 +190,7 @@ impl ClientProcesses {
     }
 
     /// Whether any client process has not been reaped yet.
-    pub(crate) fn is_anybody_left(&self) -> bool {
+    pub(crate) fn is_any_alive(&self) -> bool {
         self.clients.iter().any(|process| process.child.is_some())
     }
 }
@@ -197,20 +203,20 @@ pub(crate) fn owner(client: usize, life: usize) -> String {
 
 /// Parses the value of a lock key into the client and the process number (life) that wrote it.
 /// Returns `None` if the value is not from a chaos client.
-pub(crate) fn life_of(value: &str) -> Option<(usize, usize)> {
+pub(crate) fn parse_owner(value: &str) -> Option<(usize, usize)> {
     let (owner, _) = value.strip_prefix("client-")?.split_once(':')?;
     let (client, life) = owner.split_once('.')?;
     Some((client.parse().ok()?, life.parse().ok()?))
 }
 
 /// Forwards the events of one client process until it closes its pipes, then sends
-/// [`News::Closed`].
-async fn read(
+/// [`ClientMessage::Closed`].
+async fn forward_output(
     client: usize,
     life: usize,
     stdout: Option<ChildStdout>,
     stderr: Option<ChildStderr>,
-    news: mpsc::Sender<News>,
+    news: mpsc::Sender<ClientMessage>,
 ) {
     let (said, mut stderr) = tokio::join!(
         read_events(client, life, stdout, &news),
@@ -221,7 +227,7 @@ async fn read(
     }
     // The parent may have dropped the receiver.
     let _ = news
-        .send(News::Closed {
+        .send(ClientMessage::Closed {
             client,
             life,
             stderr: stderr.trim().to_owned(),
@@ -229,7 +235,7 @@ async fn read(
         .await;
 }
 
-/// Reads a client's stderr to the end, and returns its first [`KEPT`] bytes.
+/// Reads a client's stderr to the end, and returns its first [`STDERR_BYTES_MAX`] bytes.
 async fn read_stderr(stderr: Option<ChildStderr>) -> String {
     let Some(mut stderr) = stderr else {
         return String::new();
@@ -237,7 +243,10 @@ async fn read_stderr(stderr: Option<ChildStderr>) -> String {
     let mut kept = Vec::new();
     // After a read error, the bytes read so far are kept. Output beyond the limit is drained,
     // because a full pipe would block the client.
-    let _ = (&mut stderr).take(KEPT).read_to_end(&mut kept).await;
+    let _ = (&mut stderr)
+        .take(STDERR_BYTES_MAX)
+        .read_to_end(&mut kept)
+        .await;
     let _ = tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await;
     String::from_utf8_lossy(&kept).into_owned()
 }
@@ -246,7 +255,7 @@ async fn read_events(
     client: usize,
     life: usize,
     stdout: Option<ChildStdout>,
-    news: &mpsc::Sender<News>,
+    news: &mpsc::Sender<ClientMessage>,
 ) -> std::io::Result<()> {
     let Some(stdout) = stdout else { return Ok(()) };
     let mut lines = BufReader::new(stdout).lines();
@@ -258,7 +267,7 @@ async fn read_events(
             Err(error) => return Err(error.into()),
         };
         if news
-            .send(News::Event {
+            .send(ClientMessage::Event {
                 client,
                 life,
                 event,

@@ -7,7 +7,7 @@
 use redlock_testing::history;
 use serde::{Deserialize, Serialize};
 
-use crate::unavailable_nodes::MissingNode;
+use crate::unavailable_nodes::UnavailableNode;
 
 /// One event of a client, sent as one line of JSON. Times are nanoseconds on the machine's clock
 /// (see [`redlock_console::clock`]). Resources are identified by number.
@@ -17,12 +17,12 @@ pub(crate) struct Event {
     /// and after any other call.
     pub(crate) at: u64,
     #[serde(flatten)]
-    pub(crate) what: What,
+    pub(crate) what: EventKind,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-pub(crate) enum What {
+pub(crate) enum EventKind {
     /// The client has tried to connect to every node, and starts its workload.
     Ready,
     /// The client starts to acquire a lock. The event's time is taken before the call.
@@ -44,8 +44,8 @@ pub(crate) enum What {
     Renewed { deadline: u64 },
     /// The call to acquire the lock has failed.
     Missed {
-        why: Why,
-        failures: Vec<MissingNode>,
+        why: MissReason,
+        failures: Vec<UnavailableNode>,
     },
     /// The lease has expired, but the guard has not signalled a loss yet.
     Over,
@@ -59,9 +59,9 @@ pub(crate) enum What {
     /// The client releases the lock. The event's time is taken before the call.
     Released,
     /// The release was not confirmed by a quorum, and continues in the background.
-    Unconfirmed { failures: Vec<MissingNode> },
+    Unconfirmed { failures: Vec<UnavailableNode> },
     /// The set of nodes that are unavailable to the client has changed.
-    Nodes { lost: Vec<MissingNode> },
+    Nodes { lost: Vec<UnavailableNode> },
     /// The client has seen the leader change. `term` is `None` if there is no leader.
     Leader { term: Option<u64> },
     /// The client has hit an unexpected error, which fails the run.
@@ -91,7 +91,7 @@ impl From<Sharing> for history::Sharing {
 /// Why a lock was not acquired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Why {
+pub(crate) enum MissReason {
     Contended,
     NoQuorum,
     TooLate,
@@ -102,13 +102,13 @@ pub(crate) enum Why {
 
 /// The first number of the resources that are held for a long time, so that their leases get
 /// renewed and lost. Resources with lower numbers are held briefly.
-pub(crate) const LONG: usize = 1000;
+pub(crate) const FIRST_LONG_RESOURCE: usize = 1000;
 
 /// The number of the only resource in a run that increments the shared counter.
-pub(crate) const COUNTER: usize = 2 * LONG;
+pub(crate) const COUNTER: usize = 2 * FIRST_LONG_RESOURCE;
 
 /// The resource number of the semaphore.
-pub(crate) const SLOTS: usize = 3 * LONG;
+pub(crate) const SLOTS: usize = 3 * FIRST_LONG_RESOURCE;
 
 /// The resource number of the leader election.
 pub(crate) const LEADER: usize = SLOTS + 1;
@@ -119,7 +119,7 @@ pub(crate) fn resource_name(resource: usize) -> String {
         COUNTER => "demo:counter".to_owned(),
         SLOTS => "chaos:slots".to_owned(),
         LEADER => "chaos:leader".to_owned(),
-        LONG.. => format!("chaos:long-{}", resource - LONG),
+        FIRST_LONG_RESOURCE.. => format!("chaos:long-{}", resource - FIRST_LONG_RESOURCE),
         _ => format!("chaos:{resource}"),
     }
 }

@@ -8,12 +8,12 @@ use redlock_console::clock;
 use redlock_quorum::{Guard, Loss};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::client::LOOK_INTERVAL;
-use super::event::{Event, What};
+use super::client::CHECK_INTERVAL;
+use super::event::{Event, EventKind};
 
 /// How far a deadline must advance to count as a renewal: more than 1 ms, in nanoseconds. Smaller
 /// differences come from sampling the same deadline at different moments.
-const RENEWED_BY: u64 = 1_000_000;
+const RENEWAL_THRESHOLD: u64 = 1_000_000;
 
 /// The state of a held lease as last reported to the parent. Dropping this value reports the
 /// release, so the end of the hold is reported wherever the client's work is cancelled.
@@ -33,12 +33,12 @@ enum State {
 
 impl ReportedLease {
     pub(super) fn begin(guard: &Guard, slot: Option<usize>) -> Self {
-        let (at, left) = look(guard);
+        let (at, left) = sample_validity(guard);
         let fencing_token = guard.fencing_token().get();
         let token = guard.token().to_owned();
-        tell_at(
+        emit_at(
             at,
-            What::Acquired {
+            EventKind::Acquired {
                 deadline: at + left,
                 fencing_token,
                 token,
@@ -52,20 +52,20 @@ impl ReportedLease {
     }
 
     /// Checks the lease, and reports an expiry or a renewal since the last check.
-    pub(super) fn look(&mut self, guard: &Guard) {
-        let (at, left) = look(guard);
+    pub(super) fn report_changes(&mut self, guard: &Guard) {
+        let (at, left) = sample_validity(guard);
         match (self.state, left) {
             (State::Held, 0) => {
-                tell_at(at, What::Over);
+                emit_at(at, EventKind::Over);
                 self.state = State::Over;
             }
             (State::Over | State::Ended, 0) => {}
-            (State::Held, left) if at + left <= self.deadline + RENEWED_BY => {}
+            (State::Held, left) if at + left <= self.deadline + RENEWAL_THRESHOLD => {}
             (State::Held | State::Over | State::Ended, left) => {
                 self.deadline = at + left;
-                tell_at(
+                emit_at(
                     at,
-                    What::Renewed {
+                    EventKind::Renewed {
                         deadline: self.deadline,
                     },
                 );
@@ -74,23 +74,23 @@ impl ReportedLease {
     }
 
     /// Waits for `time`, and meanwhile reports renewals, expiry and loss of the lease.
-    pub(super) async fn look_for(&mut self, time: Duration, guard: &Guard) {
-        let mut looks = interval(LOOK_INTERVAL);
+    pub(super) async fn report_changes_for(&mut self, time: Duration, guard: &Guard) {
+        let mut looks = interval(CHECK_INTERVAL);
         let ended = sleep(time);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         tokio::pin!(ended);
         loop {
             tokio::select! {
                 biased;
-                loss = guard.lost(), if self.state != State::Ended => self.lose(&loss),
+                loss = guard.lost(), if self.state != State::Ended => self.report_loss(&loss),
                 () = &mut ended => return,
-                _ = looks.tick() => self.look(guard),
+                _ = looks.tick() => self.report_changes(guard),
             }
         }
     }
 
-    pub(super) fn lose(&mut self, loss: &Loss) {
-        tell(What::Lost {
+    pub(super) fn report_loss(&mut self, loss: &Loss) {
+        emit(EventKind::Lost {
             why: loss.to_string(),
         });
         self.state = State::Ended;
@@ -100,27 +100,27 @@ impl ReportedLease {
 impl Drop for ReportedLease {
     fn drop(&mut self) {
         if self.state != State::Ended {
-            tell(What::Released);
+            emit(EventKind::Released);
         }
     }
 }
 
 /// Returns the current time and the lease's remaining validity, both in nanoseconds. The validity
 /// is 0 once the lease has ended.
-fn look(guard: &Guard) -> (u64, u64) {
+fn sample_validity(guard: &Guard) -> (u64, u64) {
     // Read the clock before the remaining validity, so that their sum is never later than the true
     // deadline.
     let before = clock::now();
     (before, clock::nanos(guard.remaining()))
 }
 
-pub(super) fn tell(what: What) {
-    tell_at(clock::now(), what);
+pub(super) fn emit(what: EventKind) {
+    emit_at(clock::now(), what);
 }
 
 /// Writes an event to stdout immediately and in a single write, which blocks for microseconds. A
 /// buffered line would be lost if the process were killed.
-pub(super) fn tell_at(at: u64, what: What) {
+pub(super) fn emit_at(at: u64, what: EventKind) {
     let Ok(mut line) = serde_json::to_string(&Event { at, what }) else {
         return;
     };

@@ -9,21 +9,21 @@ use redlock_testing::history::Answer;
 #[derive(Debug, Default)]
 pub(crate) struct FencedStore {
     largest: BTreeMap<usize, u64>,
-    takes_all: bool,
+    is_unfenced: bool,
 }
 
 impl FencedStore {
     /// Creates a store that accepts every write, for a lock without fencing tokens.
     pub(crate) fn unfenced() -> Self {
         Self {
-            takes_all: true,
+            is_unfenced: true,
             ..Self::default()
         }
     }
 
     pub(crate) fn write(&mut self, resource: usize, token: u64) -> Answer {
         let largest = self.largest.entry(resource).or_default();
-        if token < *largest && !self.takes_all {
+        if token < *largest && !self.is_unfenced {
             return Answer::Refused;
         }
         *largest = token.max(*largest);

@@ -8,9 +8,9 @@ use redlock_testing::history::LeftKey;
 use tokio::time::sleep;
 
 use super::Run;
-use super::client_processes::life_of;
-use super::judge::leftovers::was_hit;
-use super::run_log::Log;
+use super::client_processes::parse_owner;
+use super::judge::leftovers::was_node_faulty;
+use super::run_log::RunLog;
 use super::targets::{self, ObservedKey};
 
 /// How long releases may take to arrive after the clients have exited. The limit is capped at a
@@ -24,7 +24,7 @@ pub(crate) async fn find(
     run: &Run,
     keys: &[String],
     former: &BTreeSet<String>,
-    log: &Log,
+    log: &RunLog,
 ) -> Result<Vec<LeftKey>, String> {
     let began_at = clock::now();
     let limit = KEYS_LIMIT.min(run.promise.ttl / 3);
@@ -32,16 +32,18 @@ pub(crate) async fn find(
     // reconnected to such a node.
     let ended = began_at..began_at;
     let reached =
-        (0..run.targets.count()).filter(|node| !was_hit(log, &run.promise, *node, &ended));
+        (0..run.targets.count()).filter(|node| !was_node_faulty(log, &run.promise, *node, &ended));
     loop {
         let nodes = reached.clone().collect();
-        let found = targets::values(&run.targets, nodes, keys.to_vec()).await?;
+        let found = targets::read_keys(&run.targets, nodes, keys.to_vec()).await?;
         let left: Vec<LeftKey> = found
             .into_iter()
             .filter(|ObservedKey { value, .. }| {
                 // Only keys of chaos clients count. The user's program may hold locks with the same
                 // names.
-                life_of(value).is_some() && !log.is_of_killed(value) && !former.contains(value)
+                parse_owner(value).is_some()
+                    && !log.is_owner_killed(value)
+                    && !former.contains(value)
             })
             .map(|observed| LeftKey {
                 node: log.node_label(observed.node),

@@ -34,13 +34,13 @@ use redlock_console::{Exit, Failure, Report, clock, mask_passwords, output, quot
 use redlock_quorum::{NodeFailure, NodeOptions, RedlockBuilder};
 
 use self::fenced_store::FencedStore;
-use self::judge::{Finding, Judgement, Promise, judge};
+use self::judge::{Finding, Guarantees, Judgement, judge};
 use self::progress::Progress;
-use self::report::Facts;
-use self::run_log::Log;
+use self::report::ReportData;
+use self::run_log::RunLog;
 use self::runner::{Ending, Runner, Setup};
-use self::scenario::{CLIENTS_MAX, Given, READY, Scenario};
-use self::targets::{Kind, Targets};
+use self::scenario::{BUILT_IN, CLIENTS_MAX, Overrides, Scenario};
+use self::targets::{NodeSource, Targets};
 use self::user_program::Program;
 
 const ABOUT: &str = "\
@@ -138,9 +138,9 @@ fn percent(text: &str) -> Result<f64, String> {
 }
 
 /// How often the nodes are polled for locks left by an earlier run.
-const FORMER_INTERVAL: Duration = Duration::from_millis(250);
+const EARLIER_LOCKS_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to wait for the locks of an earlier run to expire: longer than the default TTL.
-const FORMER_LIMIT: Duration = Duration::from_secs(30);
+const EARLIER_LOCKS_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text)
@@ -149,7 +149,7 @@ fn duration(text: &str) -> Result<Duration, String> {
 }
 
 fn more_help() -> String {
-    let ready = READY.map(|(name, _)| name).join(", ");
+    let ready = BUILT_IN.map(|(name, _)| name).join(", ");
     after_help(&format!(
         "{EXAMPLES}\n\nReady scenarios: {ready}.\nAll other sources override the settings of a scenario."
     ))
@@ -163,32 +163,32 @@ fn more_help() -> String {
 /// not an error: it is reported through the exit code.
 pub async fn run(mut args: Args, report: Report) -> Result<Exit, Failure> {
     if args.list {
-        return list();
+        return list_scenarios();
     }
     args.config = args.config.or_else(file_of_environment);
     if args.against_plain {
-        return against_plain::play(args, report).await;
+        return against_plain::run_comparison(args, report).await;
     }
-    play(&args, FencedStore::default(), report, |facts| {
-        args.tell(facts)
+    run_once(&args, FencedStore::default(), report, |facts| {
+        args.print_verdict(facts)
     })
     .await
 }
 
 /// Runs the scenario once, writes the report files, and passes the results to the callback `tell`.
 /// The callback is not called if the run was declined or abandoned.
-async fn play(
+async fn run_once(
     args: &Args,
     store: FencedStore,
     report: Report,
-    tell: impl FnOnce(Facts<'_>) -> Result<(), Failure>,
+    tell: impl FnOnce(ReportData<'_>) -> Result<(), Failure>,
 ) -> Result<Exit, Failure> {
     // Install the signal handlers first, so that a signal during startup still leads to a clean-up.
     let mut signals = Signals::listen(&ENDING)?;
     let seed = args.seed.map_or_else(crate::seed::random_seed, Ok)?;
-    let kind = Kind::parse(&args.nodes)?;
-    let given = Given {
-        nodes: kind.nodes().or_else(|| configured(args)),
+    let kind = NodeSource::parse(&args.nodes)?;
+    let given = Overrides {
+        nodes: kind.nodes().or_else(|| node_names_from_config(args)),
         clients: args
             .clients
             .map(|clients| usize::try_from(clients).unwrap_or(1)),
@@ -206,34 +206,36 @@ async fn play(
         builder = self::builder(args, &kind, &scenario);
     }
     let settings = checked(builder.clone())?;
-    if let Kind::Containers(names) = &kind
+    if let NodeSource::Containers(names) = &kind
         && !args.yes
-        && ask_to_attack(names, scenario.duration).await? == Answer::No
+        && confirm_container_faults(names, scenario.duration).await? == Answer::No
     {
         report.notice("nothing was attacked");
         return Ok(Exit::UNCLEAN);
     }
-    let targets = open(&kind, &scenario, usize::from(!args.command.is_empty())).await?;
-    for dropped in targets.admit(&mut scenario)? {
+    let targets = open_targets(&kind, &scenario, usize::from(!args.command.is_empty())).await?;
+    for dropped in targets.filter_unsupported_faults(&mut scenario)? {
         report.notice(format_args!("left out: {dropped}"));
     }
-    if kind != Kind::Local {
-        tell_unusable(builder, &scenario, &targets, report).await;
+    if kind != NodeSource::Local {
+        warn_of_unusable_nodes(builder, &scenario, &targets, report).await;
     }
-    let command = args.again(&kind, &scenario, seed);
+    let command = args.repeat_command(&kind, &scenario, seed);
     let run = Run::new(kind, scenario, &settings, seed, targets, command);
     let mut setup = args.setup(&run)?;
-    setup.former = tokio::select! {
-        former = run.await_former_locks(&setup.keys, report) => former,
+    setup.earlier_values = tokio::select! {
+        former = run.await_earlier_locks(&setup.keys, report) => former,
         signal = signals.next() => return Ok(Exit::by_signal(signal)),
     };
-    let (log, ending) = run.play(setup, store, &mut signals, report).await?;
+    let (log, ending) = run.execute(setup, store, &mut signals, report).await?;
     if let Ending::Abandoned(signal) = ending {
         return Ok(Exit::by_signal(signal));
     }
     let mut judgement = judge(&log, &run.promise, &run.scenario);
-    judgement.wrong.extend(args.missed_gates(&judgement));
-    let facts = Facts {
+    judgement
+        .failures
+        .extend(args.missed_thresholds(&judgement));
+    let facts = ReportData {
         run: &run,
         log: &log,
         judgement: &judgement,
@@ -247,12 +249,12 @@ async fn play(
     Ok(match (judgement.finding(), ending) {
         (Finding::Violated, _) => Exit::UNCLEAN,
         (_, Ending::Interrupted(signal) | Ending::Abandoned(signal)) => Exit::by_signal(signal),
-        (Finding::Clean, Ending::Played) => Exit::SUCCESS,
-        (Finding::Inconclusive, Ending::Played) => Exit::INCONCLUSIVE,
+        (Finding::Clean, Ending::Completed) => Exit::SUCCESS,
+        (Finding::Inconclusive, Ending::Completed) => Exit::INCONCLUSIVE,
     })
 }
 
-async fn ask_to_attack(names: &[String], duration: Duration) -> Result<Answer, Failure> {
+async fn confirm_container_faults(names: &[String], duration: Duration) -> Result<Answer, Failure> {
     check_terminal()?;
     let duration = output::setting(duration);
     let question = format!(
@@ -265,7 +267,7 @@ async fn ask_to_attack(names: &[String], duration: Duration) -> Result<Answer, F
 
 /// Warns before the run about nodes that cannot vote, such as replicas. Clients would wait for
 /// these nodes until the run times out.
-async fn tell_unusable(
+async fn warn_of_unusable_nodes(
     builder: RedlockBuilder,
     scenario: &Scenario,
     targets: &Targets,
@@ -290,8 +292,8 @@ async fn tell_unusable(
 ///
 /// `programs` is the number of user programs, each of which needs its own route to the nodes in
 /// addition to the clients' routes.
-pub(crate) async fn open(
-    kind: &Kind,
+pub(crate) async fn open_targets(
+    kind: &NodeSource,
     scenario: &Scenario,
     programs: usize,
 ) -> Result<Arc<Targets>, Failure> {
@@ -309,11 +311,11 @@ pub(crate) async fn open(
 
 /// The fixed inputs of a run: its scenario, seed, nodes and settings.
 pub(crate) struct Run {
-    pub(crate) kind: Kind,
+    pub(crate) kind: NodeSource,
     pub(crate) scenario: Scenario,
     pub(crate) seed: u64,
     pub(crate) targets: Arc<Targets>,
-    pub(crate) promise: Promise,
+    pub(crate) promise: Guarantees,
     /// The settings that differ from the defaults, except the node list.
     settings: Vec<(String, String)>,
     /// The command line that repeats the run, with passwords removed.
@@ -322,7 +324,7 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn new(
-        kind: Kind,
+        kind: NodeSource,
         scenario: Scenario,
         settings: &redlock_quorum::Settings,
         seed: u64,
@@ -331,8 +333,8 @@ impl Run {
     ) -> Self {
         let longest = scenario.work.hold.max(scenario.work.long_hold);
         Self {
-            promise: Promise::of(settings, longest),
-            settings: shown(settings),
+            promise: Guarantees::of(settings, longest),
+            settings: explicit_settings(settings),
             kind,
             scenario,
             seed,
@@ -343,17 +345,17 @@ impl Run {
 
     /// Executes the run. Whatever its outcome, the nodes are healed and the clients are shut down
     /// cleanly, unless a second signal arrives.
-    pub(crate) async fn play(
+    pub(crate) async fn execute(
         &self,
         setup: Setup,
         store: FencedStore,
         signals: &mut Signals,
         report: Report,
-    ) -> Result<(Log, Ending), Failure> {
+    ) -> Result<(RunLog, Ending), Failure> {
         let progress = Progress::new(report, self.scenario.duration);
         let mut runner = Runner::new(self, setup, progress);
         runner.log.store = store;
-        let mut played = runner.play(signals).await;
+        let mut played = runner.run_fault_phase(signals).await;
         let abandoned = {
             let mut closing = pin!(runner.close());
             loop {
@@ -362,7 +364,7 @@ impl Run {
                     signal = signals.next() => match played {
                         // This is the first signal, which arrived only during the clean-up. Keep
                         // going.
-                        Ok(Ending::Played) => played = Ok(Ending::Interrupted(signal)),
+                        Ok(Ending::Completed) => played = Ok(Ending::Interrupted(signal)),
                         _ => break Some(signal),
                     },
                 }
@@ -384,26 +386,26 @@ impl Run {
     /// Waits until the locks left by an earlier, killed run have expired, because they would block
     /// this run's clients. Returns the values of the keys that outlast the wait, so that they are
     /// not counted as leaks of this run.
-    async fn await_former_locks(&self, keys: &[String], report: Report) -> BTreeSet<String> {
+    async fn await_earlier_locks(&self, keys: &[String], report: Report) -> BTreeSet<String> {
         let began = clock::now();
         let mut is_told = false;
         loop {
             let nodes = (0..self.targets.count()).collect();
             let found = match self.kind {
-                Kind::Local => return BTreeSet::new(),
-                Kind::Docker | Kind::Containers(_) | Kind::Urls(_) => {
-                    targets::values(&self.targets, nodes, keys.to_vec()).await
+                NodeSource::Local => return BTreeSet::new(),
+                NodeSource::Docker | NodeSource::Containers(_) | NodeSource::Urls(_) => {
+                    targets::read_keys(&self.targets, nodes, keys.to_vec()).await
                 }
             };
             // An unresponsive node is reported later by the clients.
             let found = found.unwrap_or_default();
-            if found.is_empty() || clock::since(began) >= FORMER_LIMIT {
+            if found.is_empty() || clock::since(began) >= EARLIER_LOCKS_TIMEOUT {
                 return found.into_iter().map(|key| key.value).collect();
             }
             if !std::mem::replace(&mut is_told, true) {
                 report.notice("waiting until the locks of a former run have expired");
             }
-            tokio::time::sleep(FORMER_INTERVAL).await;
+            tokio::time::sleep(EARLIER_LOCKS_INTERVAL).await;
         }
     }
 }
@@ -411,10 +413,10 @@ impl Run {
 impl Args {
     fn setup(&self, run: &Run) -> Result<Setup, Failure> {
         let clients = run.scenario.clients;
-        let arguments = (0..clients).map(|client| self.of_client(run, client));
+        let arguments = (0..clients).map(|client| self.client_arguments(run, client));
         let mut setup = Setup {
             arguments: arguments.collect(),
-            keys: keys(&run.promise.key_prefix, run.scenario.work),
+            keys: lock_keys(&run.promise.key_prefix, run.scenario.work),
             ..Setup::default()
         };
         if let Some(directory) = &self.report {
@@ -432,7 +434,7 @@ impl Args {
     }
 
     /// Returns the command-line arguments of one client process.
-    fn of_client(&self, run: &Run, client: usize) -> Vec<OsString> {
+    fn client_arguments(&self, run: &Run, client: usize) -> Vec<OsString> {
         let mut arguments = work_arguments(&run.scenario, client);
         if let Some(file) = &self.config {
             arguments.extend(["--config".into(), file.into()]);
@@ -444,7 +446,7 @@ impl Args {
     }
 
     /// Prints the verdict.
-    fn tell(&self, facts: Facts<'_>) -> Result<(), Failure> {
+    fn print_verdict(&self, facts: ReportData<'_>) -> Result<(), Failure> {
         if self.json {
             return output::print_json(&facts.json());
         }
@@ -460,7 +462,7 @@ impl Args {
 
     /// Describes the user's thresholds (`--min-availability`, `--max-gap`) that the run missed. A
     /// missed threshold fails the run even if the lock kept all of its guarantees.
-    fn missed_gates(&self, judgement: &Judgement) -> Vec<String> {
+    fn missed_thresholds(&self, judgement: &Judgement) -> Vec<String> {
         let share = judgement.availability.share * 100.0;
         let gap = judgement.availability.longest_gap();
         let mut missed = Vec::new();
@@ -484,12 +486,12 @@ impl Args {
     }
 
     /// Returns the command line that repeats the run, with passwords removed.
-    fn again(&self, kind: &Kind, scenario: &Scenario, seed: u64) -> String {
+    fn repeat_command(&self, kind: &NodeSource, scenario: &Scenario, seed: u64) -> String {
         let nodes = match kind {
-            Kind::Local => "local".to_owned(),
-            Kind::Docker => "docker".to_owned(),
-            Kind::Containers(names) => format!("docker:{}", names.join(",")),
-            Kind::Urls(_) => format!("redis://{}", scenario.nodes.join(",redis://")),
+            NodeSource::Local => "local".to_owned(),
+            NodeSource::Docker => "docker".to_owned(),
+            NodeSource::Containers(names) => format!("docker:{}", names.join(",")),
+            NodeSource::Urls(_) => format!("redis://{}", scenario.nodes.join(",redis://")),
         };
         let compact = |duration| output::setting(duration).replace(' ', "");
         let mut words: Vec<String> = [
@@ -543,7 +545,7 @@ pub(crate) fn work_arguments(scenario: &Scenario, client: usize) -> Vec<OsString
     if client >= scenario.clients - jobs {
         arguments.push("--is-job".into());
     }
-    // Serialization cannot fail: `Work` contains only numbers and durations.
+    // Serialization cannot fail: `Workload` contains only numbers and durations.
     let work = serde_json::to_string(&scenario.work).unwrap_or_default();
     arguments.extend(["--work".into(), work.into()]);
     arguments
@@ -551,11 +553,14 @@ pub(crate) fn work_arguments(scenario: &Scenario, client: usize) -> Vec<OsString
 
 /// Returns a builder with the clients' settings. It has the right number of nodes but placeholder
 /// URLs, because the nodes are started only after the settings have been validated.
-fn builder(args: &Args, kind: &Kind, scenario: &Scenario) -> RedlockBuilder {
+fn builder(args: &Args, kind: &NodeSource, scenario: &Scenario) -> RedlockBuilder {
     let url = |node: usize| match kind {
         // A container may use TLS. One TLS URL keeps TLS settings from being rejected.
-        Kind::Containers(_) if node == 1 => "rediss://127.0.0.1:1".to_owned(),
-        Kind::Containers(_) | Kind::Local | Kind::Docker | Kind::Urls(_) => {
+        NodeSource::Containers(_) if node == 1 => "rediss://127.0.0.1:1".to_owned(),
+        NodeSource::Containers(_)
+        | NodeSource::Local
+        | NodeSource::Docker
+        | NodeSource::Urls(_) => {
             format!("redis://127.0.0.1:{node}")
         }
     };
@@ -575,7 +580,7 @@ fn builder(args: &Args, kind: &Kind, scenario: &Scenario) -> RedlockBuilder {
 
 /// Returns names for as many local nodes as the settings file lists, or `None` without a valid
 /// settings file. The nodes in the file are never contacted.
-fn configured(args: &Args) -> Option<Vec<String>> {
+fn node_names_from_config(args: &Args) -> Option<Vec<String>> {
     // Errors in the file are reported later, together with those of all other settings.
     let settings = redlock_quorum::Redlock::builder()
         .file(args.config.as_ref()?)
@@ -587,7 +592,7 @@ fn configured(args: &Args) -> Option<Vec<String>> {
 
 /// Returns the settings that were set explicitly, for the report. The node list is omitted because
 /// the report shows it elsewhere. The library masks passwords.
-fn shown(settings: &redlock_quorum::Settings) -> Vec<(String, String)> {
+fn explicit_settings(settings: &redlock_quorum::Settings) -> Vec<(String, String)> {
     let chosen = settings.effective().filter(|(setting, _, place)| {
         **place != redlock_quorum::SettingOrigin::Default && setting.name() != "nodes"
     });
@@ -596,18 +601,18 @@ fn shown(settings: &redlock_quorum::Settings) -> Vec<(String, String)> {
         .collect()
 }
 
-fn list() -> Result<Exit, Failure> {
+fn list_scenarios() -> Result<Exit, Failure> {
     let mut text = String::new();
-    for (name, _) in READY {
-        let Scenario { about, .. } = Scenario::load(name, &Given::default())?;
+    for (name, _) in BUILT_IN {
+        let Scenario { about, .. } = Scenario::load(name, &Overrides::default())?;
         text.push_str(&format!("{name:20}{about}\n"));
     }
     output::print(&text)?;
     Ok(Exit::SUCCESS)
 }
 
-fn keys(prefix: &str, work: scenario::Work) -> Vec<String> {
-    let long = (event::LONG..).take(work.long_resources);
+fn lock_keys(prefix: &str, work: scenario::Workload) -> Vec<String> {
+    let long = (event::FIRST_LONG_RESOURCE..).take(work.long_resources);
     let all = (0..work.resources).chain(long).chain([event::LEADER]);
     let slots = (0..work.slots).map(|slot| {
         format!(

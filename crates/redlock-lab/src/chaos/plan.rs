@@ -7,24 +7,24 @@ use std::time::Duration;
 
 use redlock_testing::{ClientFault, Clients, Data, Nemesis};
 
-use super::scenario::{Count, Fault, Harm, Reach, Scenario, Timing, faults_end};
+use super::scenario::{Count, Fault, FaultKind, Scenario, Timing, Victims, faults_end};
 use redlock_testing::support::Random;
 
 /// How long a victim still counts as faulty after healing, when further random faults are chosen.
 /// Clients take up to a second to reconnect to a node.
-const AFTERMATH: Duration = Duration::from_secs(1);
+const RECOVERY_TIME: Duration = Duration::from_secs(1);
 /// The maximum number of faults in one run. A scenario that needs more would inject a fault every
 /// few milliseconds.
 const FAULTS_MAX: usize = 100_000;
 
 /// A planned fault of one node or one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Planned {
+pub(crate) struct PlannedFault {
     /// When the fault starts, measured from the beginning of the run.
     pub(crate) at: Duration,
     /// When the fault is healed, or `None` if it needs no healing.
     pub(crate) until: Option<Duration>,
-    pub(crate) act: Act,
+    pub(crate) act: FaultAction,
     /// The name of the fault in the scenario file.
     pub(crate) name: &'static str,
     pub(crate) origin: Origin,
@@ -42,7 +42,7 @@ pub(crate) enum Origin {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Act {
+pub(crate) enum FaultAction {
     Node { node: usize, nemesis: Nemesis },
     Client { client: usize, fault: ClientFault },
 }
@@ -53,13 +53,13 @@ const DRAWS: u32 = 8;
 
 /// Plans all faults of a run, sorted by start time. `quarantine` is how long a node's votes do not
 /// count after it has lost its data.
-pub(crate) fn draw(scenario: &Scenario, quarantine: Duration, seed: u64) -> Vec<Planned> {
+pub(crate) fn draw(scenario: &Scenario, quarantine: Duration, seed: u64) -> Vec<PlannedFault> {
     let mut planner = Planner {
         end: faults_end(scenario.duration),
         quarantine,
         rng: Random::new(seed),
-        nodes: vec![Busy::default(); scenario.nodes.len()],
-        clients: vec![Busy::default(); scenario.clients],
+        nodes: vec![FaultyPeriods::default(); scenario.nodes.len()],
+        clients: vec![FaultyPeriods::default(); scenario.clients],
         planned: Vec::new(),
     };
     for (number, fault) in scenario.faults.iter().enumerate() {
@@ -70,45 +70,45 @@ pub(crate) fn draw(scenario: &Scenario, quarantine: Duration, seed: u64) -> Vec<
     }
     planner
         .planned
-        .retain(|planned| !scenario.leaves_out(planned.name));
+        .retain(|planned| !scenario.excludes(planned.name));
     planner.planned.sort_by_key(|planned| planned.at);
     planner.planned
 }
 
 impl Fault {
-    /// Returns the number of [`Act`]s in one repetition of this scheduled fault, assuming that none
+    /// Returns the number of [`FaultAction`]s in one repetition of this scheduled fault, assuming that none
     /// of its victims is already faulty.
-    pub(crate) fn acts(&self, nodes: usize, clients: usize) -> usize {
-        let all = match self.harm {
-            Harm::Client(_) => clients,
-            Harm::Node(_) | Harm::Way { .. } => nodes,
+    pub(crate) fn action_count(&self, nodes: usize, clients: usize) -> usize {
+        let all = match self.kind {
+            FaultKind::Client(_) => clients,
+            FaultKind::Node(_) | FaultKind::Route { .. } => nodes,
         };
-        let victims = match &self.reach {
-            Reach::These(these) => these.iter().collect::<BTreeSet<_>>().len(),
-            Reach::Drawn(count) => count.of(all),
+        let victims = match &self.victims {
+            Victims::Listed(these) => these.iter().collect::<BTreeSet<_>>().len(),
+            Victims::Drawn(count) => count.resolve(all),
         };
-        let ways = match self.harm {
-            Harm::Way { clients: some, .. } => some.of(clients),
-            Harm::Node(_) | Harm::Client(_) => 1,
+        let ways = match self.kind {
+            FaultKind::Route { clients: some, .. } => some.resolve(clients),
+            FaultKind::Node(_) | FaultKind::Client(_) => 1,
         };
         victims * ways
     }
 }
 
-impl Planned {
+impl PlannedFault {
     /// Postpones the fault to start at `at`. The fault keeps its duration, but is healed by `end`
     /// at the latest.
-    pub(crate) fn moved_to(self, at: Duration, end: Duration) -> Self {
+    pub(crate) fn postponed_to(self, at: Duration, end: Duration) -> Self {
         let later = at.saturating_sub(self.at);
         let until = self.until.map(|healed| (healed + later).min(end));
         Self { at, until, ..self }
     }
 }
 
-impl Act {
+impl FaultAction {
     /// Whether the two faults cannot be active at once. They conflict if they have the same victim,
     /// unless each affects only a single client's route to that node.
-    pub(crate) fn meets(&self, other: &Self) -> bool {
+    pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Client { client, .. }, Self::Client { client: other, .. }) => client == other,
             (
@@ -138,12 +138,12 @@ impl Act {
 
 /// The periods in which one node or client is faulty.
 #[derive(Debug, Clone, Default)]
-struct Busy(Vec<Range<Duration>>);
+struct FaultyPeriods(Vec<Range<Duration>>);
 
-impl Busy {
+impl FaultyPeriods {
     /// Whether the victim is faulty at any time in `stretch`. Both ends are inclusive, so that a
     /// victim gets no new fault at the very moment of its healing.
-    fn meets(&self, stretch: &Range<Duration>) -> bool {
+    fn overlaps(&self, stretch: &Range<Duration>) -> bool {
         self.0
             .iter()
             .any(|busy| busy.start <= stretch.end && stretch.start <= busy.end)
@@ -156,17 +156,17 @@ struct Planner {
     quarantine: Duration,
     rng: Random,
     /// For each node, the periods in which it is faulty and must not get another fault.
-    nodes: Vec<Busy>,
-    clients: Vec<Busy>,
-    planned: Vec<Planned>,
+    nodes: Vec<FaultyPeriods>,
+    clients: Vec<FaultyPeriods>,
+    planned: Vec<PlannedFault>,
 }
 
 impl Planner {
     /// Returns the faulty periods of the possible victims of `harm`: all clients or all nodes.
-    fn busy(&mut self, harm: &Harm) -> &mut Vec<Busy> {
+    fn faulty_periods(&mut self, harm: &FaultKind) -> &mut Vec<FaultyPeriods> {
         match harm {
-            Harm::Client(_) => &mut self.clients,
-            Harm::Node(_) | Harm::Way { .. } => &mut self.nodes,
+            FaultKind::Client(_) => &mut self.clients,
+            FaultKind::Node(_) | FaultKind::Route { .. } => &mut self.nodes,
         }
     }
 
@@ -178,7 +178,7 @@ impl Planner {
         };
         let mut repetition = 0;
         while at < self.end && self.planned.len() < FAULTS_MAX {
-            let stretch = self.stretch(fault, at);
+            let stretch = self.draw_period(fault, at);
             let victims = self.victims(fault, repetition, &stretch);
             let origin = Origin::Scheduled {
                 fault: number,
@@ -193,15 +193,15 @@ impl Planner {
         }
     }
 
-    fn draw_random(&mut self, random: &super::scenario::Random) {
+    fn draw_random(&mut self, random: &super::scenario::RandomFaults) {
         let weights: u64 = random
             .faults
             .iter()
             .map(|(weight, _)| u64::from(*weight))
             .sum();
         let mut at = random.every.draw(&mut self.rng);
-        let most_nodes = random.nodes.of(self.nodes.len());
-        let most_clients = random.clients.of(self.clients.len());
+        let most_nodes = random.nodes.resolve(self.nodes.len());
+        let most_clients = random.clients.resolve(self.clients.len());
         while at < self.end && self.planned.len() < FAULTS_MAX {
             for _ in 0..DRAWS {
                 let mut drawn = self.rng.below(weights.max(1));
@@ -211,16 +211,18 @@ impl Planner {
                     found
                 });
                 let Some((_, fault)) = fault else { break };
-                let stretch = self.stretch(fault, at);
-                let room = match fault.harm {
-                    Harm::Client(_) => most_clients.saturating_sub(busy(&self.clients, &stretch)),
+                let stretch = self.draw_period(fault, at);
+                let room = match fault.kind {
+                    FaultKind::Client(_) => {
+                        most_clients.saturating_sub(count_faulty(&self.clients, &stretch))
+                    }
                     // Neither fault keeps a node from voting, so the limit on faulty nodes does not
                     // apply.
-                    Harm::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. }) => {
+                    FaultKind::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. }) => {
                         self.nodes.len()
                     }
-                    Harm::Node(_) | Harm::Way { .. } => {
-                        most_nodes.saturating_sub(busy(&self.nodes, &stretch))
+                    FaultKind::Node(_) | FaultKind::Route { .. } => {
+                        most_nodes.saturating_sub(count_faulty(&self.nodes, &stretch))
                     }
                 };
                 let mut victims = self.victims(fault, 0, &stretch);
@@ -236,9 +238,9 @@ impl Planner {
 
     /// Draws the period of a fault that starts at `at`. The period is cut off at the end of the
     /// fault phase.
-    fn stretch(&mut self, fault: &Fault, at: Duration) -> Range<Duration> {
+    fn draw_period(&mut self, fault: &Fault, at: Duration) -> Range<Duration> {
         let lasts = fault
-            .lasts
+            .duration
             .map_or(Duration::ZERO, |range| range.draw(&mut self.rng));
         at..(at + lasts).min(self.end)
     }
@@ -251,20 +253,22 @@ impl Planner {
         repetition: usize,
         stretch: &Range<Duration>,
     ) -> Vec<usize> {
-        let busy = self.busy(&fault.harm);
+        let busy = self.faulty_periods(&fault.kind);
         let all = busy.len();
-        let free: Vec<usize> = (0..all).filter(|one| !busy[*one].meets(stretch)).collect();
-        match &fault.reach {
-            Reach::These(these) => free.into_iter().filter(|one| these.contains(one)).collect(),
-            Reach::Drawn(Count::Next) => free
+        let free: Vec<usize> = (0..all)
+            .filter(|one| !busy[*one].overlaps(stretch))
+            .collect();
+        match &fault.victims {
+            Victims::Listed(these) => free.into_iter().filter(|one| these.contains(one)).collect(),
+            Victims::Drawn(Count::Next) => free
                 .into_iter()
                 .filter(|one| *one == repetition % all)
                 .collect(),
-            Reach::Drawn(count) => self
+            Victims::Drawn(count) => self
                 .rng
                 .shuffled(free)
                 .into_iter()
-                .take(count.of(all))
+                .take(count.resolve(all))
                 .collect(),
         }
     }
@@ -275,46 +279,50 @@ impl Planner {
             return;
         }
         let at = stretch.start;
-        let until = fault.lasts.map(|_| stretch.end);
-        let clients = match &fault.harm {
-            Harm::Way { clients, .. } => {
+        let until = fault.duration.map(|_| stretch.end);
+        let clients = match &fault.kind {
+            FaultKind::Route { clients, .. } => {
                 let all: Vec<usize> = (0..self.clients.len()).collect();
                 self.rng
                     .shuffled(all)
                     .into_iter()
-                    .take(clients.of(self.clients.len()))
+                    .take(clients.resolve(self.clients.len()))
                     .collect()
             }
-            Harm::Node(_) | Harm::Client(_) => Vec::new(),
+            FaultKind::Node(_) | FaultKind::Client(_) => Vec::new(),
         };
         let aftermath = match origin {
             // For scheduled faults, the scenario alone decides when the next fault follows.
             Origin::Scheduled { .. } => Duration::ZERO,
-            Origin::Random => self.aftermath(&fault.harm),
+            Origin::Random => self.recovery_time(&fault.kind),
         };
         let name = fault.name;
         let busy = at..stretch.end + aftermath;
         for victim in victims {
             let node = *victim;
-            let acts = match &fault.harm {
-                Harm::Client(fault) => vec![Act::Client {
+            let acts = match &fault.kind {
+                FaultKind::Client(fault) => vec![FaultAction::Client {
                     client: *victim,
                     fault: *fault,
                 }],
-                Harm::Node(nemesis) => vec![Act::Node {
+                FaultKind::Node(nemesis) => vec![FaultAction::Node {
                     node,
                     nemesis: nemesis.clone(),
                 }],
-                Harm::Way { link, .. } => {
+                FaultKind::Route { link, .. } => {
                     let links = clients.iter().map(|client| Nemesis::Link {
                         from: Clients::One(*client),
                         link: *link,
                     });
-                    links.map(|nemesis| Act::Node { node, nemesis }).collect()
+                    links
+                        .map(|nemesis| FaultAction::Node { node, nemesis })
+                        .collect()
                 }
             };
-            self.busy(&fault.harm)[*victim].0.push(busy.clone());
-            let planned = acts.into_iter().map(|act| Planned {
+            self.faulty_periods(&fault.kind)[*victim]
+                .0
+                .push(busy.clone());
+            let planned = acts.into_iter().map(|act| PlannedFault {
                 at,
                 until,
                 act,
@@ -325,22 +333,22 @@ impl Planner {
         }
     }
 
-    fn aftermath(&self, harm: &Harm) -> Duration {
+    fn recovery_time(&self, harm: &FaultKind) -> Duration {
         match harm {
-            Harm::Node(
+            FaultKind::Node(
                 Nemesis::Kill { data: Data::Lost }
                 | Nemesis::Restart { data: Data::Lost }
                 | Nemesis::FlushAll,
-            ) => self.quarantine + AFTERMATH,
+            ) => self.quarantine + RECOVERY_TIME,
             // Neither fault keeps a node from voting.
-            Harm::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. }) => Duration::ZERO,
-            Harm::Node(_) | Harm::Way { .. } | Harm::Client(_) => AFTERMATH,
+            FaultKind::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. }) => Duration::ZERO,
+            FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Client(_) => RECOVERY_TIME,
         }
     }
 }
 
-fn busy(all: &[Busy], stretch: &Range<Duration>) -> usize {
-    all.iter().filter(|busy| busy.meets(stretch)).count()
+fn count_faulty(all: &[FaultyPeriods], stretch: &Range<Duration>) -> usize {
+    all.iter().filter(|busy| busy.overlaps(stretch)).count()
 }
 
 #[cfg(test)]

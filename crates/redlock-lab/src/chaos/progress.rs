@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redlock_console::{Report, clock, stderr};
 
-use super::run_log::Log;
+use super::run_log::RunLog;
 
 /// The time between two updates of the status line on a terminal.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
@@ -45,7 +45,7 @@ impl Progress {
         }
     }
 
-    fn line(&mut self, text: &str, log: &Log) {
+    fn line(&mut self, text: &str, log: &RunLog) {
         let at = clock::since(log.began_at).as_secs_f64();
         match self.style {
             Style::Quiet => {}
@@ -55,7 +55,7 @@ impl Progress {
     }
 
     /// Prints or redraws the status line, if an update is due.
-    pub(super) fn tick(&mut self, log: &Log) {
+    pub(super) fn tick(&mut self, log: &RunLog) {
         let interval = match self.style {
             Style::Quiet => return,
             Style::Lines => LINE_INTERVAL,
@@ -65,7 +65,7 @@ impl Progress {
             return;
         }
         self.shown_at = clock::now();
-        let line = self.state(log);
+        let line = self.status_line(log);
         match self.style {
             Style::Quiet => {}
             Style::Lines => stderr::say(format!("{line}\n").into_bytes()),
@@ -73,7 +73,7 @@ impl Progress {
         }
     }
 
-    fn state(&self, log: &Log) -> String {
+    fn status_line(&self, log: &RunLog) -> String {
         if log.began_at == 0 {
             return "        the clients connect to the nodes".to_owned();
         }
@@ -84,7 +84,7 @@ impl Progress {
                 "{seconds:>6.1}  all faults are over; each client gets a lock once more"
             );
         }
-        let broken = log.hits.iter().filter(|hit| hit.healed_at.is_none());
+        let broken = log.faults.iter().filter(|hit| hit.healed_at.is_none());
         // A run exceeds its planned duration if the machine is too slow to reach the goal in time.
         let all = if elapsed < self.duration {
             format!(" of {}", self.duration.as_secs())
@@ -93,21 +93,21 @@ impl Progress {
         };
         format!(
             "{seconds:>6.1}{all} s  {} locks, {} faults, {} of them now",
-            log.sections(),
-            log.hits.len(),
+            log.section_count(),
+            log.faults.len(),
             broken.count(),
         )
     }
 
     /// Prints that the fault at index `hit` in the log has taken effect.
-    pub(super) fn hit(&mut self, log: &Log, hit: usize) {
-        let hit = &log.hits[hit];
+    pub(super) fn fault_applied(&mut self, log: &RunLog, hit: usize) {
+        let hit = &log.faults[hit];
         self.line(&log.describe(&hit.act, hit.name), log);
     }
 
     /// Prints that the fault at index `hit` in the log has been healed.
-    pub(super) fn healed(&mut self, log: &Log, hit: usize) {
-        let hit = &log.hits[hit];
+    pub(super) fn fault_healed(&mut self, log: &RunLog, hit: usize) {
+        let hit = &log.faults[hit];
         self.line(
             &format!("{} healed ({})", log.victim(&hit.act), hit.name),
             log,

@@ -9,14 +9,14 @@ use redlock_testing::ClientFault;
 use redlock_testing::history::{Answer, LeftKey};
 
 use super::client_processes;
-use super::event::{Event, Sharing, What, Why};
+use super::event::{Event, EventKind, MissReason, Sharing};
 use super::fenced_store::FencedStore;
-use super::plan::{Act, Origin, Planned};
-use crate::unavailable_nodes::MissingNode;
+use super::plan::{FaultAction, Origin, PlannedFault};
+use crate::unavailable_nodes::UnavailableNode;
 
 /// Everything that was recorded during one run.
 #[derive(Debug, Default)]
-pub(crate) struct Log {
+pub(crate) struct RunLog {
     /// When the first client was started.
     pub(crate) started_at: u64,
     /// The beginning of the run, from which faults are timed: when all clients were ready and a
@@ -30,24 +30,24 @@ pub(crate) struct Log {
     /// The display names of the nodes.
     pub(crate) nodes: Vec<String>,
     pub(crate) clients: Vec<ClientLog>,
-    pub(crate) hits: Vec<Hit>,
+    pub(crate) faults: Vec<AppliedFault>,
     /// The number of times that the shared counter was incremented.
-    pub(crate) counted: usize,
-    pub(crate) writes: Vec<Written>,
-    pub(crate) left: Vec<LeftKey>,
+    pub(crate) increments: usize,
+    pub(crate) writes: Vec<StoreWrite>,
+    pub(crate) leftover_keys: Vec<LeftKey>,
     /// When each lock key was first and last seen, indexed by node, key and value.
-    pub(crate) seen: BTreeMap<(usize, String, String), (u64, u64)>,
+    pub(crate) observed_keys: BTreeMap<(usize, String, String), (u64, u64)>,
     /// Failures other than violations, such as a crashed client, as sentences without a full stop.
-    pub(crate) troubles: Vec<String>,
+    pub(crate) errors: Vec<String>,
     /// The reasons why the fault phase never began, as sentences without a full stop.
-    pub(crate) cut_short: Vec<String>,
+    pub(crate) abort_reasons: Vec<String>,
     pub(super) store: FencedStore,
 }
 
 /// A fault that has been applied to a node or a client.
 #[derive(Debug, Clone)]
-pub(crate) struct Hit {
-    pub(crate) act: Act,
+pub(crate) struct AppliedFault {
+    pub(crate) act: FaultAction,
     /// The name of the fault in the scenario file.
     pub(crate) name: &'static str,
     pub(crate) origin: Origin,
@@ -65,23 +65,23 @@ pub(crate) struct ClientLog {
     /// For each process of the client, when it was killed. `None` if the process is still running
     /// or exited normally.
     pub(crate) lives: Vec<Option<u64>>,
-    pub(crate) visits: Vec<Visit>,
-    pub(crate) waits: Vec<Wait>,
+    pub(crate) holds: Vec<Hold>,
+    pub(crate) waits: Vec<FailedWait>,
     /// Each change of the set of unavailable nodes: its time and the new set.
-    pub(crate) lost_nodes: Vec<(u64, Vec<MissingNode>)>,
+    pub(crate) lost_nodes: Vec<(u64, Vec<UnavailableNode>)>,
     /// Each leader that the client saw, as `(life, time, term)`.
     pub(crate) leaders: Vec<(usize, u64, u64)>,
     /// For each release that was not confirmed in time, the nodes that failed and why.
-    pub(crate) unconfirmed: Vec<Vec<MissingNode>>,
+    pub(crate) unconfirmed: Vec<Vec<UnavailableNode>>,
     /// The lock that the client is currently trying to acquire.
-    wanted: Option<Wanted>,
+    wanted: Option<PendingLock>,
     /// The number of entries at the end of `visits` that belong to the most recent lock. A lock of
     /// several resources has one entry per resource.
-    together: usize,
+    last_lock_size: usize,
 }
 
 #[derive(Debug, Clone)]
-struct Wanted {
+struct PendingLock {
     resources: Vec<usize>,
     sharing: Sharing,
     since: u64,
@@ -91,7 +91,7 @@ struct Wanted {
 /// The whole period in which a client tried to acquire a resource, successfully or not. A client
 /// retries after a failed call, so consecutive calls form one period.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Want {
+pub(crate) struct WantPeriod {
     pub(crate) resource: usize,
     pub(crate) from: u64,
     pub(crate) until: u64,
@@ -99,7 +99,7 @@ pub(crate) struct Want {
 
 /// A write to the store, and whether the store accepted it.
 #[derive(Debug, Clone)]
-pub(crate) struct Written {
+pub(crate) struct StoreWrite {
     pub(crate) client: usize,
     pub(crate) life: usize,
     pub(crate) resource: usize,
@@ -115,12 +115,12 @@ pub(crate) struct Written {
 /// One hold of one resource by a client. A lock of several resources has one such record per
 /// resource.
 #[derive(Debug, Clone)]
-pub(crate) struct Visit {
+pub(crate) struct Hold {
     pub(crate) life: usize,
     pub(crate) resource: usize,
     /// The index of the resource within its lock. To count locks, count only the records with index
     /// 0.
-    pub(crate) place: usize,
+    pub(crate) resource_index: usize,
     pub(crate) sharing: Sharing,
     pub(crate) slot: Option<usize>,
     /// When the client first tried to acquire the lock, including earlier calls that failed.
@@ -133,10 +133,10 @@ pub(crate) struct Visit {
     pub(crate) fencing_token: u64,
     /// The value of the lock's key on the nodes.
     pub(crate) token: String,
-    pub(crate) end: End,
+    pub(crate) end: HoldEnd,
     /// The value that the client read from the shared counter, if it incremented the counter during
     /// this hold.
-    pub(crate) counted: Option<u64>,
+    pub(crate) counter_read: Option<u64>,
     /// When the guard first reported that the lease had ended.
     pub(crate) over_at: Option<u64>,
     /// When the guard reported the lease as valid again after it had ended, which is a violation.
@@ -145,7 +145,7 @@ pub(crate) struct Visit {
 
 /// How a hold ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum HoldEnd {
     /// No end was reported: the lock is still held, or the client was killed.
     Open,
     Released {
@@ -159,31 +159,31 @@ pub(crate) enum End {
 
 /// A call that ended without acquiring the lock, recorded once per resource.
 #[derive(Debug, Clone)]
-pub(crate) struct Wait {
+pub(crate) struct FailedWait {
     pub(crate) resource: usize,
-    /// The index of the resource within its lock, as in [`Visit`].
-    pub(crate) place: usize,
+    /// The index of the resource within its lock, as in [`Hold`].
+    pub(crate) resource_index: usize,
     /// When the client first tried to acquire the lock, including earlier calls that failed.
     pub(crate) wanted_at: u64,
     pub(crate) from: u64,
     pub(crate) until: u64,
     pub(crate) outcome: Outcome,
     /// The nodes that failed to vote, with the reasons.
-    pub(crate) failures: Vec<MissingNode>,
+    pub(crate) failures: Vec<UnavailableNode>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    Missed(Why),
+    Missed(MissReason),
     /// The call did not finish, because the client was killed or the run ended.
     CutShort,
 }
 
-impl Visit {
+impl Hold {
     pub(crate) fn ended_at(&self) -> Option<u64> {
         match self.end {
-            End::Open => None,
-            End::Released { at } | End::Lost { at, .. } => Some(at),
+            HoldEnd::Open => None,
+            HoldEnd::Released { at } | HoldEnd::Lost { at, .. } => Some(at),
         }
     }
 
@@ -194,7 +194,7 @@ impl Visit {
     }
 }
 
-impl Log {
+impl RunLog {
     pub(crate) fn new(clients: usize, nodes: Vec<String>) -> Self {
         Self {
             clients: (0..clients).map(|_| ClientLog::default()).collect(),
@@ -204,8 +204,8 @@ impl Log {
     }
 
     /// Returns the holds of all clients.
-    pub(crate) fn visits(&self) -> impl Iterator<Item = &Visit> {
-        self.clients.iter().flat_map(|client| &client.visits)
+    pub(crate) fn holds(&self) -> impl Iterator<Item = &Hold> {
+        self.clients.iter().flat_map(|client| &client.holds)
     }
 
     /// Records a client's event, received at `now`.
@@ -213,26 +213,26 @@ impl Log {
         let Event { at, what } = event;
         let log = &mut self.clients[client];
         match what {
-            What::Ready => {
-                log.handle_life(life);
+            EventKind::Ready => {
+                log.kill_time_entry(life);
                 log.lost_nodes.push((at, Vec::new()));
             }
-            What::Attempt { resources, sharing } => {
+            EventKind::Attempt { resources, sharing } => {
                 let since = log.wanted.as_ref().map_or(at, |wanted| wanted.since);
-                log.wanted = Some(Wanted {
+                log.wanted = Some(PendingLock {
                     resources,
                     sharing,
                     since,
                     asked_at: at,
                 });
             }
-            What::Acquired {
+            EventKind::Acquired {
                 deadline,
                 fencing_token,
                 token,
                 slot,
             } => {
-                let Some(Wanted {
+                let Some(PendingLock {
                     resources,
                     sharing,
                     since,
@@ -241,93 +241,92 @@ impl Log {
                 else {
                     return;
                 };
-                log.together = resources.len();
-                log.visits
-                    .extend(
-                        resources
-                            .into_iter()
-                            .enumerate()
-                            .map(|(place, resource)| Visit {
-                                life,
-                                resource,
-                                place,
-                                sharing,
-                                slot,
-                                wanted_at: since,
-                                requested_at: asked_at,
-                                acquired_at: at,
-                                deadline,
-                                renewals: 0,
-                                fencing_token,
-                                token: token.clone(),
-                                end: End::Open,
-                                counted: None,
-                                over_at: None,
-                                valid_again_at: None,
-                            }),
-                    );
+                log.last_lock_size = resources.len();
+                log.holds.extend(
+                    resources
+                        .into_iter()
+                        .enumerate()
+                        .map(|(place, resource)| Hold {
+                            life,
+                            resource,
+                            resource_index: place,
+                            sharing,
+                            slot,
+                            wanted_at: since,
+                            requested_at: asked_at,
+                            acquired_at: at,
+                            deadline,
+                            renewals: 0,
+                            fencing_token,
+                            token: token.clone(),
+                            end: HoldEnd::Open,
+                            counter_read: None,
+                            over_at: None,
+                            valid_again_at: None,
+                        }),
+                );
             }
-            What::Renewed { deadline } => {
-                for visit in log.last_visits() {
+            EventKind::Renewed { deadline } => {
+                for visit in log.last_holds() {
                     match visit.end {
-                        End::Open if visit.over_at.is_none() => {
+                        HoldEnd::Open if visit.over_at.is_none() => {
                             visit.deadline = visit.deadline.max(deadline);
                             visit.renewals += 1;
                         }
-                        End::Open | End::Lost { .. } | End::Released { .. } => {
+                        HoldEnd::Open | HoldEnd::Lost { .. } | HoldEnd::Released { .. } => {
                             visit.valid_again_at.get_or_insert(at);
                         }
                     }
                 }
             }
-            What::Missed { why, failures } => {
+            EventKind::Missed { why, failures } => {
                 if let Some(wanted) = log.wanted.clone() {
                     log.waits
                         .extend(wanted.waits(at, Outcome::Missed(why), &failures));
                 }
             }
-            What::Over => {
-                for visit in log.last_visits() {
+            EventKind::Over => {
+                for visit in log.last_holds() {
                     visit.over_at.get_or_insert(at);
                 }
             }
-            What::Lost { why } => {
-                for visit in log.last_visits() {
+            EventKind::Lost { why } => {
+                for visit in log.last_holds() {
                     visit.over_at.get_or_insert(at);
-                    visit.end = End::Lost {
+                    visit.end = HoldEnd::Lost {
                         at,
                         why: why.clone(),
                     };
                 }
             }
-            What::Released => {
+            EventKind::Released => {
                 // This never overwrites a loss: after reporting a loss, a client reports no
                 // release.
-                for visit in log.last_visits() {
-                    visit.end = End::Released { at };
+                for visit in log.last_holds() {
+                    visit.end = HoldEnd::Released { at };
                 }
             }
-            What::Counted { read } => {
-                if let Some(visit) = log.visits.last_mut() {
-                    visit.counted = Some(read);
-                    self.counted += 1;
+            EventKind::Counted { read } => {
+                if let Some(visit) = log.holds.last_mut() {
+                    visit.counter_read = Some(read);
+                    self.increments += 1;
                 }
             }
-            What::Write => self.write(client, at, now),
-            What::Unconfirmed { failures } => log.unconfirmed.push(failures),
-            What::Leader { term } => log.leaders.extend(term.map(|term| (life, at, term))),
-            What::Nodes { lost } => log.lost_nodes.push((at, lost)),
-            What::Failed { error } => self
-                .troubles
-                .push(format!("client {client} failed: {error}")),
+            EventKind::Write => self.write(client, at, now),
+            EventKind::Unconfirmed { failures } => log.unconfirmed.push(failures),
+            EventKind::Leader { term } => log.leaders.extend(term.map(|term| (life, at, term))),
+            EventKind::Nodes { lost } => log.lost_nodes.push((at, lost)),
+            EventKind::Failed { error } => {
+                self.errors.push(format!("client {client} failed: {error}"))
+            }
         }
     }
 
     /// Sends one write to the store for each resource of the client's current lock, and records the
     /// results.
     fn write(&mut self, client: usize, sent_at: u64, now: u64) {
-        for visit in self.clients[client].last_visits() {
-            self.writes.push(Written {
+        for visit in self.clients[client].last_holds() {
+            self.writes.push(StoreWrite {
                 client,
                 life: visit.life,
                 resource: visit.resource,
@@ -341,7 +340,7 @@ impl Log {
     }
 
     /// Records that a client's process has exited.
-    pub(crate) fn handle_end(&mut self, client: usize, now: u64) {
+    pub(crate) fn handle_process_exit(&mut self, client: usize, now: u64) {
         let log = &mut self.clients[client];
         if let Some(wanted) = log.wanted.take() {
             log.waits.extend(wanted.waits(now, Outcome::CutShort, &[]));
@@ -350,15 +349,22 @@ impl Log {
 
     /// Records that a client's process was killed, possibly before it reported that it was ready.
     pub(crate) fn handle_kill(&mut self, client: usize, life: usize, now: u64) {
-        self.clients[client].handle_life(life).get_or_insert(now);
+        self.clients[client]
+            .kill_time_entry(life)
+            .get_or_insert(now);
     }
 
     /// Records that a fault has taken effect, and returns its index in `hits`.
-    pub(crate) fn handle_hit(&mut self, planned: &Planned, at: u64, now: u64) -> usize {
-        let Planned {
+    pub(crate) fn handle_fault_applied(
+        &mut self,
+        planned: &PlannedFault,
+        at: u64,
+        now: u64,
+    ) -> usize {
+        let PlannedFault {
             act, name, origin, ..
         } = planned.clone();
-        self.hits.push(Hit {
+        self.faults.push(AppliedFault {
             act,
             name,
             origin,
@@ -366,21 +372,21 @@ impl Log {
             applied_at: now,
             healed_at: None,
         });
-        self.hits.len() - 1
+        self.faults.len() - 1
     }
 
     pub(crate) fn handle_healed(&mut self, hit: usize, now: u64) {
-        if let Some(hit) = self.hits.get_mut(hit) {
+        if let Some(hit) = self.faults.get_mut(hit) {
             hit.healed_at = Some(now);
         }
     }
 
     /// Describes a fault as a sentence without a full stop, using the victim's display name and the
     /// fault's name in the scenario.
-    pub(crate) fn describe(&self, act: &Act, name: &str) -> String {
+    pub(crate) fn describe(&self, act: &FaultAction, name: &str) -> String {
         let what = match act {
-            Act::Node { nemesis, .. } => nemesis.to_string(),
-            Act::Client { fault, .. } => match fault {
+            FaultAction::Node { nemesis, .. } => nemesis.to_string(),
+            FaultAction::Client { fault, .. } => match fault {
                 ClientFault::Pause => "paused".to_owned(),
                 ClientFault::Kill => "killed".to_owned(),
             },
@@ -388,10 +394,10 @@ impl Log {
         format!("{} {what} ({name})", self.victim(act))
     }
 
-    pub(crate) fn victim(&self, act: &Act) -> String {
+    pub(crate) fn victim(&self, act: &FaultAction) -> String {
         match act {
-            Act::Node { node, .. } => self.node_name(*node),
-            Act::Client { client, .. } => format!("client {client}"),
+            FaultAction::Node { node, .. } => self.node_name(*node),
+            FaultAction::Client { client, .. } => format!("client {client}"),
         }
     }
 
@@ -408,18 +414,20 @@ impl Log {
         self.node_name(node).trim_start_matches("node ").to_owned()
     }
 
-    pub(crate) fn sections(&self) -> usize {
-        self.visits().filter(|visit| visit.place == 0).count()
+    pub(crate) fn section_count(&self) -> usize {
+        self.holds()
+            .filter(|visit| visit.resource_index == 0)
+            .count()
     }
 
     /// Returns why the fault phase cannot begin yet, as a clause for a message, or `None` if it can
     /// begin.
-    pub(crate) fn unready(&self) -> Option<String> {
+    pub(crate) fn why_not_ready(&self) -> Option<String> {
         let mut clients = self.clients.iter();
         if let Some(client) = clients.position(|client| client.lives.is_empty()) {
             return Some(format!("client {client} was not ready"));
         }
-        (self.sections() == 0).then(|| "nobody had a lock".to_owned())
+        (self.section_count() == 0).then(|| "nobody had a lock".to_owned())
     }
 
     /// Records that a key was seen on a node by the scan that started at `began`. The start of the
@@ -432,30 +440,30 @@ impl Log {
         began: u64,
     ) {
         let times = self
-            .seen
+            .observed_keys
             .entry((node, key, value))
             .or_insert((began, began));
         times.1 = began;
     }
 
     /// Returns the nodes that have no active fault.
-    pub(crate) fn quiet_nodes(&self, count: usize) -> Vec<usize> {
+    pub(crate) fn healthy_nodes(&self, count: usize) -> Vec<usize> {
         let is_hit = |node: &usize| {
-            self.hits.iter().any(|hit| {
+            self.faults.iter().any(|hit| {
                 hit.healed_at.is_none()
-                    && matches!(&hit.act, Act::Node { node: hit, .. } if hit == node)
+                    && matches!(&hit.act, FaultAction::Node { node: hit, .. } if hit == node)
             })
         };
         (0..count).filter(|node| !is_hit(node)).collect()
     }
 
     /// Whether every client has acquired a lock after the time `then`, or still holds one.
-    pub(crate) fn have_all_won_since(&self, then: u64) -> bool {
+    pub(crate) fn have_all_acquired_since(&self, then: u64) -> bool {
         let has_won = |client: &ClientLog| {
-            let Some(visit) = client.visits.last() else {
+            let Some(visit) = client.holds.last() else {
                 return false;
             };
-            let holds = visit.end == End::Open && client.killed_at(visit.life).is_none();
+            let holds = visit.end == HoldEnd::Open && client.killed_at(visit.life).is_none();
             visit.acquired_at > then || (holds && client.wanted.is_none())
         };
         self.clients.iter().all(has_won)
@@ -464,9 +472,9 @@ impl Log {
     /// Returns each client that has been disconnected from some node ever since the time `then`,
     /// with a description of these nodes and the reasons. A node that was connected at any point
     /// since then is omitted, because connections come and go on a busy machine.
-    pub(crate) fn not_found_since(&self, then: u64) -> Vec<(usize, String)> {
+    pub(crate) fn disconnected_since(&self, then: u64) -> Vec<(usize, String)> {
         // A quarantined node is connected. Only its vote does not count.
-        let is_lost = |node: usize, (_, lost): &(u64, Vec<MissingNode>)| {
+        let is_lost = |node: usize, (_, lost): &(u64, Vec<UnavailableNode>)| {
             lost.iter()
                 .any(|lost| lost.node == node && !lost.is_quarantined())
         };
@@ -495,9 +503,9 @@ impl Log {
 
     /// Whether a key's value belongs to a client process that was killed, and so could not release
     /// the key.
-    pub(crate) fn is_of_killed(&self, value: &str) -> bool {
+    pub(crate) fn is_owner_killed(&self, value: &str) -> bool {
         let killed_at = || {
-            let (client, life) = client_processes::life_of(value)?;
+            let (client, life) = client_processes::parse_owner(value)?;
             self.clients.get(client)?.killed_at(life)
         };
         killed_at().is_some()
@@ -506,7 +514,7 @@ impl Log {
 
 impl ClientLog {
     /// Returns the entry of `lives` for this process, and creates it if it is missing.
-    fn handle_life(&mut self, life: usize) -> &mut Option<u64> {
+    fn kill_time_entry(&mut self, life: usize) -> &mut Option<u64> {
         let lives = self.lives.len().max(life);
         self.lives.resize(lives, None);
         &mut self.lives[life - 1]
@@ -517,13 +525,13 @@ impl ClientLog {
     }
 
     /// Returns when the hold ended or its process was killed, whichever is earlier.
-    pub(crate) fn alive_until(&self, visit: &Visit) -> u64 {
+    pub(crate) fn alive_until(&self, visit: &Hold) -> u64 {
         let killed_at = self.killed_at(visit.life);
         visit.until().min(killed_at.unwrap_or(u64::MAX))
     }
 
-    pub(crate) fn wants(&self) -> impl Iterator<Item = Want> {
-        let won = self.visits.iter().map(|visit| Want {
+    pub(crate) fn want_periods(&self) -> impl Iterator<Item = WantPeriod> {
+        let won = self.holds.iter().map(|visit| WantPeriod {
             resource: visit.resource,
             from: visit.wanted_at,
             until: visit.acquired_at,
@@ -532,7 +540,7 @@ impl ClientLog {
             .waits
             .iter()
             .filter(|wait| wait.outcome == Outcome::CutShort);
-        won.chain(in_vain.map(|wait| Want {
+        won.chain(in_vain.map(|wait| WantPeriod {
             resource: wait.resource,
             from: wait.wanted_at,
             until: wait.until,
@@ -540,21 +548,21 @@ impl ClientLog {
     }
 
     /// Returns the holds of the client's most recent lock, one per resource.
-    fn last_visits(&mut self) -> &mut [Visit] {
-        let first = self.visits.len() - self.together;
-        &mut self.visits[first..]
+    fn last_holds(&mut self) -> &mut [Hold] {
+        let first = self.holds.len() - self.last_lock_size;
+        &mut self.holds[first..]
     }
 }
 
-impl Wanted {
-    /// Converts the most recent call, which did not acquire the lock, into one [`Wait`] per
+impl PendingLock {
+    /// Converts the most recent call, which did not acquire the lock, into one [`FailedWait`] per
     /// resource.
     fn waits(
         self,
         until: u64,
         outcome: Outcome,
-        failures: &[MissingNode],
-    ) -> impl Iterator<Item = Wait> {
+        failures: &[UnavailableNode],
+    ) -> impl Iterator<Item = FailedWait> {
         let Self {
             resources,
             since,
@@ -564,9 +572,9 @@ impl Wanted {
         resources
             .into_iter()
             .enumerate()
-            .map(move |(place, resource)| Wait {
+            .map(move |(place, resource)| FailedWait {
                 resource,
-                place,
+                resource_index: place,
                 wanted_at: since,
                 from: asked_at,
                 until,

@@ -16,11 +16,11 @@ use rustix::process::Signal;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::client_processes::{ClientProcesses, News};
-use super::event::What;
-use super::plan::{self, Act, Planned};
+use super::client_processes::{ClientMessage, ClientProcesses};
+use super::event::EventKind;
+use super::plan::{self, FaultAction, PlannedFault};
 use super::progress::Progress;
-use super::run_log::Log;
+use super::run_log::RunLog;
 use super::scenario::faults_end;
 use super::targets::{self, ObservedKey};
 use super::user_program::Program;
@@ -29,7 +29,7 @@ use super::{Run, leftover_keys};
 /// How often the runner checks for due faults and updates the progress display.
 const TICK: Duration = Duration::from_millis(20);
 /// How often the nodes are scanned for lock keys while the clients work.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const KEY_SCAN_INTERVAL: Duration = Duration::from_millis(250);
 /// How long clients may take to connect at startup.
 const READY_LIMIT: Duration = Duration::from_secs(20);
 /// How long clients may take to release their locks and exit.
@@ -46,7 +46,7 @@ pub(crate) struct Setup {
     /// The Redis keys of the locks, which are scanned for leaks.
     pub(crate) keys: Vec<String>,
     /// The values that these keys already had before the run. They do not count as leaks.
-    pub(crate) former: BTreeSet<String>,
+    pub(crate) earlier_values: BTreeSet<String>,
     /// The file to which the clients' events are written.
     pub(crate) history: Option<PathBuf>,
     /// The user's own program, which runs from the start of the fault phase to the end of the run.
@@ -59,7 +59,7 @@ pub(crate) struct Setup {
 pub(crate) struct Goal {
     pub(crate) sections: usize,
     /// The number of increments required after the last fault has been healed.
-    pub(crate) afterwards: usize,
+    pub(crate) sections_after_healing: usize,
     /// The time limit after which the run fails.
     pub(crate) limit: Option<Duration>,
 }
@@ -68,19 +68,19 @@ pub(crate) struct Goal {
 pub(crate) struct Runner<'a> {
     run: &'a Run,
     setup: Setup,
-    pub(crate) log: Log,
+    pub(crate) log: RunLog,
     progress: Progress,
     processes: Option<ClientProcesses>,
     history: Option<std::io::BufWriter<std::fs::File>>,
-    tasks: JoinSet<Done>,
+    tasks: JoinSet<TaskResult>,
     /// The active faults that need healing: each fault's index in the log, and when to heal it.
     healings: Vec<(usize, Duration)>,
     /// The faults that are due but have not started yet. `under_way` has the faults that have
     /// started and are not healed.
-    due: Vec<Planned>,
-    under_way: Vec<Act>,
+    due: Vec<PlannedFault>,
+    under_way: Vec<FaultAction>,
     /// When the last key scan finished, or `None` while a scan is running.
-    looked_at: Option<u64>,
+    scanned_at: Option<u64>,
     /// The killed clients that await a restart, each with the log index of the fault that killed
     /// it.
     killed: Vec<(usize, usize)>,
@@ -90,23 +90,23 @@ pub(crate) struct Runner<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
     /// The run reached its planned end, or stopped early on a failure that is recorded in the log.
-    Played,
+    Completed,
     Interrupted(Signal),
     /// A second signal arrived before the clean-up had finished.
     Abandoned(Signal),
 }
 
 /// An input to the runner's event loop.
-enum Happened {
-    News(News),
-    Done(Done),
+enum LoopEvent {
+    Message(ClientMessage),
+    Done(TaskResult),
     Tick,
 }
 
 /// The result of applying a fault, healing a fault, or scanning for keys.
-enum Done {
-    Hit {
-        planned: Planned,
+enum TaskResult {
+    Applied {
+        planned: PlannedFault,
         at: u64,
         result: Result<(), String>,
     },
@@ -116,7 +116,7 @@ enum Done {
     },
     /// A key scan that started at `began` has finished. An error is ignored, because it means that
     /// a fault has just been applied to a scanned node.
-    Looked {
+    KeysScanned {
         began: u64,
         found: Result<Vec<ObservedKey>, String>,
     },
@@ -126,7 +126,7 @@ enum Done {
 impl<'a> Runner<'a> {
     pub(super) fn new(run: &'a Run, setup: Setup, progress: Progress) -> Self {
         Self {
-            log: Log::new(setup.arguments.len(), run.scenario.nodes.clone()),
+            log: RunLog::new(setup.arguments.len(), run.scenario.nodes.clone()),
             run,
             setup,
             progress,
@@ -136,7 +136,7 @@ impl<'a> Runner<'a> {
             healings: Vec::new(),
             due: Vec::new(),
             under_way: Vec::new(),
-            looked_at: Some(0),
+            scanned_at: Some(0),
             killed: Vec::new(),
         }
     }
@@ -144,7 +144,10 @@ impl<'a> Runner<'a> {
     /// Starts the clients and injects the planned faults, until the run is complete or a signal
     /// arrives. Failures are recorded in the log. [`close`](Self::close) heals the remaining
     /// faults.
-    pub(crate) async fn play(&mut self, signals: &mut Signals) -> Result<Ending, Failure> {
+    pub(crate) async fn run_fault_phase(
+        &mut self,
+        signals: &mut Signals,
+    ) -> Result<Ending, Failure> {
         let failed = Failure::refused("write the history");
         if let Some(path) = &self.setup.history {
             self.history = Some(std::io::BufWriter::new(
@@ -171,11 +174,11 @@ impl<'a> Runner<'a> {
             };
             self.handle(happened).await;
             self.progress.tick(&self.log);
-            self.give_up_in_time();
+            self.enforce_time_limit();
             if self.log.began_at == 0 {
                 // Nodes that were not declared as new start in quarantine.
                 let limit = READY_LIMIT + promise.quarantine;
-                let Some(unready) = self.log.unready() else {
+                let Some(unready) = self.log.why_not_ready() else {
                     self.log.began_at = clock::now();
                     if let Some(program) = &mut self.setup.program {
                         program.start()?;
@@ -185,10 +188,10 @@ impl<'a> Runner<'a> {
                 let is_late = clock::since(self.log.started_at) > limit;
                 if is_late {
                     let reason = format!("the faults never began: {unready} within {limit:?}");
-                    self.log.cut_short.push(reason);
+                    self.log.abort_reasons.push(reason);
                 }
-                if is_late || !self.log.troubles.is_empty() {
-                    return Ok(Ending::Played);
+                if is_late || !self.log.errors.is_empty() {
+                    return Ok(Ending::Completed);
                 }
                 continue;
             }
@@ -196,21 +199,21 @@ impl<'a> Runner<'a> {
             while let Some(planned) = plan.next_if(|planned| planned.at <= elapsed) {
                 self.due.push(planned);
             }
-            self.hit_due(elapsed);
+            self.apply_due(elapsed);
             self.heal_due(elapsed);
-            self.look_at_keys();
+            self.scan_keys_if_due();
             self.log
-                .troubles
-                .extend(self.setup.program.as_mut().and_then(Program::trouble));
+                .errors
+                .extend(self.setup.program.as_mut().and_then(Program::poll_failure));
             let is_done =
-                elapsed >= scenario.duration && self.log.counted >= self.setup.goal.sections;
-            if is_done || !self.log.troubles.is_empty() {
-                return Ok(Ending::Played);
+                elapsed >= scenario.duration && self.log.increments >= self.setup.goal.sections;
+            if is_done || !self.log.errors.is_empty() {
+                return Ok(Ending::Completed);
             }
         }
     }
 
-    fn give_up_in_time(&mut self) {
+    fn enforce_time_limit(&mut self) {
         let Goal {
             sections, limit, ..
         } = self.setup.goal;
@@ -220,9 +223,9 @@ impl<'a> Runner<'a> {
         let awaited = if self.log.began_at == 0 {
             "the clients to begin".to_owned()
         } else {
-            format!("locks: {} of {sections} were had", self.log.counted)
+            format!("locks: {} of {sections} were had", self.log.increments)
         };
-        self.log.troubles.push(format!(
+        self.log.errors.push(format!(
             "gave up after {} s, waiting for {awaited}; --time-limit gives more time",
             limit.as_secs()
         ));
@@ -239,14 +242,14 @@ impl<'a> Runner<'a> {
             self.heal_due(Duration::MAX);
         }
         self.log.healed_at = clock::now();
-        if self.log.began_at > 0 && self.log.troubles.is_empty() {
+        if self.log.began_at > 0 && self.log.errors.is_empty() {
             self.recover(&mut ticks).await;
         }
         if self.log.began_at == 0 {
             self.log.began_at = self.log.started_at;
-            if self.log.cut_short.is_empty() {
+            if self.log.abort_reasons.is_empty() {
                 self.log
-                    .cut_short
+                    .abort_reasons
                     .push("the faults never began: the run ended before".to_owned());
             }
         }
@@ -254,25 +257,29 @@ impl<'a> Runner<'a> {
         // Stop the clients and scan for keys before stopping the user's program, which can be slow.
         // Meanwhile a client waiting for a write acknowledgement would appear to report a loss too
         // late, and a leaked key could expire before the scan.
-        self.dismiss(&mut ticks).await;
-        if self.log.troubles.is_empty() && self.log.cut_short.is_empty() {
-            let Setup { keys, former, .. } = &self.setup;
+        self.stop_clients(&mut ticks).await;
+        if self.log.errors.is_empty() && self.log.abort_reasons.is_empty() {
+            let Setup {
+                keys,
+                earlier_values: former,
+                ..
+            } = &self.setup;
             match leftover_keys::find(self.run, keys, former, &self.log).await {
-                Ok(left) => self.log.left = left,
+                Ok(left) => self.log.leftover_keys = left,
                 Err(error) => self
                     .log
-                    .troubles
+                    .errors
                     .push(format!("the keys could not be looked at: {error}")),
             }
         }
         if let Some(mut program) = self.setup.program.take() {
-            self.log.troubles.extend(program.end().await);
+            self.log.errors.extend(program.terminate().await);
         }
         if let Some(mut history) = self.history.take()
             && let Err(error) = history.flush()
         {
             self.log
-                .troubles
+                .errors
                 .push(format!("the history could not be written: {error}"));
         }
         self.progress.end();
@@ -283,27 +290,27 @@ impl<'a> Runner<'a> {
     async fn recover(&mut self, ticks: &mut tokio::time::Interval) {
         let healed_at = self.log.healed_at;
         let goal = self.setup.goal;
-        let bound = self.run.promise.bound;
-        let counted = self.log.counted;
-        let is_well = |log: &Log| {
-            log.have_all_won_since(healed_at)
-                && log.not_found_since(healed_at).is_empty()
-                && log.counted - counted >= goal.afterwards
+        let bound = self.run.promise.progress_bound;
+        let counted = self.log.increments;
+        let is_well = |log: &RunLog| {
+            log.have_all_acquired_since(healed_at)
+                && log.disconnected_since(healed_at).is_empty()
+                && log.increments - counted >= goal.sections_after_healing
         };
         while !is_well(&self.log) && clock::since(healed_at) <= bound {
             self.step(ticks).await;
         }
-        let afterwards = self.log.counted - counted;
-        if afterwards < goal.afterwards {
+        let afterwards = self.log.increments - counted;
+        if afterwards < goal.sections_after_healing {
             let trouble = format!(
                 "only {afterwards} of {} locks were had after the faults",
-                goal.afterwards
+                goal.sections_after_healing
             );
-            self.log.troubles.push(trouble);
+            self.log.errors.push(trouble);
         }
         // The judge checks for a lack of progress. Only failures to reconnect are recorded here.
-        for (client, lost) in self.log.not_found_since(healed_at) {
-            self.log.troubles.push(format!(
+        for (client, lost) in self.log.disconnected_since(healed_at) {
+            self.log.errors.push(format!(
                 "client {client} had not found {lost} again after {bound:?}"
             ));
         }
@@ -316,7 +323,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Waits for the next client message, finished task or tick. Cancel safe.
-    async fn next(&mut self, ticks: &mut tokio::time::Interval) -> Happened {
+    async fn next(&mut self, ticks: &mut tokio::time::Interval) -> LoopEvent {
         let news = async {
             match &mut self.processes {
                 Some(processes) => processes.next().await,
@@ -324,29 +331,29 @@ impl<'a> Runner<'a> {
             }
         };
         tokio::select! {
-            Some(news) = news => Happened::News(news),
+            Some(news) = news => LoopEvent::Message(news),
             Some(done) = self.tasks.join_next() => match done {
-                Ok(done) => Happened::Done(done),
-                Err(panic) => Happened::Done(Done::Panicked(panic.to_string())),
+                Ok(done) => LoopEvent::Done(done),
+                Err(panic) => LoopEvent::Done(TaskResult::Panicked(panic.to_string())),
             },
-            _ = ticks.tick() => Happened::Tick,
+            _ = ticks.tick() => LoopEvent::Tick,
         }
     }
 
-    async fn handle(&mut self, happened: Happened) {
+    async fn handle(&mut self, happened: LoopEvent) {
         match happened {
-            Happened::News(news) => self.handle_news(news).await,
-            Happened::Done(done) => self.handle_done(done),
-            Happened::Tick => {}
+            LoopEvent::Message(news) => self.handle_message(news).await,
+            LoopEvent::Done(done) => self.handle_task_result(done),
+            LoopEvent::Tick => {}
         }
     }
 
-    async fn handle_news(&mut self, news: News) {
+    async fn handle_message(&mut self, news: ClientMessage) {
         let Some(processes) = &mut self.processes else {
             return;
         };
         match news {
-            News::Event {
+            ClientMessage::Event {
                 client,
                 life,
                 event,
@@ -357,18 +364,18 @@ impl<'a> Runner<'a> {
                     // A write error is reported by the flush at the end of the run.
                     let _ = writeln!(history, "{line}");
                 }
-                let is_write = event.what == What::Write;
+                let is_write = event.what == EventKind::Write;
                 self.log.handle_event(client, life, event, clock::now());
                 if is_write {
-                    processes.answer(client, life).await;
+                    processes.acknowledge_write(client, life).await;
                 }
             }
-            News::Closed {
+            ClientMessage::Closed {
                 client,
                 life,
                 stderr,
             } => {
-                self.log.handle_end(client, clock::now());
+                self.log.handle_process_exit(client, clock::now());
                 let status = processes.reap(client).await;
                 let was_killed = self.killed.iter().any(|(killed, _)| *killed == client);
                 let is_ending = self.log.ended_at > 0;
@@ -381,49 +388,49 @@ impl<'a> Runner<'a> {
                         .unwrap_or_default();
                     let trouble =
                         format!("client {client} ({life}) ended by itself with {status}: {stderr}");
-                    self.log.troubles.push(trouble);
+                    self.log.errors.push(trouble);
                 }
             }
         }
     }
 
-    fn handle_done(&mut self, done: Done) {
+    fn handle_task_result(&mut self, done: TaskResult) {
         let now = clock::now();
         match done {
-            Done::Hit {
+            TaskResult::Applied {
                 planned,
                 at,
                 result: Ok(()),
             } => {
-                let hit = self.log.handle_hit(&planned, at, now);
-                self.progress.hit(&self.log, hit);
+                let hit = self.log.handle_fault_applied(&planned, at, now);
+                self.progress.fault_applied(&self.log, hit);
                 match planned.until {
                     None => {
                         self.log.handle_healed(hit, now);
-                        self.is_over(&planned.act);
+                        self.mark_finished(&planned.act);
                     }
                     Some(until) => self.healings.push((hit, until)),
                 }
             }
-            Done::Hit {
+            TaskResult::Applied {
                 planned,
                 result: Err(error),
                 ..
             } => {
                 let trouble = self.log.describe(&planned.act, planned.name);
-                self.log.troubles.push(format!("{trouble}: {error}"));
+                self.log.errors.push(format!("{trouble}: {error}"));
             }
-            Done::Healed {
+            TaskResult::Healed {
                 hit,
                 result: Ok(()),
             } => {
                 self.log.handle_healed(hit, now);
-                self.is_over(&self.log.hits[hit].act.clone());
-                self.progress.healed(&self.log, hit);
+                self.mark_finished(&self.log.faults[hit].act.clone());
+                self.progress.fault_healed(&self.log, hit);
             }
-            Done::Looked { began, found } => {
-                self.looked_at = Some(now);
-                let is_new = |key: &ObservedKey| !self.setup.former.contains(&key.value);
+            TaskResult::KeysScanned { began, found } => {
+                self.scanned_at = Some(now);
+                let is_new = |key: &ObservedKey| !self.setup.earlier_values.contains(&key.value);
                 for ObservedKey { node, key, value } in
                     found.unwrap_or_default().into_iter().filter(is_new)
                 {
@@ -431,15 +438,15 @@ impl<'a> Runner<'a> {
                         .handle_observed_key(node, self.setup.keys[key].clone(), value, began);
                 }
             }
-            Done::Panicked(panic) => self.log.troubles.push(panic),
-            Done::Healed {
+            TaskResult::Panicked(panic) => self.log.errors.push(panic),
+            TaskResult::Healed {
                 hit,
                 result: Err(error),
             } => {
-                let hit = &self.log.hits[hit];
+                let hit = &self.log.faults[hit];
                 let act = self.log.describe(&hit.act, hit.name);
                 self.log
-                    .troubles
+                    .errors
                     .push(format!("{act}, and could not be healed: {error}"));
             }
         }
@@ -447,25 +454,25 @@ impl<'a> Runner<'a> {
 
     /// Starts the next scan for lock keys, if one is due. A key that remains without a holder is a
     /// leak.
-    fn look_at_keys(&mut self) {
-        let is_due = |at: &mut u64| clock::since(*at) >= LOOK_INTERVAL;
-        if self.looked_at.take_if(is_due).is_none() {
+    fn scan_keys_if_due(&mut self) {
+        let is_due = |at: &mut u64| clock::since(*at) >= KEY_SCAN_INTERVAL;
+        if self.scanned_at.take_if(is_due).is_none() {
             return;
         }
         let targets = Arc::clone(&self.run.targets);
         let keys = self.setup.keys.clone();
-        let nodes = self.log.quiet_nodes(targets.count());
+        let nodes = self.log.healthy_nodes(targets.count());
         self.tasks.spawn(async move {
             let began = clock::now();
-            Done::Looked {
+            TaskResult::KeysScanned {
                 began,
-                found: targets::values(&targets, nodes, keys).await,
+                found: targets::read_keys(&targets, nodes, keys).await,
             }
         });
     }
 
     /// Asks the clients to shut down, and kills them if they do not exit in time.
-    async fn dismiss(&mut self, ticks: &mut tokio::time::Interval) {
+    async fn stop_clients(&mut self, ticks: &mut tokio::time::Interval) {
         let Some(processes) = &mut self.processes else {
             return;
         };
@@ -474,14 +481,14 @@ impl<'a> Runner<'a> {
             while self
                 .processes
                 .as_ref()
-                .is_some_and(ClientProcesses::is_anybody_left)
+                .is_some_and(ClientProcesses::is_any_alive)
             {
                 self.step(ticks).await;
             }
         };
         if timeout(STOP_LIMIT, all_ended).await.is_err() {
             self.log
-                .troubles
+                .errors
                 .push(format!("the clients did not finish within {STOP_LIMIT:?}"));
         }
         self.processes = None;
@@ -493,42 +500,46 @@ impl Runner<'_> {
     /// Starts the due faults that do not conflict with an active fault, and postpones the others.
     /// For example, Docker takes a second to restart a container, and that node's next fault has to
     /// wait.
-    fn hit_due(&mut self, elapsed: Duration) {
+    fn apply_due(&mut self, elapsed: Duration) {
         let end = faults_end(self.run.scenario.duration);
         for planned in std::mem::take(&mut self.due) {
-            if self.under_way.iter().any(|act| act.meets(&planned.act)) {
+            if self
+                .under_way
+                .iter()
+                .any(|act| act.conflicts_with(&planned.act))
+            {
                 if elapsed < end {
                     self.due.push(planned);
                 }
             } else {
                 self.under_way.push(planned.act.clone());
-                self.hit(planned.moved_to(elapsed, end));
+                self.apply_fault(planned.postponed_to(elapsed, end));
             }
         }
     }
 
-    fn is_over(&mut self, act: &Act) {
+    fn mark_finished(&mut self, act: &FaultAction) {
         if let Some(over) = self.under_way.iter().position(|under_way| under_way == act) {
             self.under_way.swap_remove(over);
         }
     }
 
     /// Starts to apply one fault.
-    fn hit(&mut self, planned: Planned) {
+    fn apply_fault(&mut self, planned: PlannedFault) {
         let at = clock::now();
         match planned.act.clone() {
-            Act::Node { node, nemesis } => {
+            FaultAction::Node { node, nemesis } => {
                 let targets = Arc::clone(&self.run.targets);
                 self.tasks.spawn(async move {
                     let result = targets::apply(&targets, node, nemesis).await;
-                    Done::Hit {
+                    TaskResult::Applied {
                         planned,
                         at,
                         result,
                     }
                 });
             }
-            Act::Client { client, fault } => {
+            FaultAction::Client { client, fault } => {
                 let Some(processes) = &self.processes else {
                     return;
                 };
@@ -536,10 +547,11 @@ impl Runner<'_> {
                     .apply(client, fault)
                     .map_err(|error| error.to_string());
                 if fault == ClientFault::Kill {
-                    self.log.handle_kill(client, processes.life(client), at);
-                    self.killed.push((client, self.log.hits.len()));
+                    self.log
+                        .handle_kill(client, processes.process_number(client), at);
+                    self.killed.push((client, self.log.faults.len()));
                 }
-                self.handle_done(Done::Hit {
+                self.handle_task_result(TaskResult::Applied {
                     planned,
                     at,
                     result,
@@ -555,17 +567,17 @@ impl Runner<'_> {
             .partition(|(_, until)| *until <= elapsed);
         self.healings = later;
         for (hit, until) in due {
-            match self.log.hits[hit].act.clone() {
-                Act::Node { node, nemesis } => {
+            match self.log.faults[hit].act.clone() {
+                FaultAction::Node { node, nemesis } => {
                     let targets = Arc::clone(&self.run.targets);
                     self.tasks.spawn(async move {
-                        Done::Healed {
+                        TaskResult::Healed {
                             hit,
                             result: targets::heal(&targets, node, nemesis).await,
                         }
                     });
                 }
-                Act::Client { client, fault } => {
+                FaultAction::Client { client, fault } => {
                     let Some(processes) = &mut self.processes else {
                         continue;
                     };
@@ -584,7 +596,7 @@ impl Runner<'_> {
                             .map_err(|error| error.to_string()),
                     };
                     self.killed.retain(|(killed, _)| *killed != client);
-                    self.handle_done(Done::Healed { hit, result });
+                    self.handle_task_result(TaskResult::Healed { hit, result });
                 }
             }
         }

@@ -10,11 +10,11 @@ use redlock_testing::{
     ClusterError, DockerNodes, Linked, LocalCluster, Nemesis, Nodes, Refusal, RemoteNodes, Reply,
 };
 
-use super::scenario::{Fault, Harm, Scenario};
+use super::scenario::{Fault, FaultKind, Scenario};
 
 /// Where the nodes of a run come from, as chosen with `--nodes`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum NodeSource {
     Local,
     Docker,
     /// Existing containers that the user has set up, by name.
@@ -24,22 +24,22 @@ pub(crate) enum Kind {
 
 /// The nodes of a run and the routes to them. Shared by the threads that apply faults.
 pub(crate) struct Targets {
-    way: Way,
+    routing: Routing,
     /// The display names of the nodes. Empty for local nodes, which are identified by number.
     names: Vec<String>,
     directory: Option<PathBuf>,
     /// The nodes that are members of a Redis Cluster. Clients discover the members' real addresses
     /// from these nodes, and so bypass any proxy.
-    members: Vec<usize>,
+    cluster_members: Vec<usize>,
 }
 
-enum Way {
+enum Routing {
     Direct(Box<dyn Nodes>),
     /// Each client has its own URLs, which lead through its own proxies.
     Linked(Linked<Box<dyn Nodes>>),
 }
 
-impl Kind {
+impl NodeSource {
     /// Parses `--nodes`. For a Compose project, this blocks while it looks up the containers.
     pub(crate) fn parse(text: &str) -> Result<Self, Failure> {
         let list = |text: &str| text.split(',').map(|item| item.trim().to_owned()).collect();
@@ -82,40 +82,44 @@ impl Kind {
 
 impl Targets {
     /// Starts the nodes or attaches to them, and sets up proxies if needed. Blocks.
-    pub(crate) fn open(kind: &Kind, scenario: &Scenario, clients: usize) -> Result<Self, Failure> {
+    pub(crate) fn open(
+        kind: &NodeSource,
+        scenario: &Scenario,
+        clients: usize,
+    ) -> Result<Self, Failure> {
         let mut directory = None;
         let nodes: Box<dyn Nodes> = match kind {
-            Kind::Local => {
+            NodeSource::Local => {
                 let cluster = start_local(scenario)?;
                 directory = Some(cluster.directory().to_owned());
                 Box::new(cluster)
             }
-            Kind::Docker => Box::new(DockerNodes::attach(DockerNodes::STANDARD)?),
-            Kind::Containers(names) => {
+            NodeSource::Docker => Box::new(DockerNodes::attach(DockerNodes::STANDARD)?),
+            NodeSource::Containers(names) => {
                 let password = env::var("REDLOCK_PASSWORD").ok();
                 Box::new(DockerNodes::of_others(names, password.as_deref())?)
             }
-            Kind::Urls(urls) => Box::new(remote(urls)?),
+            NodeSource::Urls(urls) => Box::new(remote(urls)?),
         };
         let members = match kind {
-            Kind::Local | Kind::Docker => Vec::new(),
-            Kind::Containers(_) | Kind::Urls(_) => (0..nodes.count())
-                .filter(|node| is_member(&*nodes, *node))
+            NodeSource::Local | NodeSource::Docker => Vec::new(),
+            NodeSource::Containers(_) | NodeSource::Urls(_) => (0..nodes.count())
+                .filter(|node| is_cluster_member(&*nodes, *node))
                 .collect(),
         };
         // A container's address may change on restart. The proxies follow it to the new address.
-        let needs_proxies = matches!(kind, Kind::Containers(_))
+        let needs_proxies = matches!(kind, NodeSource::Containers(_))
             || nemeses(scenario).any(|nemesis| nodes.check(&nemesis) == Err(Refusal::NoProxy));
         let way = if needs_proxies {
-            Way::Linked(Linked::new(nodes, clients)?)
+            Routing::Linked(Linked::new(nodes, clients)?)
         } else {
-            Way::Direct(nodes)
+            Routing::Direct(nodes)
         };
         Ok(Self {
-            way,
+            routing: way,
             names: kind.nodes().unwrap_or_default(),
             directory,
-            members,
+            cluster_members: members,
         })
     }
 
@@ -125,19 +129,22 @@ impl Targets {
     /// # Errors
     ///
     /// Fails with a list of all scheduled faults that cannot be applied to these nodes.
-    pub(crate) fn admit(&self, scenario: &mut Scenario) -> Result<Vec<String>, Failure> {
+    pub(crate) fn filter_unsupported_faults(
+        &self,
+        scenario: &mut Scenario,
+    ) -> Result<Vec<String>, Failure> {
         let without = scenario.without.clone();
         let refused = |fault: &Fault| {
             if without.iter().any(|word| word == fault.name) {
                 return None;
             }
-            self.refusal(&fault.harm)
+            self.why_unsupported(&fault.kind)
         };
         let refusal = |fault: &Fault| {
             let reason = refused(fault)?;
             Some(format!(
                 "{}: nemesis: {:?}; {reason}",
-                fault.spot, fault.name
+                fault.position, fault.name
             ))
         };
         let refusals: Vec<String> = scenario.faults.iter().filter_map(refusal).collect();
@@ -160,25 +167,25 @@ impl Targets {
     }
 
     /// Returns why `harm` cannot be applied to these nodes, or `None` if it can.
-    fn refusal(&self, harm: &Harm) -> Option<String> {
+    fn why_unsupported(&self, harm: &FaultKind) -> Option<String> {
         let is_of_link = match harm {
-            Harm::Client(_) => return None,
-            Harm::Way { .. } | Harm::Node(Nemesis::Link { .. } | Nemesis::Cut) => true,
-            Harm::Node(_) => false,
+            FaultKind::Client(_) => return None,
+            FaultKind::Route { .. } | FaultKind::Node(Nemesis::Link { .. } | Nemesis::Cut) => true,
+            FaultKind::Node(_) => false,
         };
-        if is_of_link && let Some(member) = self.members.first() {
+        if is_of_link && let Some(member) = self.cluster_members.first() {
             return Some(format!(
                 "{} is a member of a Redis Cluster, which clients reach past the proxies that would disturb the connection",
                 self.names[*member]
             ));
         }
         match harm {
-            Harm::Node(nemesis) => self
+            FaultKind::Node(nemesis) => self
                 .nodes()
                 .check(nemesis)
                 .err()
                 .map(|refusal| refusal.to_string()),
-            Harm::Way { .. } | Harm::Client(_) => None,
+            FaultKind::Route { .. } | FaultKind::Client(_) => None,
         }
     }
 
@@ -194,16 +201,16 @@ impl Targets {
 
     /// Returns the URLs through which a client reaches the nodes.
     pub(crate) fn urls(&self, client: usize) -> Vec<String> {
-        match &self.way {
-            Way::Direct(nodes) => (0..nodes.count())
+        match &self.routing {
+            Routing::Direct(nodes) => (0..nodes.count())
                 .map(|node| nodes.node_url(node))
                 .collect(),
-            Way::Linked(linked) => linked.urls(client),
+            Routing::Linked(linked) => linked.urls(client),
         }
     }
 
     /// Replaces a leading "node N" in an error message with that node's display name.
-    fn named(&self, error: String) -> String {
+    fn with_node_name(&self, error: String) -> String {
         let named = || {
             let (number, rest) = error.strip_prefix("node ")?.split_once(' ')?;
             Some(format!(
@@ -215,9 +222,9 @@ impl Targets {
     }
 
     pub(crate) fn nodes(&self) -> &dyn Nodes {
-        match &self.way {
-            Way::Direct(nodes) => nodes,
-            Way::Linked(linked) => linked,
+        match &self.routing {
+            Routing::Direct(nodes) => nodes,
+            Routing::Linked(linked) => linked,
         }
     }
 }
@@ -246,12 +253,12 @@ async fn blocking<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
     let there = Arc::clone(targets);
     let done = tokio::task::spawn_blocking(move || work(there.nodes())).await;
     done.map_err(|panic| panic.to_string())?
-        .map_err(|error| targets.named(error.to_string()))
+        .map_err(|error| targets.with_node_name(error.to_string()))
 }
 
 /// A Lua script that returns the index and value of each existing key, as a flat list of pairs. For
 /// a read lock, it returns one pair for each unexpired reader.
-const VALUES: &str = "\
+const READ_KEYS_SCRIPT: &str = "\
 local now, found = redis.call('TIME'), {}
 now = now[1] * 1000 + math.floor(now[2] / 1000)
 for number, key in ipairs(KEYS) do
@@ -272,7 +279,7 @@ end
 return found";
 
 /// Reads `keys` on the nodes listed in `of`, and returns the keys that exist, with their values.
-pub(crate) async fn values(
+pub(crate) async fn read_keys(
     targets: &Arc<Targets>,
     mut of: Vec<usize>,
     keys: Vec<String>,
@@ -280,11 +287,12 @@ pub(crate) async fn values(
     // Skip TLS nodes and Redis Cluster members: only the clients support TLS and can locate keys in
     // a cluster. A leaked key also shows up on the other nodes.
     of.retain(|node| {
-        !targets.members.contains(node) && !targets.nodes().node_url(*node).starts_with("rediss:")
+        !targets.cluster_members.contains(node)
+            && !targets.nodes().node_url(*node).starts_with("rediss:")
     });
     blocking(targets, move |nodes| {
         let count = keys.len().to_string();
-        let command: Vec<&str> = ["EVAL", VALUES, &count]
+        let command: Vec<&str> = ["EVAL", READ_KEYS_SCRIPT, &count]
             .into_iter()
             .chain(keys.iter().map(String::as_str))
             .collect();
@@ -337,7 +345,7 @@ fn remote(urls: &[String]) -> Result<RemoteNodes, ClusterError> {
 }
 
 /// Whether a node reports in `INFO` that it is a member of a Redis Cluster.
-fn is_member(nodes: &dyn Nodes, node: usize) -> bool {
+fn is_cluster_member(nodes: &dyn Nodes, node: usize) -> bool {
     let told = nodes.ask(node, &["INFO", "cluster"]).ok();
     told.as_ref()
         .and_then(Reply::text)
@@ -370,14 +378,14 @@ fn start_local(scenario: &Scenario) -> Result<LocalCluster, ClusterError> {
 /// Returns the node and network faults of a scenario, except the excluded ones.
 fn nemeses(scenario: &Scenario) -> impl Iterator<Item = Nemesis> {
     let faults = scenario.all_faults();
-    let played = faults.filter(|fault| !scenario.leaves_out(fault.name));
-    played.filter_map(|fault| match &fault.harm {
-        Harm::Node(nemesis) => Some(nemesis.clone()),
-        Harm::Way { link, .. } => Some(Nemesis::Link {
+    let played = faults.filter(|fault| !scenario.excludes(fault.name));
+    played.filter_map(|fault| match &fault.kind {
+        FaultKind::Node(nemesis) => Some(nemesis.clone()),
+        FaultKind::Route { link, .. } => Some(Nemesis::Link {
             from: redlock_testing::Clients::One(0),
             link: *link,
         }),
-        Harm::Client(_) => None,
+        FaultKind::Client(_) => None,
     })
 }
 

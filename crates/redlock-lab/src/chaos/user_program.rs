@@ -56,16 +56,16 @@ impl Program {
     }
 
     /// Returns a failure message if the program has already exited unsuccessfully. Does not block.
-    pub(crate) fn trouble(&mut self) -> Option<String> {
+    pub(crate) fn poll_failure(&mut self) -> Option<String> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
-        (!status.success()).then(|| self.told(status))
+        (!status.success()).then(|| self.exit_message(status))
     }
 
     /// Stops the program with SIGTERM, and kills it if it does not exit in time. Returns a failure
     /// message unless the program exited successfully or because of that SIGTERM.
-    pub(crate) async fn end(&mut self) -> Option<String> {
-        if let Some(trouble) = self.trouble() {
+    pub(crate) async fn terminate(&mut self) -> Option<String> {
+        if let Some(trouble) = self.poll_failure() {
             return Some(trouble);
         }
         let group = group(self.child.as_ref()?);
@@ -83,10 +83,10 @@ impl Program {
         let status = ended.ok()?;
         let is_expected =
             status.success() || Exit::of_command(status) == Exit::by_signal(Signal::TERM);
-        (!is_expected).then(|| self.told(status))
+        (!is_expected).then(|| self.exit_message(status))
     }
 
-    fn told(&self, status: ExitStatus) -> String {
+    fn exit_message(&self, status: ExitStatus) -> String {
         format!("{} ended with {status}", self.name())
     }
 

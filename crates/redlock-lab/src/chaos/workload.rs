@@ -5,11 +5,13 @@ use std::time::Duration;
 use redlock_quorum::{Guard, LockError, Redlock};
 
 use super::client::Args;
-use super::event::{COUNTER, LEADER, LONG, SLOTS, Sharing, What, resource_name};
+use super::event::{
+    COUNTER, EventKind, FIRST_LONG_RESOURCE, LEADER, SLOTS, Sharing, resource_name,
+};
 use redlock_testing::support::Random;
 
 /// How long a client campaigns for leadership before it reports a failed call.
-const CAMPAIGN: Duration = Duration::from_secs(2);
+const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The lock that a client acquires next, and how long the client will hold it.
 #[derive(Debug)]
@@ -33,7 +35,7 @@ impl NextLock {
         let is_leader = one_in(work.lead_one_in);
         let is_long = is_long && !args.is_job;
         let (first, count, hold) = if is_long {
-            (LONG, work.long_resources, work.long_hold)
+            (FIRST_LONG_RESOURCE, work.long_resources, work.long_hold)
         } else {
             (0, work.resources, work.hold)
         };
@@ -57,8 +59,8 @@ impl NextLock {
         }
     }
 
-    pub(super) fn attempt(&self) -> What {
-        What::Attempt {
+    pub(super) fn attempt_event(&self) -> EventKind {
+        EventKind::Attempt {
             resources: self.resources.clone(),
             sharing: self.sharing,
         }
@@ -74,7 +76,7 @@ impl NextLock {
             (Sharing::Exclusive, [name]) if self.resources == [LEADER] => redlock
                 .election(name)?
                 .ttl(self.ttl)
-                .max_wait(CAMPAIGN)
+                .max_wait(CAMPAIGN_TIMEOUT)
                 .campaign()
                 .await?
                 .into(),

@@ -12,16 +12,16 @@ use redlock_console::signals::{ENDING, Signals};
 use redlock_console::{Exit, Failure, Report, clock, output, stderr};
 use redlock_quorum::Settings;
 
-use self::result::Counted;
+use self::result::CounterHistory;
 use crate::chaos::event::{COUNTER, resource_name};
 use crate::chaos::fenced_store::FencedStore;
 use crate::chaos::judge::{Finding, judge};
-use crate::chaos::report::Facts;
+use crate::chaos::report::ReportData;
 use crate::chaos::runner::{Ending, Goal, Setup};
 use crate::chaos::scenario::Scenario;
 use crate::chaos::shared_counter::Counter;
-use crate::chaos::targets::Kind;
-use crate::chaos::{Run, open, work_arguments};
+use crate::chaos::targets::NodeSource;
+use crate::chaos::{Run, open_targets, work_arguments};
 use crate::seed;
 
 /// The maximum number of nodes that the library supports.
@@ -30,7 +30,7 @@ const NODES_MAX: u64 = 31;
 const WORKERS_MAX: u64 = 64;
 /// The divisor that gives the increments required after all nodes have recovered: a tenth of
 /// `--sections`.
-const AFTERWARDS: usize = 10;
+const AFTER_HEALING_DIVISOR: usize = 10;
 
 /// See the lock at work while nodes are killed and paused.
 ///
@@ -96,14 +96,21 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     let mut signals = Signals::listen(&ENDING)?;
     let started_at = clock::now();
     let seed = args.seed.map_or_else(seed::random_seed, Ok)?;
-    let scenario = scenario::draw(count(args.nodes), count(args.workers), seed);
+    let scenario = scenario::draw(to_usize(args.nodes), to_usize(args.workers), seed);
     let settings = settings(&scenario)?;
     report.notice(args.about());
-    let targets = open(&Kind::Local, &scenario, 0).await?;
+    let targets = open_targets(&NodeSource::Local, &scenario, 0).await?;
     let file = targets.directory().unwrap_or(Path::new("")).join("counter");
     let counter = Counter::create(&file).map_err(Failure::refused("create the shared file"))?;
-    let command = args.again(seed);
-    let run = Run::new(Kind::Local, scenario, &settings, seed, targets, command);
+    let command = args.repeat_command(seed);
+    let run = Run::new(
+        NodeSource::Local,
+        scenario,
+        &settings,
+        seed,
+        targets,
+        command,
+    );
     let arguments = (0..run.scenario.clients).map(|worker| {
         let mut arguments = work_arguments(&run.scenario, worker);
         arguments.extend(["--defaults-alone".into(), "--counter".into()]);
@@ -115,14 +122,14 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         arguments: arguments.collect(),
         keys: vec![resource_name(COUNTER)],
         goal: Goal {
-            sections: count(args.sections),
-            afterwards: count(args.sections).div_ceil(AFTERWARDS),
+            sections: to_usize(args.sections),
+            sections_after_healing: to_usize(args.sections).div_ceil(AFTER_HEALING_DIVISOR),
             limit: Some(Duration::from_secs(args.time_limit)),
         },
         ..Setup::default()
     };
     let store = FencedStore::default();
-    let (log, ending) = run.play(setup, store, &mut signals, report).await?;
+    let (log, ending) = run.execute(setup, store, &mut signals, report).await?;
     if let Ending::Abandoned(signal) = ending {
         return Ok(Exit::by_signal(signal));
     }
@@ -130,9 +137,9 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         .read()
         .map_err(Failure::refused("read the shared file"))?;
     let mut judgement = judge(&log, &run.promise, &run.scenario);
-    let counted = Counted::of(&log, growth);
-    counted.tell(&mut judgement);
-    let facts = Facts {
+    let counted = CounterHistory::of(&log, growth);
+    counted.add_failures_to(&mut judgement);
+    let facts = ReportData {
         run: &run,
         log: &log,
         judgement: &judgement,
@@ -151,8 +158,8 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     }
     Ok(match (judgement.finding(), ending) {
         (_, Ending::Interrupted(signal) | Ending::Abandoned(signal)) => Exit::by_signal(signal),
-        (Finding::Clean, Ending::Played) => Exit::SUCCESS,
-        (Finding::Inconclusive | Finding::Violated, Ending::Played) => Exit::UNCLEAN,
+        (Finding::Clean, Ending::Completed) => Exit::SUCCESS,
+        (Finding::Inconclusive | Finding::Violated, Ending::Completed) => Exit::UNCLEAN,
     })
 }
 
@@ -171,7 +178,7 @@ impl Args {
     }
 
     /// Returns the command line that repeats the demo with the same faults.
-    fn again(&self, seed: u64) -> String {
+    fn repeat_command(&self, seed: u64) -> String {
         let Self { nodes, workers, .. } = self;
         let mut command = format!("redlock demo --seed {seed}");
         if *nodes != 5 {
@@ -186,7 +193,7 @@ impl Args {
         command
     }
 
-    fn text(&self, facts: Facts<'_>) -> String {
+    fn text(&self, facts: ReportData<'_>) -> String {
         let limits = if self.without_lock {
             WITHOUT_LOCK
         } else {
@@ -205,6 +212,6 @@ fn settings(scenario: &Scenario) -> Result<Settings, Failure> {
 
 /// Converts a command-line number to `usize`, saturating. Realistic values are far below the limit
 /// on any machine.
-fn count(number: u64) -> usize {
+fn to_usize(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }

@@ -8,16 +8,16 @@ use redlock_testing::history::Violation;
 use serde_json::{Value, json};
 
 use crate::chaos::judge::{Finding, Judgement};
-use crate::chaos::plan::Act;
-use crate::chaos::run_log::{End, Hit, Log, Visit};
-use crate::unavailable_nodes::MissingNode;
+use crate::chaos::plan::FaultAction;
+use crate::chaos::run_log::{AppliedFault, Hold, HoldEnd, RunLog};
+use crate::unavailable_nodes::UnavailableNode;
 
 /// The maximum number of failures listed in the JSON field `verdict`.
-const NAMED: usize = 10;
+const FAILURES_LISTED: usize = 10;
 
 /// A critical section that incremented the counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Raise {
+struct Increment {
     acquired_at: u64,
     ended_at: u64,
     /// The counter value that the section read.
@@ -26,8 +26,8 @@ struct Raise {
 
 /// The recorded increments of the counter, checked against the final value in the file.
 #[derive(Debug)]
-pub(super) struct Counted {
-    raises: Vec<Raise>,
+pub(super) struct CounterHistory {
+    increments: Vec<Increment>,
     lost_updates: u64,
     /// The number of increments that the file shows but no worker reported.
     unrecorded: u64,
@@ -37,13 +37,13 @@ pub(super) struct Counted {
     out_of_order: usize,
 }
 
-impl Counted {
+impl CounterHistory {
     /// Checks the increments in `log` against `growth`, the final value of the counter file.
-    pub(super) fn of(log: &Log, growth: u64) -> Self {
-        Self::new(log.visits().filter_map(raise).collect(), growth)
+    pub(super) fn of(log: &RunLog, growth: u64) -> Self {
+        Self::new(log.holds().filter_map(increment_of).collect(), growth)
     }
 
-    fn new(mut raises: Vec<Raise>, growth: u64) -> Self {
+    fn new(mut raises: Vec<Increment>, growth: u64) -> Self {
         raises.sort_unstable();
         let mut read: Vec<u64> = raises.iter().map(|raise| raise.read).collect();
         read.sort_unstable();
@@ -57,17 +57,17 @@ impl Counted {
                 .windows(2)
                 .filter(|pair| pair[1].read != pair[0].read + 1)
                 .count(),
-            raises,
+            increments: raises,
         }
     }
 
     /// Describes each anomaly of the counter, as a sentence without a full stop.
-    fn wrong(&self) -> Vec<String> {
+    fn anomalies(&self) -> Vec<String> {
         let mut wrong = Vec::new();
         if self.lost_updates > 0 {
             wrong.push(format!(
                 "lost updates: the counter was raised {} times, and {} of them are gone",
-                self.raises.len(),
+                self.increments.len(),
                 self.lost_updates
             ));
         }
@@ -88,24 +88,24 @@ impl Counted {
 
     /// Adds the counter's anomalies to the front of the judgement's failures. Also replaces the
     /// individual overlaps with their count, because a run without the lock has thousands.
-    pub(super) fn tell(&self, judgement: &mut Judgement) {
-        let mut wrong = self.wrong();
+    pub(super) fn add_failures_to(&self, judgement: &mut Judgement) {
+        let mut wrong = self.anomalies();
         let overlaps = count_overlaps(judgement);
         if overlaps > 0 {
             wrong.push(format!(
                 "{overlaps} times two workers held the lock at once"
             ));
         }
-        let told = std::mem::take(&mut judgement.wrong).into_iter();
+        let told = std::mem::take(&mut judgement.failures).into_iter();
         // `wrong` starts with one entry per violation, in the same order as `violations`.
         let mut violations = judgement.violations.iter();
         wrong.extend(told.filter(|_| !violations.next().is_some_and(is_overlap)));
-        judgement.wrong = wrong;
+        judgement.failures = wrong;
     }
 
     /// Returns the `--json` object, except the seed and the elapsed time, which the caller adds.
-    pub(super) fn json(&self, log: &Log, judgement: &Judgement, addresses: &[String]) -> Value {
-        let mut ends: Vec<u64> = self.raises.iter().map(|raise| raise.ended_at).collect();
+    pub(super) fn json(&self, log: &RunLog, judgement: &Judgement, addresses: &[String]) -> Value {
+        let mut ends: Vec<u64> = self.increments.iter().map(|raise| raise.ended_at).collect();
         ends.sort_unstable();
         let longest_gap = ends.windows(2).map(|pair| pair[1] - pair[0]).max();
         let after_healing = ends.iter().filter(|end| **end > log.healed_at);
@@ -119,14 +119,14 @@ impl Counted {
             .map(|(node, name)| failures(log, node, name))
             .collect();
         json!({
-            "verdict": sentence(judgement),
-            "sections": self.raises.len(),
+            "verdict": verdict_summary(judgement),
+            "sections": self.increments.len(),
             "lost_updates": self.lost_updates,
             "overlaps": count_overlaps(judgement),
             "leftover_keys": left.count(),
             "written_twice": self.written_twice,
             "out_of_order": self.out_of_order,
-            "lost_leases": log.visits().filter(|visit| has_lost(visit)).count(),
+            "lost_leases": log.holds().filter(|visit| has_lost(visit)).count(),
             "sections_after_healing": after_healing.count(),
             "longest_gap_ms": longest_gap.unwrap_or(0) / 1_000_000,
             "faults": faults(log),
@@ -146,39 +146,40 @@ fn is_overlap(violation: &Violation) -> bool {
     matches!(violation, Violation::Overlap { .. })
 }
 
-fn raise(visit: &Visit) -> Option<Raise> {
-    Some(Raise {
+fn increment_of(visit: &Hold) -> Option<Increment> {
+    Some(Increment {
         acquired_at: visit.acquired_at,
         ended_at: visit.ended_at().unwrap_or(visit.deadline),
-        read: visit.counted?,
+        read: visit.counter_read?,
     })
 }
 
 /// Whether a critical section skipped its write because its lease had ended.
-fn has_lost(visit: &Visit) -> bool {
-    visit.counted.is_none() && (matches!(visit.end, End::Lost { .. }) || visit.over_at.is_some())
+fn has_lost(visit: &Hold) -> bool {
+    visit.counter_read.is_none()
+        && (matches!(visit.end, HoldEnd::Lost { .. }) || visit.over_at.is_some())
 }
 
-fn sentence(judgement: &Judgement) -> String {
+fn verdict_summary(judgement: &Judgement) -> String {
     if judgement.finding() == Finding::Clean {
         return "clean".to_owned();
     }
-    let wrong = judgement.wrong.iter().chain(&judgement.untested);
-    let named: Vec<&str> = wrong.take(NAMED).map(String::as_str).collect();
+    let wrong = judgement.failures.iter().chain(&judgement.untested);
+    let named: Vec<&str> = wrong.take(FAILURES_LISTED).map(String::as_str).collect();
     named.join("; ")
 }
 
 /// Returns the start and the healing of each node fault as JSON events, sorted by time.
-fn faults(log: &Log) -> Vec<Value> {
+fn faults(log: &RunLog) -> Vec<Value> {
     let mut faults = Vec::new();
-    for Hit {
+    for AppliedFault {
         act,
         applied_at,
         healed_at,
         ..
-    } in &log.hits
+    } in &log.faults
     {
-        let Act::Node { node, nemesis } = act else {
+        let FaultAction::Node { node, nemesis } = act else {
             continue;
         };
         let (harm, end) = if *nemesis == Nemesis::Pause {
@@ -199,16 +200,16 @@ fn faults(log: &Log) -> Vec<Value> {
 
 /// Summarises one node's failures as JSON, by reason: how many workers ever found the node
 /// unavailable, and how often the node failed to vote on an acquisition or a release.
-fn failures(log: &Log, node: usize, name: &str) -> Value {
+fn failures(log: &RunLog, node: usize, name: &str) -> Value {
     let mut workers: BTreeMap<&str, u64> = BTreeMap::new();
     let mut votes: BTreeMap<&str, u64> = BTreeMap::new();
     for client in &log.clients {
         let lost = client.lost_nodes.iter().flat_map(|(_, lost)| lost);
-        for reason in of_node(lost, node).collect::<BTreeSet<_>>() {
+        for reason in failure_reasons(lost, node).collect::<BTreeSet<_>>() {
             *workers.entry(reason).or_default() += 1;
         }
         let missing = client.waits.iter().flat_map(|wait| &wait.failures);
-        for reason in of_node(missing.chain(client.unconfirmed.iter().flatten()), node) {
+        for reason in failure_reasons(missing.chain(client.unconfirmed.iter().flatten()), node) {
             *votes.entry(reason).or_default() += 1;
         }
     }
@@ -216,8 +217,8 @@ fn failures(log: &Log, node: usize, name: &str) -> Value {
 }
 
 /// Returns the failure reasons of the entries in `missing` that concern `node`.
-fn of_node<'a>(
-    missing: impl Iterator<Item = &'a MissingNode>,
+fn failure_reasons<'a>(
+    missing: impl Iterator<Item = &'a UnavailableNode>,
     node: usize,
 ) -> impl Iterator<Item = &'a str> {
     missing

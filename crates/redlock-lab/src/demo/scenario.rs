@@ -6,23 +6,24 @@ use std::time::Duration;
 use redlock_testing::{Data, Durability, Nemesis};
 
 use crate::chaos::scenario::{
-    Assignment, Fault, Harm, Range, Reach, Scenario, Spot, Timing, Work, local_name,
+    Assignment, DurationRange, Fault, FaultKind, Position, Scenario, Timing, Victims, Workload,
+    local_name,
 };
 use redlock_testing::support::Random;
 
 /// The range of a fault's duration, in seconds. A client detects a hung node within 2 s, and should
 /// then run without that node for a while.
-const LASTS: (f64, f64) = (2.5, 3.3);
-/// The range of the first fault's start time, in seconds. `SECOND` is the range of the delay until
+const FAULT_SECONDS: (f64, f64) = (2.5, 3.3);
+/// The range of the first fault's start time, in seconds. `SECOND_FAULT_DELAY` is the range of the delay until
 /// the second fault, if the two faults overlap.
-const FIRST: (f64, f64) = (0.3, 0.8);
-const SECOND: (f64, f64) = (0.3, 1.2);
+const FIRST_FAULT_AT: (f64, f64) = (0.3, 0.8);
+const SECOND_FAULT_DELAY: (f64, f64) = (0.3, 1.2);
 /// The pause between the two faults if only one node may be down at a time. It lets clients
 /// reconnect to the first node.
-const BETWEEN: Duration = Duration::from_secs(2);
+const PAUSE_BETWEEN_FAULTS: Duration = Duration::from_secs(2);
 /// The divisor for the fault-free time at the end. The runner keeps the last fifth of a run free of
 /// faults, so the demo adds a quarter to the time that its faults take.
-const CALM: u32 = 4;
+const FAULT_FREE_DIVISOR: u32 = 4;
 
 /// The lock settings of the demo.
 ///
@@ -46,13 +47,13 @@ const REST_MAX: Duration = Duration::from_millis(5);
 /// otherwise follow one another.
 pub(super) fn draw(nodes: usize, workers: usize, seed: u64) -> Scenario {
     let mut rng = Random::new(seed);
-    let first_at = seconds(&mut rng, FIRST);
-    let first_lasts = seconds(&mut rng, LASTS);
-    let later = seconds(&mut rng, SECOND);
-    let second_lasts = seconds(&mut rng, LASTS);
+    let first_at = seconds(&mut rng, FIRST_FAULT_AT);
+    let first_lasts = seconds(&mut rng, FAULT_SECONDS);
+    let later = seconds(&mut rng, SECOND_FAULT_DELAY);
+    let second_lasts = seconds(&mut rng, FAULT_SECONDS);
     let spare = nodes - (nodes / 2 + 1);
     let second_at = if spare < 2 {
-        first_at + first_lasts + BETWEEN
+        first_at + first_lasts + PAUSE_BETWEEN_FAULTS
     } else {
         first_at + later
     };
@@ -73,9 +74,9 @@ pub(super) fn draw(nodes: usize, workers: usize, seed: u64) -> Scenario {
                 .to_owned(),
         nodes: (0..nodes).map(local_name).collect(),
         durability: Durability::default(),
-        duration: end + end / CALM,
+        duration: end + end / FAULT_FREE_DIVISOR,
         clients: workers,
-        work: Work {
+        work: Workload {
             resources: 1,
             hold: WORK_MAX,
             rest: REST_MAX,
@@ -85,7 +86,7 @@ pub(super) fn draw(nodes: usize, workers: usize, seed: u64) -> Scenario {
             slot_one_in: 0,
             lead_one_in: 0,
             jobs: 0,
-            ..Work::default()
+            ..Workload::default()
         },
         settings: SETTINGS.map(assignment).to_vec(),
         faults: vec![
@@ -105,7 +106,7 @@ fn assignment((setting, value): (&str, &str)) -> Assignment {
     Assignment {
         setting: setting.to_owned(),
         value: value.to_owned(),
-        spot: Spot::default(),
+        position: Position::default(),
     }
 }
 
@@ -117,10 +118,10 @@ fn fault(
 ) -> Fault {
     Fault {
         name,
-        spot: Spot::default(),
-        harm: Harm::Node(nemesis),
-        reach: Reach::These(vec![node]),
-        lasts: Some(Range::exactly(lasts)),
+        position: Position::default(),
+        kind: FaultKind::Node(nemesis),
+        victims: Victims::Listed(vec![node]),
+        duration: Some(DurationRange::exactly(lasts)),
         timing: Timing::Once { at },
     }
 }

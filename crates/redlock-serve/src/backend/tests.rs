@@ -39,7 +39,7 @@ async fn a_lock_that_is_taken_shows_that_an_outage_is_over() {
     let cluster = InProcessCluster::new();
     let lock = job(&cluster).await;
     let long_ago = now().checked_sub(Duration::from_secs(5)).unwrap();
-    lock.locks().left.add("asked", long_ago);
+    lock.locks().unconfirmed.add("asked", long_ago);
     assert!(is_done(&lock, "SET job me NX EX 5").await);
-    assert!(lock.locks().left.names().is_empty());
+    assert!(lock.locks().unconfirmed.names().is_empty());
 }

@@ -10,7 +10,7 @@ async fn commands_wait_for_each_other_but_not_for_silent_nodes() {
         (SLOW_AFTER / 2, COMMANDS_MAX),
         (SLOW_AFTER * 9, 9 * COMMANDS_MAX),
     ] {
-        let pace = Pace::default();
+        let pace = ConcurrencyLimiter::default();
         let running = Cell::new(0);
         let seen = Cell::new(0);
         let command = async || {

@@ -6,7 +6,7 @@ use super::*;
 /// Otherwise one command that waits for its nodes keeps all others of a shared connection.
 #[tokio::test]
 async fn a_command_waits_only_for_earlier_ones_about_its_lock() {
-    let mut running = Running::default();
+    let mut running = RunningCommands::default();
     let ran = Arc::<AtomicUsize>::default();
     let (end, ended) = oneshot::channel::<()>();
     let first = async { ended.await.map_or(Reply::Nil, |()| Reply::ok()) };
@@ -32,8 +32,8 @@ async fn a_command_waits_only_for_earlier_ones_about_its_lock() {
     assert_eq!((rest, ran.load(Ordering::Relaxed)), (4, 1111));
 }
 
-fn begun(names: &[&str], reply: impl Future<Output = Reply> + Send + 'static) -> Begun {
-    Begun {
+fn begun(names: &[&str], reply: impl Future<Output = Reply> + Send + 'static) -> StartedCommand {
+    StartedCommand {
         names: names.iter().map(|name| name.as_bytes().to_vec()).collect(),
         reply: reply.boxed(),
     }

@@ -11,20 +11,20 @@ fn each_connection_has_its_own_last_locks_and_old_ones_are_forgotten() {
         token: token.to_owned(),
         until,
     };
-    locks.put(Whose::Connection(1), "k", lock("a"));
-    locks.put(Whose::Connection(2), "k", lock("b"));
-    locks.put(Whose::Connection(1), "k", lock("c"));
-    locks.forget_ended(Whose::Connection(1), "k", &lock("a"));
-    assert_eq!(locks.get(Whose::Connection(1), "k"), Some(lock("c")));
-    for name in 0..3 * REMEMBERED {
-        locks.put(Whose::Connection(3), &name.to_string(), lock("d"));
+    locks.put(LockUser::Connection(1), "k", lock("a"));
+    locks.put(LockUser::Connection(2), "k", lock("b"));
+    locks.put(LockUser::Connection(1), "k", lock("c"));
+    locks.forget_ended(LockUser::Connection(1), "k", &lock("a"));
+    assert_eq!(locks.get(LockUser::Connection(1), "k"), Some(lock("c")));
+    for name in 0..3 * GENERATION_SIZE {
+        locks.put(LockUser::Connection(3), &name.to_string(), lock("d"));
     }
-    assert_eq!(locks.get(Whose::Connection(2), "k"), None);
-    let last = (3 * REMEMBERED - 1).to_string();
-    assert_eq!(locks.get(Whose::Connection(3), &last), Some(lock("d")));
-    locks.forget(Whose::Connection(3), &last);
-    assert_eq!(locks.get(Whose::Connection(3), &last), None);
+    assert_eq!(locks.get(LockUser::Connection(2), "k"), None);
+    let last = (3 * GENERATION_SIZE - 1).to_string();
+    assert_eq!(locks.get(LockUser::Connection(3), &last), Some(lock("d")));
+    locks.forget(LockUser::Connection(3), &last);
+    assert_eq!(locks.get(LockUser::Connection(3), &last), None);
     let locks = locks.lock();
     let remembered = locks.young.len() + locks.old.len();
-    assert!(remembered <= 2 * REMEMBERED, "{remembered}");
+    assert!(remembered <= 2 * GENERATION_SIZE, "{remembered}");
 }

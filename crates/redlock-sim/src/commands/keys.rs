@@ -1,13 +1,13 @@
 //! Commands that apply to keys of any type.
 
 use crate::errors::{NOT_AN_INTEGER, error, not_simulated};
-use crate::keyspace::Place;
+use crate::keyspace::DbKey;
 use crate::state::{Call, State};
 use redlock_resp::{Reply, number};
 
 pub(super) fn del(state: &mut State, call: &Call<'_>) -> Reply {
     let removed = (1..call.arguments.len()).filter(|index| {
-        let place = call.place(state, *index);
+        let place = call.db_key(state, *index);
         state
             .keyspace
             .change(&place, call.now, |entry| entry.take().is_some())
@@ -22,7 +22,7 @@ pub(super) fn exists(state: &mut State, call: &Call<'_>) -> Reply {
 
 /// `PTTL`. Returns -2 for a missing key, and -1 for a key without an expiry.
 pub(super) fn pttl(state: &mut State, call: &Call<'_>) -> Reply {
-    let place = call.place(state, 1);
+    let place = call.db_key(state, 1);
     let entry = state.keyspace.get(&place, call.now);
     Reply::Int(match entry.map(|entry| entry.expires) {
         None => -2,
@@ -36,7 +36,7 @@ pub(super) fn pexpire(state: &mut State, call: &Call<'_>) -> Reply {
     let Some(ttl) = number(call.argument(2)) else {
         return error(NOT_AN_INTEGER);
     };
-    let place = call.place(state, 1);
+    let place = call.db_key(state, 1);
     state.keyspace.change(&place, call.now, |slot| {
         let Some(entry) = slot else {
             return Reply::Int(0);
@@ -60,7 +60,7 @@ pub(super) fn scan(state: &mut State, call: &Call<'_>) -> Reply {
     let mut pattern = &b"*"[..];
     for option in (2..call.arguments.len()).step_by(2) {
         let value = call.argument(option + 1);
-        match (call.word(option).as_str(), number(value)) {
+        match (call.lowercase_argument(option).as_str(), number(value)) {
             ("match", _) => pattern = value,
             ("count", Some(wanted)) => count = usize::try_from(wanted).unwrap_or(usize::MAX),
             _ => return not_simulated("SCAN with TYPE"),
@@ -73,7 +73,7 @@ pub(super) fn scan(state: &mut State, call: &Call<'_>) -> Reply {
     let next = keys.get(count).map_or(0, |(hash, _)| *hash);
     keys.truncate(count);
     keys.retain(|(_, key)| {
-        let place = Place::new(db, key);
+        let place = DbKey::new(db, key);
         matches(pattern, key) && state.keyspace.get(&place, call.now).is_some()
     });
     let page = keys.into_iter().map(|(_, key)| Reply::Bulk(key)).collect();

@@ -16,7 +16,7 @@ use redlock_resp::Reply;
 struct Command {
     name: &'static str,
     /// The minimum number of arguments, including the command's name.
-    least: usize,
+    min_arguments: usize,
     effect: Effect,
     run: fn(&mut State, &Call<'_>) -> Reply,
 }
@@ -28,7 +28,7 @@ enum Effect {
     /// The command may allocate memory, so it is refused when memory is full.
     Adds,
     /// The command affects the connection or the server, and is not allowed in scripts.
-    Outside,
+    NotInScripts,
 }
 
 /// Whether a command comes directly from a client or from a script.
@@ -50,23 +50,23 @@ const fn command(
 ) -> Command {
     Command {
         name,
-        least,
+        min_arguments: least,
         effect,
         run,
     }
 }
 
-use Effect::{Adds, Outside, Reads, Removes};
+use Effect::{Adds, NotInScripts, Reads, Removes};
 
 static COMMANDS: [Command; 30] = [
-    command("config", 3, Outside, server::config),
-    command("eval", 3, Outside, scripts::eval),
-    command("evalsha", 3, Outside, scripts::evalsha),
-    command("hello", 2, Outside, server::hello),
-    command("script", 3, Outside, scripts::load),
-    command("select", 2, Outside, server::select),
-    command("subscribe", 2, Outside, server::subscribe),
-    command("unsubscribe", 2, Outside, server::unsubscribe),
+    command("config", 3, NotInScripts, server::config),
+    command("eval", 3, NotInScripts, scripts::eval),
+    command("evalsha", 3, NotInScripts, scripts::evalsha),
+    command("hello", 2, NotInScripts, server::hello),
+    command("script", 3, NotInScripts, scripts::load),
+    command("select", 2, NotInScripts, server::select),
+    command("subscribe", 2, NotInScripts, server::subscribe),
+    command("unsubscribe", 2, NotInScripts, server::unsubscribe),
     command("exists", 2, Reads, keys::exists),
     command("get", 2, Reads, strings::get),
     command("hgetall", 2, Reads, hashes::hgetall),
@@ -107,16 +107,16 @@ pub(crate) fn writes(name: &str) -> bool {
 
 /// Executes a command, or returns the error with which a server would refuse it.
 pub(crate) fn run(state: &mut State, call: &Call<'_>, sender: Sender) -> Reply {
-    let name = call.word(0);
+    let name = call.lowercase_argument(0);
     let Some(command) = find(&name) else {
         return not_simulated(&name);
     };
-    if call.arguments.len() < command.least {
+    if call.arguments.len() < command.min_arguments {
         return error(format!(
             "ERR wrong number of arguments for '{name}' command"
         ));
     }
-    if command.effect == Outside && sender != Sender::Client {
+    if command.effect == NotInScripts && sender != Sender::Client {
         return error("ERR This Redis command is not allowed from script");
     }
     if state.forbids(call.caller, &name) {

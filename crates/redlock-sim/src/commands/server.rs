@@ -16,8 +16,8 @@ pub(super) fn hello(state: &mut State, call: &Call<'_>) -> Reply {
     if call.argument(1) != b"3" {
         return not_simulated("HELLO but for RESP3");
     }
-    if call.word(2) == "auth" {
-        state.connection(call.caller).user = call.word(3);
+    if call.lowercase_argument(2) == "auth" {
+        state.connection(call.caller).user = call.lowercase_argument(3);
     }
     state.connection(call.caller).protocol = Protocol::Resp3;
     let mode = (Reply::text("mode"), Reply::text("standalone"));
@@ -73,7 +73,7 @@ pub(super) fn time(_: &mut State, call: &Call<'_>) -> Reply {
 }
 
 pub(super) fn config(state: &mut State, call: &Call<'_>) -> Reply {
-    if call.word(1) != "get" {
+    if call.lowercase_argument(1) != "get" {
         return not_simulated("CONFIG but GET");
     }
     let sync = match state.settings.persistence {

@@ -8,7 +8,7 @@ use redlock_resp::{Reply, number};
 
 pub(super) fn zadd(state: &mut State, call: &Call<'_>) -> Reply {
     let is_option = |word: &String| ["xx", "gt", "ch"].contains(&word.as_str());
-    let words = (2..call.arguments.len()).map(|index| call.word(index));
+    let words = (2..call.arguments.len()).map(|index| call.lowercase_argument(index));
     let options: Vec<String> = words.take_while(is_option).collect();
     let has = |option: &str| options.iter().any(|given| given == option);
     let mut scores = Vec::new();
@@ -57,7 +57,7 @@ pub(super) fn zremrangebyscore(state: &mut State, call: &Call<'_>) -> Reply {
 
 pub(super) fn zscore(state: &mut State, call: &Call<'_>) -> Reply {
     read(state, call, |set| {
-        set.score(call.argument(2)).map_or(Reply::Nil, shown)
+        set.score(call.argument(2)).map_or(Reply::Nil, score_reply)
     })
 }
 
@@ -66,7 +66,7 @@ pub(super) fn zrevrange(state: &mut State, call: &Call<'_>) -> Reply {
     let [Some(start), Some(stop)] = ends else {
         return error(NOT_AN_INTEGER);
     };
-    let has_scores = call.word(4) == "withscores";
+    let has_scores = call.lowercase_argument(4) == "withscores";
     read(state, call, |set| {
         let length = i64::try_from(set.len()).unwrap_or(i64::MAX);
         let from_end = |index: i64| if index < 0 { index + length } else { index };
@@ -83,7 +83,7 @@ pub(super) fn zrangebyscore(state: &mut State, call: &Call<'_>) -> Reply {
     let mut limit = usize::MAX;
     let mut index = 4;
     while index < call.arguments.len() {
-        match call.word(index).as_str() {
+        match call.lowercase_argument(index).as_str() {
             "withscores" => has_scores = true,
             "limit" => {
                 let numbers = [index + 1, index + 2].map(|index| number(call.argument(index)));
@@ -112,7 +112,7 @@ fn range(call: &Call<'_>) -> Option<Range> {
 
 fn members(members: impl Iterator<Item = (Vec<u8>, f64)>, has_scores: bool) -> Reply {
     if has_scores {
-        let pairs = members.map(|(member, score)| (Reply::Bulk(member), shown(score)));
+        let pairs = members.map(|(member, score)| (Reply::Bulk(member), score_reply(score)));
         return Reply::Pairs(pairs.collect());
     }
     Reply::Array(members.map(|(member, _)| Reply::Bulk(member)).collect())
@@ -120,7 +120,7 @@ fn members(members: impl Iterator<Item = (Vec<u8>, f64)>, has_scores: bool) -> R
 
 /// Converts a score to a reply. Real servers differ in how they format fractions, but the library
 /// uses only whole numbers.
-fn shown(score: f64) -> Reply {
+fn score_reply(score: f64) -> Reply {
     Reply::Double(score.to_string())
 }
 
@@ -133,7 +133,7 @@ fn read(state: &mut State, call: &Call<'_>, read: impl FnOnce(&SortedSet) -> Rep
 }
 
 fn write(state: &mut State, call: &Call<'_>, write: impl FnOnce(&mut SortedSet) -> usize) -> Reply {
-    let place = call.place(state, 1);
+    let place = call.db_key(state, 1);
     state.keyspace.change(&place, call.now, |entry| {
         let entry = entry.get_or_insert_with(|| Entry::new(Value::Sorted(SortedSet::default())));
         match &mut entry.value {

@@ -26,7 +26,7 @@ pub(super) fn set(state: &mut State, call: &Call<'_>) -> Reply {
     let mut expires = None;
     let mut index = 3;
     while index < call.arguments.len() {
-        match call.word(index).as_str() {
+        match call.lowercase_argument(index).as_str() {
             "nx" => is_only_new = true,
             "px" => {
                 index += 1;
@@ -42,7 +42,7 @@ pub(super) fn set(state: &mut State, call: &Call<'_>) -> Reply {
         }
         index += 1;
     }
-    let place = call.place(state, 1);
+    let place = call.db_key(state, 1);
     state.keyspace.change(&place, call.now, |entry| {
         if is_only_new && entry.is_some() {
             return Reply::Nil;

@@ -25,12 +25,12 @@ const SCRIPTS_MAX: usize = 64;
 /// A Lua state with its cache of compiled scripts, keyed by hash.
 struct Interpreter {
     lua: Lua,
-    running: Rc<RefCell<Running>>,
+    running: Rc<RefCell<ScriptContext>>,
     compiled: RefCell<BTreeMap<String, Function>>,
 }
 
 /// The context of the script that is running. Holds a placeholder between scripts.
-struct Running {
+struct ScriptContext {
     /// The calling server's state, swapped in while the script runs.
     state: State,
     caller: ConnectionId,
@@ -52,7 +52,7 @@ pub(super) fn run(
 ) -> Reply {
     let answer = INTERPRETER.with(|interpreter| interpreter.run(hash, text, words, state, call));
     answer.unwrap_or_else(|mistake| {
-        let said = said(&mistake);
+        let said = error_text(&mistake);
         // Redis 6.2 wraps the errors of commands.
         error(if state.settings.version == Version::Redis6 {
             format!("ERR Error running script (call to f_{hash}): @user_script: 1: -{said}")
@@ -69,7 +69,7 @@ impl Interpreter {
         let libraries = StdLib::MATH | StdLib::STRING | StdLib::TABLE;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         let now = WallTime::default();
-        let running = Rc::new(RefCell::new(Running {
+        let running = Rc::new(RefCell::new(ScriptContext {
             state: State::new("", Settings::default(), now),
             caller: ConnectionId(0),
             now,
@@ -147,7 +147,7 @@ fn list(lua: &Lua, words: &[Vec<u8>]) -> mlua::Result<Table> {
 }
 
 /// Builds the Lua table `redis`, with `call` and `pcall`.
-fn redis(lua: &Lua, running: &Rc<RefCell<Running>>) -> mlua::Result<Table> {
+fn redis(lua: &Lua, running: &Rc<RefCell<ScriptContext>>) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
     let its = Rc::clone(running);
     let call = move |lua: &Lua, arguments| {
@@ -165,7 +165,7 @@ fn redis(lua: &Lua, running: &Rc<RefCell<Running>>) -> mlua::Result<Table> {
     Ok(redis)
 }
 
-impl Running {
+impl ScriptContext {
     /// Executes a Redis command on behalf of the script.
     fn command(&mut self, arguments: MultiValue) -> Reply {
         let Some(arguments) = values::arguments(arguments) else {
@@ -179,7 +179,7 @@ impl Running {
         let has_written = self.has_written;
         let reply = commands::run(&mut self.state, &call, Sender::Script { has_written });
         let is_done = !matches!(reply, Reply::Error(_));
-        self.has_written |= is_done && commands::writes(&call.word(0));
+        self.has_written |= is_done && commands::writes(&call.lowercase_argument(0));
         reply
     }
 }
@@ -190,11 +190,11 @@ impl Running {
     clippy::wildcard_enum_match_arm,
     reason = "the enum is not ours, and the others are never met"
 )]
-fn said(mistake: &mlua::Error) -> String {
+fn error_text(mistake: &mlua::Error) -> String {
     match mistake {
         mlua::Error::CallbackError { cause, .. } => match &**cause {
             mlua::Error::RuntimeError(text) => text.clone(),
-            other => said(other),
+            other => error_text(other),
         },
         other => {
             let text = other.to_string();

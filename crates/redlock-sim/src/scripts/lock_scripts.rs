@@ -47,24 +47,25 @@ fn acquire_many(redis: &mut Redis<'_>) -> Reply {
     for (keys, token) in redis.keys.chunks(count).zip(tokens) {
         let mut taken = Vec::new();
         for (i, key) in (1..).zip(keys) {
-            if exists(redis, key) && !is_of(redis, key, token) {
-                let owner = text(redis, key).or_else(|| reader(redis, key));
+            if exists(redis, key) && !is_owned_by(redis, key, token) {
+                let owner = get_string(redis, key).or_else(|| reader(redis, key));
                 taken.extend([Reply::Int(i), Reply::Bulk(owner.unwrap_or_default())]);
             }
         }
         if taken.is_empty() {
-            keys.iter().for_each(|key| take(redis, key, token, ttl));
+            keys.iter()
+                .for_each(|key| set_or_extend(redis, key, token, ttl));
             answers.push(Reply::Int(1));
         } else {
             answers.push(Reply::Array(taken));
         }
     }
-    all_or_each(answers)
+    batch_reply(answers)
 }
 
 /// Sets the key if it is free, or extends it. The caller has checked that an existing key holds
 /// `token`.
-fn take(redis: &mut Redis<'_>, key: &[u8], token: &[u8], ttl: &[u8]) {
+fn set_or_extend(redis: &mut Redis<'_>, key: &[u8], token: &[u8], ttl: &[u8]) {
     if exists(redis, key) {
         prolong(redis, key, number(ttl));
     } else {
@@ -78,15 +79,16 @@ fn acquire_shared(redis: &mut Redis<'_>) -> Reply {
     };
     let now = millis(redis);
     let ttl = number(ttl);
-    all_or_each(of_each(redis, 2, |redis, key, token, intent| {
+    batch_reply(map_keys(redis, 2, |redis, key, token, intent| {
         if exists(redis, key) {
             if last_reader(redis, key).is_none() {
-                let owner = text(redis, key).unwrap_or_default();
+                let owner = get_string(redis, key).unwrap_or_default();
                 return Reply::Array(vec![Reply::Int(1), Reply::Bulk(owner)]);
             }
             redis.call(&[b"ZREMRANGEBYSCORE", key, b"-inf", &digits(now)]);
         }
-        let is_new = precedence.is_empty() && texts(redis, &[b"ZSCORE", key, token]).is_empty();
+        let is_new =
+            precedence.is_empty() && call_for_strings(redis, &[b"ZSCORE", key, token]).is_empty();
         if is_new && exists(redis, intent) {
             return Reply::Int(0);
         }
@@ -105,12 +107,12 @@ fn acquire_slot(redis: &mut Redis<'_>) -> Reply {
     for (keys, token) in redis.keys.chunks(2).zip(tokens) {
         let semaphore = &keys[0];
         let slot = &keys[1];
-        if exists(redis, slot) && !is_of(redis, slot, token) {
+        if exists(redis, slot) && !is_owned_by(redis, slot, token) {
             answers.push(Reply::Bulk(free_slots(redis, slot, count)));
             continue;
         }
-        take(redis, slot, token, ttl);
-        let largest = text(redis, semaphore).as_deref().map_or(0, number);
+        set_or_extend(redis, slot, token, ttl);
+        let largest = get_string(redis, semaphore).as_deref().map_or(0, number);
         if largest < count {
             redis.call(&[b"SET", semaphore, slots, b"PX", ttl]);
         } else if largest == count && pttl(redis, semaphore) < number(ttl) {
@@ -118,7 +120,7 @@ fn acquire_slot(redis: &mut Redis<'_>) -> Reply {
         }
         answers.push(Reply::Int(1));
     }
-    all_or_each(answers)
+    batch_reply(answers)
 }
 
 /// Returns one ASCII digit for each slot: `1` if it is free, and `0` otherwise. `slot` is the key
@@ -136,8 +138,8 @@ fn free_slots(redis: &mut Redis<'_>, slot: &[u8], count: i64) -> Vec<u8> {
 }
 
 fn extend(redis: &mut Redis<'_>) -> Reply {
-    Reply::Bulk(of_each(redis, 0, |redis, key, owner, ttl| {
-        let is_ours = is_of(redis, key, owner);
+    Reply::Bulk(map_keys(redis, 0, |redis, key, owner, ttl| {
+        let is_ours = is_owned_by(redis, key, owner);
         if is_ours {
             prolong(redis, key, number(ttl));
         }
@@ -151,12 +153,12 @@ fn extend(redis: &mut Redis<'_>) -> Reply {
 
 fn extend_shared(redis: &mut Redis<'_>) -> Reply {
     let now = millis(redis);
-    Reply::Bulk(of_each(redis, 0, |redis, key, token, ttl| {
+    Reply::Bulk(map_keys(redis, 0, |redis, key, token, ttl| {
         let mut ttl = number(ttl);
-        if is_of(redis, key, token) {
+        if is_owned_by(redis, key, token) {
             ttl = ttl.max(pttl(redis, key));
             redis.call(&[b"DEL", key]);
-        } else if texts(redis, &[b"ZSCORE", key, token])
+        } else if call_for_strings(redis, &[b"ZSCORE", key, token])
             .first()
             .is_none_or(|until| number(until) <= now)
         {
@@ -175,9 +177,9 @@ fn leave_taken(redis: &mut Redis<'_>) -> Reply {
     let (keys, semaphore) = redis.keys.split_at(redis.keys.len() - slots.len());
     let now = millis(redis);
     let mut leave = |key: &Vec<u8>| {
-        if is_of(redis, key, owner) {
+        if is_owned_by(redis, key, owner) {
             redis.call(&[b"SET", key, stays, b"PX", ttl]);
-        } else if texts(redis, &[b"ZSCORE", key, owner]).is_empty() {
+        } else if call_for_strings(redis, &[b"ZSCORE", key, owner]).is_empty() {
             return b'0';
         } else {
             redis.call(&[b"ZADD", key, &digits(now + number(ttl) + 1), owner]);
@@ -188,7 +190,7 @@ fn leave_taken(redis: &mut Redis<'_>) -> Reply {
     };
     let mut answers: Vec<_> = keys.iter().map(&mut leave).collect();
     for (key, slots) in semaphore.iter().zip(slots) {
-        if is_of(redis, key, slots) {
+        if is_owned_by(redis, key, slots) {
             prolong(redis, key, number(ttl));
         }
         answers.push(b'1');
@@ -203,7 +205,7 @@ fn of_value(redis: &mut Redis<'_>) -> Reply {
     let ttl = number(ttl);
     let mut answers = Vec::new();
     for (key, value) in redis.keys.iter().zip(values) {
-        let token = text(redis, key).unwrap_or_default();
+        let token = get_string(redis, key).unwrap_or_default();
         let is_of_value = token
             .strip_prefix(&value[..])
             .is_some_and(|digits| digits.len() == 32 && digits[12] == b'8');
@@ -224,18 +226,18 @@ fn release(redis: &mut Redis<'_>) -> Reply {
     let [_, grace, queue] = redis.arguments else {
         return Reply::Int(removed);
     };
-    Reply::Int(removed + notified(redis, queue, key, removed, grace))
+    Reply::Int(removed + notify_if_free(redis, queue, key, removed, grace))
 }
 
 fn release_many(redis: &mut Redis<'_>) -> Reply {
-    let removed = of_each(redis, 1, |redis, key, owner, _| remove(redis, key, owner));
-    notified_of_each(redis, removed)
+    let removed = map_keys(redis, 1, |redis, key, owner, _| remove(redis, key, owner));
+    notify_and_reply(redis, removed)
 }
 
 fn release_shared(redis: &mut Redis<'_>) -> Reply {
     let now = millis(redis);
-    let removed = of_each(redis, 1, |redis, key, owner, _| {
-        remove(redis, key, owner) + count(redis, &[b"ZREM", key, owner])
+    let removed = map_keys(redis, 1, |redis, key, owner, _| {
+        remove(redis, key, owner) + call_for_integer(redis, &[b"ZREM", key, owner])
     });
     for (key, _) in redis
         .keys
@@ -248,29 +250,29 @@ fn release_shared(redis: &mut Redis<'_>) -> Reply {
             pexpire(redis, key, left);
         }
     }
-    notified_of_each(redis, removed)
+    notify_and_reply(redis, removed)
 }
 
 /// Deletes the key if it belongs to `owner`. Returns the number of deleted keys.
 fn remove(redis: &mut Redis<'_>, key: &[u8], owner: &[u8]) -> i64 {
-    if is_of(redis, key, owner) {
-        count(redis, &[b"DEL", key])
+    if is_owned_by(redis, key, owner) {
+        call_for_integer(redis, &[b"DEL", key])
     } else {
         0
     }
 }
 
 /// Notifies a waiter of each lock that is now free, and builds the reply to a batch of releases.
-fn notified_of_each(redis: &mut Redis<'_>, removed: Vec<i64>) -> Reply {
+fn notify_and_reply(redis: &mut Redis<'_>, removed: Vec<i64>) -> Reply {
     let grace = &redis.arguments[0];
     let mut removed = removed.into_iter();
     let mut told = Vec::new();
-    let answers = of_each(redis, 1, |redis, key, _, queue| {
+    let answers = map_keys(redis, 1, |redis, key, _, queue| {
         let removed = removed.next().unwrap_or(0);
         if told.iter().any(|told| told == key) {
             return removed;
         }
-        let notified = notified(redis, queue, key, removed, grace);
+        let notified = notify_if_free(redis, queue, key, removed, grace);
         if notified > 0 {
             told.push(key.to_vec());
         }
@@ -284,7 +286,13 @@ fn notified_of_each(redis: &mut Redis<'_>, removed: Vec<i64>) -> Reply {
 
 /// Notifies the next waiter if the key is free, unless a notified waiter is still expected. Returns
 /// 2 if a waiter was notified, and 0 otherwise.
-fn notified(redis: &mut Redis<'_>, queue: &[u8], key: &[u8], removed: i64, grace: &[u8]) -> i64 {
+fn notify_if_free(
+    redis: &mut Redis<'_>,
+    queue: &[u8],
+    key: &[u8],
+    removed: i64,
+    grace: &[u8],
+) -> i64 {
     let is_notified = exists(redis, queue)
         && !exists(redis, key)
         && (removed == 1 || expected_for(redis, queue, number(grace)) == 0)
@@ -356,7 +364,7 @@ fn register(redis: &mut Redis<'_>) -> Reply {
 fn clients_ahead(redis: &mut Redis<'_>, ticket: &[u8]) -> Vec<Vec<u8>> {
     let queue = &redis.keys[1];
     let until = [b"(", ticket].concat();
-    texts(
+    call_for_strings(
         redis,
         &[b"ZRANGEBYSCORE", queue, b"0", &until, b"LIMIT", b"0", b"30"],
     )
@@ -367,7 +375,7 @@ fn remove_gone(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, ticket: &Vec<u8>
     let queue = &redis.keys[1];
     publish_to_first(redis, queue, b"", Some(me), Some(ticket));
     if let Some(first) = clients_ahead(redis, ticket).first()
-        && count(redis, &[b"PUBLISH", first, b""]) == 0
+        && call_for_integer(redis, &[b"PUBLISH", first, b""]) == 0
     {
         publish_to_first(redis, queue, &[b"\n", key].concat(), Some(me), None);
     }
@@ -386,7 +394,7 @@ fn take_turn(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, grace: i64) -> i64
     if expected > 0 {
         return expected;
     }
-    let is_late = count(redis, &[b"ZREMRANGEBYSCORE", queue, b"-inf", b"(0"]) > 0;
+    let is_late = call_for_integer(redis, &[b"ZREMRANGEBYSCORE", queue, b"-inf", b"(0"]) > 0;
     let called = if is_late {
         None
     } else {
@@ -408,7 +416,7 @@ fn holder(redis: &mut Redis<'_>, lock: &[u8]) -> (Vec<u8>, i64) {
     if redis.keys.len() > 2 {
         return (Vec::new(), 0);
     }
-    if let Some(value) = text(redis, lock) {
+    if let Some(value) = get_string(redis, lock) {
         return (value, 0);
     }
     let is_other = exists(redis, lock);
@@ -443,7 +451,7 @@ fn intend(redis: &mut Redis<'_>) -> Reply {
     let now = millis(redis);
     let lasts = number(&redis.arguments[1]).min(LASTS_MAX);
     let kept = pttl(redis, key).max(lasts).min(LASTS_MAX);
-    for wait in texts(redis, &[b"HGETALL", key]).chunks(2) {
+    for wait in call_for_strings(redis, &[b"HGETALL", key]).chunks(2) {
         if !(1..=LASTS_MAX).contains(&(number(&wait[1]) - now)) {
             redis.call(&[b"HDEL", key, &wait[0]]);
         }
@@ -459,7 +467,7 @@ fn trim(redis: &mut Redis<'_>) -> Reply {
     };
     let fences = &redis.keys[0];
     let record = &redis.keys[1];
-    let longest = texts(redis, &[b"HMGET", record, b"retention"]).pop();
+    let longest = call_for_strings(redis, &[b"HMGET", record, b"retention"]).pop();
     let longest = longest.unwrap_or_default();
     let seconds = longest.split(|byte| *byte == b' ').next().map_or(0, number);
     let retention = number(retention).max(seconds * 1_000_000);
@@ -471,7 +479,7 @@ fn trim(redis: &mut Redis<'_>) -> Reply {
     let before = digits(number(step) - 1);
     let mut old: Vec<&[u8]> = vec![b"ZRANGEBYSCORE", fences, b"-inf", &cutoff];
     old.extend([&b"WITHSCORES"[..], b"LIMIT", &before, b"1"]);
-    let Some(last) = texts(redis, &old).pop() else {
+    let Some(last) = call_for_strings(redis, &old).pop() else {
         return Reply::Int(0);
     };
     redis.call(&[b"ZREMRANGEBYSCORE", fences, b"-inf", &last]);
@@ -490,7 +498,7 @@ fn write_record(redis: &mut Redis<'_>) -> Reply {
         return Reply::Int(0);
     };
     for (field, expected) in [(&b"id"[..], id), (&b"sequence"[..], sequence)] {
-        let present = texts(redis, &[b"HMGET", record, field]).pop();
+        let present = call_for_strings(redis, &[b"HMGET", record, field]).pop();
         if present.unwrap_or_default() != *expected {
             return Reply::Int(0);
         }
@@ -508,7 +516,7 @@ fn write_record(redis: &mut Redis<'_>) -> Reply {
 
 /// Calls `answer` for each key with that key's two arguments. The per-key arguments follow the
 /// first `common` arguments.
-fn of_each<T>(
+fn map_keys<T>(
     redis: &mut Redis<'_>,
     common: usize,
     mut answer: impl FnMut(&mut Redis<'_>, &[u8], &[u8], &[u8]) -> T,
@@ -521,7 +529,7 @@ fn of_each<T>(
 
 /// Builds the reply of a batched script: the integer 1 if every result is 1, and otherwise the
 /// array of results.
-fn all_or_each(answers: Vec<Reply>) -> Reply {
+fn batch_reply(answers: Vec<Reply>) -> Reply {
     if answers.iter().all(|answer| *answer == Reply::Int(1)) {
         Reply::Int(1)
     } else {
@@ -542,7 +550,7 @@ fn expected_for(redis: &mut Redis<'_>, queue: &[u8], grace: i64) -> i64 {
         b"0",
         b"1",
     ];
-    let Some(score) = texts(redis, &called).pop() else {
+    let Some(score) = call_for_strings(redis, &called).pop() else {
         return 0;
     };
     let since = (micros(redis) + number(&score)).div_euclid(1000);
@@ -575,14 +583,14 @@ fn last_reader(redis: &mut Redis<'_>, lock: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns the sorted set's member that expires last, if it has the format of a reader's token.
 fn reader(redis: &mut Redis<'_>, key: &[u8]) -> Option<Vec<u8>> {
-    texts(redis, &[b"ZREVRANGE", key, b"0", b"0"])
+    call_for_strings(redis, &[b"ZREVRANGE", key, b"0", b"0"])
         .pop()
         .filter(|last| last.iter().rev().nth(32) == Some(&b':'))
 }
 
 /// Returns the highest score of a sorted set, or 0 if the set is empty.
 fn last_score(redis: &mut Redis<'_>, key: &[u8]) -> i64 {
-    texts(redis, &[b"ZREVRANGE", key, b"0", b"0", b"WITHSCORES"])
+    call_for_strings(redis, &[b"ZREVRANGE", key, b"0", b"0", b"WITHSCORES"])
         .pop()
         .as_deref()
         .map_or(0, number)
@@ -598,7 +606,7 @@ fn tell_first(redis: &mut Redis<'_>, queue: &[u8], resource: &[u8]) {
         return;
     }
     let first: [&[u8]; 7] = [b"ZRANGEBYSCORE", queue, b"0", b"+inf", b"LIMIT", b"0", b"1"];
-    if let Some(first) = texts(redis, &first).pop() {
+    if let Some(first) = call_for_strings(redis, &first).pop() {
         redis.call(&[b"PUBLISH", &first, &[b"\n", resource].concat()]);
     }
 }
@@ -626,7 +634,7 @@ fn publish_to_first(
 ) -> Option<Vec<u8>> {
     let from = behind.map_or(b"0".to_vec(), |ticket| [b"(", &ticket[..]].concat());
     for _ in 0..GONE_MAX {
-        let next = texts(
+        let next = call_for_strings(
             redis,
             &[
                 b"ZRANGEBYSCORE",
@@ -639,7 +647,7 @@ fn publish_to_first(
             ],
         );
         let channel = next.into_iter().next()?;
-        if me == Some(&channel) || count(redis, &[b"PUBLISH", &channel, message]) > 0 {
+        if me == Some(&channel) || call_for_integer(redis, &[b"PUBLISH", &channel, message]) > 0 {
             return Some(channel);
         }
         redis.call(&[b"ZREM", queue, &channel]);
@@ -650,7 +658,7 @@ fn publish_to_first(
 // Helpers for operations that are built into Lua.
 
 /// Runs a command, and returns the strings in its reply. Empty if the command fails.
-fn texts(redis: &mut Redis<'_>, command: &[&[u8]]) -> Vec<Vec<u8>> {
+fn call_for_strings(redis: &mut Redis<'_>, command: &[&[u8]]) -> Vec<Vec<u8>> {
     let reply = redis.call(command);
     let items = if let Reply::Bulk(_) | Reply::Double(_) = reply {
         vec![&reply]
@@ -668,7 +676,7 @@ fn text_of(item: &Reply) -> Option<Vec<u8>> {
 }
 
 /// Runs a command, and returns its integer reply, or 0 if it fails.
-fn count(redis: &mut Redis<'_>, command: &[&[u8]]) -> i64 {
+fn call_for_integer(redis: &mut Redis<'_>, command: &[&[u8]]) -> i64 {
     if let Reply::Int(number) = redis.call(command) {
         number
     } else {
@@ -677,20 +685,20 @@ fn count(redis: &mut Redis<'_>, command: &[&[u8]]) -> i64 {
 }
 
 /// Returns the value of a string key, or `None` if the key is missing or has another type.
-fn text(redis: &mut Redis<'_>, key: &[u8]) -> Option<Vec<u8>> {
-    texts(redis, &[b"GET", key]).pop()
+fn get_string(redis: &mut Redis<'_>, key: &[u8]) -> Option<Vec<u8>> {
+    call_for_strings(redis, &[b"GET", key]).pop()
 }
 
-fn is_of(redis: &mut Redis<'_>, key: &[u8], owner: &[u8]) -> bool {
-    text(redis, key).as_deref() == Some(owner)
+fn is_owned_by(redis: &mut Redis<'_>, key: &[u8], owner: &[u8]) -> bool {
+    get_string(redis, key).as_deref() == Some(owner)
 }
 
 fn exists(redis: &mut Redis<'_>, key: &[u8]) -> bool {
-    count(redis, &[b"EXISTS", key]) == 1
+    call_for_integer(redis, &[b"EXISTS", key]) == 1
 }
 
 fn pttl(redis: &mut Redis<'_>, key: &[u8]) -> i64 {
-    count(redis, &[b"PTTL", key])
+    call_for_integer(redis, &[b"PTTL", key])
 }
 
 fn pexpire(redis: &mut Redis<'_>, key: &[u8], millis: i64) {
@@ -705,7 +713,7 @@ fn prolong(redis: &mut Redis<'_>, key: &[u8], millis: i64) {
 }
 
 fn micros(redis: &mut Redis<'_>) -> i64 {
-    texts(redis, &[b"TIME"])
+    call_for_strings(redis, &[b"TIME"])
         .iter()
         .fold(0, |micros, part| micros * 1_000_000 + number(part))
 }

@@ -16,24 +16,24 @@ pub use native::{Native, Redis};
 use redlock_resp::{Reply, number};
 
 pub(crate) fn eval(state: &mut State, call: &Call<'_>) -> Reply {
-    let hash = remember(state, call.argument(1));
+    let hash = cache_script(state, call.argument(1));
     run(state, call, &hash)
 }
 
 pub(crate) fn evalsha(state: &mut State, call: &Call<'_>) -> Reply {
-    run(state, call, &call.word(1))
+    run(state, call, &call.lowercase_argument(1))
 }
 
 /// `SCRIPT LOAD`.
 pub(crate) fn load(state: &mut State, call: &Call<'_>) -> Reply {
-    if call.word(1) != "load" {
+    if call.lowercase_argument(1) != "load" {
         return not_simulated("SCRIPT but LOAD");
     }
-    Reply::text(&remember(state, call.argument(2)))
+    Reply::text(&cache_script(state, call.argument(2)))
 }
 
 /// Adds a script to the script cache, and returns its hash.
-fn remember(state: &mut State, text: &[u8]) -> String {
+fn cache_script(state: &mut State, text: &[u8]) -> String {
     let hash = digest(text);
     state.process.scripts.insert(hash.clone(), text.into());
     hash

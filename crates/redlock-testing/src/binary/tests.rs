@@ -22,7 +22,7 @@ fn a_directory_and_a_plain_file_are_no_programs() {
 
 #[test]
 fn the_error_says_how_to_get_a_server() {
-    let text = named(Path::new("/nonexistent/redis-server"))
+    let text = find_named(Path::new("/nonexistent/redis-server"))
         .unwrap_err()
         .to_string();
     for hint in [

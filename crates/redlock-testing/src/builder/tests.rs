@@ -20,7 +20,7 @@ fn a_directive_is_one_line() {
 
 #[test]
 fn a_cluster_has_the_ports_that_were_chosen() {
-    let free = ReservedPort::take(Further::None).unwrap().number();
+    let free = ReservedPort::take(ExtraPorts::None).unwrap().number();
     let cluster = || LocalCluster::builder().ports([free]).start();
     // The port may be taken for a moment, by a process that another test has just started.
     let first = (0..10).find_map(|_| cluster().ok()).unwrap();

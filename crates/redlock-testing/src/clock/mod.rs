@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use rustix::time::{ClockId, clock_gettime};
 
-use super::error::{ClusterError, system};
+use super::error::{ClusterError, system_error};
 use super::nemesis::ClockStep;
 
 const SOURCE: &str = include_str!("shim.c");
@@ -32,13 +32,13 @@ pub(super) fn compile(directory: &Path) -> Result<PathBuf, ClusterError> {
         ));
     }
     let compiler = std::env::var_os("CC").unwrap_or_else(|| COMPILER.into());
-    compile_by(&compiler, directory)
+    compile_with(&compiler, directory)
 }
 
-fn compile_by(compiler: &OsStr, directory: &Path) -> Result<PathBuf, ClusterError> {
+fn compile_with(compiler: &OsStr, directory: &Path) -> Result<PathBuf, ClusterError> {
     let source = directory.join("clock.c");
     let library = directory.join("clock.so");
-    fs::write(&source, SOURCE).map_err(system("write", &source))?;
+    fs::write(&source, SOURCE).map_err(system_error("write", &source))?;
     let name = compiler.display();
     let compiled = Command::new(compiler)
         .args(["-shared", "-fPIC", "-O1", "-o"])
@@ -74,7 +74,7 @@ pub(super) struct Clock {
 impl Clock {
     pub(super) fn new(directory: &Path) -> Result<Self, ClusterError> {
         let path = directory.join("clock");
-        fs::write(&path, [0; 7 * 8]).map_err(system("write", &path))?;
+        fs::write(&path, [0; 7 * 8]).map_err(system_error("write", &path))?;
         Ok(Self {
             path,
             place: 0,
@@ -86,7 +86,7 @@ impl Clock {
 
     /// Sets the environment of a server's command so that the server preloads `library` and reads
     /// this clock.
-    pub(super) fn lend(&self, server: &mut Command, library: &Path) {
+    pub(super) fn preload_into(&self, server: &mut Command, library: &Path) {
         server.env("LD_PRELOAD", library).env(VARIABLE, &self.path);
     }
 
@@ -122,7 +122,7 @@ impl Clock {
             file.write_all_at(&record, 8 + 24 * self.place)?;
             file.write_all_at(&self.place.to_ne_bytes(), 0)
         });
-        written.map_err(system("write", &self.path))
+        written.map_err(system_error("write", &self.path))
     }
 }
 

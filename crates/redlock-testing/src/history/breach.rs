@@ -45,7 +45,7 @@ impl Verdict {
         let is_excused = |violation: &Violation| {
             // A fencing token can be issued twice only if nodes lose their scores.
             let is_reuse = matches!(violation, Violation::TokenReused { .. });
-            if !is_reuse && !violation.is_of_timing() {
+            if !is_reuse && !violation.is_timing_dependent() {
                 return false;
             }
             let Some(span) = violation.span() else {

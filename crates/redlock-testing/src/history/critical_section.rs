@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
-use super::verdict::{Times, Violation};
+use super::verdict::{TimeFormat, Violation};
 
 /// A critical section: a period in which a client believed that it held a resource. All times are
 /// nanoseconds of one clock.
@@ -53,15 +53,15 @@ impl Section {
     }
 
     /// Describes the section as a sentence fragment: its client, window and fencing token.
-    pub(super) fn told(&self, times: Times) -> String {
+    pub(super) fn describe(&self, times: TimeFormat) -> String {
         let Range { start, end } = self.window();
         let token = self.fencing_token;
         let token = token.map_or_else(String::new, |token| format!(" with token {token}"));
         format!(
             "{} from {} to {}{token}",
             self.client,
-            times.at(start),
-            times.at(end)
+            times.instant(start),
+            times.instant(end)
         )
     }
 }
@@ -70,7 +70,7 @@ impl fmt::Display for Section {
     /// Formats the section as a sentence fragment: `a from 0.000000010 s to 0.000000020 s`,
     /// followed by the fencing token if there is one.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.told(Times::RECORDED))
+        f.write_str(&self.describe(TimeFormat::RECORDED))
     }
 }
 
@@ -90,7 +90,7 @@ pub(super) fn by_resource(sections: &[Section]) -> BTreeMap<&str, Vec<&Section>>
 }
 
 /// Reports sections whose times are in an impossible order.
-pub(super) fn check_form(sections: &[Section]) -> impl Iterator<Item = Violation> {
+pub(super) fn check_time_order(sections: &[Section]) -> impl Iterator<Item = Violation> {
     let is_wrong = |section: &&Section| {
         section.acquired_at < section.requested_at
             || section

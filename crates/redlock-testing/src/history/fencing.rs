@@ -23,12 +23,12 @@ pub(super) fn check(sections: &[&Section]) -> Vec<Violation> {
     let held = held.filter(|section| !section.window().is_empty());
     let exclusive = held.clone();
     let exclusive = exclusive.filter(|section| section.sharing == Sharing::Exclusive);
-    let acquired = Highest::new(sections.iter().copied(), |section| section.acquired_at);
-    let ended = Highest::new(held, |section| section.window().end);
+    let acquired = RunningMaxToken::new(sections.iter().copied(), |section| section.acquired_at);
+    let ended = RunningMaxToken::new(held, |section| section.window().end);
     // Readers are compared only with exclusive sections. A reader may be granted while another
     // reader holds the lock, so the order of two readers' windows says nothing about the order of
     // their grants.
-    let ended_exclusive = Highest::new(exclusive, |section| section.window().end);
+    let ended_exclusive = RunningMaxToken::new(exclusive, |section| section.window().end);
     for later in sections {
         // Strictly before, because two events at the same instant have no order.
         let before = later.requested_at.checked_sub(1);
@@ -54,9 +54,9 @@ pub(super) fn check(sections: &[&Section]) -> Vec<Violation> {
 
 /// A running maximum of fencing tokens: instants in ascending order, each with the section that has
 /// the highest token up to that instant.
-struct Highest<'a>(Vec<(u64, &'a Section)>);
+struct RunningMaxToken<'a>(Vec<(u64, &'a Section)>);
 
-impl<'a> Highest<'a> {
+impl<'a> RunningMaxToken<'a> {
     fn new(sections: impl Iterator<Item = &'a Section>, instant: fn(&Section) -> u64) -> Self {
         let events = sections.map(|section| (instant(section), section));
         let mut events: Vec<_> = events.collect();

@@ -83,6 +83,6 @@ pub fn check(sections: &[Section]) -> Verdict {
         overlaps.extend(exclusion::check(sections, OVERLAP_LIMIT - overlaps.len()));
         tokens.extend(fencing::check(sections));
     }
-    let misrecorded = critical_section::check_form(sections);
+    let misrecorded = critical_section::check_time_order(sections);
     Verdict::new(sections.len(), misrecorded.chain(overlaps).chain(tokens))
 }

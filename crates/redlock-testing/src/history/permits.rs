@@ -1,6 +1,6 @@
 //! The semaphore check: a semaphore never has more holders than permits.
 
-use super::critical_section::{Section, by_resource, check_form};
+use super::critical_section::{Section, by_resource, check_time_order};
 use super::verdict::{OVERLAP_LIMIT, Verdict, Violation};
 
 /// Checks the holders of semaphores that have this number of permits. For this check, a section's
@@ -29,5 +29,5 @@ pub fn check_permits(sections: &[Section], permits: usize) -> Verdict {
             holders.push(later);
         }
     }
-    Verdict::new(sections.len(), check_form(sections).chain(found))
+    Verdict::new(sections.len(), check_time_order(sections).chain(found))
 }

@@ -13,7 +13,7 @@ use super::writes::Write;
 pub const OVERLAP_LIMIT: usize = 10_000;
 
 /// The maximum number of violations that a verdict's `Display` output lists.
-const SHOWN: usize = 20;
+const SHOWN_VIOLATIONS_MAX: usize = 20;
 
 /// The result of checking a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -153,7 +153,7 @@ impl Verdict {
     /// a correct lock. Fencing must prevent the remaining violations.
     pub fn regardless_of_timing(mut self) -> Self {
         self.violations
-            .retain(|violation| !violation.is_of_timing());
+            .retain(|violation| !violation.is_timing_dependent());
         self
     }
 
@@ -178,10 +178,10 @@ impl fmt::Display for Verdict {
             return write!(f, "no violation in {sections}");
         }
         write!(f, "{} in {sections}:", count(violations.len(), "violation"))?;
-        for violation in violations.iter().take(SHOWN) {
+        for violation in violations.iter().take(SHOWN_VIOLATIONS_MAX) {
             write!(f, "\n- {violation}")?;
         }
-        match violations.len().saturating_sub(SHOWN) {
+        match violations.len().saturating_sub(SHOWN_VIOLATIONS_MAX) {
             0 => Ok(()),
             more => write!(f, "\n- and {more} more"),
         }
@@ -191,7 +191,7 @@ impl fmt::Display for Verdict {
 impl Violation {
     /// Whether even a correct lock can show this violation if a lease expires early, or a client is
     /// paused beyond its lease.
-    pub(super) fn is_of_timing(&self) -> bool {
+    pub(super) fn is_timing_dependent(&self) -> bool {
         match self {
             Self::Overlap { .. } | Self::TooMany { .. } => true,
             Self::TokenNotGrown { order, .. } => *order == Order::Ended,
@@ -209,7 +209,7 @@ impl Violation {
     /// with microsecond precision.
     #[must_use]
     pub fn since(&self, origin: u64) -> String {
-        self.told(Times { origin, digits: 6 })
+        self.describe(TimeFormat { origin, digits: 6 })
     }
 
     /// The period that the violation covers; `None` for a key that was left behind.
@@ -254,17 +254,17 @@ impl Violation {
         }
     }
 
-    fn told(&self, times: Times) -> String {
-        let told = |section: &Section| section.told(times);
+    fn describe(&self, times: TimeFormat) -> String {
+        let told = |section: &Section| section.describe(times);
         match self {
             Self::Misrecorded { section } => format!(
                 "the history is wrong: {} on {} was requested at {}, acquired at {} and ended at {}, which \
                  must be in this order",
                 told(section),
                 section.resource,
-                times.at(section.requested_at),
-                times.at(section.acquired_at),
-                times.at_last(section.ended_at),
+                times.instant(section.requested_at),
+                times.instant(section.acquired_at),
+                times.optional_instant(section.ended_at),
             ),
             Self::Overlap { earlier, later } => {
                 let end = earlier.window().end.min(later.window().end);
@@ -274,7 +274,7 @@ impl Violation {
                     told(earlier),
                     told(later),
                     earlier.resource,
-                    times.length(overlap)
+                    times.duration(overlap)
                 )
             }
             Self::TooMany {
@@ -322,25 +322,25 @@ impl Violation {
                 "{} waited for {} from {} to {}, and nobody won it within {} of {}",
                 waiter.client,
                 waiter.resource,
-                times.at(waiter.requested_at),
-                times.at(waiter.left_at),
-                times.length(*bound),
-                times.at(*since),
+                times.instant(waiter.requested_at),
+                times.instant(waiter.left_at),
+                times.duration(*bound),
+                times.instant(*since),
             ),
             Self::LossLate { loss, due, bound } => format!(
                 "{} lost {} at {}, was to be told within {}, and was told {} later",
                 loss.client,
                 loss.resource,
-                times.at(*due),
-                times.length(*bound),
-                times.length(loss.told_at.saturating_sub(*due)),
+                times.instant(*due),
+                times.duration(*bound),
+                times.duration(loss.told_at.saturating_sub(*due)),
             ),
             Self::Revived { loss } => format!(
                 "{} was told at {} that it had lost {}, and held it again at {}",
                 loss.client,
-                times.at(loss.told_at),
+                times.instant(loss.told_at),
                 loss.resource,
-                times.at_last(loss.valid_again_at),
+                times.optional_instant(loss.valid_again_at),
             ),
             Self::StaleWrite { before, write } => format!(
                 "the store accepted the write of {} with token {} to {} after that of {} with token {}",
@@ -361,7 +361,7 @@ impl Violation {
 impl fmt::Display for Violation {
     /// Describes the violation in a sentence without a full stop.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.told(Times::RECORDED))
+        f.write_str(&self.describe(TimeFormat::RECORDED))
     }
 }
 
@@ -372,28 +372,28 @@ fn count(number: usize, noun: &str) -> String {
 
 /// The format in which times are printed: in seconds since an origin.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Times {
+pub(super) struct TimeFormat {
     origin: u64,
     /// Number of digits after the decimal point.
     digits: usize,
 }
 
-impl Times {
+impl TimeFormat {
     /// The format that prints times exactly as recorded, to the nanosecond.
     pub(super) const RECORDED: Self = Self {
         origin: 0,
         digits: 9,
     };
 
-    pub(super) fn at(self, time: u64) -> String {
-        self.length(time.saturating_sub(self.origin))
+    pub(super) fn instant(self, time: u64) -> String {
+        self.duration(time.saturating_sub(self.origin))
     }
 
-    fn at_last(self, time: Option<u64>) -> String {
-        time.map_or_else(|| "no time".to_owned(), |time| self.at(time))
+    fn optional_instant(self, time: Option<u64>) -> String {
+        time.map_or_else(|| "no time".to_owned(), |time| self.instant(time))
     }
 
-    fn length(self, nanoseconds: u64) -> String {
+    fn duration(self, nanoseconds: u64) -> String {
         const SECOND: u64 = 1_000_000_000;
         let fraction = format!("{:09}", nanoseconds % SECOND);
         format!("{}.{} s", nanoseconds / SECOND, &fraction[..self.digits])

@@ -8,8 +8,8 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-use super::error::{ClusterError, system};
-use super::nemesis::{Nemesis, NemesisError, Nodes, Refusal, address_of, through};
+use super::error::{ClusterError, system_error};
+use super::nemesis::{Nemesis, NemesisError, Nodes, Refusal, address_of, url_via_proxy};
 use super::resp::Reply;
 use proxy::Proxies;
 
@@ -107,12 +107,12 @@ impl<N: Nodes> Linked<N> {
         let addresses = direct.iter().map(|url| address_of(url));
         let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
         let proxies = Proxies::start(&addresses, clients)
-            .map_err(system("start proxies on", Path::new("127.0.0.1")))?;
+            .map_err(system_error("start proxies on", Path::new("127.0.0.1")))?;
         let mut urls = Vec::new();
         for client in 0..clients {
             let mut of_client = Vec::new();
             for (node, url) in direct.iter().enumerate() {
-                of_client.push(through(url, proxies.address(client, node))?);
+                of_client.push(url_via_proxy(url, proxies.address(client, node))?);
             }
             urls.push(of_client);
         }
@@ -141,9 +141,9 @@ impl<N: Nodes> Linked<N> {
 
     /// Points a node's proxies at its current address. A container's address may change when it
     /// restarts.
-    fn follow(&self, node: usize) {
+    fn refresh_address(&self, node: usize) {
         self.proxies
-            .follow(node, address_of(&self.nodes.node_url(node)).ok());
+            .set_node_address(node, address_of(&self.nodes.node_url(node)).ok());
     }
 
     /// Sets the condition of the links from some clients to a node, including their open
@@ -188,12 +188,12 @@ impl<N: Nodes> Nodes for Linked<N> {
             }
             None => {
                 if matches!(nemesis, Nemesis::Kill { .. } | Nemesis::Restart { .. }) {
-                    self.proxies.follow(node, None);
+                    self.proxies.set_node_address(node, None);
                 }
                 let applied = self.nodes.apply(node, nemesis);
                 let is_down = applied.is_ok() && matches!(nemesis, Nemesis::Kill { .. });
                 if !is_down {
-                    self.follow(node);
+                    self.refresh_address(node);
                 }
                 applied
             }
@@ -209,7 +209,7 @@ impl<N: Nodes> Nodes for Linked<N> {
             }
             None => {
                 self.nodes.heal(node, nemesis)?;
-                self.follow(node);
+                self.refresh_address(node);
                 Ok(())
             }
         }

@@ -13,7 +13,7 @@ use tokio::sync::{oneshot, watch};
 use super::super::support::Random;
 use super::super::wait::poll;
 use super::Link;
-use super::relay::carry;
+use super::relay::relay;
 
 /// Delay after a failed accept, whose usual cause is a temporary lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
@@ -25,7 +25,7 @@ const RESET_LIMIT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Proxies {
     /// The proxy of each link, indexed by client and then by node.
-    ways: Vec<Vec<Way>>,
+    ways: Vec<Vec<LinkProxy>>,
     /// The current address of each node, which may change when the node restarts. `None` while the
     /// node is down, because another server may then have its address.
     nodes: Vec<watch::Sender<Option<SocketAddr>>>,
@@ -35,7 +35,7 @@ pub(super) struct Proxies {
 }
 
 #[derive(Debug)]
-struct Way {
+struct LinkProxy {
     /// The address on which the proxy listens for its client.
     address: SocketAddr,
     link: watch::Sender<Link>,
@@ -55,7 +55,7 @@ impl Proxies {
                 let address = listener.local_addr()?;
                 let link = watch::Sender::new(Link::Open);
                 runtime.spawn(serve(listener, node.subscribe(), link.subscribe()));
-                of_client.push(Way { address, link });
+                of_client.push(LinkProxy { address, link });
             }
             ways.push(of_client);
         }
@@ -78,7 +78,7 @@ impl Proxies {
     }
 
     /// Routes new connections to the node's new address. With `None`, new connections are reset.
-    pub(super) fn follow(&self, node: usize, address: Option<SocketAddr>) {
+    pub(super) fn set_node_address(&self, node: usize, address: Option<SocketAddr>) {
         self.nodes[node].send_replace(address);
     }
 
@@ -140,20 +140,20 @@ async fn connection(
     random: Random,
 ) {
     tokio::select! {
-        _ = exchange(&mut client, &node, link.clone(), random) => {}
+        _ = relay_both_ways(&mut client, &node, link.clone(), random) => {}
         _ = link.wait_for(|link| *link == Link::Reset) => {}
     }
     reset(&client);
 }
 
-async fn exchange(
+async fn relay_both_ways(
     client: &mut TcpStream,
     node: &watch::Receiver<Option<SocketAddr>>,
     mut link: watch::Receiver<Link>,
     random: Random,
 ) -> io::Result<()> {
     // A cut link also holds back the packet that opens the connection.
-    passable(&mut link).await;
+    wait_while_cut(&mut link).await;
     let address = *node.borrow();
     let address = address.ok_or(io::ErrorKind::ConnectionRefused)?;
     let mut server = TcpStream::connect(address).await?;
@@ -162,17 +162,17 @@ async fn exchange(
     let (from_client, to_client) = client.split();
     let (from_server, to_server) = server.split();
     tokio::select! {
-        _ = carry(from_client, to_server, link.clone(), random.clone()) => {}
-        _ = carry(from_server, to_client, link.clone(), random) => {}
+        _ = relay(from_client, to_server, link.clone(), random.clone()) => {}
+        _ = relay(from_server, to_client, link.clone(), random) => {}
     }
     // A cut link also holds back the packet that closes the connection.
-    passable(&mut link).await;
+    wait_while_cut(&mut link).await;
     reset(&server);
     Ok(())
 }
 
 /// Waits until the link is not cut.
-pub(super) async fn passable(link: &mut watch::Receiver<Link>) {
+pub(super) async fn wait_while_cut(link: &mut watch::Receiver<Link>) {
     // An error means that the proxies are shutting down.
     let _ = link.wait_for(|link| *link != Link::Cut).await;
 }

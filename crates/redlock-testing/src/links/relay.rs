@@ -11,13 +11,13 @@ use tokio::sync::{mpsc, watch};
 use super::super::support::Random;
 use super::super::wait::now;
 use super::Link;
-use super::proxy::passable;
+use super::proxy::wait_while_cut;
 
 /// The maximum size of one read. Commands are far smaller.
 const CHUNK_BYTES: usize = 16 * 1024;
 /// The maximum number of chunks in flight in one direction. Beyond that, the sender's own buffer
 /// fills up, as on a real network.
-const UNDER_WAY: usize = 256;
+const IN_FLIGHT_MAX: usize = 256;
 /// Linux's minimum timeout before it retransmits a lost packet.
 const RETRANSMIT_AFTER: Duration = Duration::from_millis(200);
 /// The maximum packet loss, in percent. More loss would delay a chunk for longer than any test
@@ -29,13 +29,13 @@ const LOST_MAX: u32 = 5;
 
 /// Relays bytes until the sender closes or either side fails. Bytes that were sent before the close
 /// are still delivered.
-pub(super) async fn carry(
+pub(super) async fn relay(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
     link: watch::Receiver<Link>,
     mut random: Random,
 ) -> io::Result<()> {
-    let (queue, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(UNDER_WAY);
+    let (queue, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(IN_FLIGHT_MAX);
     let entering = link.clone();
     let departures = async move {
         let mut last = now();
@@ -58,7 +58,7 @@ pub(super) async fn carry(
             if !wait.is_zero() {
                 tokio::time::sleep(wait).await;
             }
-            passable(&mut leaving).await;
+            wait_while_cut(&mut leaving).await;
             to.write_all(&chunk).await?;
         }
         Ok(())

@@ -12,14 +12,16 @@ use super::super::error::ClusterError;
 use super::super::resp::{self, Reply};
 use super::super::server::Data;
 use super::super::wait::poll;
-use super::memory::Memory;
-use super::{COMMAND_TIMEOUT, Nemesis, NemesisError, Nodes, PORT, Refusal, admit, tell};
+use super::memory::MemoryLimits;
+use super::{
+    COMMAND_TIMEOUT, Nemesis, NemesisError, Nodes, PORT, Refusal, ensure_supported, send_checked,
+};
 
 /// Timeout for a container's server to respond after a start. Docker needs a second on a busy
 /// machine.
 const START_LIMIT: Duration = Duration::from_secs(20);
 /// Timeout of one readiness check of a starting server.
-const LOOK_LIMIT: Duration = Duration::from_millis(250);
+const READY_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 /// Advice that is added to the error if a container is missing or not running.
 const HINT: &str = "`make docker-up` in a checkout of redlock-quorum starts five";
 /// Name prefix of the temporary container that empties the volume of a stopped node.
@@ -37,7 +39,7 @@ pub struct DockerNodes {
     /// Whether this project set up the containers, so that every fault is allowed. The data and
     /// networks of other containers are never changed.
     are_ours: bool,
-    memory: Memory,
+    memory: MemoryLimits,
 }
 
 #[derive(Debug)]
@@ -84,7 +86,7 @@ impl DockerNodes {
         Ok(Self {
             containers,
             are_ours: true,
-            memory: Memory::default(),
+            memory: MemoryLimits::default(),
         })
     }
 
@@ -107,14 +109,14 @@ impl DockerNodes {
         I: IntoIterator,
         I::Item: Into<String>,
     {
-        let find = |name: I::Item| Container::find_of_others(name.into(), password);
+        let find = |name: I::Item| Container::find_external(name.into(), password);
         let containers = names.into_iter().map(find).collect::<Result<_, _>>()?;
         let this = Self {
             containers,
             are_ours: false,
-            memory: Memory::default(),
+            memory: MemoryLimits::default(),
         };
-        (0..this.containers.len()).try_for_each(|node| this.check_answer(node))?;
+        (0..this.containers.len()).try_for_each(|node| this.check_responds(node))?;
         Ok(this)
     }
 
@@ -129,7 +131,7 @@ impl DockerNodes {
         let found = docker(&["ps", "--all", "--filter", &filter, "--format", "{{.Names}}"])?;
         let mut names = Vec::new();
         for name in found.lines() {
-            if told(name)?
+            if command_line_and_env(name)?
                 .iter()
                 .any(|word| word.ends_with("redis-server") || word.ends_with("valkey-server"))
             {
@@ -151,14 +153,14 @@ impl DockerNodes {
 
     /// Checks that a server responds, so that an unusable server is reported at once and with its
     /// cause, rather than through clients that get no locks.
-    fn check_answer(&self, node: usize) -> Result<(), ClusterError> {
+    fn check_responds(&self, node: usize) -> Result<(), ClusterError> {
         let name = &self.containers[node].name;
         let unusable = |detail: String| ClusterError::Docker {
             command: format!("PING to {name}"),
             detail,
         };
         if self.containers[node].has_tls {
-            return self.await_answer(node);
+            return self.wait_until_ready(node);
         }
         match self.ask(node, &["PING"]) {
             Ok(Reply::Simple(_)) => Ok(()),
@@ -186,18 +188,19 @@ impl DockerNodes {
         docker(&["start", &container.name])?;
         let found = Container::find(container.name.clone())?;
         *container.address() = *found.address();
-        self.await_answer(node)
+        self.wait_until_ready(node)
     }
 
-    fn await_answer(&self, node: usize) -> Result<(), ClusterError> {
+    fn wait_until_ready(&self, node: usize) -> Result<(), ClusterError> {
         let address = self.address(node);
         let password = self.containers[node].password.as_deref();
         let has_tls = self.containers[node].has_tls;
         let answered = poll(START_LIMIT, || {
             let answers = if has_tls {
-                TcpStream::connect_timeout(&address, LOOK_LIMIT).is_ok()
+                TcpStream::connect_timeout(&address, READY_CHECK_TIMEOUT).is_ok()
             } else {
-                let answer = resp::call(address, password.as_slice(), &["PING"], LOOK_LIMIT);
+                let answer =
+                    resp::call(address, password.as_slice(), &["PING"], READY_CHECK_TIMEOUT);
                 matches!(answer, Ok(Reply::Simple(_)))
             };
             Ok::<_, ClusterError>(answers.then_some(()))
@@ -256,7 +259,7 @@ impl Nodes for DockerNodes {
     }
 
     fn apply(&self, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError> {
-        admit(self, node, nemesis)?;
+        ensure_supported(self, node, nemesis)?;
         let Container { name, network, .. } = &self.containers[node];
         match nemesis {
             Nemesis::Kill { data: _ } => drop(docker(&["kill", name])?),
@@ -266,16 +269,16 @@ impl Nodes for DockerNodes {
             }
             Nemesis::Pause => drop(docker(&["pause", name])?),
             Nemesis::Cut => drop(docker(&["network", "disconnect", network, name])?),
-            Nemesis::MemoryFull => self.memory.fill(self, node)?,
-            Nemesis::FlushAll => tell(self, node, &["FLUSHALL"])?,
-            Nemesis::ScriptFlush => tell(self, node, &["SCRIPT", "FLUSH"])?,
+            Nemesis::MemoryFull => self.memory.exhaust(self, node)?,
+            Nemesis::FlushAll => send_checked(self, node, &["FLUSHALL"])?,
+            Nemesis::ScriptFlush => send_checked(self, node, &["SCRIPT", "FLUSH"])?,
             Nemesis::Link { .. } | Nemesis::ClockStep { .. } | Nemesis::ClockRate { .. } => {}
         }
         Ok(())
     }
 
     fn heal(&self, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError> {
-        admit(self, node, nemesis)?;
+        ensure_supported(self, node, nemesis)?;
         let Container { name, network, .. } = &self.containers[node];
         match nemesis {
             Nemesis::Kill { data } => self.start(node, *data)?,
@@ -283,9 +286,9 @@ impl Nodes for DockerNodes {
             Nemesis::Cut => {
                 let address = self.containers[node].address().to_string();
                 docker(&["network", "connect", "--ip", &address, network, name])?;
-                self.await_answer(node)?;
+                self.wait_until_ready(node)?;
             }
-            Nemesis::MemoryFull => self.memory.free(self, node)?,
+            Nemesis::MemoryFull => self.memory.restore(self, node)?,
             Nemesis::Restart { .. }
             | Nemesis::FlushAll
             | Nemesis::ScriptFlush
@@ -299,7 +302,7 @@ impl Nodes for DockerNodes {
     fn ask(&self, node: usize, arguments: &[&str]) -> Result<Reply, ClusterError> {
         let address = self.address(node);
         let password = self.containers[node].password.as_deref();
-        resp::ask(
+        resp::call_node(
             node,
             address,
             password.as_slice(),
@@ -323,7 +326,7 @@ impl Container {
             detail: format!("{detail}; {HINT}"),
         };
         let found = run(&arguments).map_err(hinted)?;
-        let Some((image, network, address)) = located(&found) else {
+        let Some((image, network, address)) = parse_inspect_output(&found) else {
             let detail = "it has no address on a network, so it is not running";
             return Err(hinted(detail.to_owned()));
         };
@@ -339,7 +342,7 @@ impl Container {
         })
     }
 
-    fn find_of_others(name: String, password: Option<&str>) -> Result<Self, ClusterError> {
+    fn find_external(name: String, password: Option<&str>) -> Result<Self, ClusterError> {
         let wanted = "{{.State.Status}} {{.HostConfig.AutoRemove}}";
         let inspect = ["inspect", "--type", "container", "--format", wanted, &name];
         let state = docker(&inspect)?;
@@ -349,9 +352,9 @@ impl Container {
             "exited" | "created" => drop(docker(&["start", &name])?),
             _ => {}
         }
-        let words = told(&name)?;
+        let words = command_line_and_env(&name)?;
         let (port, has_tls) = port_of(&words);
-        let told = value_of(&words, "--requirepass", "REDIS_PASSWORD=");
+        let told = option_or_env(&words, "--requirepass", "REDIS_PASSWORD=");
         let password = told.or_else(|| password.map(str::to_owned));
         Ok(Self {
             port,
@@ -407,7 +410,7 @@ impl Container {
 
 /// Parses the `docker inspect` output `IMAGE NETWORK ADDRESS`. On the host network, a container has
 /// no address of its own: some Docker versions print "invalid IP", and others nothing.
-fn located(found: &str) -> Option<(&str, &str, IpAddr)> {
+fn parse_inspect_output(found: &str) -> Option<(&str, &str, IpAddr)> {
     let mut words = found.split_whitespace();
     let image = words.next()?;
     let network = words.next()?;
@@ -419,12 +422,12 @@ fn located(found: &str) -> Option<(&str, &str, IpAddr)> {
 }
 
 /// Returns the words of a container's command line, followed by its environment variables.
-fn told(name: &str) -> Result<Vec<String>, ClusterError> {
+fn command_line_and_env(name: &str) -> Result<Vec<String>, ClusterError> {
     const WANTED: &str =
         "{{.Path}}{{range .Args}}\n{{.}}{{end}}\n=environment={{range .Config.Env}}\n{{.}}{{end}}";
     let told = docker(&["inspect", "--type", "container", "--format", WANTED, name])?;
     let (command, environment) = told.split_once("\n=environment=").unwrap_or((&told, ""));
-    Ok(words_of(command)
+    Ok(split_command_line(command)
         .into_iter()
         .chain(environment.lines().map(str::to_owned))
         .collect())
@@ -433,7 +436,7 @@ fn told(name: &str) -> Result<Vec<String>, ClusterError> {
 /// Splits a command line, given as one argument per line, into words. An argument that contains
 /// spaces is kept whole if it is the value of the preceding option, and is otherwise split as a
 /// shell command.
-fn words_of(command: &str) -> Vec<String> {
+fn split_command_line(command: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     for argument in command.lines() {
         let is_value = words.last().is_some_and(|before| before.starts_with("--"));
@@ -449,7 +452,7 @@ fn words_of(command: &str) -> Vec<String> {
 /// Returns a server's port, and whether that port uses TLS. The TLS port is chosen only if the
 /// plain port is disabled.
 fn port_of(words: &[String]) -> (u16, bool) {
-    let number = |option, variable| value_of(words, option, variable)?.parse().ok();
+    let number = |option, variable| option_or_env(words, option, variable)?.parse().ok();
     let plain = number("--port", "REDIS_PORT_NUMBER=").unwrap_or(PORT);
     match number("--tls-port", "REDIS_TLS_PORT_NUMBER=") {
         Some(tls) if plain == 0 => (tls, true),
@@ -459,7 +462,7 @@ fn port_of(words: &[String]) -> (u16, bool) {
 
 /// Returns the value of a command-line option, or else of an environment variable. Returns `None`
 /// if the value is empty or missing.
-fn value_of(words: &[String], option: &str, variable: &str) -> Option<String> {
+fn option_or_env(words: &[String], option: &str, variable: &str) -> Option<String> {
     let mut from_option = words.iter().skip_while(|word| *word != option);
     let given = from_option.nth(1).map(String::as_str);
     let set = || words.iter().find_map(|word| word.strip_prefix(variable));

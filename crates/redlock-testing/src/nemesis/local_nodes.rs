@@ -3,7 +3,7 @@
 use super::super::cluster::LocalCluster;
 use super::super::error::ClusterError;
 use super::super::resp::Reply;
-use super::{Nemesis, NemesisError, Nodes, Refusal, admit, tell};
+use super::{Nemesis, NemesisError, Nodes, Refusal, ensure_supported, send_checked};
 
 impl Nodes for LocalCluster {
     fn count(&self) -> usize {
@@ -34,28 +34,28 @@ impl Nodes for LocalCluster {
     }
 
     fn apply(&self, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError> {
-        admit(self, node, nemesis)?;
+        ensure_supported(self, node, nemesis)?;
         match nemesis {
             Nemesis::Kill { data: _ } => self.kill(node)?,
             Nemesis::Restart { data } => self.restart(node, *data)?,
             Nemesis::Pause => self.pause(node)?,
             Nemesis::ClockStep { step } => self.step_clock(node, *step)?,
             Nemesis::ClockRate { ppm } => self.set_clock_rate(node, *ppm)?,
-            Nemesis::MemoryFull => self.memory.fill(self, node)?,
-            Nemesis::FlushAll => tell(self, node, &["FLUSHALL"])?,
-            Nemesis::ScriptFlush => tell(self, node, &["SCRIPT", "FLUSH"])?,
+            Nemesis::MemoryFull => self.memory.exhaust(self, node)?,
+            Nemesis::FlushAll => send_checked(self, node, &["FLUSHALL"])?,
+            Nemesis::ScriptFlush => send_checked(self, node, &["SCRIPT", "FLUSH"])?,
             Nemesis::Cut | Nemesis::Link { .. } => {}
         }
         Ok(())
     }
 
     fn heal(&self, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError> {
-        admit(self, node, nemesis)?;
+        ensure_supported(self, node, nemesis)?;
         match nemesis {
             Nemesis::Kill { data } => self.restart(node, *data)?,
             Nemesis::Pause => self.resume(node)?,
             Nemesis::ClockRate { ppm: _ } => self.set_clock_rate(node, 0)?,
-            Nemesis::MemoryFull => self.memory.free(self, node)?,
+            Nemesis::MemoryFull => self.memory.restore(self, node)?,
             Nemesis::Restart { .. }
             | Nemesis::ClockStep { .. }
             | Nemesis::FlushAll

@@ -5,16 +5,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::super::error::ClusterError;
 use super::super::resp::Reply;
-use super::{Nodes, tell};
+use super::{Nodes, send_checked};
 
 const UNLIMITED: &str = "0";
 
 /// The `maxmemory` that each node had before the fault.
 #[derive(Debug, Default)]
-pub(in super::super) struct Memory(Mutex<BTreeMap<usize, String>>);
+pub(in super::super) struct MemoryLimits(Mutex<BTreeMap<usize, String>>);
 
-impl Memory {
-    pub(super) fn fill(&self, nodes: &impl Nodes, node: usize) -> Result<(), ClusterError> {
+impl MemoryLimits {
+    pub(super) fn exhaust(&self, nodes: &impl Nodes, node: usize) -> Result<(), ClusterError> {
         let reply = nodes.ask(node, &["CONFIG", "GET", "maxmemory"])?;
         let mut limit = None;
         if let Reply::Array(pair) = &reply {
@@ -22,16 +22,16 @@ impl Memory {
         }
         // Every server uses more than one byte, so it refuses all commands that may need more
         // memory.
-        tell(nodes, node, &["CONFIG", "SET", "maxmemory", "1"])?;
+        send_checked(nodes, node, &["CONFIG", "SET", "maxmemory", "1"])?;
         let limit = limit.unwrap_or(UNLIMITED).to_owned();
         self.lock().entry(node).or_insert(limit);
         Ok(())
     }
 
-    pub(super) fn free(&self, nodes: &impl Nodes, node: usize) -> Result<(), ClusterError> {
+    pub(super) fn restore(&self, nodes: &impl Nodes, node: usize) -> Result<(), ClusterError> {
         let limit = self.lock().get(&node).cloned();
         let limit = limit.as_deref().unwrap_or(UNLIMITED);
-        tell(nodes, node, &["CONFIG", "SET", "maxmemory", limit])?;
+        send_checked(nodes, node, &["CONFIG", "SET", "maxmemory", limit])?;
         self.lock().remove(&node);
         Ok(())
     }

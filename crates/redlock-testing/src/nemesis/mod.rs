@@ -13,10 +13,10 @@ use std::time::Duration;
 
 pub use docker_nodes::DockerNodes;
 pub use error::{NemesisError, Refusal};
-pub(super) use memory::Memory;
+pub(super) use memory::MemoryLimits;
 pub use process::ClientFault;
 pub use remote_nodes::RemoteNodes;
-pub(super) use remote_nodes::{address_of, through};
+pub(super) use remote_nodes::{address_of, url_via_proxy};
 
 use super::error::ClusterError;
 use super::links::{Clients, Link};
@@ -184,7 +184,11 @@ impl<N: Nodes + ?Sized> Nodes for Box<N> {
 
 /// Runs [`Nodes::check`] before a fault is applied or healed, and wraps a refusal in a
 /// [`NemesisError`].
-fn admit(nodes: &impl Nodes, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError> {
+fn ensure_supported(
+    nodes: &impl Nodes,
+    node: usize,
+    nemesis: &Nemesis,
+) -> Result<(), NemesisError> {
     nodes
         .check(nemesis)
         .map_err(|reason| NemesisError::Refused {
@@ -195,7 +199,7 @@ fn admit(nodes: &impl Nodes, node: usize, nemesis: &Nemesis) -> Result<(), Nemes
 }
 
 /// Sends a command to a node, and treats an error reply as a failure.
-fn tell(nodes: &impl Nodes, node: usize, arguments: &[&str]) -> Result<(), ClusterError> {
+fn send_checked(nodes: &impl Nodes, node: usize, arguments: &[&str]) -> Result<(), ClusterError> {
     if let Reply::Error(text) = nodes.ask(node, arguments)? {
         return Err(ClusterError::Refused {
             node,

@@ -8,7 +8,7 @@ use url::Url;
 use super::super::error::ClusterError;
 use super::super::links::as_link;
 use super::super::resp::{self, Reply};
-use super::{COMMAND_TIMEOUT, Nemesis, NemesisError, Nodes, PORT, Refusal, admit};
+use super::{COMMAND_TIMEOUT, Nemesis, NemesisError, Nodes, PORT, Refusal, ensure_supported};
 
 /// Externally managed nodes, given by their URLs: `redis://[user:password@]host[:port]`. Their
 /// processes, clocks and data are never changed. To inject network faults, put
@@ -43,7 +43,7 @@ impl RemoteNodes {
         for url in urls {
             let url = parse(url.as_ref())?;
             if url.scheme() != "redis" {
-                return Err(unusable("only redis:// can be asked"));
+                return Err(invalid_url("only redis:// can be asked"));
             }
             parsed.push(url);
         }
@@ -66,19 +66,19 @@ impl RemoteNodes {
 
 /// Parses a URL. An error never repeats the URL, because it may contain a password.
 fn parse(url: &str) -> Result<Url, ClusterError> {
-    let url = Url::parse(url).map_err(unusable)?;
+    let url = Url::parse(url).map_err(invalid_url)?;
     if !["redis", "rediss"].contains(&url.scheme()) {
-        return Err(unusable(
+        return Err(invalid_url(
             "only redis:// can be asked, and rediss:// be led through a proxy",
         ));
     }
     if url.host_str().is_none_or(str::is_empty) {
-        return Err(unusable("it names no host"));
+        return Err(invalid_url("it names no host"));
     }
     Ok(url)
 }
 
-fn unusable(reason: impl fmt::Display) -> ClusterError {
+fn invalid_url(reason: impl fmt::Display) -> ClusterError {
     ClusterError::Address {
         reason: reason.to_string(),
     }
@@ -91,21 +91,24 @@ pub(in super::super) fn address_of(url: &str) -> Result<SocketAddr, ClusterError
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let found = (host, url.port().unwrap_or(PORT))
         .to_socket_addrs()
-        .map_err(unusable)?;
+        .map_err(invalid_url)?;
     // Avoid ::1: `localhost` may resolve to it first, but servers and containers often listen only
     // on 127.0.0.1.
     found
         .min_by_key(|address| address.ip().is_loopback() && address.is_ipv6())
-        .ok_or_else(|| unusable(format!("{host} has no address")))
+        .ok_or_else(|| invalid_url(format!("{host} has no address")))
 }
 
 /// Replaces the host and port of a URL with the proxy's, and keeps the user, password and database.
-pub(in super::super) fn through(url: &str, proxy: SocketAddr) -> Result<String, ClusterError> {
+pub(in super::super) fn url_via_proxy(
+    url: &str,
+    proxy: SocketAddr,
+) -> Result<String, ClusterError> {
     let mut url = parse(url)?;
     let changed = url
         .set_ip_host(proxy.ip())
         .and_then(|()| url.set_port(Some(proxy.port())));
-    changed.map_err(|()| unusable("its host cannot be replaced"))?;
+    changed.map_err(|()| invalid_url("its host cannot be replaced"))?;
     Ok(url.into())
 }
 
@@ -126,11 +129,11 @@ impl Nodes for RemoteNodes {
     }
 
     fn apply(&self, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError> {
-        admit(self, node, nemesis)
+        ensure_supported(self, node, nemesis)
     }
 
     fn heal(&self, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError> {
-        admit(self, node, nemesis)
+        ensure_supported(self, node, nemesis)
     }
 
     fn ask(&self, node: usize, arguments: &[&str]) -> Result<Reply, ClusterError> {
@@ -147,7 +150,7 @@ impl Nodes for RemoteNodes {
             (user, Some(password)) => vec![decode(user), decode(password)],
         };
         let login: Vec<&str> = login.iter().map(String::as_str).collect();
-        resp::ask(node, address, &login, arguments, COMMAND_TIMEOUT)
+        resp::call_node(node, address, &login, arguments, COMMAND_TIMEOUT)
     }
 }
 

@@ -13,7 +13,7 @@ fn a_port_that_was_taken_is_replaced_where_that_is_allowed() {
         binary: binary::find().unwrap(),
         has_tls: false,
         chosen: Vec::new(),
-        further: Further::None,
+        further: ExtraPorts::None,
         directives,
         password: None,
         reaper,
@@ -24,7 +24,7 @@ fn a_port_that_was_taken_is_replaced_where_that_is_allowed() {
     let _other = TcpListener::bind(address(taken)).unwrap();
 
     server.launch(&setup).unwrap();
-    let error = server.await_answer(&setup, 0).unwrap_err();
+    let error = server.wait_until_ready(&setup, 0).unwrap_err();
     assert!(
         error.to_string().contains("Address already in use"),
         "{error}"
@@ -33,7 +33,7 @@ fn a_port_that_was_taken_is_replaced_where_that_is_allowed() {
     assert_eq!(server.port(), taken);
 
     server.launch(&setup).unwrap();
-    server.await_answer(&setup, 1).unwrap();
+    server.wait_until_ready(&setup, 1).unwrap();
     assert_ne!(server.port(), taken);
     server.kill(&setup).unwrap();
 }
@@ -50,6 +50,6 @@ fn a_server_is_known_by_its_process() {
         (Reply::Error("NOPERM no".into()), true),
     ];
     for (info, expected) in table {
-        assert_eq!(is_by(12, &info), expected, "{info:?}");
+        assert_eq!(is_from_process(12, &info), expected, "{info:?}");
     }
 }

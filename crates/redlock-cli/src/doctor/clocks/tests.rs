@@ -1,7 +1,7 @@
 use redlock_quorum::Redlock;
 
 use super::*;
-use crate::node_report::Measured;
+use crate::node_report::Measurements;
 
 #[test]
 fn a_clock_that_a_step_would_set_right_at_a_lease_s_cost_is_a_problem() {
@@ -59,9 +59,9 @@ fn a_clock_that_a_step_would_set_right_at_a_lease_s_cost_is_a_problem() {
         ),
     ];
     for (offsets, skew, expected) in table {
-        let measured = offsets.map(|millis| Measured {
+        let measured = offsets.map(|millis| Measurements {
             clock_offset_micros: millis * 1000,
-            ..Measured::default()
+            ..Measurements::default()
         });
         let named = ["a", "b", "c"].into_iter().zip(measured);
         let nodes = named.map(|(name, measured)| SurveyedNode {

@@ -28,7 +28,7 @@ fn a_rate_that_is_not_known_is_told_as_not_measured() {
     };
     let column = HEADER.iter().position(|name| *name == "RATE").unwrap();
     let cell = |node: &SurveyedNode| row(node)[column].0.clone();
-    let measured = node(Some(Measured::default()));
+    let measured = node(Some(Measurements::default()));
     assert_eq!(cell(&measured), "not measured");
     assert_eq!(cell(&node(None)), "-");
     let json = node_as_json(&measured);
@@ -46,6 +46,6 @@ fn a_rate_has_a_sign_and_its_uncertainty_is_rounded_up() {
         let mut known = ClockRate::default();
         known.ppm = ppm;
         known.uncertainty_ppm = uncertainty_ppm;
-        assert_eq!(rate(known), expected);
+        assert_eq!(format_clock_rate(known), expected);
     }
 }

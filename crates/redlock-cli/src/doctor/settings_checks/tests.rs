@@ -1,14 +1,14 @@
 use redlock_quorum::{ClockRate, Redlock};
 
 use super::*;
-use crate::node_report::Measured;
+use crate::node_report::Measurements;
 
 /// Checks what is said, with the default settings, of three nodes that vote: a part of each finding.
 #[track_caller]
-fn assert_told(measured: [Measured; 3], expected: &[&str]) {
-    let node = |(name, measured): (&str, Measured)| SurveyedNode {
+fn assert_told(measured: [Measurements; 3], expected: &[&str]) {
+    let node = |(name, measured): (&str, Measurements)| SurveyedNode {
         name: name.to_owned(),
-        pace: Pace::of(&measured.votes, Duration::from_millis(250)),
+        pace: VoteTimeliness::of(&measured.votes, Duration::from_millis(250)),
         measured: Some(measured),
         ..SurveyedNode::default()
     };
@@ -52,13 +52,13 @@ fn round_trips_are_held_against_node_timeout_and_ttl() {
         ),
     ];
     for (p99, expected) in table {
-        let measured = [1, p99, p99].map(|millis| Measured {
+        let measured = [1, p99, p99].map(|millis| Measurements {
             p99: Duration::from_millis(millis),
-            ..Measured::default()
+            ..Measurements::default()
         });
         assert_told(measured, expected);
     }
-    let mut measured = <[Measured; 3]>::default();
+    let mut measured = <[Measurements; 3]>::default();
     measured[0].votes = vec![Duration::from_millis(400)];
     assert_told(measured, &["or set node_timeout to 2s 500ms or more."]);
     // The worst is told first.
@@ -85,7 +85,7 @@ fn a_clock_that_runs_faster_than_the_drift_allows_is_a_problem() {
         let mut rate = ClockRate::default();
         rate.ppm = ppm;
         rate.uncertainty_ppm = 500.0;
-        let mut measured = <[Measured; 3]>::default();
+        let mut measured = <[Measurements; 3]>::default();
         measured[0].clock_rate = Some(rate);
         assert_told(measured, expected);
     }

@@ -4,15 +4,15 @@ use super::*;
 fn a_wiped_node_is_no_other_list_while_it_does_not_vote() {
     let voting = |ids: &'static str| ids.split(' ').collect::<HashSet<_>>();
     // A was wiped, and is in quarantine.
-    assert!(is_excluded(2, &voting("b c"), "2 of a b c"));
+    assert!(quorums_intersect(2, &voting("b c"), "2 of a b c"));
     assert!(
-        is_excluded(3, &voting("c d e"), "3 of a b c d e"),
+        quorums_intersect(3, &voting("c d e"), "3 of a b c d e"),
         "and so was B"
     );
     // The wiped node votes again, under a new id.
-    assert!(!is_excluded(2, &voting("x b c"), "2 of a b c"));
+    assert!(!quorums_intersect(2, &voting("x b c"), "2 of a b c"));
     // The others have more nodes, or a lower quorum.
-    assert!(!is_excluded(2, &voting("b c"), "2 of a b c d"));
-    assert!(!is_excluded(2, &voting("b c"), "1 of a b c"));
-    assert!(!is_excluded(2, &voting("b c"), "something else"));
+    assert!(!quorums_intersect(2, &voting("b c"), "2 of a b c d"));
+    assert!(!quorums_intersect(2, &voting("b c"), "1 of a b c"));
+    assert!(!quorums_intersect(2, &voting("b c"), "something else"));
 }

@@ -16,7 +16,7 @@ fn everything_else_in_the_file_stays() {
                         [retry]\nfirst = '5ms' # kept\n\n[[nodes]]\nurl = \"redis://a\"\n";
     assert_eq!(after, expected);
     assert!(edited("ttl = ", [].into_iter()).is_err());
-    let of_windows = |text: &str| format!("{MARK}{}", text.replace('\n', "\r\n"));
+    let of_windows = |text: &str| format!("{BYTE_ORDER_MARK}{}", text.replace('\n', "\r\n"));
     assert_eq!(
         edited(&of_windows(before), values.into_iter()).unwrap(),
         of_windows(expected)

@@ -126,7 +126,7 @@ fn a_quorum_survives_a_failure_where_it_can() {
                 size.needed,
                 size.may_be_lost,
                 size.lock,
-                size.lock_without_those,
+                size.lock_with_failures,
                 size.may_forget,
             )
         })

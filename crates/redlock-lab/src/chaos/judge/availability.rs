@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::run_log::{Log, Want};
-use super::guarantees::client_hits;
+use super::super::run_log::{RunLog, WantPeriod};
+use super::guarantees::client_pauses;
 
 /// The longest time that passing a lock to the next holder takes in a healthy run. Shorter periods
 /// without a holder do not count as gaps.
@@ -35,7 +35,7 @@ impl Gap {
 }
 
 impl Availability {
-    pub(super) fn of(log: &Log) -> Self {
+    pub(super) fn of(log: &RunLog) -> Self {
         let mut resources: BTreeMap<usize, Vec<(u64, Change)>> = BTreeMap::new();
         let mut span = |resource: usize, from: u64, until: u64, changes: [Change; 2]| {
             let from = from.max(log.began_at);
@@ -48,25 +48,25 @@ impl Availability {
             }
         };
         for (number, client) in log.clients.iter().enumerate() {
-            for visit in &client.visits {
+            for visit in &client.holds {
                 let until = client.alive_until(visit);
                 span(visit.resource, visit.acquired_at, until, HOLD);
             }
-            for Want {
+            for WantPeriod {
                 resource,
                 mut from,
                 until,
-            } in client.wants()
+            } in client.want_periods()
             {
                 // The time in which a client was paused does not count as waiting.
-                for (_, pause) in client_hits(log).filter(|(paused, _)| *paused == number) {
+                for (_, pause) in client_pauses(log).filter(|(paused, _)| *paused == number) {
                     let over = pause.healed_at.unwrap_or(log.ended_at);
                     if pause.at < until && from < over {
-                        span(resource, from, pause.at, WISH);
+                        span(resource, from, pause.at, WAIT);
                         from = over;
                     }
                 }
-                span(resource, from, until, WISH);
+                span(resource, from, until, WAIT);
             }
         }
         let count = resources.len().max(1);
@@ -96,12 +96,12 @@ impl Availability {
 enum Change {
     Held,
     Satisfied,
-    Left,
+    Released,
     Wanted,
 }
 
-const HOLD: [Change; 2] = [Change::Held, Change::Left];
-const WISH: [Change; 2] = [Change::Wanted, Change::Satisfied];
+const HOLD: [Change; 2] = [Change::Held, Change::Released];
+const WAIT: [Change; 2] = [Change::Wanted, Change::Satisfied];
 
 fn gaps(resource: usize, mut changes: Vec<(u64, Change)>) -> Vec<Gap> {
     changes.sort_unstable();
@@ -112,7 +112,7 @@ fn gaps(resource: usize, mut changes: Vec<(u64, Change)>) -> Vec<Gap> {
     for (at, change) in changes {
         match change {
             Change::Held => held += 1,
-            Change::Left => held -= 1,
+            Change::Released => held -= 1,
             Change::Wanted => wanted += 1,
             Change::Satisfied => wanted -= 1,
         }

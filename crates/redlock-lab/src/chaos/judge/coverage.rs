@@ -7,21 +7,22 @@ use std::time::Duration;
 use redlock_testing::Nemesis;
 
 use super::super::plan::Origin;
-use super::super::run_log::{Log, Visit, Wait};
-use super::super::scenario::{Fault, Harm, Scenario, Spot, Timing, faults_end};
+use super::super::run_log::{FailedWait, Hold, RunLog};
+use super::super::scenario::{Fault, FaultKind, Position, Scenario, Timing, faults_end};
 
 /// Describes each planned part of the run that did not take place, as a sentence without a full
 /// stop.
-pub(super) fn untested(log: &Log, scenario: &Scenario) -> Vec<String> {
-    if !log.cut_short.is_empty() {
-        return log.cut_short.clone();
+pub(super) fn untested(log: &RunLog, scenario: &Scenario) -> Vec<String> {
+    if !log.abort_reasons.is_empty() {
+        return log.abort_reasons.clone();
     }
     let mut untested = Vec::new();
     if scenario.faults.is_empty() && scenario.random.is_none() {
         untested.push("the scenario names no fault".to_owned());
     }
     let faults = scenario.faults.iter().enumerate();
-    untested.extend(faults.filter_map(|(number, fault)| missing(log, scenario, number, fault)));
+    untested
+        .extend(faults.filter_map(|(number, fault)| why_untested(log, scenario, number, fault)));
     let ran = Duration::from_nanos(log.healed_at.saturating_sub(log.began_at));
     if ran < faults_end(scenario.duration) {
         untested.push(format!(
@@ -29,20 +30,20 @@ pub(super) fn untested(log: &Log, scenario: &Scenario) -> Vec<String> {
         ));
     }
     if let Some(random) = &scenario.random
-        && random.nodes.of(scenario.nodes.len()) == 0
+        && random.nodes.resolve(scenario.nodes.len()) == 0
         && random
             .faults
             .iter()
-            .any(|(_, fault)| takes_a_vote(fault) && !scenario.leaves_out(fault.name))
+            .any(|(_, fault)| prevents_voting(fault) && !scenario.excludes(fault.name))
     {
         untested.push("no node failed: there are too few for a minority".to_owned());
     }
-    if scenario.random.is_some() && !log.hits.iter().any(|hit| hit.origin == Origin::Random) {
+    if scenario.random.is_some() && !log.faults.iter().any(|hit| hit.origin == Origin::Random) {
         untested.push("no fault of [random] was drawn and played".to_owned());
     }
-    if log.sections() == 0 {
+    if log.section_count() == 0 {
         untested.push("nobody ever had a lock".to_owned());
-    } else if log.counted == 0 && !is_contended(log) {
+    } else if log.increments == 0 && !is_contended(log) {
         // A run with the shared counter needs no contention: the counter's value shows whether the
         // run was correct.
         untested.push("no client ever wanted a lock that another one had".to_owned());
@@ -51,21 +52,21 @@ pub(super) fn untested(log: &Log, scenario: &Scenario) -> Vec<String> {
 }
 
 /// Whether the fault keeps a node from voting while it lasts.
-fn takes_a_vote(fault: &Fault) -> bool {
+fn prevents_voting(fault: &Fault) -> bool {
     !matches!(
-        fault.harm,
-        Harm::Client(_) | Harm::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. })
+        fault.kind,
+        FaultKind::Client(_) | FaultKind::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. })
     )
 }
 
 /// Explains why a scheduled fault does not count as tested. Returns `None` if some repetition of
 /// the fault reached all of its victims, or if the user excluded the fault.
-fn missing(log: &Log, scenario: &Scenario, number: usize, fault: &Fault) -> Option<String> {
-    if scenario.leaves_out(fault.name) {
+fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault) -> Option<String> {
+    if scenario.excludes(fault.name) {
         return None;
     }
     let mut played: BTreeMap<usize, usize> = BTreeMap::new();
-    for hit in &log.hits {
+    for hit in &log.faults {
         if let Origin::Scheduled { fault, repetition } = hit.origin
             && fault == number
         {
@@ -74,14 +75,14 @@ fn missing(log: &Log, scenario: &Scenario, number: usize, fault: &Fault) -> Opti
     }
     let mut what = fault.name.to_owned();
     // The demo's faults have no position, because they do not come from a file.
-    if fault.spot != Spot::default() {
-        what = format!("{what} ({})", fault.spot);
+    if fault.position != Position::default() {
+        what = format!("{what} ({})", fault.position);
     }
     let at = match fault.timing {
         Timing::Once { at } | Timing::Repeated { at, .. } => at,
         Timing::Random => Duration::ZERO,
     };
-    let acts = fault.acts(scenario.nodes.len(), scenario.clients);
+    let acts = fault.action_count(scenario.nodes.len(), scenario.clients);
     let most = played.into_values().max().unwrap_or(0);
     let end = faults_end(scenario.duration);
     let ran = Duration::from_nanos(log.healed_at.saturating_sub(log.began_at));
@@ -105,8 +106,8 @@ fn missing(log: &Log, scenario: &Scenario, number: usize, fault: &Fault) -> Opti
 }
 
 /// Whether any client ever wanted a lock while another client held it.
-fn is_contended(log: &Log) -> bool {
-    let mut visits: Vec<&Visit> = log.visits().collect();
+fn is_contended(log: &RunLog) -> bool {
+    let mut visits: Vec<&Hold> = log.holds().collect();
     visits.sort_unstable_by_key(|visit| visit.acquired_at);
     let mut held_until: BTreeMap<usize, u64> = BTreeMap::new();
     for visit in &visits {
@@ -116,7 +117,7 @@ fn is_contended(log: &Log) -> bool {
         }
         *until = visit.until().max(*until);
     }
-    let was_in_vain = |wait: &Wait| {
+    let was_in_vain = |wait: &FailedWait| {
         let mut holds = visits
             .iter()
             .filter(|visit| visit.resource == wait.resource);

@@ -9,13 +9,13 @@ use redlock_quorum::Settings;
 use redlock_testing::history::{Assumption, Breach};
 use redlock_testing::{ClientFault, Clients, ClockStep, Data, Nemesis};
 
-use super::super::plan::Act;
-use super::super::run_log::{Hit, Log};
+use super::super::plan::FaultAction;
+use super::super::run_log::{AppliedFault, RunLog};
 use super::nanos;
 
 /// How long the rollback of a failed attempt may take on a busy machine. The TTL has to be longer
 /// than this, or a leaked key expires before it can be detected.
-const RELEASE: Duration = Duration::from_secs(1);
+const ROLLBACK_TIME: Duration = Duration::from_secs(1);
 /// Extra time allowed for acquiring a lock on a busy machine.
 const SLACK: Duration = Duration::from_secs(3);
 
@@ -28,7 +28,7 @@ const DRIFT_PPM: i64 = 10_000;
 /// A setting that weakens the lock does not excuse a violation. A user who turns off the restart
 /// guard or lowers the drift thus sees what these settings protect against.
 #[derive(Debug, Clone)]
-pub(crate) struct Promise {
+pub(crate) struct Guarantees {
     pub(crate) nodes: usize,
     pub(crate) quorum: usize,
     pub(crate) ttl: Duration,
@@ -44,10 +44,10 @@ pub(crate) struct Promise {
     pub(crate) rollback_within: Duration,
     /// The progress bound: while a quorum is reachable, some client has to acquire a wanted lock
     /// within this time.
-    pub(crate) bound: Duration,
+    pub(crate) progress_bound: Duration,
 }
 
-impl Promise {
+impl Guarantees {
     /// How long clients take to reconnect to a node after a fault: up to a second between two
     /// connection attempts, plus the delays of a busy machine.
     pub(super) const RECONNECT: Duration = Duration::from_secs(3);
@@ -69,20 +69,20 @@ impl Promise {
             drift_ppm: drift_ppm.max(DRIFT_PPM),
             quarantine: settings.quarantine(),
             key_prefix: value_of(settings, "key_prefix"),
-            rollback_within: settings.node_timeout() + RELEASE,
+            rollback_within: settings.node_timeout() + ROLLBACK_TIME,
             // The current holder has to finish, or a killed holder's lease has to expire.
-            bound: longest_hold + ttl + SLACK,
+            progress_bound: longest_hold + ttl + SLACK,
         }
     }
 
     /// Returns a breach for each fault that broke an assumption. A breach lasts from the start of
     /// the fault until the last affected lease has expired.
-    pub(super) fn breaches(&self, log: &Log) -> Vec<Breach> {
-        let breach = |hit: &Hit| {
-            let Act::Node { nemesis, .. } = &hit.act else {
+    pub(super) fn breaches(&self, log: &RunLog) -> Vec<Breach> {
+        let breach = |hit: &AppliedFault| {
+            let FaultAction::Node { nemesis, .. } = &hit.act else {
                 return None;
             };
-            let assumption = self.broken_by(nemesis)?;
+            let assumption = self.assumption_broken_by(nemesis)?;
             let over = hit.healed_at.unwrap_or(log.ended_at);
             Some(Breach {
                 assumption,
@@ -90,10 +90,10 @@ impl Promise {
                 until: over + nanos(self.max_ttl + self.drift),
             })
         };
-        log.hits.iter().filter_map(breach).collect()
+        log.faults.iter().filter_map(breach).collect()
     }
 
-    pub(crate) fn broken_by(&self, nemesis: &Nemesis) -> Option<Assumption> {
+    pub(crate) fn assumption_broken_by(&self, nemesis: &Nemesis) -> Option<Assumption> {
         match nemesis {
             Nemesis::FlushAll => Some(Assumption::Memory),
             Nemesis::ClockRate { ppm } if i64::from(*ppm) > self.drift_ppm => {
@@ -116,14 +116,16 @@ impl Promise {
     }
 
     /// Returns the periods in which a client was running and could reach a quorum.
-    pub(super) fn well(&self, log: &Log, client: usize) -> Vec<Range<u64>> {
+    pub(super) fn healthy_periods(&self, log: &RunLog, client: usize) -> Vec<Range<u64>> {
         let mut changes: Vec<(u64, isize)> = Vec::new();
         let stops = isize::try_from(self.nodes).unwrap_or(isize::MAX);
-        for hit in &log.hits {
+        for hit in &log.faults {
             let over = hit.healed_at.unwrap_or(u64::MAX / 2);
             let (weight, aftermath) = match &hit.act {
-                Act::Client { client: hit, .. } if *hit == client => (stops, Self::RECONNECT),
-                Act::Node {
+                FaultAction::Client { client: hit, .. } if *hit == client => {
+                    (stops, Self::RECONNECT)
+                }
+                FaultAction::Node {
                     nemesis:
                         Nemesis::Link {
                             from: Clients::One(hit),
@@ -133,11 +135,11 @@ impl Promise {
                 } if *hit != client => {
                     continue;
                 }
-                Act::Node { nemesis, .. } => match self.aftermath(nemesis) {
+                FaultAction::Node { nemesis, .. } => match self.recovery_time(nemesis) {
                     Some(aftermath) => (1, aftermath),
                     None => continue,
                 },
-                Act::Client { .. } => continue,
+                FaultAction::Client { .. } => continue,
             };
             changes.push((hit.at, weight));
             changes.push((over + nanos(aftermath), -weight));
@@ -165,7 +167,7 @@ impl Promise {
 
     /// Returns how long a node may remain unable to vote after the fault has ended, or `None` if
     /// the fault never keeps a node from voting.
-    pub(super) fn aftermath(&self, nemesis: &Nemesis) -> Option<Duration> {
+    pub(super) fn recovery_time(&self, nemesis: &Nemesis) -> Option<Duration> {
         match nemesis {
             Nemesis::Kill { data: Data::Lost }
             | Nemesis::Restart { data: Data::Lost }
@@ -191,16 +193,16 @@ impl Promise {
 }
 
 /// Returns each applied fault that paused a client, with the number of that client.
-pub(super) fn client_hits(log: &Log) -> impl Iterator<Item = (usize, &Hit)> {
-    log.hits.iter().filter_map(|hit| match hit.act {
-        Act::Client {
+pub(super) fn client_pauses(log: &RunLog) -> impl Iterator<Item = (usize, &AppliedFault)> {
+    log.faults.iter().filter_map(|hit| match hit.act {
+        FaultAction::Client {
             client,
             fault: ClientFault::Pause,
         } => Some((client, hit)),
-        Act::Client {
+        FaultAction::Client {
             fault: ClientFault::Kill,
             ..
         }
-        | Act::Node { .. } => None,
+        | FaultAction::Node { .. } => None,
     })
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use redlock_console::output::percentile;
 
-use super::super::event::{COUNTER, LONG};
-use super::super::run_log::Log;
+use super::super::event::{COUNTER, FIRST_LONG_RESOURCE};
+use super::super::run_log::RunLog;
 
 /// The acquisition latencies of the briefly held locks. Locks with long holds are excluded, because
 /// their latency would only measure the previous hold.
@@ -16,10 +16,10 @@ pub(crate) struct Latency {
 }
 
 impl Latency {
-    pub(super) fn of(log: &Log) -> Self {
+    pub(super) fn of(log: &RunLog) -> Self {
         let mut waits: Vec<(u64, Duration)> = log
-            .visits()
-            .filter(|visit| visit.resource < LONG || visit.resource == COUNTER)
+            .holds()
+            .filter(|visit| visit.resource < FIRST_LONG_RESOURCE || visit.resource == COUNTER)
             .map(|visit| {
                 (
                     visit.acquired_at,

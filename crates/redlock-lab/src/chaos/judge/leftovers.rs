@@ -7,22 +7,22 @@ use std::ops::Range;
 use redlock_testing::history::{LeftKey, Verdict, check_left_keys};
 
 use super::super::client_processes;
-use super::super::plan::Act;
-use super::super::run_log::{Hit, Log, Visit};
-use super::guarantees::Promise;
-use super::{client_hits, nanos};
+use super::super::plan::FaultAction;
+use super::super::run_log::{AppliedFault, Hold, RunLog};
+use super::guarantees::Guarantees;
+use super::{client_pauses, nanos};
 
 /// The maximum number of leaked keys that are reported. A client with such a bug leaks keys on
 /// every attempt.
-const LISTED: usize = 100;
+const LISTED_MAX: usize = 100;
 
-pub(super) fn check(log: &Log, promise: &Promise) -> Verdict {
-    let visits: BTreeMap<&str, &Visit> = log
-        .visits()
+pub(super) fn check(log: &RunLog, promise: &Guarantees) -> Verdict {
+    let visits: BTreeMap<&str, &Hold> = log
+        .holds()
         .map(|visit| (visit.token.as_str(), visit))
         .collect();
     let left = log
-        .seen
+        .observed_keys
         .iter()
         .filter_map(|((node, key, value), (first, last))| {
             // A key is legitimate while its lock is held, so only the time after the hold counts.
@@ -37,7 +37,10 @@ pub(super) fn check(log: &Log, promise: &Promise) -> Verdict {
                 resource: key.clone(),
             })
         });
-    let mut left: Vec<LeftKey> = left.chain(log.left.iter().cloned()).take(LISTED).collect();
+    let mut left: Vec<LeftKey> = left
+        .chain(log.leftover_keys.iter().cloned())
+        .take(LISTED_MAX)
+        .collect();
     left.dedup();
     // No holds are passed, because each of these keys is already known to have had no holder.
     check_left_keys(&[], &left)
@@ -45,27 +48,43 @@ pub(super) fn check(log: &Log, promise: &Promise) -> Verdict {
 
 /// Whether a leftover key is excused: it is not from a chaos client, or its release could not reach
 /// the node because the client was killed or paused, or the node was faulty.
-fn is_excused(log: &Log, promise: &Promise, node: usize, value: &str, unheld: &Range<u64>) -> bool {
-    let Some((client, _)) = client_processes::life_of(value) else {
+fn is_excused(
+    log: &RunLog,
+    promise: &Guarantees,
+    node: usize,
+    value: &str,
+    unheld: &Range<u64>,
+) -> bool {
+    let Some((client, _)) = client_processes::parse_owner(value) else {
         return true;
     };
-    let stood_still = client_hits(log).any(|(paused, hit)| paused == client && meets(hit, unheld));
-    was_hit(log, promise, node, unheld) || stood_still || log.is_of_killed(value)
+    let stood_still =
+        client_pauses(log).any(|(paused, hit)| paused == client && fault_overlaps(hit, unheld));
+    was_node_faulty(log, promise, node, unheld) || stood_still || log.is_owner_killed(value)
 }
 
 /// Whether a fault may have kept clients from reaching `node` during `time`.
-pub(crate) fn was_hit(log: &Log, promise: &Promise, node: usize, time: &Range<u64>) -> bool {
-    log.hits.iter().any(|hit| match &hit.act {
-        Act::Node {
+pub(crate) fn was_node_faulty(
+    log: &RunLog,
+    promise: &Guarantees,
+    node: usize,
+    time: &Range<u64>,
+) -> bool {
+    log.faults.iter().any(|hit| match &hit.act {
+        FaultAction::Node {
             node: hit_node,
             nemesis,
-        } => *hit_node == node && meets(hit, time) && promise.aftermath(nemesis).is_some(),
-        Act::Client { .. } => false,
+        } => {
+            *hit_node == node
+                && fault_overlaps(hit, time)
+                && promise.recovery_time(nemesis).is_some()
+        }
+        FaultAction::Client { .. } => false,
     })
 }
 
-fn meets(hit: &Hit, time: &Range<u64>) -> bool {
+fn fault_overlaps(hit: &AppliedFault, time: &Range<u64>) -> bool {
     // Clients need some time to reconnect after a fault has been healed.
-    let over = hit.healed_at.unwrap_or(u64::MAX / 2) + nanos(Promise::RECONNECT);
+    let over = hit.healed_at.unwrap_or(u64::MAX / 2) + nanos(Guarantees::RECONNECT);
     hit.at <= time.end && time.start <= over
 }

@@ -20,12 +20,12 @@ use serde::Serialize;
 pub(crate) use self::availability::Availability;
 #[cfg(test)]
 use self::availability::Gap;
-pub(crate) use self::guarantees::Promise;
-use self::guarantees::client_hits;
+pub(crate) use self::guarantees::Guarantees;
+use self::guarantees::client_pauses;
 pub(crate) use self::latency::Latency;
-pub(crate) use self::starvation::Denied;
+pub(crate) use self::starvation::Starvation;
 use super::event::{Sharing, resource_name};
-use super::run_log::{End, Log, Outcome, Visit};
+use super::run_log::{Hold, HoldEnd, Outcome, RunLog};
 use super::scenario::Scenario;
 
 /// How long after a lease's deadline the guard may signal the loss. The library's timer needs only
@@ -36,14 +36,14 @@ const LOSS_BOUND: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Judgement {
     /// Each failure, as a sentence without a full stop. Empty if the run was clean.
-    pub(crate) wrong: Vec<String>,
+    pub(crate) failures: Vec<String>,
     pub(crate) violations: Vec<Violation>,
     /// The violations that are excused because a fault broke an assumption.
     pub(crate) excused: Vec<Violation>,
     /// Each planned part of the run that did not take place, as a sentence without a full stop.
     pub(crate) untested: Vec<String>,
     /// The clients that could not acquire a lock, sorted by longest wait first.
-    pub(crate) denied: Vec<Denied>,
+    pub(crate) starved: Vec<Starvation>,
     pub(crate) counts: Counts,
     pub(crate) availability: Availability,
     pub(crate) latency: Latency,
@@ -86,18 +86,18 @@ pub(crate) struct Recovery {
     pub(crate) after_healing: Option<Duration>,
 }
 
-pub(crate) fn judge(log: &Log, promise: &Promise, scenario: &Scenario) -> Judgement {
+pub(crate) fn judge(log: &RunLog, promise: &Guarantees, scenario: &Scenario) -> Judgement {
     let sections = sections(log);
     let breaches = promise.breaches(log);
     let verdict = history::check(&sections)
         .and(check_slots(log))
         .and(history::check_losses(
             &losses(log),
-            &standstills(log),
+            &process_pauses(log),
             nanos(LOSS_BOUND),
         ))
         .and(history::check_writes(&writes(log)))
-        .and(progress(log, promise))
+        .and(check_progress(log, promise))
         .and(leftovers::check(log, promise))
         .excusing(&breaches);
     let mut wrong: Vec<String> = verdict
@@ -105,16 +105,16 @@ pub(crate) fn judge(log: &Log, promise: &Promise, scenario: &Scenario) -> Judgem
         .iter()
         .map(|violation| violation.since(log.began_at))
         .collect();
-    wrong.extend(elders(log));
-    wrong.extend(log.troubles.iter().cloned());
+    wrong.extend(term_regressions(log));
+    wrong.extend(log.errors.iter().cloned());
     let availability = Availability::of(log);
     Judgement {
-        wrong,
+        failures: wrong,
         violations: verdict.violations().to_vec(),
         excused: verdict.excused().to_vec(),
         counts: counts(log),
         untested: coverage::untested(log, scenario),
-        denied: starvation::of(log, &availability.gaps),
+        starved: starvation::find_starved(log, &availability.gaps),
         availability,
         latency: Latency::of(log),
         recoveries: recoveries(log),
@@ -123,7 +123,7 @@ pub(crate) fn judge(log: &Log, promise: &Promise, scenario: &Scenario) -> Judgem
 
 impl Judgement {
     pub(crate) fn finding(&self) -> Finding {
-        match (self.wrong.is_empty(), self.untested.is_empty()) {
+        match (self.failures.is_empty(), self.untested.is_empty()) {
             (false, _) => Finding::Violated,
             (true, false) => Finding::Inconclusive,
             (true, true) => Finding::Clean,
@@ -136,20 +136,20 @@ fn client_name(client: usize) -> String {
 }
 
 /// Converts the clients' holds to the format of the history checker.
-fn sections(log: &Log) -> Vec<Section> {
-    visits(log)
+fn sections(log: &RunLog) -> Vec<Section> {
+    holds_by_client(log)
         .map(|(client, visit)| section(client, visit))
         .collect()
 }
 
-fn visits(log: &Log) -> impl Iterator<Item = (usize, &Visit)> {
+fn holds_by_client(log: &RunLog) -> impl Iterator<Item = (usize, &Hold)> {
     log.clients
         .iter()
         .enumerate()
-        .flat_map(|(client, log)| log.visits.iter().map(move |visit| (client, visit)))
+        .flat_map(|(client, log)| log.holds.iter().map(move |visit| (client, visit)))
 }
 
-fn section(client: usize, visit: &Visit) -> Section {
+fn section(client: usize, visit: &Hold) -> Section {
     Section {
         client: client_name(client),
         resource: resource_name(visit.resource),
@@ -165,11 +165,11 @@ fn section(client: usize, visit: &Visit) -> Section {
 
 /// Checks the semaphore: each slot had one holder at a time, and there were never more holders than
 /// slots.
-fn check_slots(log: &Log) -> Verdict {
+fn check_slots(log: &RunLog) -> Verdict {
     let mut all = Vec::new();
     let mut each = Vec::new();
     let mut count = 0;
-    for (client, visit) in visits(log) {
+    for (client, visit) in holds_by_client(log) {
         if let (Sharing::Slots(slots), Some(slot)) = (visit.sharing, visit.slot) {
             count = slots;
             let section = section(client, visit);
@@ -188,7 +188,7 @@ fn check_slots(log: &Log) -> Verdict {
 }
 
 /// Describes each case in which a client process saw the leader's term decrease.
-fn elders(log: &Log) -> impl Iterator<Item = String> {
+fn term_regressions(log: &RunLog) -> impl Iterator<Item = String> {
     log.clients.iter().enumerate().flat_map(move |(client, seen)| {
         let next = seen.leaders.iter().skip(1);
         let pairs = seen.leaders.iter().zip(next);
@@ -203,16 +203,16 @@ fn elders(log: &Log) -> impl Iterator<Item = String> {
 
 /// Collects the lease losses for the history checker: losses that a guard signalled, releases after
 /// the deadline, and leases that became valid again.
-fn losses(log: &Log) -> Vec<LossNotice> {
+fn losses(log: &RunLog) -> Vec<LossNotice> {
     let mut losses = Vec::new();
     for (client, log) in log.clients.iter().enumerate() {
-        for visit in &log.visits {
+        for visit in &log.holds {
             let told_at = match (visit.valid_again_at, &visit.end) {
                 // The guard reported the end of the lease, and later reported it as valid again.
                 (Some(again), _) => visit.over_at.unwrap_or(again),
-                (None, End::Open) => continue,
-                (None, End::Released { at }) if *at <= visit.deadline => continue,
-                (None, End::Released { at } | End::Lost { at, .. }) => *at,
+                (None, HoldEnd::Open) => continue,
+                (None, HoldEnd::Released { at }) if *at <= visit.deadline => continue,
+                (None, HoldEnd::Released { at } | HoldEnd::Lost { at, .. }) => *at,
             };
             losses.push(LossNotice {
                 client: client_name(client),
@@ -226,8 +226,8 @@ fn losses(log: &Log) -> Vec<LossNotice> {
     losses
 }
 
-fn standstills(log: &Log) -> Vec<Standstill> {
-    client_hits(log)
+fn process_pauses(log: &RunLog) -> Vec<Standstill> {
+    client_pauses(log)
         .map(|(client, hit)| Standstill {
             client: client_name(client),
             from: hit.at,
@@ -236,7 +236,7 @@ fn standstills(log: &Log) -> Vec<Standstill> {
         .collect()
 }
 
-fn writes(log: &Log) -> Vec<Write> {
+fn writes(log: &RunLog) -> Vec<Write> {
     let writes = log.writes.iter().map(|write| Write {
         client: client_name(write.client),
         resource: resource_name(write.resource),
@@ -249,16 +249,16 @@ fn writes(log: &Log) -> Vec<Write> {
 
 /// Checks liveness: whenever a waiting client can reach a quorum, some client acquires the awaited
 /// lock within the progress bound.
-fn progress(log: &Log, promise: &Promise) -> Verdict {
+fn check_progress(log: &RunLog, promise: &Guarantees) -> Verdict {
     let all = sections(log);
     let mut verdict = history::check(&[]);
-    if !log.cut_short.is_empty() {
+    if !log.abort_reasons.is_empty() {
         // The run never got under way, so it is unknown whether a quorum was reachable.
         return verdict;
     }
     for (client, seen) in log.clients.iter().enumerate() {
-        let wants = seen.wants();
-        let long = wants.filter(|want| want.until - want.from > nanos(promise.bound));
+        let wants = seen.want_periods();
+        let long = wants.filter(|want| want.until - want.from > nanos(promise.progress_bound));
         let waiters = long.map(|want| Waiter {
             client: client_name(client),
             resource: resource_name(want.resource),
@@ -269,39 +269,40 @@ fn progress(log: &Log, promise: &Promise) -> Verdict {
         if waiters.is_empty() {
             continue;
         }
-        for well in promise.well(log, client) {
-            let found = history::check_progress_of(&waiters, &all, well, nanos(promise.bound));
+        for well in promise.healthy_periods(log, client) {
+            let found =
+                history::check_progress_of(&waiters, &all, well, nanos(promise.progress_bound));
             verdict = verdict.and(found);
         }
     }
     verdict
 }
 
-fn counts(log: &Log) -> Counts {
-    let visits = || log.visits().filter(|visit| visit.place == 0);
+fn counts(log: &RunLog) -> Counts {
+    let visits = || log.holds().filter(|visit| visit.resource_index == 0);
     let answered = |answer: Answer| {
         log.writes
             .iter()
             .filter(move |write| write.answer == answer)
     };
     Counts {
-        sections: log.sections(),
+        sections: log.section_count(),
         renewals: visits().map(|visit| visit.renewals).sum(),
         losses: visits()
-            .filter(|visit| matches!(visit.end, End::Lost { .. }))
+            .filter(|visit| matches!(visit.end, HoldEnd::Lost { .. }))
             .count(),
         misses: log
             .clients
             .iter()
             .flat_map(|client| &client.waits)
-            .filter(|wait| wait.place == 0 && wait.outcome != Outcome::CutShort)
+            .filter(|wait| wait.resource_index == 0 && wait.outcome != Outcome::CutShort)
             .count(),
         unconfirmed_releases: log
             .clients
             .iter()
             .map(|client| client.unconfirmed.len())
             .sum(),
-        faults: log.hits.len(),
+        faults: log.faults.len(),
         writes: answered(Answer::Accepted).count(),
         stale_writes: answered(Answer::Refused).count(),
         late_writes: answered(Answer::Accepted)
@@ -310,16 +311,16 @@ fn counts(log: &Log) -> Counts {
     }
 }
 
-fn recoveries(log: &Log) -> Vec<Recovery> {
-    let mut grants: Vec<u64> = log.visits().map(|visit| visit.acquired_at).collect();
+fn recoveries(log: &RunLog) -> Vec<Recovery> {
+    let mut grants: Vec<u64> = log.holds().map(|visit| visit.acquired_at).collect();
     grants.sort_unstable();
     let after = |time: u64| {
         let next = grants.get(grants.partition_point(|at| *at <= time))?;
         Some(Duration::from_nanos(next - time))
     };
-    let recovery = |hit: &super::run_log::Hit| Recovery {
+    let recovery = |hit: &super::run_log::AppliedFault| Recovery {
         after_fault: after(hit.applied_at),
         after_healing: hit.healed_at.and_then(after),
     };
-    log.hits.iter().map(recovery).collect()
+    log.faults.iter().map(recovery).collect()
 }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use super::super::event::Why;
-use super::super::run_log::{ClientLog, Log, Outcome, Wait};
+use super::super::event::MissReason;
+use super::super::run_log::{ClientLog, FailedWait, Outcome, RunLog};
 use super::availability::Gap;
-use crate::unavailable_nodes::MissingNode;
+use crate::unavailable_nodes::UnavailableNode;
 
 /// A period in which a client could not acquire a lock: either no live client held the lock, or the
 /// client never acquired any lock in the run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Denied {
+pub(crate) struct Starvation {
     pub(crate) client: usize,
     pub(crate) resource: usize,
     pub(crate) from: u64,
@@ -18,7 +18,7 @@ pub(crate) struct Denied {
     pub(crate) why: String,
 }
 
-impl Denied {
+impl Starvation {
     pub(crate) fn length(&self) -> Duration {
         Duration::from_nanos(self.until - self.from)
     }
@@ -26,14 +26,14 @@ impl Denied {
 
 /// Returns the clients that waited during an availability gap or never acquired a lock, sorted by
 /// longest wait first.
-pub(super) fn of(log: &Log, gaps: &[Gap]) -> Vec<Denied> {
+pub(super) fn find_starved(log: &RunLog, gaps: &[Gap]) -> Vec<Starvation> {
     let mut denied = Vec::new();
     for (client, seen) in log.clients.iter().enumerate() {
         denied.extend(
             gaps.iter()
-                .filter_map(|gap| denied_in(log, client, seen, gap)),
+                .filter_map(|gap| starvation_in_gap(log, client, seen, gap)),
         );
-        if seen.visits.is_empty()
+        if seen.holds.is_empty()
             && let (Some(first), Some(last)) = (seen.waits.first(), seen.waits.last())
             && !denied.iter().any(|denied| denied.client == client)
         {
@@ -41,7 +41,7 @@ pub(super) fn of(log: &Log, gaps: &[Gap]) -> Vec<Denied> {
             let until = last.until.max(first.wanted_at);
             let why = reason(log, seen.waits.iter())
                 .unwrap_or_else(|| "its only wait was cut short".to_owned());
-            denied.push(Denied {
+            denied.push(Starvation {
                 client,
                 resource: first.resource,
                 from,
@@ -60,24 +60,29 @@ pub(super) fn of(log: &Log, gaps: &[Gap]) -> Vec<Denied> {
     denied
 }
 
-fn denied_in(log: &Log, client: usize, seen: &ClientLog, gap: &Gap) -> Option<Denied> {
+fn starvation_in_gap(
+    log: &RunLog,
+    client: usize,
+    seen: &ClientLog,
+    gap: &Gap,
+) -> Option<Starvation> {
     let meets = |resource: usize, from: u64, until: u64| {
         resource == gap.resource && from < gap.until && gap.from < until
     };
-    let waits: Vec<&Wait> = seen
+    let waits: Vec<&FailedWait> = seen
         .waits
         .iter()
         .filter(|wait| meets(wait.resource, wait.from, wait.until))
         .collect();
     let won = seen
-        .visits
+        .holds
         .iter()
         .filter(|visit| meets(visit.resource, visit.requested_at, visit.acquired_at));
     let wanted = won.map(|visit| (visit.requested_at, visit.acquired_at));
     let wanted = wanted.chain(waits.iter().map(|wait| (wait.from, wait.until)));
     let (from, until) = wanted.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)))?;
     let why = reason(log, waits.iter().copied()).or_else(|| killed_holder(log, gap));
-    Some(Denied {
+    Some(Starvation {
         client,
         resource: gap.resource,
         from: from.max(gap.from),
@@ -87,27 +92,35 @@ fn denied_in(log: &Log, client: usize, seen: &ClientLog, gap: &Gap) -> Option<De
 }
 
 /// Describes why the last failed call among `waits` did not acquire its lock.
-fn reason<'w>(log: &Log, waits: impl DoubleEndedIterator<Item = &'w Wait>) -> Option<String> {
+fn reason<'w>(
+    log: &RunLog,
+    waits: impl DoubleEndedIterator<Item = &'w FailedWait>,
+) -> Option<String> {
     waits.rev().find_map(|wait| match wait.outcome {
         Outcome::CutShort => None,
-        Outcome::Missed(why) => Some(match (words(why), nodes(log, &wait.failures)) {
-            (why, nodes) if nodes.is_empty() => why.to_owned(),
-            (why, nodes) => format!("{why}: {nodes}"),
-        }),
+        Outcome::Missed(why) => Some(
+            match (
+                describe_miss(why),
+                describe_node_failures(log, &wait.failures),
+            ) {
+                (why, nodes) if nodes.is_empty() => why.to_owned(),
+                (why, nodes) => format!("{why}: {nodes}"),
+            },
+        ),
     })
 }
 
-fn words(why: Why) -> &'static str {
+fn describe_miss(why: MissReason) -> &'static str {
     match why {
-        Why::Contended => "another client's key was there",
-        Why::NoQuorum => "no quorum",
-        Why::TooLate => "it was granted too late",
-        Why::NoToken => "the nodes granted no fencing token",
-        Why::Other => "the wait ran out",
+        MissReason::Contended => "another client's key was there",
+        MissReason::NoQuorum => "no quorum",
+        MissReason::TooLate => "it was granted too late",
+        MissReason::NoToken => "the nodes granted no fencing token",
+        MissReason::Other => "the wait ran out",
     }
 }
 
-fn nodes(log: &Log, failures: &[MissingNode]) -> String {
+fn describe_node_failures(log: &RunLog, failures: &[UnavailableNode]) -> String {
     let failures: Vec<String> = failures
         .iter()
         .map(|lost| format!("{} {}", log.node_name(lost.node), lost.reason))
@@ -117,9 +130,9 @@ fn nodes(log: &Log, failures: &[MissingNode]) -> String {
 
 /// Explains a gap by a holder that was killed, if there was one. A killed client's key remains
 /// until its TTL expires.
-fn killed_holder(log: &Log, gap: &Gap) -> Option<String> {
+fn killed_holder(log: &RunLog, gap: &Gap) -> Option<String> {
     let killed = log.clients.iter().enumerate().find(|(_, client)| {
-        client.visits.iter().any(|visit| {
+        client.holds.iter().any(|visit| {
             let killed_at = client.alive_until(visit);
             visit.resource == gap.resource
                 && (visit.acquired_at..visit.until()).contains(&killed_at)

@@ -2,11 +2,11 @@
 
 use redlock_testing::{ClientFault, ClockStep, Data, Nemesis};
 
-use super::super::event::{Event, Sharing, What, Why};
-use super::super::plan::{Act, Origin};
-use super::super::run_log::Hit;
+use super::super::event::{Event, EventKind, MissReason, Sharing};
+use super::super::plan::{FaultAction, Origin};
+use super::super::run_log::AppliedFault;
 use super::*;
-use crate::unavailable_nodes::MissingNode;
+use crate::unavailable_nodes::UnavailableNode;
 
 const BEGAN: u64 = 1_000_000_000_000;
 
@@ -15,22 +15,22 @@ fn at(ms: u64) -> u64 {
 }
 
 /// A run of a minute, in which every client was ready.
-fn run(clients: usize) -> Log {
-    let mut log = Log::new(clients, Vec::new());
+fn run(clients: usize) -> RunLog {
+    let mut log = RunLog::new(clients, Vec::new());
     (log.began_at, log.healed_at, log.ended_at) = (at(0), at(60_000), at(60_000));
     for client in 0..clients {
-        say(&mut log, client, 0, What::Ready);
+        say(&mut log, client, 0, EventKind::Ready);
     }
     log
 }
 
-fn say(log: &mut Log, client: usize, ms: u64, what: What) {
+fn say(log: &mut RunLog, client: usize, ms: u64, what: EventKind) {
     log.handle_event(client, 1, Event { at: at(ms), what }, at(ms));
 }
 
 /// The client asks for the first lock.
-fn ask(log: &mut Log, client: usize, ms: u64) {
-    let what = What::Attempt {
+fn ask(log: &mut RunLog, client: usize, ms: u64) {
+    let what = EventKind::Attempt {
         resources: vec![0],
         sharing: Sharing::Exclusive,
     };
@@ -38,30 +38,35 @@ fn ask(log: &mut Log, client: usize, ms: u64) {
 }
 
 /// The client's call ends without a quorum.
-fn miss(log: &mut Log, client: usize, ms: u64, failures: Vec<MissingNode>) {
-    let why = Why::NoQuorum;
-    say(log, client, ms, What::Missed { why, failures });
+fn miss(log: &mut RunLog, client: usize, ms: u64, failures: Vec<UnavailableNode>) {
+    let why = MissReason::NoQuorum;
+    say(log, client, ms, EventKind::Missed { why, failures });
 }
 
-fn pause(client: usize) -> Act {
+fn pause(client: usize) -> FaultAction {
     let fault = ClientFault::Pause;
-    Act::Client { client, fault }
+    FaultAction::Client { client, fault }
 }
 
 /// A hold from `from` to `to` with a lease until `deadline`, requested at `asked`.
-fn hold(log: &mut Log, client: usize, [asked, from, to, deadline]: [u64; 4], fencing_token: u64) {
+fn hold(
+    log: &mut RunLog,
+    client: usize,
+    [asked, from, to, deadline]: [u64; 4],
+    fencing_token: u64,
+) {
     acquire(log, client, [asked, from, deadline], fencing_token);
-    say(log, client, to, What::Released);
+    say(log, client, to, EventKind::Released);
 }
 
-fn acquire(log: &mut Log, client: usize, [asked, from, deadline]: [u64; 3], fencing_token: u64) {
+fn acquire(log: &mut RunLog, client: usize, [asked, from, deadline]: [u64; 3], fencing_token: u64) {
     ask(log, client, asked);
     let token = format!("client-{client}.1:{fencing_token}");
     say(
         log,
         client,
         from,
-        What::Acquired {
+        EventKind::Acquired {
             deadline: at(deadline),
             fencing_token,
             token,
@@ -77,7 +82,7 @@ fn a_slot_has_one_holder_and_so_many_slots_so_many() {
         let mut log = run(holds.len());
         for (client, (from, slot)) in holds.iter().enumerate() {
             hold(&mut log, client, [*from, *from, 4_000, 9_000], *from);
-            let visit = &mut log.clients[client].visits[0];
+            let visit = &mut log.clients[client].holds[0];
             visit.sharing = Sharing::Slots(slots);
             visit.slot = Some(*slot);
         }
@@ -96,8 +101,8 @@ fn a_slot_has_one_holder_and_so_many_slots_so_many() {
     );
 }
 
-fn hit(log: &mut Log, act: Act, from: u64, healed: u64) {
-    log.hits.push(Hit {
+fn hit(log: &mut RunLog, act: FaultAction, from: u64, healed: u64) {
+    log.faults.push(AppliedFault {
         act,
         name: "pause",
         origin: Origin::Random,
@@ -107,12 +112,12 @@ fn hit(log: &mut Log, act: Act, from: u64, healed: u64) {
     });
 }
 
-fn node(node: usize, nemesis: Nemesis) -> Act {
-    Act::Node { node, nemesis }
+fn node(node: usize, nemesis: Nemesis) -> FaultAction {
+    FaultAction::Node { node, nemesis }
 }
 
-fn promise() -> Promise {
-    Promise {
+fn promise() -> Guarantees {
+    Guarantees {
         nodes: 3,
         quorum: 2,
         ttl: Duration::from_secs(3),
@@ -122,17 +127,17 @@ fn promise() -> Promise {
         quarantine: Duration::from_secs(5),
         key_prefix: String::new(),
         rollback_within: Duration::from_millis(1250),
-        bound: Duration::from_secs(10),
+        progress_bound: Duration::from_secs(10),
     }
 }
 
-fn judged(log: &Log) -> Judgement {
+fn judged(log: &RunLog) -> Judgement {
     let scenario = Scenario::of_text("about = \"x\"\nduration = \"60s\"\n");
     judge(log, &promise(), &scenario)
 }
 
-fn wrong(log: &Log) -> Vec<String> {
-    judged(log).wrong
+fn wrong(log: &RunLog) -> Vec<String> {
+    judged(log).failures
 }
 
 #[test]
@@ -162,10 +167,10 @@ fn an_overlap_is_excused_by_what_breaks_an_assumption_and_by_nothing_else() {
         hit(&mut log, node(0, nemesis.clone()), from, from);
         let judgement = judged(&log);
         assert_eq!(
-            judgement.wrong.is_empty(),
+            judgement.failures.is_empty(),
             is_excused,
             "{nemesis}: {:?}",
-            judgement.wrong
+            judgement.failures
         );
         assert_eq!(
             judgement.excused.len(),
@@ -177,7 +182,7 @@ fn an_overlap_is_excused_by_what_breaks_an_assumption_and_by_nothing_else() {
 
 #[test]
 fn whoever_could_reach_a_quorum_must_get_on() {
-    let waits = |hits: &[(Act, u64, u64)]| {
+    let waits = |hits: &[(FaultAction, u64, u64)]| {
         let mut log = run(2);
         for (act, from, healed) in hits {
             hit(&mut log, act.clone(), *from, *healed);
@@ -222,7 +227,7 @@ fn losses_are_told_in_time_and_stay_so() {
             &mut log,
             0,
             ms,
-            What::Lost {
+            EventKind::Lost {
                 why: "expired".into(),
             },
         );
@@ -238,12 +243,12 @@ fn losses_are_told_in_time_and_stay_so() {
 
     let mut log = run(1);
     acquire(&mut log, 0, [0, 10, 3_000], 1);
-    say(&mut log, 0, 3_010, What::Over);
+    say(&mut log, 0, 3_010, EventKind::Over);
     say(
         &mut log,
         0,
         3_500,
-        What::Renewed {
+        EventKind::Renewed {
             deadline: at(5_000),
         },
     );
@@ -262,7 +267,7 @@ fn a_renewed_lease_lasts_until_its_last_deadline() {
         &mut log,
         0,
         1_000,
-        What::Renewed {
+        EventKind::Renewed {
             deadline: at(4_000),
         },
     );
@@ -283,11 +288,11 @@ fn each_life_that_was_killed_is_remembered_ready_or_not() {
     log.handle_kill(0, 2, at(20));
     let ready = Event {
         at: at(30),
-        what: What::Ready,
+        what: EventKind::Ready,
     };
     log.handle_event(0, 3, ready, at(30));
     log.handle_kill(0, 3, at(40));
-    let is_killed = |life| log.is_of_killed(&format!("client-0.{life}:token"));
+    let is_killed = |life| log.is_owner_killed(&format!("client-0.{life}:token"));
     assert_eq!([1, 2, 3, 4].map(is_killed), [true, true, true, false]);
 }
 
@@ -299,7 +304,7 @@ fn a_lock_that_a_dead_client_keeps_cannot_be_had() {
     hold(&mut log, 1, [500, 3_000, 3_010, 6_000], 2);
     let judgement = judged(&log);
     let why = "client 0 was killed while it held it";
-    assert_eq!(judgement.denied[0].why, why);
+    assert_eq!(judgement.starved[0].why, why);
     let gap = |from, until| Gap {
         resource: 0,
         from: at(from),
@@ -318,10 +323,10 @@ fn a_lock_that_a_dead_client_keeps_cannot_be_had() {
 fn what_a_late_writer_gets_is_counted() {
     let mut log = run(2);
     acquire(&mut log, 0, [0, 10, 3_000], 1);
-    say(&mut log, 0, 3_500, What::Write);
+    say(&mut log, 0, 3_500, EventKind::Write);
     acquire(&mut log, 1, [0, 3_600, 6_600], 2);
-    say(&mut log, 1, 3_700, What::Write);
-    say(&mut log, 0, 3_800, What::Write);
+    say(&mut log, 1, 3_700, EventKind::Write);
+    say(&mut log, 0, 3_800, EventKind::Write);
     let Counts {
         writes,
         stale_writes,
@@ -333,14 +338,14 @@ fn what_a_late_writer_gets_is_counted() {
 
 #[test]
 fn a_key_without_a_holder_is_gone_soon() {
-    let left = |value: &str, first: u64, last: u64, hits: &[(Act, u64, u64)]| {
+    let left = |value: &str, first: u64, last: u64, hits: &[(FaultAction, u64, u64)]| {
         let mut log = run(2);
         // The hold's token is `client-0.1:1`.
         hold(&mut log, 0, [0, 10, 5_000, 6_000], 1);
         for (act, from, healed) in hits {
             hit(&mut log, act.clone(), *from, *healed);
         }
-        log.seen
+        log.observed_keys
             .insert((2, "chaos:0".into(), value.into()), (at(first), at(last)));
         wrong(&log).len()
     };
@@ -398,7 +403,7 @@ fn a_run_is_clean_only_when_each_named_fault_was_played() {
         hold(&mut log, 1, [15, 30, 40, 3000], 2);
         for origin in hits {
             hit(&mut log, node(0, Nemesis::Pause), 1_000, 2_000);
-            log.hits.last_mut().unwrap().origin = origin;
+            log.faults.last_mut().unwrap().origin = origin;
         }
         let scenario = format!("about = \"x\"\nduration = \"10s\"\n{faults}");
         let judgement = judge(&log, &promise(), &Scenario::of_text(&scenario));
@@ -414,7 +419,7 @@ fn whoever_could_not_have_a_lock_is_told_with_the_reason() {
     let mut log = run(3);
     log.nodes = ["a:1", "b:1", "c:1"].map(str::to_owned).to_vec();
     hold(&mut log, 0, [0, 10, 20, 3000], 1);
-    let failures = [(0, "unreachable"), (2, "no answer")].map(|(node, reason)| MissingNode {
+    let failures = [(0, "unreachable"), (2, "no answer")].map(|(node, reason)| UnavailableNode {
         node,
         reason: reason.into(),
     });
@@ -423,11 +428,11 @@ fn whoever_could_not_have_a_lock_is_told_with_the_reason() {
         miss(&mut log, 1, asked + 2_000, failures.to_vec());
     }
     hold(&mut log, 1, [5_000, 5_010, 5_020, 8_000], 2);
-    let denied = judged(&log).denied;
+    let denied = judged(&log).starved;
     let why = "no quorum: a:1 unreachable, c:1 no answer".to_owned();
     assert_eq!(
         denied,
-        [Denied {
+        [Starvation {
             client: 1,
             resource: 0,
             from: at(1_000),

@@ -1,27 +1,27 @@
-use super::super::scenario::{Given, READY};
+use super::super::scenario::{BUILT_IN, Overrides};
 use super::*;
 
 const QUARANTINE: Duration = Duration::from_secs(5);
 
 #[test]
 fn what_is_left_out_changes_nothing_else() {
-    let without = Given {
+    let without = Overrides {
         without: vec!["clock-step".into(), "kill".into()],
-        ..Given::default()
+        ..Overrides::default()
     };
     for name in ["clocks-in-turn", "random"] {
-        let whole = Scenario::load(name, &Given::default()).unwrap();
+        let whole = Scenario::load(name, &Overrides::default()).unwrap();
         let mut all = draw(&whole, QUARANTINE, 1);
         let scenario = Scenario::load(name, &without).unwrap();
-        assert!(all.iter().any(|planned| scenario.leaves_out(planned.name)));
-        all.retain(|planned| !scenario.leaves_out(planned.name));
+        assert!(all.iter().any(|planned| scenario.excludes(planned.name)));
+        all.retain(|planned| !scenario.excludes(planned.name));
         assert_eq!(draw(&scenario, QUARANTINE, 1), all);
     }
 }
 
 #[test]
 fn random_faults_leave_a_majority_and_are_many() {
-    let scenario = Scenario::load("random", &Given::default()).unwrap();
+    let scenario = Scenario::load("random", &Overrides::default()).unwrap();
     for seed in 0..200 {
         let plan = draw(&scenario, QUARANTINE, seed);
         assert!(plan.len() >= 30, "{} faults", plan.len());
@@ -30,8 +30,8 @@ fn random_faults_leave_a_majority_and_are_many() {
                 .iter()
                 .filter(|other| other.at <= one.at && Some(one.at) < other.until)
                 .filter_map(|other| match other.act {
-                    Act::Node { node, .. } => Some(node),
-                    Act::Client { .. } => None,
+                    FaultAction::Node { node, .. } => Some(node),
+                    FaultAction::Client { .. } => None,
                 })
                 .collect();
             assert!(at_once.len() <= 2, "{plan:#?}");
@@ -41,11 +41,11 @@ fn random_faults_leave_a_majority_and_are_many() {
 
 #[test]
 fn nobody_is_hit_twice_at_once_and_all_is_healed_before_the_end() {
-    let given = Given {
+    let given = Overrides {
         duration: Some(Duration::from_secs(60)),
-        ..Given::default()
+        ..Overrides::default()
     };
-    for (name, _) in READY {
+    for (name, _) in BUILT_IN {
         let plan = draw(&Scenario::load(name, &given).unwrap(), QUARANTINE, 7);
         assert!(!plan.is_empty(), "{name}");
         for (i, one) in plan.iter().enumerate() {
@@ -55,7 +55,7 @@ fn nobody_is_hit_twice_at_once_and_all_is_healed_before_the_end() {
             assert!(healed <= Duration::from_secs(57), "{name}: {one:?}");
             for other in &plan[i + 1..] {
                 assert!(
-                    !one.act.meets(&other.act) || other.at >= healed,
+                    !one.act.conflicts_with(&other.act) || other.at >= healed,
                     "{name}: {one:?} and {other:?}"
                 );
             }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use redlock_console::output::percentile;
 use redlock_console::picture::Picture;
 
-use super::Facts;
-use super::scale::{LEFT, RIGHT, Scale, WIDTH, short};
+use super::ReportData;
+use super::scale::{LEFT, RIGHT, Scale, WIDTH, format_compact};
 use super::timeline::{axis, label};
 
 const HEIGHT: f64 = 170.0;
@@ -16,9 +16,9 @@ const BOTTOM: f64 = HEIGHT - 8.0;
 /// The number of time bins: few enough that each bin has enough samples for a percentile.
 const BINS: usize = 138;
 /// The lower end of the logarithmic latency axis, in seconds (0.1 ms).
-const LEAST: f64 = 1e-4;
+const LATENCY_MIN: f64 = 1e-4;
 
-pub(super) fn of(facts: Facts<'_>) -> String {
+pub(super) fn render(facts: ReportData<'_>) -> String {
     let scale = Scale::new(facts.log.began_at, facts.log.ended_at);
     let waits = &facts.judgement.latency.waits;
     let longest = waits
@@ -27,7 +27,8 @@ pub(super) fn of(facts: Facts<'_>) -> String {
         .fold(0.01, f64::max);
     let most = 10_f64.powf(longest.log10().ceil());
     let y = |wait: Duration| {
-        let share = (wait.as_secs_f64().max(LEAST) / LEAST).log10() / (most / LEAST).log10();
+        let share = (wait.as_secs_f64().max(LATENCY_MIN) / LATENCY_MIN).log10()
+            / (most / LATENCY_MIN).log10();
         BOTTOM - share * (BOTTOM - TOP)
     };
     let mut bins: Vec<Vec<Duration>> = vec![Vec::new(); BINS];
@@ -37,13 +38,13 @@ pub(super) fn of(facts: Facts<'_>) -> String {
     let x = |bin: usize| LEFT + (bin as f64 + 0.5) / BINS as f64 * (RIGHT - LEFT);
     let mut picture = Picture::default();
     axis(&mut picture, scale, BOTTOM);
-    let mut power = LEAST;
+    let mut power = LATENCY_MIN;
     while power <= most * 1.01 {
         let at = y(Duration::from_secs_f64(power));
         let name = if power < 0.9995 {
-            format!("{} ms", short(power * 1e3))
+            format!("{} ms", format_compact(power * 1e3))
         } else {
-            format!("{} s", short(power))
+            format!("{} s", format_compact(power))
         };
         let line = format!("class=\"grid\" d=\"M{LEFT} {at:.1}H{RIGHT}\"");
         picture.add("path", line, "");

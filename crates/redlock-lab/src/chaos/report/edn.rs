@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use redlock_testing::history::Answer;
 
 use crate::chaos::event::{Sharing, resource_name};
-use crate::chaos::run_log::{Log, Visit, Written};
+use crate::chaos::run_log::{Hold, RunLog, StoreWrite};
 
 struct Line {
     at: u64,
@@ -17,10 +17,10 @@ struct Line {
     key: String,
 }
 
-pub(super) fn of(log: &Log) -> String {
+pub(super) fn render(log: &RunLog) -> String {
     let mut lines = Vec::new();
     for (client, of_client) in log.clients.iter().enumerate() {
-        for visit in &of_client.visits {
+        for visit in &of_client.holds {
             lines.extend(lock(visit, process(log, client, visit.life)));
         }
     }
@@ -58,13 +58,13 @@ pub(super) fn of(log: &Log) -> String {
 
 /// Returns the Jepsen process number for one process (life) of a client. As in Jepsen, a killed
 /// process never comes back, and its client continues under a new number.
-fn process(log: &Log, client: usize, life: usize) -> usize {
+fn process(log: &RunLog, client: usize, life: usize) -> usize {
     client + (life - 1) * log.clients.len()
 }
 
 /// Returns the history lines of one hold: the call that acquired the lock, and an instantaneous
 /// release at the moment when the holder stopped relying on the lock.
-fn lock(visit: &Visit, process: usize) -> Vec<Line> {
+fn lock(visit: &Hold, process: usize) -> Vec<Line> {
     let resource = resource_name(visit.resource);
     let (acquire, release, key) = match (visit.sharing, visit.slot) {
         (Sharing::Shared, _) => ("acquire-shared", "release-shared", resource),
@@ -98,7 +98,7 @@ fn lock(visit: &Visit, process: usize) -> Vec<Line> {
 
 /// Returns the invocation and completion of a write to the store. The store's `:key` differs from
 /// the lock's, because it is a separate object.
-fn write(written: &Written, process: usize) -> [Line; 2] {
+fn write(written: &StoreWrite, process: usize) -> [Line; 2] {
     let kind = match written.answer {
         Answer::Accepted => "ok",
         Answer::Refused => "fail",

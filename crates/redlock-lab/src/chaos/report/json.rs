@@ -6,16 +6,16 @@ use std::ops::Range;
 use redlock_testing::history::{Section, Violation};
 use serde_json::{Map, Value, json};
 
-use super::Facts;
+use super::ReportData;
 use crate::chaos::event::resource_name;
 use crate::chaos::judge::Finding;
-use crate::chaos::plan::Act;
+use crate::chaos::plan::FaultAction;
 
 /// The version of the JSON format. Increment it when a field is removed or changes its meaning.
 const SCHEMA: u32 = 1;
 
-pub(super) fn of(facts: Facts<'_>) -> Value {
-    let Facts {
+pub(super) fn render(facts: ReportData<'_>) -> Value {
+    let ReportData {
         run,
         log,
         judgement,
@@ -28,7 +28,7 @@ pub(super) fn of(facts: Facts<'_>) -> Value {
             "until": round(facts.seconds(gap.until)),
         })
     });
-    let denied = judgement.denied.iter().map(|denied| {
+    let denied = judgement.starved.iter().map(|denied| {
         json!({
             "client": denied.client,
             "resource": resource_name(denied.resource),
@@ -45,7 +45,7 @@ pub(super) fn of(facts: Facts<'_>) -> Value {
             Finding::Violated => "violated",
         },
         "untested": judgement.untested,
-        "wrong": judgement.wrong,
+        "wrong": judgement.failures,
         "violations": violations(facts, &judgement.violations),
         "excused": violations(facts, &judgement.excused),
         "scenario": run.scenario.name,
@@ -62,7 +62,7 @@ pub(super) fn of(facts: Facts<'_>) -> Value {
             "quorum": run.promise.quorum,
             "ttl": run.promise.ttl.as_secs_f64(),
             "drift": run.promise.drift.as_secs_f64(),
-            "progress_within": run.promise.bound.as_secs_f64(),
+            "progress_within": run.promise.progress_bound.as_secs_f64(),
         },
         "counts": judgement.counts,
         "availability": {
@@ -81,9 +81,9 @@ pub(super) fn of(facts: Facts<'_>) -> Value {
     })
 }
 
-fn violations(facts: Facts<'_>, violations: &[Violation]) -> Vec<Value> {
+fn violations(facts: ReportData<'_>, violations: &[Violation]) -> Vec<Value> {
     let value = |violation: &Violation| {
-        let at = moment(violation).map(|at| round(facts.seconds(at)));
+        let at = violation_time(violation).map(|at| round(facts.seconds(at)));
         let holds = if let Violation::Overlap { earlier, later } = violation {
             vec![hold(facts, earlier), hold(facts, later)]
         } else {
@@ -95,7 +95,7 @@ fn violations(facts: Facts<'_>, violations: &[Violation]) -> Vec<Value> {
     violations.iter().map(value).collect()
 }
 
-fn hold(facts: Facts<'_>, section: &Section) -> Value {
+fn hold(facts: ReportData<'_>, section: &Section) -> Value {
     let Range { start, end } = section.window();
     json!({
         "client": section.client,
@@ -107,7 +107,7 @@ fn hold(facts: Facts<'_>, section: &Section) -> Value {
 
 /// Returns when a violation happened: when a lock first had too many holders, or when the store
 /// accepted a stale write. Returns `None` for other kinds of violation.
-fn moment(violation: &Violation) -> Option<u64> {
+fn violation_time(violation: &Violation) -> Option<u64> {
     let has_moment = matches!(
         violation,
         Violation::Overlap { .. } | Violation::TooMany { .. } | Violation::StaleWrite { .. }
@@ -134,23 +134,23 @@ fn kind(violation: &Violation) -> &'static str {
     }
 }
 
-fn faults_of(facts: Facts<'_>) -> Vec<Value> {
-    let Facts {
+fn faults_of(facts: ReportData<'_>) -> Vec<Value> {
+    let ReportData {
         run,
         log,
         judgement,
     } = facts;
-    let hits = log.hits.iter().zip(&judgement.recoveries);
+    let hits = log.faults.iter().zip(&judgement.recoveries);
     hits.map(|(hit, recovery)| {
         let (node, client, breaks) = match &hit.act {
-            Act::Node { node, nemesis } => (
+            FaultAction::Node { node, nemesis } => (
                 Some(*node),
                 None,
                 run.promise
-                    .broken_by(nemesis)
+                    .assumption_broken_by(nemesis)
                     .map(|assumption| assumption.to_string()),
             ),
-            Act::Client { client, .. } => (None, Some(*client), None),
+            FaultAction::Client { client, .. } => (None, Some(*client), None),
         };
         json!({
             "what": log.describe(&hit.act, hit.name),

@@ -4,15 +4,15 @@ use std::fmt::Write as _;
 
 use redlock_console::output::escaped;
 
-use super::Facts;
+use super::ReportData;
 
-pub(super) fn of(facts: Facts<'_>) -> String {
-    let Facts {
+pub(super) fn render(facts: ReportData<'_>) -> String {
+    let ReportData {
         run,
         log,
         judgement,
     } = facts;
-    let wrong = &judgement.wrong;
+    let wrong = &judgement.failures;
     let untested = &judgement.untested;
     let name = escaped(&run.scenario.name);
     let seconds = facts.seconds(log.ended_at);

@@ -16,25 +16,25 @@ use std::path::Path;
 
 use super::Run;
 use super::judge::Judgement;
-use super::run_log::Log;
+use super::run_log::RunLog;
 
 /// The inputs of all reports: the run, its log and its verdict.
 #[derive(Clone, Copy)]
-pub(crate) struct Facts<'a> {
+pub(crate) struct ReportData<'a> {
     pub(crate) run: &'a Run,
-    pub(crate) log: &'a Log,
+    pub(crate) log: &'a RunLog,
     pub(crate) judgement: &'a Judgement,
 }
 
-impl Facts<'_> {
+impl ReportData<'_> {
     /// Formats the report for a terminal.
     pub(crate) fn text(self) -> String {
-        text::of(self)
+        text::render(self)
     }
 
     /// Returns the contents of report.json.
     pub(super) fn json(self) -> serde_json::Value {
-        json::of(self)
+        json::render(self)
     }
 
     /// Writes report.html, report.json, junit.xml and history.edn.
@@ -43,9 +43,9 @@ impl Facts<'_> {
             directory.join("report.json"),
             format!("{:#}\n", self.json()),
         )?;
-        fs::write(directory.join("junit.xml"), junit::of(self))?;
-        fs::write(directory.join("history.edn"), edn::of(self.log))?;
-        fs::write(directory.join("report.html"), page::of(self))
+        fs::write(directory.join("junit.xml"), junit::render(self))?;
+        fs::write(directory.join("history.edn"), edn::render(self.log))?;
+        fs::write(directory.join("report.html"), page::render(self))
     }
 
     /// Converts a timestamp to seconds since the beginning of the run.

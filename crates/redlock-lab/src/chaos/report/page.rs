@@ -6,11 +6,11 @@ use std::time::Duration;
 use redlock_console::output::{escaped, short};
 use redlock_testing::history::Violation;
 
-use super::text::counted;
-use super::{Facts, chart, timeline};
+use super::text::pluralize;
+use super::{ReportData, chart, timeline};
 use crate::chaos::event::resource_name;
 use crate::chaos::judge::{Counts, Finding};
-use crate::chaos::plan::Act;
+use crate::chaos::plan::FaultAction;
 
 const STYLE: &str = include_str!("style.css");
 /// How many items of a list of failures are visible at first. The rest can be expanded.
@@ -18,8 +18,8 @@ const SHOWN: usize = 4;
 /// The maximum number of violations or faults listed on the page. report.json has all of them.
 const LISTED: usize = 200;
 
-pub(super) fn of(facts: Facts<'_>) -> String {
-    let Facts { run, judgement, .. } = facts;
+pub(super) fn render(facts: ReportData<'_>) -> String {
+    let ReportData { run, judgement, .. } = facts;
     let (class, verdict) = match judgement.finding() {
         Finding::Clean => ("clean", "Clean"),
         Finding::Inconclusive => ("inconclusive", "Inconclusive"),
@@ -37,16 +37,16 @@ pub(super) fn of(facts: Facts<'_>) -> String {
          {denied}{excused}{faults}{again}\n</main>\n</body>\n</html>\n",
         about = escaped(&run.scenario.about),
         setup = escaped(&setup(facts)),
-        wrong = wrong(facts),
+        wrong = failures_section(facts),
         figures = figures(facts),
         legend = LEGEND,
-        timeline = timeline::of(facts),
+        timeline = timeline::render(facts),
         chart_legend = CHART_LEGEND,
-        chart = chart::of(facts),
-        denied = denied(facts),
+        chart = chart::render(facts),
+        denied = starvation_table(facts),
         excused = excused(facts),
         faults = faults(facts),
-        again = again(facts),
+        again = repeat_section(facts),
     )
 }
 
@@ -61,21 +61,21 @@ const LEGEND: &str = "<p class=\"legend\"><b>Nodes</b> <i class=\"up\"></i>up <i
 const CHART_LEGEND: &str = "<p class=\"legend\"><i class=\"line p50\"></i>median <i class=\"line p99\"></i>99 % \
                             <i class=\"line slowest\"></i>slowest <span>of the locks that are held briefly</span></p>";
 
-fn setup(facts: Facts<'_>) -> String {
-    let Facts { run, log, .. } = facts;
+fn setup(facts: ReportData<'_>) -> String {
+    let ReportData { run, log, .. } = facts;
     format!(
         "{} ({}), quorum {}, TTL {:?}, {}, {:.0} s, seed {}",
-        counted(run.scenario.nodes.len(), "node"),
+        pluralize(run.scenario.nodes.len(), "node"),
         run.kind.name(),
         run.promise.quorum,
         run.promise.ttl,
-        counted(log.clients.len(), "client"),
+        pluralize(log.clients.len(), "client"),
         facts.seconds(log.ended_at),
         run.seed
     )
 }
 
-fn figures(facts: Facts<'_>) -> String {
+fn figures(facts: ReportData<'_>) -> String {
     let judgement = facts.judgement;
     let Counts {
         sections,
@@ -97,8 +97,8 @@ fn figures(facts: Facts<'_>) -> String {
         "leases lost, all told in time"
     };
     let figures = [
-        (grouped(sections), "locks"),
-        (grouped(faults), "faults"),
+        (with_thousands_separators(sections), "locks"),
+        (with_thousands_separators(faults), "faults"),
         (
             format!("{:.2} %", judgement.availability.share * 100.0),
             "of the time locks were available",
@@ -109,8 +109,11 @@ fn figures(facts: Facts<'_>) -> String {
         ),
         (short(latency.percentile(50)), "median to get a lock"),
         (short(latency.percentile(99)), "99 % of locks within"),
-        (grouped(losses), lost),
-        (grouped(stale_writes), "late writes refused by their token"),
+        (with_thousands_separators(losses), lost),
+        (
+            with_thousands_separators(stale_writes),
+            "late writes refused by their token",
+        ),
     ];
     let mut text = String::from("<dl class=\"figures\">");
     for (value, what) in figures {
@@ -120,7 +123,7 @@ fn figures(facts: Facts<'_>) -> String {
     text
 }
 
-fn wrong(facts: Facts<'_>) -> String {
+fn failures_section(facts: ReportData<'_>) -> String {
     let section = |class: &str, title: &str, texts: &[String]| match texts {
         [] => String::new(),
         texts => format!(
@@ -128,17 +131,17 @@ fn wrong(facts: Facts<'_>) -> String {
             list(texts)
         ),
     };
-    let wrong = section("wrong", "What is wrong", &facts.judgement.wrong);
+    let wrong = section("wrong", "What is wrong", &facts.judgement.failures);
     wrong + &section("untested", "What was not tested", &facts.judgement.untested)
 }
 
 /// Renders the table of clients that could not acquire a lock.
-fn denied(facts: Facts<'_>) -> String {
-    let denied = &facts.judgement.denied;
+fn starvation_table(facts: ReportData<'_>) -> String {
+    let denied = &facts.judgement.starved;
     if denied.is_empty() {
         return String::new();
     }
-    let row = |denied: &crate::chaos::judge::Denied| {
+    let row = |denied: &crate::chaos::judge::Starvation| {
         format!(
             "<tr><td>client {}</td><td>{}</td><td>{:.1} s</td><td>{}</td><td>{}</td></tr>",
             denied.client,
@@ -181,8 +184,8 @@ fn list(texts: &[String]) -> String {
     list
 }
 
-fn excused(facts: Facts<'_>) -> String {
-    let Facts { log, judgement, .. } = facts;
+fn excused(facts: ReportData<'_>) -> String {
+    let ReportData { log, judgement, .. } = facts;
     if judgement.excused.is_empty() {
         return String::new();
     }
@@ -201,14 +204,14 @@ fn excused(facts: Facts<'_>) -> String {
     )
 }
 
-fn faults(facts: Facts<'_>) -> String {
-    let Facts {
+fn faults(facts: ReportData<'_>) -> String {
+    let ReportData {
         run,
         log,
         judgement,
     } = facts;
     let mut rows = String::new();
-    for (hit, recovery) in log.hits.iter().zip(&judgement.recoveries).take(LISTED) {
+    for (hit, recovery) in log.faults.iter().zip(&judgement.recoveries).take(LISTED) {
         let lasted = match hit.healed_at {
             Some(healed_at) if healed_at > hit.applied_at => {
                 short(Duration::from_nanos(healed_at - hit.applied_at))
@@ -216,8 +219,8 @@ fn faults(facts: Facts<'_>) -> String {
             Some(_) | None => String::new(),
         };
         let breaks = match &hit.act {
-            Act::Node { nemesis, .. } => run.promise.broken_by(nemesis),
-            Act::Client { .. } => None,
+            FaultAction::Node { nemesis, .. } => run.promise.assumption_broken_by(nemesis),
+            FaultAction::Client { .. } => None,
         };
         let after = |time: Option<Duration>| time.map_or_else(|| "never".to_owned(), short);
         let _ = write!(
@@ -234,7 +237,7 @@ fn faults(facts: Facts<'_>) -> String {
             breaks.map_or_else(String::new, |assumption| format!("breaks “{assumption}”")),
         );
     }
-    let more = log.hits.len().saturating_sub(LISTED);
+    let more = log.faults.len().saturating_sub(LISTED);
     let more = if more > 0 {
         format!("<p>{more} more are in report.json.</p>")
     } else {
@@ -246,7 +249,7 @@ fn faults(facts: Facts<'_>) -> String {
     )
 }
 
-fn again(facts: Facts<'_>) -> String {
+fn repeat_section(facts: ReportData<'_>) -> String {
     let run = facts.run;
     let settings: String = run
         .settings
@@ -268,7 +271,7 @@ fn again(facts: Facts<'_>) -> String {
 }
 
 /// Formats a number with thin spaces as thousands separators.
-fn grouped(number: usize) -> String {
+fn with_thousands_separators(number: usize) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (i, digit) in digits.chars().enumerate() {

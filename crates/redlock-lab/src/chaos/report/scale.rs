@@ -29,26 +29,26 @@ impl Scale {
 
     /// Returns the relative position of `time` on the axis, from 0 to 1. Times outside the run are
     /// clamped.
-    fn share(self, time: u64) -> f64 {
+    fn relative_position(self, time: u64) -> f64 {
         let time = time.clamp(self.began_at, self.ended_at);
         (time - self.began_at) as f64 / (self.ended_at - self.began_at) as f64
     }
 
     /// Returns the x coordinate of `time`.
     pub(super) fn x(self, time: u64) -> f64 {
-        LEFT + self.share(time) * (RIGHT - LEFT)
+        LEFT + self.relative_position(time) * (RIGHT - LEFT)
     }
 
     /// Returns the index of the column that contains `time`, if the axis is divided into `columns`
     /// columns.
     pub(super) fn column(self, time: u64, columns: usize) -> usize {
-        ((self.share(time) * columns as f64) as usize).min(columns - 1)
+        ((self.relative_position(time) * columns as f64) as usize).min(columns - 1)
     }
 
     /// Adds to each column the fraction of its width that the period `from..until` covers.
     pub(super) fn cover(self, columns: &mut [f64], from: u64, until: u64) {
-        let first = self.share(from) * columns.len() as f64;
-        let last = self.share(until) * columns.len() as f64;
+        let first = self.relative_position(from) * columns.len() as f64;
+        let last = self.relative_position(until) * columns.len() as f64;
         for (column, covered) in columns.iter_mut().enumerate().skip(first as usize) {
             let left = column as f64;
             if left >= last {
@@ -70,7 +70,7 @@ impl Scale {
 }
 
 /// Formats a number with one decimal place, omitting a trailing `.0`.
-pub(super) fn short(number: f64) -> String {
+pub(super) fn format_compact(number: f64) -> String {
     let text = format!("{number:.1}");
     text.trim_end_matches(".0").to_owned()
 }

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use redlock_console::output::short;
 
-use super::Facts;
+use super::ReportData;
 use crate::chaos::event::resource_name;
-use crate::chaos::judge::{Counts, Denied, Finding};
+use crate::chaos::judge::{Counts, Finding, Starvation};
 
 /// The maximum number of failures shown. report.json has all of them.
 const SHOWN: usize = 10;
-/// The maximum number of starved clients shown. Only waits of at least [`DENIED_FOR`] are shown;
+/// The maximum number of starved clients shown. Only waits of at least [`STARVED_WAIT_MIN`] are shown;
 /// report.json has all of them.
-const DENIED_SHOWN: usize = 3;
-const DENIED_FOR: Duration = Duration::from_secs(1);
+const STARVED_SHOWN: usize = 3;
+const STARVED_WAIT_MIN: Duration = Duration::from_secs(1);
 
-pub(super) fn of(facts: Facts<'_>) -> String {
-    let Facts {
+pub(super) fn render(facts: ReportData<'_>) -> String {
+    let ReportData {
         run,
         log,
         judgement,
@@ -37,9 +37,9 @@ pub(super) fn of(facts: Facts<'_>) -> String {
     let mut text = format!(
         "{} on {} ({}), {}, {:.1} s, seed {}\n",
         run.scenario.name,
-        counted(run.scenario.nodes.len(), "node"),
+        pluralize(run.scenario.nodes.len(), "node"),
         run.kind.name(),
-        counted(log.clients.len(), "client"),
+        pluralize(log.clients.len(), "client"),
         facts.seconds(log.ended_at),
         run.seed,
     );
@@ -60,8 +60,8 @@ pub(super) fn of(facts: Facts<'_>) -> String {
         short(latency.percentile(99)),
         short(latency.percentile(100)),
     );
-    if log.counted > 0 {
-        let _ = writeln!(text, "  the counter was raised {} times", log.counted);
+    if log.increments > 0 {
+        let _ = writeln!(text, "  the counter was raised {} times", log.increments);
     } else {
         let _ = writeln!(
             text,
@@ -78,14 +78,14 @@ pub(super) fn of(facts: Facts<'_>) -> String {
         );
     }
     let denied: Vec<String> = judgement
-        .denied
+        .starved
         .iter()
-        .filter(|denied| denied.length() >= DENIED_FOR)
+        .filter(|denied| denied.length() >= STARVED_WAIT_MIN)
         .map(|denied| as_line(denied, facts.seconds(denied.from)))
         .collect();
     if !denied.is_empty() {
         text.push_str("  clients that could not acquire a lock:\n");
-        list(&mut text, "   ", &denied, DENIED_SHOWN);
+        list(&mut text, "   ", &denied, STARVED_SHOWN);
     }
     match judgement.finding() {
         Finding::Clean => {
@@ -100,7 +100,7 @@ pub(super) fn of(facts: Facts<'_>) -> String {
         }
         Finding::Violated => {}
     }
-    let is_wrong = if judgement.wrong.len() == 1 {
+    let is_wrong = if judgement.failures.len() == 1 {
         "thing is"
     } else {
         "things are"
@@ -108,9 +108,9 @@ pub(super) fn of(facts: Facts<'_>) -> String {
     let _ = writeln!(
         text,
         "NOT CLEAN: {} {is_wrong} wrong",
-        judgement.wrong.len()
+        judgement.failures.len()
     );
-    list(&mut text, " ", &judgement.wrong, SHOWN);
+    list(&mut text, " ", &judgement.failures, SHOWN);
     if !judgement.untested.is_empty() {
         text.push_str("  not tested:\n");
         list(&mut text, "   ", &judgement.untested, SHOWN);
@@ -129,7 +129,7 @@ fn list(text: &mut String, indent: &str, lines: &[String], most: usize) {
 }
 
 /// Formats one line about a starved client: the client, the lock, the time and the reason.
-fn as_line(denied: &Denied, from: f64) -> String {
+fn as_line(denied: &Starvation, from: f64) -> String {
     format!(
         "client {} waited {} for {} from {from:.1} s on: {}",
         denied.client,
@@ -140,6 +140,6 @@ fn as_line(denied: &Denied, from: f64) -> String {
 }
 
 /// Formats a count with its noun in the singular or plural: `1 client`, `2 clients`.
-pub(super) fn counted(number: usize, noun: &str) -> String {
+pub(super) fn pluralize(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

@@ -7,11 +7,11 @@ use redlock_console::output::escaped;
 use redlock_console::picture::{Picture, tooltip};
 use redlock_testing::{ClientFault, Clients, FaultDuration, Link, Nemesis};
 
-use super::Facts;
-use super::scale::{COLUMNS, LEFT, RIGHT, Scale, WIDTH, short};
+use super::ReportData;
+use super::scale::{COLUMNS, LEFT, RIGHT, Scale, WIDTH, format_compact};
 use crate::chaos::event::resource_name;
-use crate::chaos::plan::Act;
-use crate::chaos::run_log::{End, Hit, Log};
+use crate::chaos::plan::FaultAction;
+use crate::chaos::run_log::{AppliedFault, HoldEnd, RunLog};
 
 const TOP: f64 = 22.0;
 const NODE: f64 = 16.0;
@@ -25,7 +25,7 @@ const LEVELS: usize = 4;
 const LABEL_MAX: usize = 15;
 /// The height of the strip at the bottom of a client's lane that shows network faults between the
 /// client and the nodes.
-const WAY: f64 = 3.0;
+const ROUTE_STRIP: f64 = 3.0;
 
 /// Returns the height of a client's lane and the spacing below it. Lanes are taller when there are
 /// fewer clients.
@@ -37,7 +37,7 @@ fn client_lane(clients: usize) -> [f64; 2] {
     }
 }
 
-pub(super) fn of(facts: Facts<'_>) -> String {
+pub(super) fn render(facts: ReportData<'_>) -> String {
     let scale = Scale::new(facts.log.began_at, facts.log.ended_at);
     let nodes = facts.run.scenario.nodes.len();
     let clients = facts.log.clients.len();
@@ -78,19 +78,19 @@ pub(super) fn axis(picture: &mut Picture, scale: Scale, bottom: f64) {
         let line = format!("class=\"grid\" d=\"M{x:.1} {TOP}V{bottom:.1}\"");
         picture.add("path", line, "");
         let place = format!("class=\"tick\" x=\"{x:.1}\" y=\"13\"");
-        picture.add("text", place, &format!("{} s", short(seconds)));
+        picture.add("text", place, &format!("{} s", format_compact(seconds)));
     }
 }
 
 struct Timeline<'a> {
-    facts: Facts<'a>,
+    facts: ReportData<'a>,
     scale: Scale,
     picture: Picture,
     y: f64,
 }
 
 /// A period in which a client's network routes to some nodes were cut or degraded.
-struct Way {
+struct RouteFault {
     from: u64,
     until: u64,
     what: String,
@@ -131,19 +131,19 @@ impl Timeline<'_> {
             let title = "quarantined: it may have forgotten what it granted";
             self.span("quarantined", from, until, NODE, title);
         }
-        for hit in &facts.log.hits {
+        for hit in &facts.log.faults {
             let nemesis = match &hit.act {
-                Act::Node {
+                FaultAction::Node {
                     node: victim,
                     nemesis,
                 } if *victim == node => nemesis,
-                Act::Node { .. } | Act::Client { .. } => continue,
+                FaultAction::Node { .. } | FaultAction::Client { .. } => continue,
             };
             let title = format!("{nemesis} ({}) at {:.1} s", hit.name, facts.seconds(hit.at));
             match nemesis.span() {
                 FaultDuration::Momentary => self.mark(class(nemesis), hit.applied_at, NODE, &title),
                 FaultDuration::Lasting => {
-                    let until = self.over(hit);
+                    let until = self.fault_end(hit);
                     let title = format!("{title}, healed at {:.1} s", facts.seconds(until));
                     self.span(class(nemesis), hit.at, until, NODE, &title);
                 }
@@ -165,7 +165,7 @@ impl Timeline<'_> {
         // Holds and waits are aggregated per column, because there are thousands of short ones.
         let mut waiting = vec![0.0; COLUMNS];
         let mut holding = vec![0.0; COLUMNS];
-        for visit in &log.visits {
+        for visit in &log.holds {
             self.scale
                 .cover(&mut waiting, visit.requested_at, visit.acquired_at);
             self.scale
@@ -176,24 +176,24 @@ impl Timeline<'_> {
         }
         self.columns("waiting", &waiting, height / 2.0 - 1.5, 3.0);
         self.columns("holding", &holding, 0.0, height);
-        for hit in &facts.log.hits {
+        for hit in &facts.log.faults {
             let (class, what) = match hit.act {
-                Act::Client {
+                FaultAction::Client {
                     client: victim,
                     fault,
                 } if victim == client => match fault {
                     ClientFault::Pause => ("paused", "paused"),
                     ClientFault::Kill => ("down", "killed"),
                 },
-                Act::Client { .. } | Act::Node { .. } => continue,
+                FaultAction::Client { .. } | FaultAction::Node { .. } => continue,
             };
-            let until = self.over(hit);
+            let until = self.fault_end(hit);
             let [from, back] = [hit.at, until].map(|time| facts.seconds(time));
             let title = format!("{what} at {from:.1} s, back at {back:.1} s");
             self.span(class, hit.at, until, height, &title);
         }
-        self.y += height - WAY;
-        for way in self.ways(client) {
+        self.y += height - ROUTE_STRIP;
+        for way in self.route_faults(client) {
             let nodes: Vec<String> = way.nodes.into_iter().collect();
             let title = format!(
                 "its way to {}: {} at {:.1} s, healed at {:.1} s",
@@ -202,11 +202,11 @@ impl Timeline<'_> {
                 facts.seconds(way.from),
                 facts.seconds(way.until)
             );
-            self.span(way.class, way.from, way.until, WAY, &title);
+            self.span(way.class, way.from, way.until, ROUTE_STRIP, &title);
         }
-        self.y -= height - WAY;
-        for visit in &log.visits {
-            if let End::Lost { at, why } = &visit.end {
+        self.y -= height - ROUTE_STRIP;
+        for visit in &log.holds {
+            if let HoldEnd::Lost { at, why } = &visit.end {
                 let title = format!("lost at {:.1} s: {why}", facts.seconds(*at));
                 self.mark("lost", *at, height, &title);
             }
@@ -216,10 +216,10 @@ impl Timeline<'_> {
 
     /// Returns the network faults between one client and the nodes. Faults of the same kind that
     /// overlap in time are merged.
-    fn ways(&self, client: usize) -> Vec<Way> {
-        let mut ways: Vec<Way> = Vec::new();
-        for hit in &self.facts.log.hits {
-            let Act::Node {
+    fn route_faults(&self, client: usize) -> Vec<RouteFault> {
+        let mut ways: Vec<RouteFault> = Vec::new();
+        for hit in &self.facts.log.faults {
+            let FaultAction::Node {
                 node,
                 nemesis: Nemesis::Link { from, link },
             } = &hit.act
@@ -230,11 +230,11 @@ impl Timeline<'_> {
                 continue;
             }
             let what = format!("{link} ({})", hit.name);
-            let until = self.over(hit);
-            let meets = |way: &Way| hit.at <= way.until && way.from <= until;
+            let until = self.fault_end(hit);
+            let meets = |way: &RouteFault| hit.at <= way.until && way.from <= until;
             let known = ways.iter().position(|way| way.what == what && meets(way));
             let known = known.unwrap_or_else(|| {
-                ways.push(Way {
+                ways.push(RouteFault {
                     from: hit.at,
                     until,
                     what,
@@ -251,7 +251,7 @@ impl Timeline<'_> {
         ways
     }
 
-    fn over(&self, hit: &Hit) -> u64 {
+    fn fault_end(&self, hit: &AppliedFault) -> u64 {
         hit.healed_at.unwrap_or(self.facts.log.ended_at)
     }
 
@@ -265,7 +265,7 @@ impl Timeline<'_> {
                 continue;
             };
             let title = tooltip(&violation.since(self.facts.log.began_at));
-            let (x, width) = self.place(span.start, span.end);
+            let (x, width) = self.x_and_width(span.start, span.end);
             let middle = x + width / 2.0;
             let line = format!("class=\"violation\" d=\"M{middle:.1} {TOP}V{bottom:.1}\"");
             self.picture.add("path", line, &title);
@@ -273,7 +273,7 @@ impl Timeline<'_> {
             let numbers = names.filter_map(|name| name.strip_prefix("client ")?.parse().ok());
             for client in numbers.collect::<BTreeSet<usize>>() {
                 let y = clients_from + client as f64 * (height + space) - 1.0;
-                let frame = frame("violation", x - 2.0, y, width + 4.0, height + 2.0);
+                let frame = rect_attributes("violation", x - 2.0, y, width + 4.0, height + 2.0);
                 self.picture.add("rect", frame, &title);
             }
         }
@@ -285,19 +285,19 @@ impl Timeline<'_> {
     }
 
     fn rect(&mut self, class: &str, x: f64, width: f64, height: f64, title: &str) {
-        let frame = frame(class, x, self.y, width, height);
+        let frame = rect_attributes(class, x, self.y, width, height);
         self.picture.add("rect", frame, &tooltip(title));
     }
 
     /// Returns the x coordinate and width of a period. The width has a minimum, so that short
     /// periods stay visible.
-    fn place(&self, from: u64, until: u64) -> (f64, f64) {
+    fn x_and_width(&self, from: u64, until: u64) -> (f64, f64) {
         let x = self.scale.x(from);
         (x, (self.scale.x(until) - x).max(1.5))
     }
 
     fn span(&mut self, class: &str, from: u64, until: u64, height: f64, title: &str) {
-        let (x, width) = self.place(from, until);
+        let (x, width) = self.x_and_width(from, until);
         self.rect(class, x, width, height, title);
         if matches!(class, "paused" | "quarantined") {
             self.rect("striped", x, width, height, title);
@@ -339,7 +339,7 @@ impl Timeline<'_> {
 
 /// Returns the periods in which any client saw `node` in quarantine. Overlapping periods are
 /// merged, because several clients see the same quarantine at about the same time.
-fn quarantines(log: &Log, node: usize) -> Vec<(u64, u64)> {
+fn quarantines(log: &RunLog, node: usize) -> Vec<(u64, u64)> {
     let mut seen = Vec::new();
     for client in &log.clients {
         let changes = client.lost_nodes.iter();
@@ -395,7 +395,7 @@ pub(super) fn label(picture: &mut Picture, y: f64, text: &str) {
 }
 
 /// Formats the attributes of an SVG rectangle.
-fn frame(class: &str, x: f64, y: f64, width: f64, height: f64) -> String {
+fn rect_attributes(class: &str, x: f64, y: f64, width: f64, height: f64) -> String {
     format!(
         "class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" rx=\"2\""
     )

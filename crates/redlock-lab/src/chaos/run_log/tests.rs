@@ -4,7 +4,7 @@ use super::*;
 /// all nodes.
 #[test]
 fn a_node_is_found_once() {
-    let mut log = Log::new(1, vec!["one".into(), "two".into()]);
+    let mut log = RunLog::new(1, vec!["one".into(), "two".into()]);
     let steps: [(&[usize], &str, &str); 4] = [
         (
             &[0, 1],
@@ -16,12 +16,12 @@ fn a_node_is_found_once() {
         (&[1], "in quarantine", ""),
     ];
     for (at, (nodes, reason, left)) in (10..).zip(steps) {
-        let lost = nodes.iter().map(|&node| MissingNode {
+        let lost = nodes.iter().map(|&node| UnavailableNode {
             node,
             reason: reason.into(),
         });
         log.clients[0].lost_nodes.push((at, lost.collect()));
-        let found = log.not_found_since(10).pop().unwrap_or_default();
+        let found = log.disconnected_since(10).pop().unwrap_or_default();
         assert_eq!(found.1, left);
     }
 }

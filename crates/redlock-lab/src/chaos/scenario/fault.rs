@@ -5,8 +5,8 @@ use std::time::Duration;
 use redlock_testing::{ClientFault, Clients, ClockStep, Data, FaultDuration, Link, Nemesis};
 use toml::de::DeValue;
 
-use super::toml_reader::{Fields, Spot, shown, suggestion};
-use super::values::{self, Range};
+use super::toml_reader::{Position, TableReader, format_value, suggestion};
+use super::values::{self, DurationRange};
 
 /// A fault in a scenario: its kind, its victims and its timing.
 #[derive(Debug, Clone)]
@@ -14,22 +14,22 @@ pub(crate) struct Fault {
     /// The name of the fault in the scenario file.
     pub(crate) name: &'static str,
     /// The position of the fault's name in the scenario file.
-    pub(crate) spot: Spot,
-    pub(crate) harm: Harm,
+    pub(crate) position: Position,
+    pub(crate) kind: FaultKind,
     /// Which nodes are affected, or how many. For a client fault, how many clients are affected.
-    pub(crate) reach: Reach,
+    pub(crate) victims: Victims,
     /// The duration of the fault, or `None` for a momentary fault.
-    pub(crate) lasts: Option<Range>,
+    pub(crate) duration: Option<DurationRange>,
     pub(crate) timing: Timing,
 }
 
 /// The effect of a fault, grouped by what it acts on: nodes, network routes or clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Harm {
+pub(crate) enum FaultKind {
     /// A fault of nodes. A network fault of this kind affects all clients.
     Node(Nemesis),
     /// A network fault between some clients and some nodes.
-    Way {
+    Route {
         clients: Count,
         link: Link,
     },
@@ -38,8 +38,8 @@ pub(crate) enum Harm {
 
 /// How the victims of a fault are selected: from an explicit list, or by count.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Reach {
-    These(Vec<usize>),
+pub(crate) enum Victims {
+    Listed(Vec<usize>),
     Drawn(Count),
 }
 
@@ -64,14 +64,14 @@ pub(crate) enum Timing {
     },
     Repeated {
         at: Duration,
-        every: Range,
+        every: DurationRange,
     },
     /// The fault is drawn at random times from the scenario's `[random]` pool.
     Random,
 }
 
 impl Count {
-    pub(crate) fn of(self, all: usize) -> usize {
+    pub(crate) fn resolve(self, all: usize) -> usize {
         let majority = all / 2 + 1;
         match self {
             Self::Number(number) => number.min(all),
@@ -102,13 +102,13 @@ impl Count {
     }
 }
 
-impl Reach {
+impl Victims {
     /// Parses the victims of a node fault: a count or a list of nodes. `names` has the names of all
     /// nodes.
     fn read(value: &DeValue<'_>, names: &[String]) -> Result<Self, String> {
         let DeValue::Array(items) = value else {
             let count = Count::read(value, names.len())?;
-            if count.of(names.len()) == 0 {
+            if count.resolve(names.len()) == 0 {
                 return Err(format!("of {} nodes there is no minority", names.len()));
             }
             return Ok(Self::Drawn(count));
@@ -120,7 +120,7 @@ impl Reach {
             .iter()
             .map(|item| node(item.get_ref(), names))
             .collect::<Result<_, _>>()
-            .map(Self::These)
+            .map(Self::Listed)
     }
 }
 
@@ -137,7 +137,7 @@ fn node(value: &DeValue<'_>, names: &[String]) -> Result<usize, String> {
         let meant = meant.unwrap_or_default();
         format!(
             "there is no node {}: the nodes are 0 to {}, or {}{meant}",
-            shown(value),
+            format_value(value),
             names.len().saturating_sub(1),
             names.join(", ")
         )
@@ -145,45 +145,48 @@ fn node(value: &DeValue<'_>, names: &[String]) -> Result<usize, String> {
 }
 
 /// Returns a network fault that affects all clients.
-const fn of_links(link: Link) -> Harm {
+const fn link_fault(link: Link) -> FaultKind {
     let from = Clients::All;
-    Harm::Node(Nemesis::Link { from, link })
+    FaultKind::Node(Nemesis::Link { from, link })
 }
 
 /// The fault names of a scenario file, as documented in docs/chaos.md. The zeros are placeholders
 /// for parameters that are read from the file.
-const NEMESES: &[(&str, Harm)] = &[
-    ("kill", Harm::Node(Nemesis::Kill { data: Data::Kept })),
-    ("restart", Harm::Node(Nemesis::Restart { data: Data::Kept })),
-    ("pause", Harm::Node(Nemesis::Pause)),
-    ("cut", of_links(Link::Cut)),
-    ("reset", of_links(Link::Reset)),
+const NEMESES: &[(&str, FaultKind)] = &[
+    ("kill", FaultKind::Node(Nemesis::Kill { data: Data::Kept })),
+    (
+        "restart",
+        FaultKind::Node(Nemesis::Restart { data: Data::Kept }),
+    ),
+    ("pause", FaultKind::Node(Nemesis::Pause)),
+    ("cut", link_fault(Link::Cut)),
+    ("reset", link_fault(Link::Reset)),
     (
         "slow",
-        of_links(Link::Slow {
+        link_fault(Link::Slow {
             latency: Duration::ZERO,
             jitter: Duration::ZERO,
         }),
     ),
-    ("lossy", of_links(Link::Lossy { percent: 0 })),
+    ("lossy", link_fault(Link::Lossy { percent: 0 })),
     (
         "narrow",
-        of_links(Link::Narrow {
+        link_fault(Link::Narrow {
             bytes_per_second: 0,
         }),
     ),
     (
         "clock-step",
-        Harm::Node(Nemesis::ClockStep {
+        FaultKind::Node(Nemesis::ClockStep {
             step: ClockStep::Forward(Duration::ZERO),
         }),
     ),
-    ("clock-rate", Harm::Node(Nemesis::ClockRate { ppm: 0 })),
-    ("memory-full", Harm::Node(Nemesis::MemoryFull)),
-    ("flush", Harm::Node(Nemesis::FlushAll)),
-    ("script-flush", Harm::Node(Nemesis::ScriptFlush)),
-    ("pause-client", Harm::Client(ClientFault::Pause)),
-    ("kill-client", Harm::Client(ClientFault::Kill)),
+    ("clock-rate", FaultKind::Node(Nemesis::ClockRate { ppm: 0 })),
+    ("memory-full", FaultKind::Node(Nemesis::MemoryFull)),
+    ("flush", FaultKind::Node(Nemesis::FlushAll)),
+    ("script-flush", FaultKind::Node(Nemesis::ScriptFlush)),
+    ("pause-client", FaultKind::Client(ClientFault::Pause)),
+    ("kill-client", FaultKind::Client(ClientFault::Kill)),
 ];
 
 const DATA: &[(&str, Data)] = &[("kept", Data::Kept), ("lost", Data::Lost)];
@@ -209,7 +212,7 @@ const FIELDS: [&str; 14] = [
 /// The limits that a fault is validated against: the available nodes and clients, and the end of
 /// the fault phase.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Cast<'a> {
+pub(super) struct FaultLimits<'a> {
     /// The names of the nodes.
     pub(super) nodes: &'a [String],
     pub(super) clients: usize,
@@ -218,16 +221,19 @@ pub(super) struct Cast<'a> {
 }
 
 /// Parses one `[[fault]]` table.
-pub(super) fn scheduled(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<Fault> {
+pub(super) fn read_scheduled(
+    mut fields: TableReader<'_, '_>,
+    cast: FaultLimits<'_>,
+) -> Option<Fault> {
     let (at, spot) = fields
         .optional("at", values::duration)
-        .unwrap_or((Duration::from_secs(1), fields.spot.clone()));
+        .unwrap_or((Duration::from_secs(1), fields.position.clone()));
     if at >= cast.end {
         let text = format!(
             "at: {at:?}; the faults of this run end after {:?}",
             cast.end
         );
-        fields.source.note(spot, text);
+        fields.source.add_error(spot, text);
     }
     let timing = match fields.optional("every", values::interval) {
         None => Timing::Once { at },
@@ -237,13 +243,16 @@ pub(super) fn scheduled(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<Fa
 }
 
 /// Parses one `[[random.fault]]` table, and returns the fault with its weight.
-pub(super) fn weighted(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<(u32, Fault)> {
+pub(super) fn read_weighted(
+    mut fields: TableReader<'_, '_>,
+    cast: FaultLimits<'_>,
+) -> Option<(u32, Fault)> {
     let weight = fields.value("weight", 1, values::number(1, 1_000_000));
     Some((weight, read(fields, cast, Timing::Random)?))
 }
 
 /// Parses the fields that apply to the fault's nemesis, and reports all other fields as errors.
-fn read(mut fields: Fields<'_, '_>, cast: Cast<'_>, timing: Timing) -> Option<Fault> {
+fn read(mut fields: TableReader<'_, '_>, cast: FaultLimits<'_>, timing: Timing) -> Option<Fault> {
     let given = fields.required("nemesis", "a fault", values::one_of(NEMESES));
     let Some((harm, spot)) = given else {
         // Without a valid nemesis, it is unknown which fields apply. Report only fields that no
@@ -253,18 +262,18 @@ fn read(mut fields: Fields<'_, '_>, cast: Cast<'_>, timing: Timing) -> Option<Fa
     };
     let (name, _) = NEMESES.iter().find(|(_, known)| *known == harm)?;
     let what = format!("the nemesis {name:?}");
-    let harm = detailed(harm, &mut fields, &what, cast);
+    let harm = read_parameters(harm, &mut fields, &what, cast);
     let one = Count::Number(1);
-    let reach = if let Harm::Client(_) = harm {
-        Reach::Drawn(fields.value("clients", one, |value| Count::read(value, cast.clients)))
+    let reach = if let FaultKind::Client(_) = harm {
+        Victims::Drawn(fields.value("clients", one, |value| Count::read(value, cast.clients)))
     } else {
-        fields.value("nodes", Reach::Drawn(one), |value| {
-            Reach::read(value, cast.nodes)
+        fields.value("nodes", Victims::Drawn(one), |value| {
+            Victims::read(value, cast.nodes)
         })
     };
     let lasts = match &harm {
-        Harm::Node(nemesis) if nemesis.span() == FaultDuration::Momentary => None,
-        Harm::Node(_) | Harm::Way { .. } | Harm::Client(_) => {
+        FaultKind::Node(nemesis) if nemesis.span() == FaultDuration::Momentary => None,
+        FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Client(_) => {
             fields.required("for", &what, values::range)
         }
     };
@@ -281,49 +290,56 @@ fn read(mut fields: Fields<'_, '_>, cast: Cast<'_>, timing: Timing) -> Option<Fa
     });
     Some(Fault {
         name,
-        spot,
-        harm,
-        reach,
-        lasts: lasts.map(|(lasts, _)| lasts),
+        position: spot,
+        kind: harm,
+        victims: reach,
+        duration: lasts.map(|(lasts, _)| lasts),
         timing,
     })
 }
 
 /// Fills in the parameters of a fault, such as a latency or a clock step, from its table.
-fn detailed(mut harm: Harm, fields: &mut Fields<'_, '_>, what: &str, cast: Cast<'_>) -> Harm {
+fn read_parameters(
+    mut harm: FaultKind,
+    fields: &mut TableReader<'_, '_>,
+    what: &str,
+    cast: FaultLimits<'_>,
+) -> FaultKind {
     match &mut harm {
-        Harm::Node(Nemesis::Kill { data } | Nemesis::Restart { data }) => {
+        FaultKind::Node(Nemesis::Kill { data } | Nemesis::Restart { data }) => {
             *data = fields.value("data", *data, values::one_of(DATA));
         }
-        Harm::Node(Nemesis::ClockStep { step }) => fields.fill("by", what, step, self::step),
-        Harm::Node(Nemesis::ClockRate { ppm }) => {
-            fields.fill("ppm", what, ppm, values::number(-1_000_000, i32::MAX));
+        FaultKind::Node(Nemesis::ClockStep { step }) => {
+            fields.read_into("by", what, step, self::step)
         }
-        Harm::Node(Nemesis::Link { link, .. }) => {
+        FaultKind::Node(Nemesis::ClockRate { ppm }) => {
+            fields.read_into("ppm", what, ppm, values::number(-1_000_000, i32::MAX));
+        }
+        FaultKind::Node(Nemesis::Link { link, .. }) => {
             match link {
                 Link::Slow { latency, jitter } => {
-                    fields.fill("latency", what, latency, values::duration);
+                    fields.read_into("latency", what, latency, values::duration);
                     *jitter = fields.value("jitter", *jitter, values::duration);
                 }
                 Link::Lossy { percent } => {
-                    fields.fill("percent", what, percent, values::number(1, 90));
+                    fields.read_into("percent", what, percent, values::number(1, 90));
                 }
                 Link::Narrow { bytes_per_second } => {
                     let number = values::number(1, u32::MAX);
-                    fields.fill("bytes_per_second", what, bytes_per_second, number);
+                    fields.read_into("bytes_per_second", what, bytes_per_second, number);
                 }
                 Link::Open | Link::Cut | Link::Reset => {}
             }
             let link = *link;
             let clients = fields.optional("clients", |value| Count::read(value, cast.clients));
             match clients {
-                Some((clients, _)) => return Harm::Way { clients, link },
+                Some((clients, _)) => return FaultKind::Route { clients, link },
                 // Some kinds of node can cut their own network, without a proxy.
-                None if link == Link::Cut => return Harm::Node(Nemesis::Cut),
+                None if link == Link::Cut => return FaultKind::Node(Nemesis::Cut),
                 None => {}
             }
         }
-        Harm::Node(_) | Harm::Way { .. } | Harm::Client(_) => {}
+        FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Client(_) => {}
     }
     harm
 }

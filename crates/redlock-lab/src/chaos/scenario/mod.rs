@@ -17,16 +17,16 @@ use redlock_testing::Durability;
 use serde::{Deserialize, Serialize};
 use toml::de::{DeTable, DeValue};
 
-use self::fault::Cast;
-pub(crate) use self::fault::{Count, Fault, Harm, Reach, Timing};
-use self::toml_reader::{Fields, Source};
-pub(crate) use self::toml_reader::{Mistake, Spot};
-pub(crate) use self::values::Range;
+use self::fault::FaultLimits;
+pub(crate) use self::fault::{Count, Fault, FaultKind, Timing, Victims};
+pub(crate) use self::toml_reader::{Position, ScenarioError};
+use self::toml_reader::{Source, TableReader};
+pub(crate) use self::values::DurationRange;
 
 /// The maximum length of the fault-free phase at the end of a run, in which clients have to acquire
 /// locks again. Up to this limit, the phase is a fifth of the run.
-const CALM_MAX: Duration = Duration::from_secs(3);
-const CALM_PART: u32 = 5;
+const FAULT_FREE_MAX: Duration = Duration::from_secs(3);
+const FAULT_FREE_DIVISOR: u32 = 5;
 
 /// The maximum number of nodes that the library supports.
 const NODES_MAX: usize = 31;
@@ -34,7 +34,7 @@ const NODES_MAX: usize = 31;
 pub(crate) const CLIENTS_MAX: usize = redlock_testing::MAX_CLIENTS;
 /// The maximum number of resources of each kind. With more, locks would never be contended. This is
 /// also the first number of the resources with long holds.
-const RESOURCES_MAX: usize = super::event::LONG;
+const RESOURCES_MAX: usize = super::event::FIRST_LONG_RESOURCE;
 /// The minimum duration of a run. A shorter run would end before the first client is ready.
 const DURATION_MIN: Duration = Duration::from_secs(1);
 /// The maximum duration of a run. There is a limit because all faults are planned in advance.
@@ -47,7 +47,7 @@ macro_rules! ready {
 }
 
 /// The built-in scenarios, as pairs of name and TOML text.
-pub(super) const READY: [(&str, &str); 15] = ready! {
+pub(super) const BUILT_IN: [(&str, &str); 15] = ready! {
     "minority-down" "rolling-restart" "majority-outage" "flapping-node" "partitioned-client" "slow-node"
     "clock-step" "clocks-in-turn" "amnesia" "paused-writer" "paused-acquirer" "delayed-network"
     "jumping-clocks" "lost-locks" "random"
@@ -63,11 +63,11 @@ pub(crate) struct Scenario {
     pub(crate) durability: Durability,
     pub(crate) duration: Duration,
     pub(crate) clients: usize,
-    pub(crate) work: Work,
+    pub(crate) work: Workload,
     /// The scenario's lock settings. The user's own settings override them.
     pub(crate) settings: Vec<Assignment>,
     pub(crate) faults: Vec<Fault>,
-    pub(crate) random: Option<Random>,
+    pub(crate) random: Option<RandomFaults>,
     /// The names of the faults that `--without` excludes. These faults are planned but not applied.
     pub(crate) without: Vec<String>,
 }
@@ -78,12 +78,12 @@ pub(crate) struct Assignment {
     pub(crate) setting: String,
     pub(crate) value: String,
     /// The position of the setting in the scenario file.
-    pub(crate) spot: Spot,
+    pub(crate) position: Position,
 }
 
 /// The command-line options that override parts of a scenario file.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Given {
+pub(crate) struct Overrides {
     /// The names of the nodes, if the command line determines them instead of the scenario.
     pub(crate) nodes: Option<Vec<String>>,
     pub(crate) clients: Option<usize>,
@@ -95,7 +95,7 @@ pub(crate) struct Given {
 /// The clients' workload: which locks they acquire, how often, and for how long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Work {
+pub(crate) struct Workload {
     /// The number of resources that are held briefly.
     pub(crate) resources: usize,
     /// The maximum duration of a brief hold.
@@ -131,9 +131,9 @@ pub(crate) struct Work {
 
 /// The `[random]` section of a scenario: a pool from which faults are drawn one after another.
 #[derive(Debug, Clone)]
-pub(crate) struct Random {
+pub(crate) struct RandomFaults {
     /// The time from one fault to the next.
-    pub(crate) every: Range,
+    pub(crate) every: DurationRange,
     /// The maximum number of nodes that are faulty at once.
     pub(crate) nodes: Count,
     /// The maximum number of clients that are faulty at once.
@@ -142,7 +142,7 @@ pub(crate) struct Random {
     pub(crate) faults: Vec<(u32, Fault)>,
 }
 
-impl Default for Work {
+impl Default for Workload {
     fn default() -> Self {
         Self {
             resources: 2,
@@ -169,13 +169,13 @@ impl Scenario {
     /// # Errors
     ///
     /// Returns all errors found in the scenario.
-    pub(crate) fn load(name: &str, given: &Given) -> Result<Self, Failure> {
+    pub(crate) fn load(name: &str, given: &Overrides) -> Result<Self, Failure> {
         let path = Path::new(name);
         let failed = |reason: String| Failure::Scenario(vec![format!("scenario {name}: {reason}")]);
-        let text = match READY.iter().find(|(ready, _)| *ready == name) {
+        let text = match BUILT_IN.iter().find(|(ready, _)| *ready == name) {
             Some((_, text)) => (*text).to_owned(),
             None if path.extension().is_none() && !path.exists() => {
-                let ready = READY.map(|(name, _)| name);
+                let ready = BUILT_IN.map(|(name, _)| name);
                 let meant = toml_reader::suggestion(name, ready.into_iter());
                 let ready = ready.join(", ");
                 return Err(failed(format!(
@@ -188,12 +188,12 @@ impl Scenario {
         let scenario = parse(&stem, name, &text, given).map_err(|mistakes| {
             Failure::Scenario(mistakes.iter().map(ToString::to_string).collect())
         })?;
-        scenario.leaving_out(&given.without)
+        scenario.excluding(&given.without)
     }
 
     /// Marks the faults with these names as excluded. They still take part in planning, so that a
     /// seed produces the same plan for all other faults.
-    fn leaving_out(self, without: &[String]) -> Result<Self, Failure> {
+    fn excluding(self, without: &[String]) -> Result<Self, Failure> {
         let words: BTreeSet<&str> = self.all_faults().map(|fault| fault.name).collect();
         let words = Vec::from_iter(words);
         let wrong = |word: &&String| !words.contains(&word.as_str());
@@ -225,13 +225,13 @@ impl Scenario {
     pub(crate) fn builder(&self) -> RedlockBuilder {
         let mut builder = Redlock::builder();
         for given in &self.settings {
-            builder = builder.flag(&given.spot.to_string(), &given.setting, &given.value);
+            builder = builder.flag(&given.position.to_string(), &given.setting, &given.value);
         }
         builder
     }
 
     /// Whether the faults with this name are excluded from the run.
-    pub(crate) fn leaves_out(&self, word: &str) -> bool {
+    pub(crate) fn excludes(&self, word: &str) -> bool {
         self.without.iter().any(|left_out| left_out == word)
     }
 }
@@ -239,7 +239,7 @@ impl Scenario {
 #[cfg(test)]
 impl Scenario {
     pub(crate) fn of_text(text: &str) -> Self {
-        parse("test", "t.toml", text, &Given::default()).unwrap()
+        parse("test", "t.toml", text, &Overrides::default()).unwrap()
     }
 }
 
@@ -253,26 +253,31 @@ const DURABILITIES: &[(&str, Durability)] = &[
     ("volatile", Durability::Volatile),
 ];
 
-fn parse(name: &str, file: &str, text: &str, given: &Given) -> Result<Scenario, Vec<Mistake>> {
+fn parse(
+    name: &str,
+    file: &str,
+    text: &str,
+    given: &Overrides,
+) -> Result<Scenario, Vec<ScenarioError>> {
     let (document, errors) = DeTable::parse_recoverable(text);
     let source = Source::new(file, text);
     if !errors.is_empty() {
         // Stop after syntax errors: the document is only partly parsed, and validating it would
         // report spurious errors.
         for error in &errors {
-            source.note(
-                source.spot(&error.span().unwrap_or(0..0)),
+            source.add_error(
+                source.position(&error.span().unwrap_or(0..0)),
                 format_args!("not TOML: {}", error.message()),
             );
         }
-        return Err(source.mistakes());
+        return Err(source.take_errors());
     }
     let scenario = read(
         name,
-        Fields::new(&source, "", &(0..0), document.get_ref()),
+        TableReader::new(&source, "", &(0..0), document.get_ref()),
         given,
     );
-    let mistakes = source.mistakes();
+    let mistakes = source.take_errors();
     scenario.filter(|_| mistakes.is_empty()).ok_or(mistakes)
 }
 
@@ -285,7 +290,7 @@ pub(crate) fn check_duration(duration: Duration) -> Result<Duration, String> {
     }
 }
 
-fn read(name: &str, mut fields: Fields<'_, '_>, given: &Given) -> Option<Scenario> {
+fn read(name: &str, mut fields: TableReader<'_, '_>, given: &Overrides) -> Option<Scenario> {
     let about = fields.required("about", "a scenario", values::text);
     let count = fields.value("nodes", 5, values::number(1, NODES_MAX));
     let nodes = given
@@ -307,14 +312,14 @@ fn read(name: &str, mut fields: Fields<'_, '_>, given: &Given) -> Option<Scenari
         .chain(given.duration)
         .max();
     let end = longest.map_or(Duration::MAX, faults_end);
-    let cast = Cast {
+    let cast = FaultLimits {
         nodes: &nodes,
         clients,
         end,
     };
     let work = fields
         .table("work", "work.")
-        .map_or_else(Work::default, read_work);
+        .map_or_else(Workload::default, read_work);
     let mut settings = Vec::new();
     if let Some(value) = fields.take("settings") {
         flatten(&fields.source, "", value.get_ref(), &mut settings);
@@ -322,7 +327,7 @@ fn read(name: &str, mut fields: Fields<'_, '_>, given: &Given) -> Option<Scenari
     let faults = fields.tables("fault", "");
     let faults = faults
         .into_iter()
-        .filter_map(|fault| fault::scheduled(fault, cast))
+        .filter_map(|fault| fault::read_scheduled(fault, cast))
         .collect();
     let random = fields
         .table("random", "random.")
@@ -343,11 +348,11 @@ fn read(name: &str, mut fields: Fields<'_, '_>, given: &Given) -> Option<Scenari
     })
 }
 
-fn read_work(mut fields: Fields<'_, '_>) -> Work {
-    let default = Work::default();
+fn read_work(mut fields: TableReader<'_, '_>) -> Workload {
+    let default = Workload::default();
     let count = || values::number(1, RESOURCES_MAX);
     let one_in = || values::number(0, u64::from(u32::MAX));
-    let work = Work {
+    let work = Workload {
         resources: fields.value("resources", default.resources, count()),
         hold: fields.value("hold", default.hold, values::duration),
         rest: fields.value("rest", default.rest, values::duration),
@@ -367,7 +372,7 @@ fn read_work(mut fields: Fields<'_, '_>) -> Work {
     work
 }
 
-fn read_random(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<Random> {
+fn read_random(mut fields: TableReader<'_, '_>, cast: FaultLimits<'_>) -> Option<RandomFaults> {
     let every = fields.required("every", "[random]", values::interval);
     let nodes = fields.value("nodes", Count::Minority, |value| {
         Count::read(value, cast.nodes.len())
@@ -377,14 +382,14 @@ fn read_random(mut fields: Fields<'_, '_>, cast: Cast<'_>) -> Option<Random> {
     });
     let tables = fields.tables("fault", "");
     if tables.is_empty() {
-        fields.note("random needs at least one [[random.fault]]");
+        fields.add_error("random needs at least one [[random.fault]]");
     }
     let faults = tables
         .into_iter()
-        .filter_map(|fault| fault::weighted(fault, cast))
+        .filter_map(|fault| fault::read_weighted(fault, cast))
         .collect();
     fields.finish();
-    Some(Random {
+    Some(RandomFaults {
         every: every?.0,
         nodes,
         clients,
@@ -409,31 +414,31 @@ fn flatten(
             }
             DeValue::String(text) => text.to_string(),
             other @ (DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_)) => {
-                toml_reader::shown(other)
+                toml_reader::format_value(other)
             }
             DeValue::Datetime(_) | DeValue::Array(_) => {
                 let text = format!("settings.{setting}: must be a text, a number or true or false");
-                source.note(source.spot(&value.span()), text);
+                source.add_error(source.position(&value.span()), text);
                 continue;
             }
         };
-        let unknown = setting_mistake(&setting, &text);
+        let unknown = setting_error(&setting, &text);
         let is_unknown = matches!(unknown, Some(SettingsError::Unknown { .. }));
-        let spot = source.spot(&if is_unknown { key.span() } else { value.span() });
+        let spot = source.position(&if is_unknown { key.span() } else { value.span() });
         unknown
             .into_iter()
-            .for_each(|mistake| source.note(spot.clone(), format_args!("settings.{mistake}")));
+            .for_each(|mistake| source.add_error(spot.clone(), format_args!("settings.{mistake}")));
         settings.push(Assignment {
             setting,
             value: text,
-            spot,
+            position: spot,
         });
     }
 }
 
 /// Returns the error of a single setting, if its name is unknown or its value is malformed. Errors
 /// that involve several settings are found later, when all settings are known.
-fn setting_mistake(setting: &str, value: &str) -> Option<SettingsError> {
+fn setting_error(setting: &str, value: &str) -> Option<SettingsError> {
     let builder = Redlock::builder()
         .nodes(["redis://127.0.0.1"])
         .flag("", setting, value);
@@ -451,7 +456,7 @@ fn setting_mistake(setting: &str, value: &str) -> Option<SettingsError> {
 /// Returns when the fault phase of a run of this duration ends. After that, clients have to acquire
 /// locks again.
 pub(crate) fn faults_end(duration: Duration) -> Duration {
-    duration.saturating_sub(CALM_MAX.min(duration / CALM_PART))
+    duration.saturating_sub(FAULT_FREE_MAX.min(duration / FAULT_FREE_DIVISOR))
 }
 
 #[cfg(test)]

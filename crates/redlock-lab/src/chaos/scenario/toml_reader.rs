@@ -15,14 +15,14 @@ const COMPARED_BYTES_MAX: usize = 64;
 
 /// A position in a file: the file's name, a line and a column.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Spot {
+pub(crate) struct Position {
     file: String,
     /// The line number. Lines and columns are counted from 1, and columns count characters.
     line: usize,
     column: usize,
 }
 
-impl fmt::Display for Spot {
+impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.file, self.line, self.column)
     }
@@ -30,14 +30,14 @@ impl fmt::Display for Spot {
 
 /// An error in a scenario file, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Mistake {
-    pub(super) spot: Spot,
+pub(crate) struct ScenarioError {
+    pub(super) position: Position,
     pub(super) text: String,
 }
 
-impl fmt::Display for Mistake {
+impl fmt::Display for ScenarioError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.spot, self.text)
+        write!(f, "{}: {}", self.position, self.text)
     }
 }
 
@@ -46,7 +46,7 @@ impl fmt::Display for Mistake {
 pub(super) struct Source<'a> {
     file: &'a str,
     text: &'a str,
-    mistakes: RefCell<Vec<Mistake>>,
+    errors: RefCell<Vec<ScenarioError>>,
 }
 
 impl<'a> Source<'a> {
@@ -54,48 +54,48 @@ impl<'a> Source<'a> {
         Rc::new(Self {
             file,
             text,
-            mistakes: RefCell::default(),
+            errors: RefCell::default(),
         })
     }
 
-    pub(super) fn spot(&self, span: &Bytes<usize>) -> Spot {
+    pub(super) fn position(&self, span: &Bytes<usize>) -> Position {
         let before = self.text.get(..span.start).unwrap_or(self.text);
         let line = before.rfind('\n').map_or(0, |newline| newline + 1);
-        Spot {
+        Position {
             file: self.file.to_owned(),
             line: before.matches('\n').count() + 1,
             column: before[line..].chars().count() + 1,
         }
     }
 
-    pub(super) fn note(&self, spot: Spot, text: impl fmt::Display) {
-        self.mistakes.borrow_mut().push(Mistake {
-            spot,
+    pub(super) fn add_error(&self, spot: Position, text: impl fmt::Display) {
+        self.errors.borrow_mut().push(ScenarioError {
+            position: spot,
             text: text.to_string(),
         });
     }
 
     /// Takes all recorded errors, sorted by position.
-    pub(super) fn mistakes(&self) -> Vec<Mistake> {
-        let mut mistakes = self.mistakes.take();
+    pub(super) fn take_errors(&self) -> Vec<ScenarioError> {
+        let mut mistakes = self.errors.take();
         mistakes.sort();
         mistakes
     }
 }
 
 /// A reader for one TOML table. It tracks the fields that have not been consumed yet.
-pub(super) struct Fields<'a, 'v> {
+pub(super) struct TableReader<'a, 'v> {
     pub(super) source: Rc<Source<'a>>,
     /// The position of the table itself.
-    pub(super) spot: Spot,
+    pub(super) position: Position,
     /// The table's name followed by a dot, for error messages. Empty for the top level.
     prefix: &'static str,
-    left: Vec<(&'v str, Spot, &'v Spanned<DeValue<'v>>)>,
+    unread: Vec<(&'v str, Position, &'v Spanned<DeValue<'v>>)>,
     /// The field names that the parser has requested so far, for spelling suggestions.
     known: Vec<&'static str>,
 }
 
-impl<'a, 'v> Fields<'a, 'v> {
+impl<'a, 'v> TableReader<'a, 'v> {
     pub(super) fn new(
         source: &Rc<Source<'a>>,
         prefix: &'static str,
@@ -104,14 +104,14 @@ impl<'a, 'v> Fields<'a, 'v> {
     ) -> Self {
         let field = |(key, value): (&'v Spanned<_>, _)| {
             let name: &'v std::borrow::Cow<'v, str> = key.get_ref();
-            (name.as_ref(), source.spot(&key.span()), value)
+            (name.as_ref(), source.position(&key.span()), value)
         };
         let left = table.iter().map(field).collect();
         Self {
             source: Rc::clone(source),
-            spot: source.spot(span),
+            position: source.position(span),
             prefix,
-            left,
+            unread: left,
             known: Vec::new(),
         }
     }
@@ -119,8 +119,8 @@ impl<'a, 'v> Fields<'a, 'v> {
     /// Consumes a field and returns its unparsed value.
     pub(super) fn take(&mut self, name: &'static str) -> Option<&'v Spanned<DeValue<'v>>> {
         self.known.push(name);
-        let at = self.left.iter().position(|(field, ..)| *field == name)?;
-        Some(self.left.swap_remove(at).2)
+        let at = self.unread.iter().position(|(field, ..)| *field == name)?;
+        Some(self.unread.swap_remove(at).2)
     }
 
     /// Consumes and parses a field, and returns its value and position. Returns `None` if the field
@@ -129,18 +129,18 @@ impl<'a, 'v> Fields<'a, 'v> {
         &mut self,
         name: &'static str,
         read: impl FnOnce(&DeValue<'_>) -> Result<T, String>,
-    ) -> Option<(T, Spot)> {
+    ) -> Option<(T, Position)> {
         let value = self.take(name)?;
-        let spot = self.source.spot(&value.span());
+        let spot = self.source.position(&value.span());
         match read(value.get_ref()) {
             Ok(read) => Some((read, spot)),
             Err(expected) => {
                 let text = format!(
                     "{}{name}: {}; {expected}",
                     self.prefix,
-                    shown(value.get_ref())
+                    format_value(value.get_ref())
                 );
-                self.source.note(spot, text);
+                self.source.add_error(spot, text);
                 None
             }
         }
@@ -164,15 +164,15 @@ impl<'a, 'v> Fields<'a, 'v> {
         name: &'static str,
         what: &str,
         read: impl FnOnce(&DeValue<'_>) -> Result<T, String>,
-    ) -> Option<(T, Spot)> {
-        if !self.left.iter().any(|(field, ..)| *field == name) {
-            self.note(format_args!("{what} needs {name}"));
+    ) -> Option<(T, Position)> {
+        if !self.unread.iter().any(|(field, ..)| *field == name) {
+            self.add_error(format_args!("{what} needs {name}"));
         }
         self.optional(name, read)
     }
 
     /// Consumes a field like [`required`](Self::required), and stores its value in `place`.
-    pub(super) fn fill<T>(
+    pub(super) fn read_into<T>(
         &mut self,
         name: &'static str,
         what: &str,
@@ -189,18 +189,19 @@ impl<'a, 'v> Fields<'a, 'v> {
         &mut self,
         name: &'static str,
         prefix: &'static str,
-    ) -> Option<Fields<'a, 'v>> {
+    ) -> Option<TableReader<'a, 'v>> {
         let value = self.take(name)?;
         let Some(table) = value.get_ref().as_table() else {
             let text = format!(
                 "{}{name}: {}; must be a table",
                 self.prefix,
-                shown(value.get_ref())
+                format_value(value.get_ref())
             );
-            self.source.note(self.source.spot(&value.span()), text);
+            self.source
+                .add_error(self.source.position(&value.span()), text);
             return None;
         };
-        Some(Fields::new(&self.source, prefix, &value.span(), table))
+        Some(TableReader::new(&self.source, prefix, &value.span(), table))
     }
 
     /// Consumes the array of tables `[[name]]`, and returns a reader for each table.
@@ -208,7 +209,7 @@ impl<'a, 'v> Fields<'a, 'v> {
         &mut self,
         name: &'static str,
         prefix: &'static str,
-    ) -> Vec<Fields<'a, 'v>> {
+    ) -> Vec<TableReader<'a, 'v>> {
         let Some(value) = self.take(name) else {
             return Vec::new();
         };
@@ -221,18 +222,19 @@ impl<'a, 'v> Fields<'a, 'v> {
                 "{}{name}: must be tables, each under [[{}{name}]]",
                 self.prefix, self.prefix
             );
-            self.source.note(self.source.spot(&value.span()), text);
+            self.source
+                .add_error(self.source.position(&value.span()), text);
             return Vec::new();
         };
         tables
             .into_iter()
-            .map(|(span, table)| Fields::new(&self.source, prefix, &span, table))
+            .map(|(span, table)| TableReader::new(&self.source, prefix, &span, table))
             .collect()
     }
 
     /// Records an error at the position of the table itself.
-    pub(super) fn note(&self, text: impl fmt::Display) {
-        self.source.note(self.spot.clone(), text);
+    pub(super) fn add_error(&self, text: impl fmt::Display) {
+        self.source.add_error(self.position.clone(), text);
     }
 
     /// Records an error for each unknown field, that is, each field that was not consumed.
@@ -248,7 +250,7 @@ impl<'a, 'v> Fields<'a, 'v> {
         why: impl Fn(&str) -> Option<String>,
     ) {
         self.known.extend(more);
-        for (name, spot, _) in &self.left {
+        for (name, spot, _) in &self.unread {
             let unknown = || {
                 let meant = suggestion(name, self.known.iter().copied());
                 Some(format!("{}{name}: no such field{meant}", self.prefix))
@@ -259,7 +261,7 @@ impl<'a, 'v> Fields<'a, 'v> {
                 unknown()
             };
             text.into_iter()
-                .for_each(|text| self.source.note(spot.clone(), text));
+                .for_each(|text| self.source.add_error(spot.clone(), text));
         }
     }
 }
@@ -269,7 +271,7 @@ fn table_of<'v>(item: &'v Spanned<DeValue<'v>>) -> Option<(Bytes<usize>, &'v DeT
 }
 
 /// Formats a TOML value for an error message.
-pub(super) fn shown(value: &DeValue<'_>) -> String {
+pub(super) fn format_value(value: &DeValue<'_>) -> String {
     match value {
         DeValue::String(text) => format!("{text:?}"),
         DeValue::Integer(number) => number.as_str().to_owned(),
@@ -282,7 +284,10 @@ pub(super) fn shown(value: &DeValue<'_>) -> String {
 }
 
 fn list(items: &DeArray<'_>) -> String {
-    let items: Vec<String> = items.iter().map(|item| shown(item.get_ref())).collect();
+    let items: Vec<String> = items
+        .iter()
+        .map(|item| format_value(item.get_ref()))
+        .collect();
     format!("[{}]", items.join(", "))
 }
 

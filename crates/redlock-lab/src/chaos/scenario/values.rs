@@ -9,7 +9,7 @@ use super::toml_reader::suggestion;
 use redlock_testing::support::Random;
 
 /// The minimum interval between two faults. Faults in quicker succession would act as one.
-const SHORTEST: Duration = Duration::from_millis(10);
+const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// The shortest TTL that the library accepts.
 const TTL_MIN: Duration = Duration::from_millis(10);
@@ -17,12 +17,12 @@ const TTL_MIN: Duration = Duration::from_millis(10);
 /// A range from which a duration is drawn. Written as `"2s"` for a fixed duration, or as `["1s",
 /// "3s"]` for a random one in between.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Range {
+pub(crate) struct DurationRange {
     low: Duration,
     high: Duration,
 }
 
-impl Range {
+impl DurationRange {
     pub(crate) fn exactly(duration: Duration) -> Self {
         Self {
             low: duration,
@@ -35,7 +35,7 @@ impl Range {
     }
 }
 
-pub(super) fn range(value: &DeValue<'_>) -> Result<Range, String> {
+pub(super) fn range(value: &DeValue<'_>) -> Result<DurationRange, String> {
     let (low, high) = match value
         .as_array()
         .map(|items| items.iter().collect::<Vec<_>>())
@@ -53,14 +53,14 @@ pub(super) fn range(value: &DeValue<'_>) -> Result<Range, String> {
     if high < low {
         return Err("the first of two durations must not be the longer one".to_owned());
     }
-    Ok(Range { low, high })
+    Ok(DurationRange { low, high })
 }
 
 /// Parses the range of intervals between two faults.
-pub(super) fn interval(value: &DeValue<'_>) -> Result<Range, String> {
+pub(super) fn interval(value: &DeValue<'_>) -> Result<DurationRange, String> {
     let range = range(value)?;
-    if range.low < SHORTEST {
-        return Err(format!("must be at least {SHORTEST:?}"));
+    if range.low < INTERVAL_MIN {
+        return Err(format!("must be at least {INTERVAL_MIN:?}"));
     }
     Ok(range)
 }

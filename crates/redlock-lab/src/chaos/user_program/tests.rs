@@ -21,7 +21,7 @@ async fn the_children_of_a_program_end_with_it() {
         let child = std::fs::read_to_string(&file).unwrap();
         let child = Pid::from_raw(child.trim().parse().unwrap()).unwrap();
         if !is_dropped {
-            assert_eq!(program.end().await, None);
+            assert_eq!(program.terminate().await, None);
         }
         drop(program);
         let has_ended = || test_kill_process(child).is_err() || is_zombie(child);

@@ -1,13 +1,13 @@
 use super::*;
 
 /// Sections one after the other, each of which has found this number.
-fn counted(read: &[u64], growth: u64) -> Counted {
-    let raises = (0..).zip(read).map(|(at, read)| Raise {
+fn counted(read: &[u64], growth: u64) -> CounterHistory {
+    let raises = (0..).zip(read).map(|(at, read)| Increment {
         acquired_at: at,
         ended_at: at,
         read: *read,
     });
-    Counted::new(raises.collect(), growth)
+    CounterHistory::new(raises.collect(), growth)
 }
 
 #[test]
@@ -24,7 +24,7 @@ fn what_is_wrong_with_the_counter_is_found() {
         (&[0, 0], 2, &["1 times a worker did not read"]),
     ];
     for (read, growth, expected) in table {
-        let wrong = counted(read, growth).wrong();
+        let wrong = counted(read, growth).anomalies();
         assert_eq!(wrong.len(), expected.len(), "{read:?}: {wrong:?}");
         for (wrong, expected) in wrong.iter().zip(expected) {
             assert!(wrong.contains(expected), "{read:?}: {wrong}");

@@ -1,9 +1,9 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::chaos::plan::{self, Act, Planned};
+use crate::chaos::plan::{self, FaultAction, PlannedFault};
 
-fn plan(nodes: usize, seed: u64) -> Vec<Planned> {
+fn plan(nodes: usize, seed: u64) -> Vec<PlannedFault> {
     plan::draw(&draw(nodes, 8, seed), Duration::ZERO, seed)
 }
 
@@ -18,7 +18,7 @@ fn every_plan_kills_one_node_pauses_another_and_brings_both_back() {
     }
 }
 
-fn check(nodes: usize, plan: &[Planned]) {
+fn check(nodes: usize, plan: &[PlannedFault]) {
     let [one, other] = plan else {
         panic!("{plan:?}")
     };
@@ -27,8 +27,8 @@ fn check(nodes: usize, plan: &[Planned]) {
         BTreeSet::from(["kill", "pause"])
     );
     let [first, second] = [one, other].map(|planned| match &planned.act {
-        Act::Node { node, .. } => *node,
-        Act::Client { .. } => panic!("{plan:?}"),
+        FaultAction::Node { node, .. } => *node,
+        FaultAction::Client { .. } => panic!("{plan:?}"),
     });
     assert!(
         first != second && first < nodes && second < nodes,

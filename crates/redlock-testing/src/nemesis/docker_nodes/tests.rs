@@ -20,7 +20,8 @@ fn tls_is_spoken_only_where_there_is_nothing_else() {
 #[test]
 fn a_container_on_the_host_s_network_has_the_host_s_address() {
     let host = |found| {
-        located(found).map(|(image, network, address)| format!("{image} {network} {address}"))
+        parse_inspect_output(found)
+            .map(|(image, network, address)| format!("{image} {network} {address}"))
     };
     let table = [
         ("redis:7 host", Some("redis:7 host 127.0.0.1")),
@@ -65,7 +66,7 @@ fn arguments_keep_their_blanks() {
         ),
     ];
     for (command, expected) in table {
-        assert_eq!(words_of(command), expected);
+        assert_eq!(split_command_line(command), expected);
     }
 }
 
@@ -73,7 +74,7 @@ fn arguments_keep_their_blanks() {
 fn port_and_password_are_read_where_images_have_them() {
     let words = "sh -c exec redis-server --port 7001 --requirepass p REDIS_PASSWORD=q A=";
     let words: Vec<_> = words.split(' ').map(str::to_owned).collect();
-    let value = |option, variable| value_of(&words, option, variable);
+    let value = |option, variable| option_or_env(&words, option, variable);
     assert_eq!(
         value("--port", "REDIS_PORT_NUMBER=").as_deref(),
         Some("7001")

@@ -4,11 +4,11 @@ use super::*;
 fn urls_keep_their_password_on_the_way_through_a_proxy() {
     let proxy = SocketAddr::from(([127, 0, 0, 1], 4321));
     assert_eq!(
-        through("redis://10.0.0.1", proxy).unwrap(),
+        url_via_proxy("redis://10.0.0.1", proxy).unwrap(),
         "redis://127.0.0.1:4321"
     );
     assert_eq!(
-        through("redis://me:p%40ss@db.example:7000/3", proxy).unwrap(),
+        url_via_proxy("redis://me:p%40ss@db.example:7000/3", proxy).unwrap(),
         "redis://me:p%40ss@127.0.0.1:4321/3"
     );
 }
