@@ -396,7 +396,12 @@ fn events_of(text: &str) -> Events {
         .lines()
         .filter(|line| !line.trim_start().starts_with("//"))
         .collect();
-    let code = code.join("\n");
+    let mut code = code.join("\n");
+    // The library's own `log!(warn, ...)` stands for `warn!(...)`.
+    while let Some((before, call)) = code.split_once("log!(") {
+        let (level, arguments) = call.split_once(',').unwrap();
+        code = format!("{before}{}!({arguments}", level.trim());
+    }
     let mut events = Events::new();
     for (at, _) in code.match_indices("!(") {
         let is_of_a_name = |c: char| c.is_alphanumeric() || c == '_';

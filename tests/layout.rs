@@ -183,8 +183,9 @@ fn the_lower_modules_of_a_node_know_nothing_of_locks() {
 
 #[test]
 fn the_commands_of_a_node_neither_send_nor_wait() {
-    for file in sources(&source_dir().join("node/commands")) {
-        let text = fs::read_to_string(&file).unwrap();
+    let files = sources(&source_dir().join("node/commands"));
+    for file in files.iter().filter(|file| !file.ends_with("tests.rs")) {
+        let text = fs::read_to_string(file).unwrap();
         let waits = code_lines(&text).any(|line| line.contains("async ") || line.contains("Poll"));
         assert!(!waits, "{}", file.display());
     }

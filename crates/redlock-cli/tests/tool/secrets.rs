@@ -132,7 +132,8 @@ fn no_secret_is_logged() {
             files.certificate,
             files.key
         );
-        let arguments = "-vv run --no-wait job -- true";
+        // A debug build needs a while for the TLS handshakes of the probes.
+        let arguments = "-vv run --set connect_timeout=5s --no-wait job -- true";
         let text = run(directory.path(), &settings, &key, arguments, code);
         assert!(text.contains(told), "{text}");
     }
