@@ -13,9 +13,17 @@ pub fn mask_passwords(text: &str) -> String {
     let value = value
         .into_iter()
         .find(|at| text[*at..].starts_with(['=', ':', ' ']));
-    if let Some(at) = value {
-        return format!("{}{HIDDEN}", &text[..=at]);
-    }
+    let Some(at) = value else {
+        return mask_logins(text);
+    };
+    // With an `@` behind it, the word may itself be a part of the login of a URL.
+    let scheme = text[..at].rfind("://").filter(|_| text[at..].contains('@'));
+    let shown = scheme.map_or(at + 1, |scheme| scheme + "://".len());
+    mask_logins(&text[..shown]) + HIDDEN
+}
+
+/// Masks the user and password of each URL.
+fn mask_logins(text: &str) -> String {
     let mut parts = text.split("://");
     let mut shown = parts.next().unwrap_or_default().to_owned();
     for part in parts {

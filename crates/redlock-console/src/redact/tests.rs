@@ -9,6 +9,8 @@ fn passwords_are_masked_and_nothing_else() {
             "redis://a,rediss://u:p@b,redis+sentinel://:p@c,d/s",
             "redis://a,rediss://***@b,redis+sentinel://***@c,d/s",
         ),
+        ("redis://u:p@a?password=q", "redis://***@a?password=***"),
+        ("redis://u:my password:1@a", "redis://***"),
         ("password=p=q", "password=***"),
         ("--set=sentinel_password=p", "--set=sentinel_password=***"),
         ("password:p", "password:***"),
