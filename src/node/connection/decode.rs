@@ -1,4 +1,4 @@
-//! Cuts the bytes of a connection into replies, and decodes them.
+//! The RESP decoder: splits the bytes read from a connection into replies, and decodes them.
 
 use std::io;
 use std::pin::Pin;
@@ -11,31 +11,33 @@ use super::failure;
 use super::request::{Question, Shape, TIME_MIN};
 use crate::error::NodeFailure;
 
-/// The room for one read. Almost all replies are short.
+/// Initial size of the read buffer. Almost all replies are short.
 const CHUNK: usize = 8 * 1024;
-/// A longer line is none of a server's: names and numbers, or the text of an error.
+/// Maximum length of a RESP line. Valid lines hold only names, numbers or the text of an error.
 const LINE_MAX: usize = 64 * 1024;
-/// A longer reply is none to our commands. The longest, that of `CLIENT LIST`, has some four megabytes for ten
-/// thousand clients.
+/// Maximum size of a reply, in bytes. The largest reply to our commands, that of `CLIENT LIST`, is
+/// about 4 MB for 10,000 clients.
 pub(crate) const REPLY_MAX: usize = 16 * 1024 * 1024;
-/// A reply of more values is none to our commands. The longest, that of `SCAN`, has some thousand. Each value takes
-/// more memory than its bytes, and all of them are decoded again when more of the reply has come.
+/// Maximum number of values in a reply. The largest reply to our commands, that of `SCAN`, has
+/// about a thousand. The limit is needed because a decoded value takes more memory than its bytes,
+/// and an incomplete reply is decoded again from the start after each read.
 const VALUES_MAX: usize = 64 * 1024;
 
-/// Values within more others are none to our commands. The deepest reply, that to `HELLO`, has four levels.
+/// Maximum nesting depth of a reply. The deepest reply to our commands, that of `HELLO`, has four
+/// levels.
 const DEPTH_MAX: u8 = 16;
 
-/// The bytes that were read and not yet taken as replies.
+/// The read buffer of a connection: bytes that have been read but not yet decoded into replies.
 #[derive(Default)]
 pub(crate) struct Inbound {
     bytes: Vec<u8>,
-    /// Where the next reply begins, and where the bytes end that were read.
+    /// `bytes[from..until]` is the data that has been read but not yet decoded.
     from: usize,
     until: usize,
 }
 
 impl Inbound {
-    /// Reads once. An end of the stream is an error.
+    /// Reads from the stream once into the buffer. End of stream is an error.
     pub(crate) fn poll_fill(
         &mut self,
         cx: &mut Context<'_>,
@@ -68,7 +70,7 @@ impl Inbound {
         Ok(())
     }
 
-    /// Takes the next reply if all of it was read.
+    /// Decodes and consumes the next reply. Returns `None` if the reply is still incomplete.
     pub(crate) fn next(&mut self) -> Result<Option<Value>, RedisError> {
         let bytes = &self.bytes[self.from..self.until];
         let mut values_left = VALUES_MAX;
@@ -79,8 +81,9 @@ impl Inbound {
         Ok(Some(reply))
     }
 
-    /// Takes the reply to `TIME` as a number of microseconds, if it comes next in its usual form. As a list it costs three
-    /// allocations, for each lock and node.
+    /// Fast path for the reply to `TIME`: consumes the next reply as a number of microseconds, if
+    /// it is complete and has the usual form. Decoding it as an array would cost three allocations
+    /// per lock and node.
     pub(crate) fn next_time(&mut self) -> Option<Value> {
         let rest = self.bytes[self.from..self.until].strip_prefix(b"*2\r\n$10\r\n")?;
         let (seconds, rest) = rest.split_at_checked(10)?;
@@ -94,12 +97,14 @@ impl Inbound {
     }
 }
 
-/// Decodes the first value, and returns the bytes behind it; `None` if the value is not complete.
+/// Decodes the first value in `bytes` and returns it with the remaining bytes, or `None` if the
+/// value is incomplete.
 ///
-/// redis-rs decodes the rare ones. For others it takes ten times as long: some 15,000 instructions for the
-/// reply to `TIME`, a tenth of what a whole lock and its release take on five nodes.
+/// Rare types are delegated to redis-rs. Common types are decoded here, because redis-rs takes ten
+/// times as long: about 15,000 instructions for the reply to `TIME`, a tenth of the cost of
+/// acquiring and releasing a lock on five nodes.
 ///
-/// `depth` and `values_left` say how many levels and how many values the reply may still have.
+/// `depth` and `values_left` are the remaining limits on nesting and on the number of values.
 fn decode<'a>(
     bytes: &'a [u8],
     depth: u8,
@@ -120,7 +125,7 @@ fn decode<'a>(
         b':' => Some(Value::Int(number(text)?)),
         b'_' if text.is_empty() => Some(Value::Nil),
         b'$' | b'*' if text == b"-1" => Some(Value::Nil),
-        // The floor of fencing tokens, with each write.
+        // Doubles are common: each write that has fencing tokens reads the node's floor.
         b',' => integer(text).map(|score| Value::Double(score as f64)),
         b'+' | b'-' | b'#' | b'(' => None,
         b'$' | b'=' | b'!' => {
@@ -157,18 +162,18 @@ fn decode<'a>(
     Ok(Some((value, rest)))
 }
 
-/// The reply to `INFO`, with each connection.
+/// Decodes a verbatim string in `txt` format, such as the reply to `INFO` in each handshake.
 fn plain_text(blob: &[u8]) -> Option<Value> {
     let text = str::from_utf8(blob.strip_prefix(b"txt:")?).ok()?.to_owned();
     let format = VerbatimFormat::Text;
     Some(Value::VerbatimString { format, text })
 }
 
-/// How many values are in one of this kind and length.
+/// Returns the number of values in an aggregate with this RESP type byte and declared length.
 fn count(kind: u8, length: usize) -> usize {
     match kind {
         b'%' => 2 * length,
-        // Attributes come before the value that they belong to.
+        // An attribute map is followed by the value that it describes.
         b'|' => 2 * length + 1,
         _ => length,
     }
@@ -179,7 +184,7 @@ fn pairs(values: Vec<Value>) -> Vec<(Value, Value)> {
     std::iter::from_fn(|| Some((values.next()?, values.next()?))).collect()
 }
 
-/// As [`decode`], for this number of values.
+/// Decodes the `count` elements of an aggregate, each with [`decode`].
 #[expect(clippy::type_complexity, reason = "as simple as `decode`")]
 fn decode_many<'a>(
     mut bytes: &'a [u8],
@@ -210,7 +215,7 @@ fn number(text: &[u8]) -> Result<i64, RedisError> {
     number.ok_or_else(|| malformed("a number that is none"))
 }
 
-/// The length of a blob, or the number of values in another one.
+/// Parses the length of a bulk string or the element count of an aggregate.
 fn length(text: &[u8]) -> Result<usize, RedisError> {
     let length = usize::try_from(number(text)?)
         .ok()
@@ -218,7 +223,8 @@ fn length(text: &[u8]) -> Result<usize, RedisError> {
     length.ok_or_else(|| malformed("an impossible length"))
 }
 
-/// As `str::parse`, which takes several times as long, for numbers that cannot overflow.
+/// Parses an integer of up to 18 digits, which cannot overflow. Several times faster than
+/// `str::parse`.
 fn integer(line: &[u8]) -> Option<i64> {
     let digits = line.strip_prefix(b"-").unwrap_or(line);
     if !(1..=18).contains(&digits.len()) {
@@ -236,7 +242,7 @@ fn integer(line: &[u8]) -> Option<i64> {
     })
 }
 
-/// Returns the reply, unless that is the error of a server.
+/// Converts an error reply into a failure, and returns any other reply unchanged.
 pub(crate) fn answer(reply: &Value) -> Result<&Value, NodeFailure> {
     if let Value::ServerError(error) = reply {
         return Err(failure::of_command(RedisError::from(error.clone())));
@@ -244,12 +250,12 @@ pub(crate) fn answer(reply: &Value) -> Result<&Value, NodeFailure> {
     Ok(reply)
 }
 
-/// The reply to `command`, in another type.
+/// Converts a reply to `T`. `command` names the command in the failure message.
 pub(crate) fn parse<T: FromRedisValue>(command: &str, reply: &Value) -> Result<T, NodeFailure> {
     redis::from_redis_value_ref(answer(reply)?).map_err(|_| failure::of_reply(command, reply))
 }
 
-/// Asks for the server's wall clock.
+/// Builds the `TIME` request, which reads the server's wall clock.
 pub(crate) fn read_time() -> Question {
     Question::new("TIME", Shape::Time)
 }
@@ -269,7 +275,7 @@ pub(crate) fn wall_micros(time: &Value) -> Result<u64, NodeFailure> {
     Err(failure::of_reply("TIME", time))
 }
 
-/// The error of a call on a connection that has ended, as redis-rs words it.
+/// Returns the error for a call on a closed connection: "broken pipe", as in redis-rs.
 pub(crate) fn closed() -> RedisError {
     RedisError::from(io::Error::from(io::ErrorKind::BrokenPipe))
 }
@@ -278,7 +284,7 @@ pub(crate) fn malformed(what: &'static str) -> RedisError {
     RedisError::from((ErrorKind::Parse, what))
 }
 
-/// The error of a reply that its command never gives.
+/// Returns the error for a reply whose shape does not match its command.
 #[cold]
 pub(crate) fn misplaced(reply: &Value) -> RedisError {
     RedisError::from((

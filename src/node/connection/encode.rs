@@ -1,13 +1,13 @@
-//! Commands as bytes.
+//! The RESP encoder for commands.
 
-/// Begins a command with this number of arguments, its name included.
+/// Appends the header of a command that has `args` arguments, counting the command name.
 pub(crate) fn start(out: &mut Vec<u8>, args: usize) {
     push_line(out, b'*', args as u64);
 }
 
 /// An argument of a command.
 pub(crate) trait Argument {
-    /// Appends the argument, encoded.
+    /// Appends the argument to `out` as a RESP bulk string.
     fn encode(self, out: &mut Vec<u8>);
 }
 
@@ -29,7 +29,7 @@ impl Argument for u64 {
 }
 
 pub(crate) fn push_line(out: &mut Vec<u8>, kind: u8, number: u64) {
-    // Nearly all lengths have two digits at most.
+    // Fast path: nearly all lengths have one or two digits.
     match number {
         0..10 => return out.extend_from_slice(&[kind, digit(number), b'\r', b'\n']),
         10..100 => {
@@ -42,7 +42,7 @@ pub(crate) fn push_line(out: &mut Vec<u8>, kind: u8, number: u64) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// The last digit of a number.
+/// Returns the last decimal digit of `number` as an ASCII byte.
 fn digit(number: u64) -> u8 {
     b'0' + (number % 10) as u8
 }

@@ -1,4 +1,5 @@
-//! Translates errors of redis-rs, and what a server says or sends unasked, into [`NodeFailure`].
+//! Error classification: translates redis-rs errors, IO errors and a server's error messages into
+//! [`NodeFailure`].
 
 use std::borrow::Borrow;
 use std::fmt::Display;
@@ -10,17 +11,19 @@ use rustix::io::Errno;
 
 use crate::error::{FailureCause, NodeFailure, TlsCause};
 
-/// The number of characters of a server's text that an error repeats.
+/// Maximum number of characters of a server's message that a failure quotes.
 const DETAIL_CHARS_MAX: usize = 200;
 
-/// What a server without a password says to other hosts.
+/// The failure text for a server in protected mode, which has no password and so refuses remote
+/// clients.
 const PROTECTED: &str = "protected mode: its user default has no password, so it accepts only connections from its own \
                          machine; give that user a password, or set protected-mode no in a network that you trust";
-/// What a server says that has no database but the first, as a cluster and many managed services.
+/// The failure text for a server that lacks the selected database. Clusters and many managed
+/// services have only database 0.
 const ONE_DATABASE: &str =
     "it has no such database; let the URL end without /1, and the like, or with /0";
 
-/// The first bytes of a TLS record from a server: an alert, or its greeting.
+/// The first two bytes of the TLS records that a server may send first: an alert or a handshake.
 const TLS_ANSWERS: [[u8; 2]; 2] = [[0x15, 3], [0x16, 3]];
 
 pub(crate) fn refused(detail: impl Display) -> NodeFailure {
@@ -41,7 +44,7 @@ pub(crate) fn unreachable(detail: impl Display) -> NodeFailure {
     }
 }
 
-/// Translates the error of a command on a connection that had been up.
+/// Translates the error of a command on an established connection.
 pub(crate) fn of_command(error: impl Borrow<RedisError>) -> NodeFailure {
     let error = error.borrow();
     of_server(error).unwrap_or_else(|| NodeFailure::ConnectionLost {
@@ -49,14 +52,14 @@ pub(crate) fn of_command(error: impl Borrow<RedisError>) -> NodeFailure {
     })
 }
 
-/// Translates an error while we connect.
+/// Translates an error that occurred while connecting.
 pub(crate) fn of_connect(error: impl Borrow<RedisError>) -> NodeFailure {
     let error = error.borrow();
     of_server(error).unwrap_or_else(|| unreachable(detail(error)))
 }
 
-/// As [`of_connect`], for the first command. The error of the system, such as "broken pipe", would send people
-/// to their firewall.
+/// Like [`of_connect`], but for the first command on a connection. A dropped connection gets its
+/// own cause, because an OS error such as "broken pipe" would make users suspect their firewall.
 pub(crate) fn of_first_command(error: impl Borrow<RedisError>) -> NodeFailure {
     if error.borrow().is_connection_dropped() {
         return unreachable(FailureCause::ClosedAtOnce);
@@ -64,7 +67,7 @@ pub(crate) fn of_first_command(error: impl Borrow<RedisError>) -> NodeFailure {
     of_connect(error)
 }
 
-/// Translates the error of opening the socket.
+/// Translates an error that occurred while opening the socket.
 pub(crate) fn of_open(error: &io::Error) -> NodeFailure {
     if let Some(failure) = of_tls(error) {
         return failure;
@@ -91,7 +94,8 @@ pub(crate) fn of_tls(_: &io::Error) -> Option<NodeFailure> {
     None
 }
 
-/// The failure that a server's very first bytes announce, if the server sends them unasked and then closes.
+/// Recognises a refusal in the first bytes from a server, which may send them unprompted and then
+/// close: a TLS record, the client limit, or protected mode.
 pub(crate) fn of_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
     if TLS_ANSWERS.iter().any(|answer| bytes.starts_with(answer)) {
         return Some(NodeFailure::Tls {
@@ -107,7 +111,7 @@ pub(crate) fn of_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
     if is_full(&said) {
         return Some(NodeFailure::TooManyClients);
     }
-    // The server's own text is longer than an error shows, and ends with the remedy.
+    // Use our own text: the server's would be truncated before the remedy at its end.
     said.starts_with("DENIED ").then(|| refused(PROTECTED))
 }
 
@@ -121,7 +125,8 @@ pub(crate) fn of_reply(command: &str, reply: &Value) -> NodeFailure {
     unexpected(detail(format_args!("{command} answered {reply:?}")))
 }
 
-/// Translates the server's own answer; `None` if the connection failed instead.
+/// Translates an error reply or an unparsable reply. Returns `None` if the connection failed
+/// instead.
 fn of_server(error: &RedisError) -> Option<NodeFailure> {
     if let ErrorKind::UnexpectedReturnType | ErrorKind::Parse = error.kind() {
         return Some(unexpected(detail(error)));
@@ -130,7 +135,7 @@ fn of_server(error: &RedisError) -> Option<NodeFailure> {
     Some(of_answer(error.code()?, error.detail().unwrap_or(&text)))
 }
 
-/// Translates a server's error, of which messages repeat the text.
+/// Translates an error reply, given its code and message. The failure may quote the message.
 pub(crate) fn of_answer(code: &str, said: &str) -> NodeFailure {
     if code == "ERR" {
         of_plain_error(said)
@@ -139,7 +144,7 @@ pub(crate) fn of_answer(code: &str, said: &str) -> NodeFailure {
     }
 }
 
-/// Translates an error by its code, which may stand inside a script's error.
+/// Translates an error by its code, which may have been extracted from a script's error.
 fn of_code(code: &str, said: String) -> NodeFailure {
     match code {
         "NOAUTH" => NodeFailure::Authentication {
@@ -160,13 +165,13 @@ fn of_code(code: &str, said: String) -> NodeFailure {
     }
 }
 
-/// Translates an error without a code of its own, which only its text tells apart.
+/// Translates a generic `ERR` reply, whose cause can be recognised only by its message.
 fn of_plain_error(said: &str) -> NodeFailure {
     if is_full(said) {
         return NodeFailure::TooManyClients;
     }
-    // The server reports the refusal to the script, and the script to us. The first text is used up to
-    // 7.0, the second from 7.2 on.
+    // An ACL refusal inside a script reaches us as the script's error. Redis uses the first text up
+    // to 7.0, and the second since 7.2.
     if said.contains("The user executing the script") || said.contains("ACL failure in script") {
         return NodeFailure::Permission {
             detail: detail(said),
@@ -183,9 +188,10 @@ fn of_plain_error(said: &str) -> NodeFailure {
     of_code(code_within(said).unwrap_or_default(), detail(said))
 }
 
-/// Whether the text says that the server accepts no more connections.
+/// Whether an error message says that the server has reached its connection limit.
 fn is_full(said: &str) -> bool {
-    // The longer form of the text comes from nodes of a cluster, where links between nodes count as well.
+    // Match a substring: cluster members send a longer text, because their limit also counts the
+    // connections between members.
     said.contains("max number of clients")
 }
 
@@ -200,7 +206,7 @@ fn code_within(said: &str) -> Option<&str> {
         .filter(|code| code.bytes().all(|byte| byte.is_ascii_uppercase()))
 }
 
-/// Returns the text of a server as messages repeat it: short, and on one line.
+/// Prepares a server's text for quoting in a failure: removes control characters and truncates it.
 pub(crate) fn detail(text: impl Display) -> String {
     text.to_string()
         .chars()

@@ -1,5 +1,7 @@
-//! Bytes to and from a server: the stream, Redis' protocol, what its errors mean, and who waits for which reply.
-//! Nothing here knows of locks, fencing tokens or scripts, nor how the server was found.
+//! Building blocks of a connection: the byte stream, the RESP codec, error classification, stall
+//! detection and the table of pending calls.
+//!
+//! This module knows nothing about locks, fencing tokens, scripts or discovery.
 
 mod decode;
 mod encode;

@@ -1,15 +1,16 @@
-//! Who waits for which reply on a connection.
+//! The table of a connection's pending calls, and of the callers that wait for them.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
 
 use slab::Slab;
 
-/// The calls of one connection, each in a slot until it is finished and its caller has taken it or has gone. `T` is what was
-/// asked, and what has been answered so far.
+/// The pending calls of one connection. A call occupies a slot until it is finished and its caller
+/// has either taken the result or dropped the call. `T` holds the request and the replies received
+/// so far.
 pub(crate) struct Calls<T> {
     slots: Slab<Slot<T>>,
-    /// The slots of the calls that are written next.
+    /// The slots of the calls that wait to be written, in order.
     queue: VecDeque<usize>,
 }
 
@@ -20,10 +21,10 @@ struct Slot<T> {
 }
 
 enum Caller {
-    /// Has not looked yet.
+    /// The caller has not polled the call yet.
     Sent,
     Waits(Waker),
-    /// Finds the call finished.
+    /// The call is finished, and the caller's next poll takes the result.
     MayTake,
     Gone,
 }
@@ -38,7 +39,7 @@ impl<T> Calls<T> {
 
     // For callers
 
-    /// Returns the slot of a new call, which is then queued or finished.
+    /// Adds a call and returns its slot. The call must then be queued or finished.
     pub(crate) fn insert(&mut self, call: T) -> usize {
         self.slots.insert(Slot {
             call,
@@ -47,12 +48,12 @@ impl<T> Calls<T> {
         })
     }
 
-    /// Has a call written behind all that are queued, for the first time or again.
+    /// Appends a call to the write queue, for the first time or as a retry.
     pub(crate) fn queue(&mut self, slot: usize) {
         self.queue.push_back(slot);
     }
 
-    /// Takes a call once it is finished.
+    /// Removes and returns a call if it is finished; otherwise stores the caller's waker.
     pub(crate) fn poll(&mut self, slot: usize, cx: &Context<'_>) -> Poll<T> {
         match &mut self.slots[slot].caller {
             Caller::MayTake => return Poll::Ready(self.slots.remove(slot).call),
@@ -62,7 +63,7 @@ impl<T> Calls<T> {
         Poll::Pending
     }
 
-    /// Nobody awaits the call any more. Returns whether it was ever written.
+    /// Records that the caller has dropped the call. Returns whether the call was ever written.
     pub(crate) fn handle_gone(&mut self, slot: usize) -> bool {
         let is_written = self.slots[slot].is_written;
         if let Caller::MayTake = std::mem::replace(&mut self.slots[slot].caller, Caller::Gone) {
@@ -71,13 +72,14 @@ impl<T> Calls<T> {
         is_written
     }
 
-    // For the task that moves the bytes
+    // For the driver
 
     pub(crate) fn is_any_queued(&self) -> bool {
         !self.queue.is_empty()
     }
 
-    /// Returns the call that is written next. Those whose callers have gone are withdrawn, unless they go out anyway.
+    /// Dequeues the next call to write. Calls that their callers have dropped are discarded, unless
+    /// `goes_anyway` returns true for them.
     pub(crate) fn next(&mut self, goes_anyway: impl Fn(&T) -> bool) -> Option<(usize, &T)> {
         loop {
             let at = self.queue.pop_front()?;
@@ -94,7 +96,7 @@ impl<T> Calls<T> {
         &mut self.slots[slot].call
     }
 
-    /// Nothing more comes for a call. Returns whom to wake.
+    /// Marks a call as finished. Returns the caller's waker, if the caller is waiting.
     pub(crate) fn finish(&mut self, slot: usize) -> Option<Waker> {
         match std::mem::replace(&mut self.slots[slot].caller, Caller::MayTake) {
             Caller::Waits(waker) => return Some(waker),
@@ -104,7 +106,7 @@ impl<T> Calls<T> {
         None
     }
 
-    /// The slots that are in use.
+    /// Returns the slots that are in use.
     pub(crate) fn slots(&self) -> Vec<usize> {
         self.slots.iter().map(|(slot, _)| slot).collect()
     }

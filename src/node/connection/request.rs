@@ -1,11 +1,12 @@
-//! Commands, each with what a server may answer to it.
+//! Requests and pipelines: commands paired with the reply shapes that are valid for them.
 
 use redis::{Cmd, PushKind, ToRedisArgs, Value};
 
-/// The first time whose seconds have ten digits, in microseconds since 1970. No other reply is so high a number.
+/// The earliest Unix time whose seconds have ten digits, in microseconds. No other integer reply is
+/// this large, so a decoded `TIME` reply can be recognised by its value.
 pub(super) const TIME_MIN: i64 = 1_000_000_000_000_000;
 
-/// A command, and what a server may answer to it.
+/// A command, and the expected shape of its reply.
 #[derive(Clone)]
 pub(crate) struct Question {
     cmd: Cmd,
@@ -13,10 +14,10 @@ pub(crate) struct Question {
 }
 
 impl Question {
-    /// `answer` is what servers may answer besides errors.
+    /// Creates a request for the command `name`. `answer` is the shape of a successful reply.
     pub(crate) fn new(name: &str, answer: Shape) -> Self {
-        // Room for the usual arguments. A buffer that grows step by step is copied five times before it holds
-        // a release.
+        // Preallocate for the usual arguments. A buffer that grows on demand is copied five times
+        // before it holds a release.
         let mut cmd = Cmd::with_capacity(8, 256);
         cmd.arg(name);
         Self { cmd, answer }
@@ -28,11 +29,11 @@ impl Question {
     }
 }
 
-/// Commands that go out together.
+/// A sequence of encoded commands that are written together.
 #[derive(Default)]
 pub(crate) struct Pipeline {
     pub(crate) bytes: Vec<u8>,
-    /// What the servers may answer to each command.
+    /// The expected reply shape of each command, in order.
     pub(crate) answers: Vec<Shape>,
 }
 
@@ -44,41 +45,45 @@ impl Pipeline {
     }
 }
 
-/// What a server may answer to a command, besides an error, in either version of the protocol. Any other
-/// reply belongs to another command: the server is out of step, as Valkey 9.0 is once it has torn a message,
-/// and what follows would pass for locks that nobody has granted.
+/// The valid non-error replies to a command, in RESP2 or RESP3.
+///
+/// A reply of any other shape belongs to another command, which means that requests and replies are
+/// out of sync. Valkey 9.0 gets into this state after it has torn a message. Later replies could
+/// then be mistaken for grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     #[cfg(test)]
     Any,
     Okay,
-    /// `OK`, or nothing where a condition is not met.
+    /// `OK`, or nil if the command's condition is not met.
     OkayOrNil,
-    /// A number between these two.
+    /// An integer within these inclusive bounds.
     Number(i64, i64),
     Text,
     TextOrNil,
-    /// The score of a member, if there is one.
+    /// The score of a sorted set member, or nil.
     Score,
-    /// Seconds and microseconds, or the two as one number.
+    /// The reply to `TIME`: seconds and microseconds, or both decoded into one integer.
     Time,
-    /// A list of any length.
+    /// An array of any length.
     List,
-    /// A list of this length.
+    /// An array of exactly this length.
     ListOf(usize),
-    /// Names with their values.
+    /// A map of names to values.
     Map,
     Subscribed,
-    /// For each key, of this number, a digit: 0 or 1.
+    /// A string with one digit, 0 or 1, for each of this many keys.
     Digits(usize),
-    /// 1 for all, or else a digit for each key: 0 to 3.
+    /// The integer 1 if all keys succeeded, or a string with one digit, 0 to 3, for each of this
+    /// many keys.
     OneOrDigits(usize),
-    /// 1 for all, or else an answer to each caller, of this number.
+    /// The integer 1 if all callers succeeded, or an array with one result for each of this many
+    /// callers.
     OneOrEach(usize),
 }
 
 impl Shape {
-    /// Whether a server may answer this.
+    /// Whether `reply` has this shape. An error reply fits every shape.
     pub(crate) fn fits(self, reply: &Value) -> bool {
         if let Value::ServerError(_) = reply {
             return true;
@@ -120,12 +125,13 @@ fn is_list_of(length: usize, reply: &Value) -> bool {
     matches!(reply, Value::Array(list) if list.len() == length)
 }
 
-/// RESP2 has lists in the place of maps.
+/// Whether `reply` is a map. RESP2 sends a map as a flat array of even length.
 fn is_map(reply: &Value) -> bool {
     matches!(reply, Value::Map(_)) || matches!(reply, Value::Array(list) if list.len() % 2 == 0)
 }
 
-/// A name of a lock may have as many characters as there are keys.
+/// Whether `reply` is a string of `keys` digits, none above `most`. The length alone is not enough,
+/// because a stray lock name could have the same length.
 fn are_digits(keys: usize, most: u8, reply: &Value) -> bool {
     let Value::BulkString(digits) = reply else {
         return false;

@@ -1,5 +1,8 @@
-//! Whether a server has stopped answering. The task that reads the stream decides that, right after it has read. In an
-//! overloaded process, another task would take unread answers for silence, and a new connection would add to the load.
+//! Stall detection: decides whether a server has stopped replying.
+//!
+//! The task that reads the stream makes this decision, right after reading. In an overloaded
+//! process, any other task would mistake unread replies for a stall, and reconnecting would add to
+//! the load.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -9,19 +12,23 @@ use futures::future::FutureExt as _;
 use tokio::task::unconstrained;
 use tokio::time::{Sleep, sleep};
 
-/// The number of parts into which the limit is split. While our own process is paused, the peer's answers may arrive unread.
-/// The pause makes one part seem to have passed, and the other parts leave time to read.
+/// The number of intervals into which the stall timeout is split. While our own process is paused,
+/// replies may arrive and stay unread. A pause uses up only one interval, and the others leave time
+/// to read the replies.
 const PARTS: u32 = 4;
 
-/// Bytes count, not commands, because a command whose caller has gone must be answered as well. Any bytes that are read
-/// count as the answer to everything written before. A peer that answers half of it and then stops is noticed after the next
-/// write.
+/// Detects a connection on which bytes were written but nothing has been read for too long.
+///
+/// The detector tracks bytes rather than commands, because a command must get a reply even if its
+/// caller has dropped it. Any read counts as the reply to everything written before. If a server
+/// replies to only some commands and then stops, the stall is detected after the next write.
 #[derive(Default)]
 pub(crate) struct Silence {
     is_unanswered: bool,
-    /// How many parts have begun since bytes were read.
+    /// The number of intervals that have begun since the last read.
     parts: u32,
-    /// Goes off when the present part ends. An answer does not stop it, because a timer for each write would cost too much.
+    /// Fires at the end of the current interval. A reply does not cancel the timer, because a new
+    /// timer for each write would cost too much.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -35,14 +42,16 @@ impl Silence {
         self.parts = 0;
     }
 
-    /// Ready when bytes were written and nothing was read for `limit`. Always the same task asks.
+    /// Returns `Ready` once a write has been followed by no read for `limit`. Must always be polled
+    /// by the same task.
     pub(crate) fn poll_longer_than(&mut self, limit: Duration, cx: &mut Context<'_>) -> Poll<()> {
         while self.is_unanswered && self.timer.as_ref().is_none_or(|timer| timer.is_elapsed()) {
             if self.parts == PARTS {
                 return Poll::Ready(());
             }
             self.parts += 1;
-            // It is polled only this once, also if the task has used up its budget.
+            // The timer is polled only once, so this poll must work even if the task has exhausted
+            // its tokio budget.
             let timer = self.timer.insert(Box::pin(sleep(limit / PARTS)));
             ready!(unconstrained(timer).poll_unpin(cx));
         }

@@ -1,4 +1,5 @@
-//! The byte stream under a connection, and what it tells of the server: a fault, or the reason for which it closes.
+//! The byte stream of a connection, and a wrapper that records why the stream failed or why the
+//! server closed it.
 
 use std::io;
 use std::pin::Pin;
@@ -14,16 +15,17 @@ use crate::types::sync::{AtomicBool, Notify, OnceLock};
 
 /// The byte stream of a connection, over any transport.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
-    /// Makes the coming drop discard data that the peer has not read yet, where the transport can do that.
+    /// Makes dropping the stream discard data that the peer has not read yet, if the transport
+    /// supports that.
     fn abandon(&mut self);
 }
 
-/// Stands in for a stream that is about to be wrapped.
+/// A placeholder that is swapped in while a stream is being wrapped.
 impl Stream for tokio::io::Empty {
     fn abandon(&mut self) {}
 }
 
-/// What the supervisor, the driver and the callers of one connection tell each other.
+/// The status of one connection, shared by its supervisor, its driver and its callers.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
     abandoned: AtomicBool,
@@ -33,24 +35,27 @@ pub(crate) struct Activity {
 }
 
 impl Activity {
-    /// An answer showed that the node has changed since we connected.
+    /// Signals the supervisor that a reply showed that the node has changed since we connected.
     pub(crate) fn distrust(&self) {
         self.distrusted.notify_one();
     }
 
-    /// Returns when the node must be observed anew. Cancel safe.
+    /// Waits until [`distrust`](Self::distrust) is called, which means that the node must be
+    /// observed again. Cancel safe.
     pub(crate) async fn distrusted(&self) {
         self.distrusted.notified().await;
     }
 
-    /// Makes the drop of the stream a reset instead of an orderly end.
+    /// Marks the connection so that dropping its stream resets it instead of closing it gracefully.
     pub(crate) fn abandon(&self) {
         self.abandoned.store(true, Ordering::Relaxed);
     }
 
-    /// The cause that broke the stream, if it was TLS, nonsense or silence, or if the server said why it closes.
-    /// Nobody else learns of bytes that arrive or errors that occur while nothing is awaited, and a server
-    /// may refuse us before we have sent anything.
+    /// Returns why the stream broke, if the cause was a TLS error, a protocol violation, a stall,
+    /// or a refusal by the server.
+    ///
+    /// The cause is stored because no caller sees bytes or errors that arrive while no call is
+    /// pending, and a server may refuse us before we have sent anything.
     pub(crate) fn fault(&self) -> Option<NodeFailure> {
         self.fault.get().cloned()
     }
@@ -65,14 +70,15 @@ impl Activity {
 
     fn handle_error(&self, error: io::Error) -> io::Error {
         if let Some(fault) = failure::of_tls(&error) {
-            // The first fault is the cause of those that follow.
+            // Keep the first fault, because it causes the later ones.
             let _ = self.fault.set(fault);
         }
         error
     }
 }
 
-/// A stream that reports its [`Activity`].
+/// A stream wrapper that records faults in an [`Activity`], and resets an abandoned connection on
+/// drop.
 pub(crate) struct WatchedStream {
     stream: Box<dyn Stream>,
     activity: Arc<Activity>,
@@ -86,7 +92,7 @@ impl WatchedStream {
         }
     }
 
-    /// Goes on over a stream that is made of the present one.
+    /// Replaces the inner stream with `wrap(inner)`.
     pub(crate) fn wrap<S: Stream + 'static>(&mut self, wrap: fn(Box<dyn Stream>) -> S) {
         let stream = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
         self.stream = Box::new(wrap(stream));
@@ -96,12 +102,13 @@ impl WatchedStream {
         &self.activity
     }
 
-    /// Whether the connection was given up.
+    /// Whether the connection was marked by [`Activity::abandon`].
     pub(crate) fn is_abandoned(&self) -> bool {
         self.activity.abandoned.load(Ordering::Relaxed)
     }
 
-    /// The peer has sent what no server sends to us, or nothing for too long.
+    /// Records a fault that the driver detected: an invalid reply or a stall. An earlier fault is
+    /// kept.
     pub(crate) fn handle_fault(&self, failure: NodeFailure) {
         let _ = self.activity.fault.set(failure);
     }

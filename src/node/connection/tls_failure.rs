@@ -1,4 +1,4 @@
-//! What the errors of TLS mean. They may come with any read or write.
+//! Classification of TLS errors, which any read or write may return.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use tokio_rustls::rustls::{AlertDescription, CertificateError, Error as TlsError
 
 use crate::error::TlsCause;
 
-/// The cause of a TLS error, and what else to say of it; `None` for any other error.
+/// Returns the cause of a TLS error and a detail text, or `None` if `error` is not a TLS error.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "rustls's enums grow; all others are told by their text"
@@ -31,7 +31,7 @@ pub(super) fn of_error(error: &io::Error) -> Option<(TlsCause, String)> {
     Some((cause(tls), detail))
 }
 
-/// Seconds as people say them.
+/// Formats a number of seconds as whole hours or days.
 fn rounded(seconds: u64) -> String {
     match seconds / 3600 {
         0 => "less than an hour".to_owned(),
@@ -68,7 +68,7 @@ fn cause(error: &TlsError) -> TlsCause {
             | AlertDescription::CertificateExpired
             | AlertDescription::CertificateUnknown
             | AlertDescription::UnknownCA
-            // The certificate's signature is not that of the CA that it names.
+            // The certificate was not signed by the CA that it names as its issuer.
             | AlertDescription::DecryptError,
         ) => TlsCause::ClientCertificate,
         TlsError::InvalidMessage(InvalidMessage::InvalidContentType) => TlsCause::NotTls,

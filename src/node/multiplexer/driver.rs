@@ -1,4 +1,4 @@
-//! The task of a connection: writes what callers have queued, and hands them the replies.
+//! The driver: the task of a connection, which writes queued commands and delivers the replies.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,42 +13,43 @@ use crate::node::commands::batch::Merger;
 use crate::node::connection::{Inbound, Silence, WatchedStream, closed};
 use crate::node::failure;
 
-/// How often a poll reads and writes before other tasks have their turn. A peer may send without end.
+/// Maximum number of read and write rounds in one poll before the driver yields. Without a limit, a
+/// peer that keeps sending would starve other tasks.
 const TURNS_MAX: usize = 16;
 
-/// A write takes no further commands once it has this number of bytes. They wait, and are withdrawn when
-/// their callers go: a node that hangs for a while must not receive a burst of commands that nobody awaits
-/// any more.
+/// The size in bytes at which a write stops taking further commands. The rest stay queued, where
+/// their callers can still withdraw them. A node that hangs for a while must not receive a burst of
+/// cancelled commands afterwards.
 const OUT_MAX: usize = 64 * 1024;
 
-/// Moves the bytes until the connection has ended. Dropped before, because the runtime ends, it leaves the
-/// stream to releases.
+/// A future that performs a connection's IO until the connection closes. If runtime shutdown drops
+/// the driver earlier, the stream is kept for sending releases.
 pub(crate) struct Driver {
     shared: Arc<Shared>,
     client: Arc<dyn Client>,
     merger: Merger,
-    /// `None` when the connection has ended.
+    /// The stream; `None` once the connection has closed.
     stream: Option<WatchedStream>,
     reading: Inbound,
     silence: Silence,
-    /// As in the shared state, at the last write.
+    /// A copy of the stall timeout in the shared state, taken at the last write.
     hung_after: Option<Duration>,
-    /// The replies that are handed over next, and who goes on then. Empty between polls.
+    /// Scratch buffers for decoded replies and the resulting wake-ups. Empty between polls.
     replies: Vec<Value>,
     ready: Vec<Ready>,
-    /// The calls that are written next. Empty between polls.
+    /// Scratch buffer for the calls of the next write. Empty between polls.
     calls: Vec<(usize, Packed)>,
-    /// How many of the merger's bytes are written.
+    /// How many of the batcher's bytes have been written.
     written: usize,
     is_flushed: bool,
-    /// Whether the next write has waited for more commands. It does so once: callers that announce more again
-    /// and again do not hold up others.
+    /// Whether the driver has already yielded before the next write. It yields only once, so that
+    /// callers that keep announcing more commands cannot delay others.
     has_waited: bool,
 }
 
 impl Drop for Driver {
-    /// Leaves the stream to releases if they can follow what was written: nothing can follow a part of a
-    /// command. A write that has not begun is withdrawn, because it may set locks.
+    /// Keeps the stream for releases, unless a write is incomplete: nothing can follow a partial
+    /// command. A write that has not begun is discarded, because it may acquire locks.
     fn drop(&mut self) {
         let is_between_writes = self.written == 0 || self.written == self.merger.bytes.len();
         let stream = self
@@ -98,14 +99,14 @@ impl Driver {
         }
     }
 
-    /// Calls every script by its hash, as a connection does that has used all of them.
+    /// Calls every script by its hash, as if the connection had already sent all of them.
     #[cfg(test)]
     pub(super) fn assume_cached_scripts(&mut self) {
         self.merger.uncached = crate::node::commands::scripts::Uncached::none();
     }
 
-    /// Reads and writes as much as goes now. Both advance in each turn: a peer that we do not read from may not read
-    /// from us.
+    /// Reads and writes as much as possible without blocking. The two alternate, because a peer may
+    /// stop reading until we read its replies.
     fn advance(&mut self, stream: &mut WatchedStream, cx: &mut Context<'_>) -> RedisResult<()> {
         let mut reads = true;
         let mut writes = true;
@@ -120,7 +121,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Gives the connection up if the server hangs.
+    /// Abandons the connection if it has stalled.
     fn check_silence(&mut self, stream: &WatchedStream, cx: &mut Context<'_>) -> RedisResult<()> {
         if let Some(limit) = self.hung_after
             && self.silence.poll_longer_than(limit, cx).is_ready()
@@ -132,7 +133,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Reads once, and hands over the replies that are complete.
+    /// Reads once, and delivers the complete replies to their calls.
     fn poll_read(
         &mut self,
         stream: &mut WatchedStream,
@@ -150,7 +151,7 @@ impl Driver {
                 continue;
             }
             match self.reading.next()? {
-                // The answer to `SUBSCRIBE` is a push as well.
+                // The reply to `SUBSCRIBE` is also a push, but is handled as an ordinary reply.
                 Some(Value::Push { kind, data }) if kind != PushKind::Subscribe => {
                     self.client.handle_push(PushInfo { kind, data });
                 }
@@ -159,7 +160,7 @@ impl Driver {
             }
         }
         self.merger.check(&self.replies)?;
-        // Before the state is locked, because a reading may have consequences.
+        // Report clock readings before locking the state, because the handler may run other code.
         for reading in self.merger.readings(&self.replies, received) {
             self.client.handle_reading(reading);
         }
@@ -180,7 +181,8 @@ impl Driver {
         Poll::Ready(Ok(()))
     }
 
-    /// Writes once. Pending if nothing is left, until a caller queues a command.
+    /// Writes once. If there is nothing to write, returns `Pending` until a caller queues a
+    /// command.
     fn poll_write(
         &mut self,
         stream: &mut WatchedStream,
@@ -204,7 +206,8 @@ impl Driver {
         }
     }
 
-    /// Encodes what callers have queued. Pending if there is nothing, or if more is about to come.
+    /// Encodes the queued calls for the next write. Returns `Pending` if there are none, or if more
+    /// are expected shortly.
     fn poll_commands(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.shared.state.lock();
         if state.calls.is_any_queued()

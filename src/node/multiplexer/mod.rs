@@ -1,17 +1,18 @@
-//! One connection after the login: commands of any number of callers go out in the order in which they
-//! were sent, and come back as replies in the same order.
+//! The multiplexer, through which any number of callers share one connection after the login.
+//! Commands are written in the order in which they were queued, and replies arrive in the same
+//! order.
 //!
-//! The way of a command:
+//! The path of a command:
 //!
-//! 1. [`Wire::send`] queues it, already encoded, among the [`Calls`], and wakes the driver.
-//! 2. [`Driver`] is the task of the connection. It takes all commands that are queued, has `commands/merge.rs` make as
-//!    few as possible of them, and writes these at once.
-//! 3. When replies arrive, `bytes/decode.rs` cuts them out of the bytes, and the driver gives each call its answers. A
-//!    call whose script the node has not run is queued again.
-//! 4. [`Pending`] takes the replies from there.
+//! 1. [`Wire::send`] queues the encoded command in [`Calls`], and wakes the driver.
+//! 2. [`Driver`], the connection's task, takes all queued commands, batches them into as few as
+//!    possible (`commands/batch.rs`), and sends them in one write.
+//! 3. The driver decodes the replies (`connection/decode.rs`) and distributes them to the calls. A
+//!    call whose script the node did not run is queued again.
+//! 4. [`Pending`] returns the result to the caller.
 //!
-//! redis-rs encodes rare commands and decodes rare replies. Its own multiplexed connection takes a channel for
-//! each reply and two tasks' wake-ups for each command.
+//! redis-rs only encodes rare commands and decodes rare replies. Its own multiplexed connection
+//! costs a channel per reply and two task wake-ups per command.
 
 mod driver;
 mod shutdown;
@@ -38,27 +39,30 @@ use crate::types::sync::Mutex;
 use driver::Driver;
 use shutdown::Orphan;
 
-/// How often a command goes out again because the node has not run its script: once by itself, because a command that was
-/// merged with it may be at fault, and once with the script's text, which the node may have forgotten.
+/// Maximum number of retries of a call whose script the node did not run. One retry is unbatched,
+/// because another call in the batch may be at fault. One has the script's text, because the node
+/// may have dropped the script from its cache.
 const AGAIN_MAX: u8 = 2;
 
-/// The client, as one of its connections sees it.
+/// The callbacks through which a connection's driver reaches the client.
 pub(super) trait Client: Send + Sync + 'static {
     fn now(&self) -> Moment;
 
     fn counts(&self) -> &NodeCounts;
 
-    /// Called once for each reading of the node's clock, before the calls that asked for it are answered.
+    /// Called once for each reading of the node's clock, before the calls that requested it
+    /// complete.
     fn handle_reading(&self, reading: ClockReading);
 
-    /// The node says something unasked.
+    /// Called for each push message from the node.
     fn handle_push(&self, push: PushInfo);
 
-    /// What removes old fencing tokens and goes out along with new ones, if there are old ones.
+    /// Returns a script call that garbage-collects old fencing tokens, if there are any. The call
+    /// is piggybacked on a write of new tokens.
     fn step_along(&self) -> Option<Part>;
 }
 
-/// A cheap handle on a connection.
+/// A cheaply cloneable handle through which callers send commands on a shared connection.
 #[derive(Clone)]
 pub(crate) struct Wire(Arc<Shared>);
 
@@ -67,22 +71,23 @@ struct Shared {
     activity: Arc<Activity>,
 }
 
-/// What callers and the driver share.
+/// The state that callers and the driver share.
 struct State {
     calls: Calls<Exchange>,
-    /// Wakes the driver. None unless it waits for commands.
+    /// The driver's waker. `None` unless the driver is waiting for commands.
     driver: Option<Waker>,
-    /// How keys are removed from the next write on, if that changes.
+    /// A new compare-and-delete command, which the driver adopts at its next write.
     delete: Option<CompareAndDelete>,
-    /// After how long a silence the connection ends; `None` for a server that is waited for.
+    /// The stall timeout, after which the connection is abandoned. `None` waits indefinitely.
     hung_after: Option<Duration>,
-    /// Whether the next write waits until the tasks that are ready now have queued their commands, as it does
-    /// after a write of several. Without that, two threads write each command by itself, because a thread
-    /// that looks for work finds the driver at once: 5 commands a write with 64 tasks.
+    /// Whether the driver yields before its next write, so that runnable tasks can queue their
+    /// commands first. Set after a write of several calls. Without yielding, a runtime with two
+    /// threads hardly batches, because an idle thread picks up the driver at once: 64 tasks got 5
+    /// commands per write.
     waits_for_more: bool,
-    /// Why the connection has ended.
+    /// Why the connection has closed; `None` while it is open.
     ended: Option<RedisError>,
-    /// What is left of the connection when the driver was dropped.
+    /// The detached stream, kept for releases after the driver was dropped.
     orphan: Option<Orphan>,
 }
 
@@ -90,22 +95,24 @@ struct State {
 struct Exchange {
     packed: Packed,
     replies: Replies,
-    /// The number of replies that have not arrived.
+    /// The number of replies that are still outstanding.
     missing: usize,
-    /// How often the commands went out again.
+    /// How often the call has been retried.
     repeated: u8,
-    /// What is released, until the reply has settled it.
+    /// The release that this call performs, kept until the call is finished.
     release: Option<SentRelease>,
 }
 
-/// Who goes on: a caller or the driver, and before that a release that was answered.
+/// Work to do after unlocking the state: report the result of a release, and then wake a caller or
+/// the driver.
 struct Ready(
     Option<(SentRelease, Result<DeleteReply, NodeFailure>)>,
     Option<Waker>,
 );
 
 impl Ready {
-    /// Call this without the state's lock, because other code runs.
+    /// Reports the release's result and wakes the task. The state must not be locked, because this
+    /// runs other code.
     fn hand_over(self) {
         if let Some((release, answer)) = self.0 {
             release.handle_answer(&answer);
@@ -117,8 +124,8 @@ impl Ready {
 }
 
 impl Wire {
-    /// Takes over a stream after the login. The returned future moves the bytes, and ends with the
-    /// connection.
+    /// Creates a multiplexer for a logged-in stream. The returned driver is a future that performs
+    /// the IO, and completes when the connection closes.
     pub(super) fn new(stream: WatchedStream, client: Arc<dyn Client>) -> (Self, Driver) {
         let state = State {
             calls: Calls::new(),
@@ -139,12 +146,14 @@ impl Wire {
         )
     }
 
-    /// Queues a command, ahead of everything that is sent on this connection later.
+    /// Queues a command. It is ordered before every command that is queued later on this
+    /// connection.
     pub(crate) fn send<R>(&self, command: Command<R>) -> Pending<R> {
         self.send_for(command, None)
     }
 
-    /// As [`send`](Self::send). The connection keeps what is released until the node has answered.
+    /// Like [`send`](Self::send), but also keeps `release` until the node replies or the connection
+    /// closes, and then reports the result to it.
     pub(super) fn send_for<R>(
         &self,
         command: Command<R>,
@@ -156,11 +165,11 @@ impl Wire {
         }
     }
 
-    /// Sends a command and awaits its reply. The error of a server is an error.
+    /// Sends a request and awaits its reply. An error reply is returned as `Err`.
     ///
     /// # Cancel safety
     ///
-    /// As [`Pending`].
+    /// Dropping the future has the same effect as dropping a [`Pending`].
     pub(super) async fn ask(&self, question: &Question) -> RedisResult<Value> {
         let mut replies = self.call(question.into(), None).await?;
         replies.one()?.extract_error()
@@ -170,7 +179,7 @@ impl Wire {
     ///
     /// # Cancel safety
     ///
-    /// As [`Pending`].
+    /// Dropping the future has the same effect as dropping a [`Pending`].
     pub(super) async fn ask_all(&self, pipeline: Pipeline) -> RedisResult<Vec<Value>> {
         Ok(self.call(pipeline.into(), None).await?.all())
     }
@@ -179,23 +188,26 @@ impl Wire {
         &self.0.activity
     }
 
-    /// Removes keys by this command from now on, until the server refuses it.
+    /// Sets the compare-and-delete command for releases. It is used until the server refuses it.
     pub(super) fn delete_by(&self, delete: CompareAndDelete) {
         self.0.state.lock().delete = Some(delete);
     }
 
-    /// From the next write on, the connection ends when nothing is answered for this time.
+    /// Sets the stall timeout: from the next write on, the connection is abandoned if no reply
+    /// arrives for this long.
     pub(super) fn give_up_after(&self, silence: Duration) {
         self.0.state.lock().hung_after = Some(silence);
     }
 
-    /// Says that this process is about to queue more: another release, or an attempt at the lock that is released. All go
-    /// out with one write if they can, which saves the server a wake-up.
+    /// Hints that this process is about to queue more commands: another release, or an attempt on
+    /// the released lock. The driver then tries to send them in one write, which saves the server a
+    /// wake-up.
     pub(crate) fn expect_more(&self) {
         self.0.state.lock().waits_for_more = true;
     }
 
-    /// While the runtime ends, a release goes out at once.
+    /// Queues a call. On a closed connection the call fails at once, but a release is still written
+    /// if the stream was detached during runtime shutdown.
     fn call(&self, packed: Packed, release: Option<SentRelease>) -> Call {
         let mut state = self.0.state.lock();
         let is_ended = state.ended.is_some();
@@ -224,19 +236,20 @@ impl Wire {
     }
 }
 
-/// The pending answer to a command that is queued.
+/// A future for the reply to a queued command.
 ///
 /// # Cancel safety
 ///
-/// When the answer is dropped, a command that has not left the process is withdrawn, unless it is a release. Any other may
-/// or may not run, and is not sent again.
+/// Dropping the future withdraws the command if it has not been written yet, unless it is a
+/// release. A command that has been written may or may not run, and is not sent again.
 pub(crate) struct Pending<R> {
     call: Call,
     read: fn(Replies) -> Result<R, NodeFailure>,
 }
 
 impl<R> Pending<R> {
-    /// As a drop. Returns whether no byte of the command has left the process.
+    /// Cancels the call, as dropping it does. Returns `true` if no byte of the command has left the
+    /// process.
     pub(crate) fn withdraw(mut self) -> bool {
         self.call.withdraw()
     }
@@ -249,14 +262,14 @@ impl<R> Future for Pending<R> {
         let replies = ready!(self.call.poll_unpin(cx)).map_err(failure::of_command)?;
         let answer = (self.read)(replies);
         if let Err(NodeFailure::ReadOnly { .. } | NodeFailure::Cluster { .. }) = answer {
-            // The server is not the master any more that it was when we observed it.
+            // The server has stopped being the master since we observed it.
             self.call.shared.activity.distrust();
         }
         Poll::Ready(answer)
     }
 }
 
-/// All replies to a call, or the end of the connection.
+/// A future for all replies to a call. Fails if the connection closes first.
 struct Call {
     shared: Arc<Shared>,
     /// `None` once the replies were taken.
@@ -303,7 +316,8 @@ impl State {
         Ready(None, self.driver.take())
     }
 
-    /// The last reply to a call has come.
+    /// Handles the last reply to a call: finishes the call, or queues it again if the node did not
+    /// run its script.
     fn handle_replied(&mut self, slot: usize) -> Ready {
         let exchange = self.calls.get(slot);
         let may_go_again = exchange.packed.may_go_again() && exchange.repeated < AGAIN_MAX;

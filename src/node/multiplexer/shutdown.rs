@@ -1,15 +1,16 @@
-//! What still goes out when the driver of a connection is dropped because its runtime ends: releases, and
-//! nothing else. Without them, others would wait for the locks until the TTL has passed.
+//! Sending releases during runtime shutdown, after a connection's driver has been dropped. No other
+//! command is sent. Without the releases, other clients would wait for the locks until the TTL
+//! expires.
 //!
-//! A runtime drops its oldest tasks first, so that drivers go before most tasks that hold locks. The stream
-//! therefore stays with the wire until the runtime has ended altogether.
+//! A runtime drops its oldest tasks first, so drivers are dropped before most tasks that hold
+//! locks. The multiplexer therefore keeps the stream until the runtime has shut down completely.
 //!
-//! No reply is read, so a `NOSCRIPT` would go unnoticed. Therefore each script goes out as text
-//! with its first release, and releases that were written but not answered are repeated.
+//! No reply is decoded, so a `NOSCRIPT` would go unnoticed. Each script is therefore sent as text
+//! with its first release, and releases that were written but have no reply yet are repeated.
 //!
-//! Nobody waits, so that a node may miss releases: one that hangs with full buffers, or one that answers an
-//! earlier command after the connection was closed and has not received all releases by then. These keys
-//! expire with their TTL.
+//! Nothing here blocks, so a node may miss releases: if it hangs with full buffers, or if it
+//! replies to an earlier command after the connection was closed and before it has received all
+//! releases. Those keys expire with their TTL.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -24,22 +25,22 @@ use super::{Exchange, Packed, Ready, Shared};
 use crate::node::commands::scripts::Uncached;
 use crate::node::connection::{Calls, WatchedStream};
 
-/// Asks the server for no replies. They would meet a closed connection, and the server would then drop the
-/// releases that it has not read: it reads 16 KB at once, about a hundred of them.
+/// `CLIENT REPLY OFF`, encoded. A reply would hit a closed connection, and the server would then
+/// drop the releases that it has not read yet. It reads 16 KB at a time, about 100 releases.
 const SILENCE: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$5\r\nREPLY\r\n$3\r\nOFF\r\n";
 
-/// How often the stream is read in a row, a kilobyte at most each time. A peer that sends more is not
-/// listened to any longer.
+/// Maximum number of consecutive reads, of up to 1 KB each. If the peer sends more, the stream is
+/// closed.
 const READS_MAX: usize = 256;
 
-/// What is left of a connection whose driver was dropped.
+/// The stream of a connection whose driver was dropped, and the releases still to be written to it.
 pub(super) struct Orphan {
-    /// `None` while a thread attends to the stream.
+    /// The stream; `None` while a thread is doing IO on it.
     stream: Option<WatchedStream>,
-    /// The releases that go out next, encoded.
+    /// The encoded releases that wait to be written.
     releases: Vec<u8>,
     uncached: Uncached,
-    /// Whether there is something to do since the thread has looked.
+    /// Whether new work has arrived since the thread that does the IO last checked.
     has_news: bool,
 }
 
@@ -63,7 +64,8 @@ impl Orphan {
 }
 
 impl Shared {
-    /// Ends all calls. If the stream is still of use, sends the unanswered releases among them.
+    /// Finishes all calls. If a usable `stream` is given, detaches it and sends the releases that
+    /// have no reply yet.
     pub(super) fn close(self: &Arc<Self>, cause: RedisError, stream: Option<WatchedStream>) {
         let mut state = self.state.lock();
         state.ended.get_or_insert(cause);
@@ -75,9 +77,11 @@ impl Shared {
         ready.into_iter().for_each(Ready::hand_over);
     }
 
-    /// Sends a release after the driver was dropped, and reads what has arrived, until nothing is left to do.
-    /// Does nothing if the stream is closed, and leaves the rest to a thread that attends to it already. The
-    /// state is unlocked meanwhile, because the stream calls other code.
+    /// Writes pending releases, including `release`, to the detached stream, and discards incoming
+    /// bytes until no work is left.
+    ///
+    /// Does nothing if the stream is closed. If another thread is using the stream, that thread
+    /// does the work. The state is unlocked during IO, because the stream calls other code.
     pub(super) fn attend(self: &Arc<Self>, release: Option<Packed>) {
         let mut state = self.state.lock();
         let Some(orphan) = &mut state.orphan else {
@@ -111,8 +115,9 @@ impl Shared {
     }
 }
 
-/// Attends to the stream in the place of a task. The runtime wakes it when something has arrived, and at last
-/// when it closes all streams: one that stayed open would still be notified of free locks.
+/// A waker that drains the detached stream, in place of a task. The runtime wakes it when data
+/// arrives, and finally when it closes all streams. A stream that stayed open would keep receiving
+/// notifications of free locks.
 struct Attendant(Weak<Shared>);
 
 impl Wake for Attendant {
@@ -123,7 +128,8 @@ impl Wake for Attendant {
     }
 }
 
-/// Writes releases, and reads what has arrived. Never waits. Returns whether the stream is still of use.
+/// Writes releases and discards incoming bytes, without blocking. Returns whether the stream is
+/// still usable.
 fn exchange(stream: &mut WatchedStream, releases: &[u8], waker: &Waker) -> bool {
     let mut bytes = Vec::new();
     if !releases.is_empty() {
@@ -131,8 +137,8 @@ fn exchange(stream: &mut WatchedStream, releases: &[u8], waker: &Waker) -> bool 
         bytes.extend_from_slice(releases);
     }
     let exchange = poll_fn(|cx| Poll::Ready(write(stream, &bytes, cx) && read(stream, cx)));
-    // The task that drops a lock may have used up its budget, and the stream would then refuse to do
-    // anything.
+    // The task that drops a lock may have exhausted its tokio budget, which would make all IO on
+    // the stream return `Pending`.
     let exchange = pin!(unconstrained(exchange));
     matches!(
         exchange.poll(&mut Context::from_waker(waker)),
@@ -140,7 +146,7 @@ fn exchange(stream: &mut WatchedStream, releases: &[u8], waker: &Waker) -> bool 
     )
 }
 
-/// Returns whether all bytes were written.
+/// Writes and flushes `bytes` without blocking. Returns whether all were written.
 fn write(stream: &mut WatchedStream, mut bytes: &[u8], cx: &mut Context<'_>) -> bool {
     while !bytes.is_empty() {
         let Poll::Ready(Ok(written @ 1..)) = Pin::new(&mut *stream).poll_write(cx, bytes) else {
@@ -151,8 +157,8 @@ fn write(stream: &mut WatchedStream, mut bytes: &[u8], cx: &mut Context<'_>) -> 
     matches!(Pin::new(stream).poll_flush(cx), Poll::Ready(Ok(())))
 }
 
-/// Drops all that has arrived, because a stream that is closed with unread bytes is reset, which may cost the
-/// peer what we have written. Returns whether the stream is still open.
+/// Discards all incoming bytes, and returns whether the stream is still open. Closing a socket with
+/// unread bytes resets the connection, which may make the peer lose what we have written.
 fn read(stream: &mut WatchedStream, cx: &mut Context<'_>) -> bool {
     for _ in 0..READS_MAX {
         let mut unread = [0; 1024];

@@ -1,5 +1,7 @@
-//! A node that is a Redis Cluster. All keys of ours are in one slot, so that one master serves them at a
-//! time: the members of the cluster say which.
+//! Master discovery for a node that is a Redis Cluster.
+//!
+//! All our keys are in one hash slot, so a single master serves them at any time. The members of
+//! the cluster report which master that is.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -18,10 +20,11 @@ use crate::error::NodeFailure;
 use crate::node::connection::{self, Stream, failure};
 use crate::types::Login;
 
-/// What a server says that is no member.
+/// Part of the error with which a server outside a cluster rejects `CLUSTER` commands.
 const NO_MEMBER: &str = "cluster support disabled";
 
-/// The node at an address: the server there, or the cluster that this server belongs to.
+/// The connector for a node that is configured by address. Connects directly to the server at that
+/// address or, if that server is a cluster member, to the master of our slot.
 pub(crate) struct AtAddress {
     tcp: Tcp,
     cluster: Majority<Members>,
@@ -29,7 +32,7 @@ pub(crate) struct AtAddress {
 }
 
 impl AtAddress {
-    /// `limit` is the time in which a connection must become usable.
+    /// Creates a connector that starts in direct mode. `limit` is the connect timeout.
     pub(crate) fn new(tcp: Tcp, login: Ask<Login>, limit: Duration) -> Self {
         let has_tls = !matches!(tcp.transport, Transport::Plain);
         let cluster = Majority::new(Members::new(has_tls), tcp.transport.clone(), login, limit);
@@ -40,7 +43,7 @@ impl AtAddress {
         }
     }
 
-    /// What connects to the node, as far as we know.
+    /// Returns the direct or the cluster connector, depending on what the node is known to be.
     fn present(&self) -> &dyn Connector {
         if self.is_cluster.load(Ordering::Relaxed) {
             &self.cluster
@@ -49,10 +52,10 @@ impl AtAddress {
         }
     }
 
-    /// Connects to the master of our slot. The server at the address says who belongs to the cluster. While
-    /// it is silent, those that were known before are asked.
+    /// Connects to the master of our slot. The server at the configured address supplies the list
+    /// of members. If that server does not reply, the previous list is used.
     async fn connect_to_master(&self) -> Result<Opened, NodeFailure> {
-        // Somebody may have given the permission since.
+        // Try `CLUSTER SLOTS` again: the permission may have been granted in the meantime.
         let may_ask_where = &self.cluster.voters.may_ask_where;
         may_ask_where.store(true, Ordering::Relaxed);
         let at_address = Server {
@@ -63,7 +66,7 @@ impl AtAddress {
         };
         match self.cluster.ask_one(at_address).await {
             Ok(report) => self.cluster.set_voters(&report.members),
-            // Another server may have taken the address, which is no member.
+            // The address may now belong to a server that is not in a cluster.
             Err(NodeFailure::Refused { detail }) if detail.contains(NO_MEMBER) => {
                 self.is_cluster.store(false, Ordering::Relaxed);
                 return self.tcp.connect().await;
@@ -109,14 +112,15 @@ impl Connector for AtAddress {
     }
 }
 
-/// The members of a cluster, masters and replicas.
+/// The members of a cluster, both masters and replicas, as voters in master discovery.
 ///
-/// All of them vote, although only masters elect. A master and the replica that replaces it are two masters
-/// in a row, and two majorities of masters, one with the former and one with the latter, may share none.
-/// Members stay the same in a failover.
+/// All members vote here, although only masters vote in a cluster's own elections. A failover
+/// changes the set of masters, so a majority of the masters before it need not intersect a majority
+/// after it. The set of members stays the same.
 pub(crate) struct Members {
     has_tls: bool,
-    /// Whether our user may ask where members are preferably reached.
+    /// Whether to send `CLUSTER SLOTS`, which reports the members' preferred endpoints. Cleared
+    /// when that command fails, for example for lack of permission.
     may_ask_where: AtomicBool,
 }
 
@@ -145,11 +149,11 @@ impl Voters for Members {
             match ask(stream, redis::cmd("CLUSTER").arg("SLOTS")).await {
                 Ok(slots) => {
                     let mut endpoints = endpoints(&slots, &voter.host);
-                    // As in `parse`: of its own address a member may be wrong.
+                    // As in `parse`: a member may be wrong about its own address.
                     endpoints.remove(&voter.id);
                     report.prefer(&endpoints);
                 }
-                // Not with each check, because servers count what they refuse.
+                // Do not retry with each check, because servers count refused commands.
                 Err(_) => self.may_ask_where.store(false, Ordering::Relaxed),
             }
         }
@@ -180,7 +184,7 @@ impl Voters for Members {
 }
 
 impl Report {
-    /// Takes the hosts that are preferred, by the ids of the members.
+    /// Replaces each server's host with its preferred endpoint. `endpoints` is keyed by member id.
     fn prefer(&mut self, endpoints: &HashMap<String, String>) {
         for server in self.members.iter_mut().chain([&mut self.master]) {
             if let Some(endpoint) = endpoints.get(&server.id) {
@@ -190,9 +194,10 @@ impl Report {
     }
 }
 
-/// The preferred host of each member in a reply to `CLUSTER SLOTS`, by the members' ids. Each range of slots has
-/// its first and its last slot, and then its members as `[HOST, PORT, ID, ...]`. A member without a host is at the one
-/// that was asked.
+/// Extracts each member's preferred host from a reply to `CLUSTER SLOTS`, keyed by member id.
+///
+/// Each slot range lists its first and last slot, and then its members as `[HOST, PORT, ID, ...]`.
+/// A nil host stands for `asked`, the host to which the command was sent.
 fn endpoints(slots: &Value, asked: &str) -> HashMap<String, String> {
     let ranges: Vec<Vec<Value>> = redis::from_redis_value_ref(slots).unwrap_or_default();
     let mut endpoints = HashMap::new();
@@ -205,7 +210,7 @@ fn endpoints(slots: &Value, asked: &str) -> HashMap<String, String> {
             [Value::Nil, _, Value::BulkString(id), ..] => (asked.as_bytes(), id),
             _ => continue,
         };
-        // `?` stands for a name that was not set.
+        // `?` stands for a host name that is not configured.
         if !host.is_empty() && host != b"?" {
             let [id, host] = [id, host].map(|text| String::from_utf8_lossy(text).into_owned());
             endpoints.insert(id, host);
@@ -214,7 +219,7 @@ fn endpoints(slots: &Value, asked: &str) -> HashMap<String, String> {
     endpoints
 }
 
-/// A line of `CLUSTER NODES`.
+/// A parsed line of the reply to `CLUSTER NODES`, which describes one member.
 struct Line<'a> {
     server: Server,
     flags: &'a str,
@@ -236,13 +241,14 @@ impl Members {
             .collect();
         let mut lines = lines.unwrap_or_default();
         for line in &mut lines {
-            // A member that was given another address may still tell its old one. It has just answered at this
-            // one; the address of a URL may lead to any member.
+            // A member whose address has changed may still report the old one, so keep the address
+            // at which it just replied. This does not apply to the URL's address (empty id), which
+            // may lead to any member.
             if !voter.id.is_empty() && line.server.id == voter.id {
                 line.server = voter.clone();
             }
         }
-        // Those that somebody has only just introduced, or that are introduced in vain.
+        // Ignore members whose cluster handshake is still running or will never complete.
         lines.retain(|line| !line.has("handshake"));
         let Some(this) = lines.iter().find(|line| line.has("myself")) else {
             let reply = Value::SimpleString(text.to_owned());
@@ -271,10 +277,10 @@ impl Members {
         let epoch = words.nth(3)?.parse().ok()?;
         let (address, names) = address.split_once(',').unwrap_or((address, ""));
         let (host, port) = address.split('@').next()?.rsplit_once(':')?;
-        // Certificates are for names.
+        // With TLS, prefer the announced host name, because certificates are issued for names.
         let name = names.split(',').next();
         let name = name.filter(|name| self.has_tls && !name.is_empty() && !name.contains('='));
-        // A member that nobody has met does not know its own address.
+        // A member that has never been contacted by another member does not know its own address.
         let host = if host.is_empty() { &voter.host } else { host };
         let server = Server {
             id: id.to_owned(),
@@ -284,7 +290,7 @@ impl Members {
         };
         let serves_our_slot = words.skip(1).any(|slots| {
             let (first, last) = slots.split_once('-').unwrap_or((slots, slots));
-            // `[2643->-ID]` is a slot that moves.
+            // An entry such as `[2643->-ID]` is a migrating slot, and does not match.
             matches!((first.parse::<u16>(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&SLOT))
         });
         Some(Line {

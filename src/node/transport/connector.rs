@@ -1,4 +1,5 @@
-//! What the rest of the library sees of this room. A simulation provides its own network here.
+//! The [`Connector`] trait, through which the rest of the library opens connections. The simulation
+//! implements it to supply its own network.
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -9,7 +10,7 @@ use futures::future::{BoxFuture, FutureExt as _};
 use crate::error::NodeFailure;
 use crate::node::connection::Stream;
 
-/// A stream that was opened.
+/// A newly opened stream, with its TLS certificates.
 pub(crate) struct Opened {
     pub(crate) stream: Box<dyn Stream>,
     /// The certificates on which the transport relies.
@@ -29,9 +30,9 @@ impl<S: Stream + 'static> From<S> for Opened {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Certificate {
-    /// Whether it is that of this client (`tls_cert_file`), and not one of the server's.
+    /// `true` for this client's certificate (`tls_cert_file`), `false` for one of the server's.
     pub is_ours: bool,
-    /// From when to when it is valid.
+    /// The certificate's validity period.
     pub valid: Range<SystemTime>,
 }
 
@@ -39,50 +40,52 @@ pub struct Certificate {
 pub(crate) trait Connector: Send + Sync + 'static {
     fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>>;
 
-    /// Returns the reason once the server that was connected to last is not the node any more. Never returns
-    /// for a node that is defined by its address.
+    /// Waits until the most recently connected server is no longer confirmed as the node's master,
+    /// and returns the reason. Never completes for a node that is defined by its address.
     fn superseded(&self) -> BoxFuture<'_, NodeFailure> {
         std::future::pending().boxed()
     }
 
-    /// Host and port of the server that was connected to last, where somebody else has chosen it.
+    /// Returns host and port of the most recently connected server, if discovery chose that server.
     fn chosen(&self) -> Option<String> {
         None
     }
 
-    /// The addresses to which the node's host name leads now; none for a node that no single name leads to.
+    /// Resolves the node's host name. Returns no addresses if the node has no single host name.
     fn addresses(&self) -> BoxFuture<'_, Vec<IpAddr>> {
         std::future::ready(Vec::new()).boxed()
     }
 
-    /// The address that is dialed, if it may lead each connection to another server, as that of a
-    /// load balancer does. `None` if the connector knows which server it reaches.
+    /// Returns the dialed address if it could be a load balancer, which may route each connection
+    /// to a different server. Returns `None` if the connector knows which server it reaches.
     fn probed_address(&self) -> Option<String> {
         None
     }
 
-    /// The server that was connected to last is a member of a cluster.
+    /// Notifies the connector that the most recently connected server is a cluster member. Returns
+    /// whether that connection can be used.
     fn handle_member(&self) -> MemberOfCluster {
         MemberOfCluster::Refused
     }
 }
 
-/// How it is decided which server a node is.
+/// How the server behind a node is determined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Management {
     /// The node is the server at its address.
     Direct,
-    /// A majority names the server, which may have been a replica even if it does not say so.
+    /// A majority of Sentinels or cluster members names the server. The server may be a promoted
+    /// replica even if it does not report that.
     ByVote,
 }
 
-/// What a member of a cluster is to a node.
+/// How to proceed after connecting to a server that turns out to be a cluster member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberOfCluster {
-    /// The member serves our keys, as a majority says.
+    /// Use the connection: a majority has confirmed that this member serves our keys.
     IsNode,
-    /// The next connection leads to the member that does.
+    /// Reconnect: the next connection goes to the member that serves our keys.
     LeadsToNode,
-    /// The node cannot be a cluster.
+    /// Fail: this connector does not support clusters.
     Refused,
 }

@@ -1,4 +1,4 @@
-//! The addresses of a host: looks them up, and connects to the first that answers.
+//! Host name resolution, and connecting to the first of a host's addresses that accepts.
 
 use std::collections::HashMap;
 use std::io;
@@ -13,17 +13,17 @@ use tokio::sync::watch;
 
 use crate::types::sync::Mutex;
 
-/// How long one address has before the next is tried as well: a firewall may drop all packets to the first.
-/// The time is that of RFC 8305.
+/// How long a connection attempt runs before the next address is tried in parallel, because a
+/// firewall may drop all packets to the first address. The value is from RFC 8305.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Connects to a host, by whichever of its addresses answers first.
+/// Connects to a host, using whichever of its addresses accepts first.
 pub(super) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let addresses = of(host).await?.into_iter();
     connect_to_any(addresses.map(|address| SocketAddr::new(address, port))).await
 }
 
-/// Returns the addresses of a host, which may be an address itself.
+/// Resolves a host, which may be a name or a literal IP address.
 pub(super) async fn of(host: &str) -> io::Result<Vec<IpAddr>> {
     match host.parse() {
         Ok(address) => Ok(vec![address]),
@@ -50,15 +50,17 @@ async fn connect_to_any(mut addresses: impl Iterator<Item = SocketAddr>) -> io::
     }
 }
 
-/// The end of a look-up: the addresses, or what went wrong.
+/// The result of a DNS lookup: the addresses, or the kind and text of the error.
 type Found = Result<Vec<IpAddr>, (io::ErrorKind, String)>;
 
-/// The look-ups that are under way in this process, by host. The operating system looks up in a thread that
-/// nobody can stop. Where DNS does not answer, each attempt to connect would add one.
+/// The DNS lookups in progress in this process, by host. A lookup blocks a thread and cannot be
+/// cancelled. Without sharing, each connection attempt would add a thread while DNS is
+/// unresponsive.
 static UNDER_WAY: LazyLock<Mutex<HashMap<String, watch::Receiver<Option<Found>>>>> =
     LazyLock::new(Mutex::default);
 
-/// Returns the addresses of a host. Whoever asks while a look-up is under way gets its answer. Cancel safe.
+/// Resolves a host name on a separate thread. Concurrent calls for the same host share one lookup.
+/// Cancel safe.
 async fn look_up(
     host: &str,
     resolve: fn(&str) -> io::Result<Vec<IpAddr>>,
@@ -76,7 +78,7 @@ async fn look_up(
     };
     if let Some(tell) = tell {
         let look_up = LookUp(host.to_owned());
-        // tokio would panic where the operating system allows no further thread.
+        // Use a plain thread, because tokio would panic if the OS refuses to create another one.
         thread::Builder::new()
             .name("look-up".to_owned())
             .spawn(move || {
@@ -96,7 +98,7 @@ async fn look_up(
     }
 }
 
-/// A look-up that is under way until this is dropped, also where its thread cannot be started.
+/// Removes a host's entry from `UNDER_WAY` on drop, even if the lookup thread fails to start.
 struct LookUp(String);
 
 impl Drop for LookUp {

@@ -1,8 +1,10 @@
-//! The names of our keys on a cluster. All of them begin with one hash tag, so that they are in one slot: a
-//! script may use several, and the master that serves the slot serves all of them.
+//! A stream wrapper that adds a hash tag to our key names on a Redis Cluster.
 //!
-//! The tag is put in front of names as the last thing before they leave the process, and taken away as the
-//! first thing when they come back, so that nothing else knows of it, and a plain master costs nothing more.
+//! The common tag puts all keys in one slot, so a script may use several keys, and one master
+//! serves all of them.
+//!
+//! The tag is added just before commands leave the process, and removed as soon as replies arrive.
+//! The other layers therefore need not handle it, and a standalone server costs nothing extra.
 
 use std::io;
 use std::ops::Range;
@@ -14,25 +16,26 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::node::connection::{Argument as _, REPLY_MAX, Stream, push_line, start};
 use crate::types::INTERNAL_PREFIX;
 
-/// The tag, a part of the format of keys.
+/// The hash tag that prefixes all our keys on a cluster. It is part of the stored key format.
 pub(crate) const TAG: &str = "{redlock-quorum}";
-/// The slot of all keys with the tag.
+/// The hash slot of all keys that begin with [`TAG`].
 pub(crate) const SLOT: u16 = 2643;
 
-/// How many bytes are read at once.
+/// Size of the read buffer, in bytes.
 const READ: usize = 4096;
 
-/// The stream to a server that is a member of a cluster.
+/// A stream to a cluster member, which adds [`TAG`] to names in commands and removes it from
+/// replies.
 pub(crate) struct TaggedStream {
     stream: Box<dyn Stream>,
-    /// Commands with tags, and how much of them is written.
+    /// Tagged commands, of which the first `written` bytes have been written.
     commands: Vec<u8>,
     written: usize,
-    /// What the next bytes are read into. Kept, because a new one would be filled with zeros each time.
+    /// The read buffer. It is reused, because a new one would have to be zeroed for each read.
     buffer: Box<[u8; READ]>,
-    /// Replies as the server sends them, of which the last is not complete.
+    /// Bytes from the server that have not been untagged yet, because they are incomplete.
     incoming: Vec<u8>,
-    /// Replies without tags, and how much of them was handed over.
+    /// Untagged replies, of which the first `read` bytes have been passed to the reader.
     replies: Vec<u8>,
     read: usize,
 }
@@ -71,7 +74,8 @@ impl Stream for TaggedStream {
 }
 
 impl AsyncWrite for TaggedStream {
-    /// Takes whole commands, as the driver writes them. What does not go out at once does so before the next.
+    /// Accepts only whole commands, which is how the driver writes them. Bytes that cannot be
+    /// written at once are buffered, and written before the next commands.
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -126,7 +130,8 @@ impl AsyncRead for TaggedStream {
     }
 }
 
-/// Appends commands with the tag in front of each name; `None` if they are no whole commands.
+/// Appends `commands` to `out`, with the tag in front of each name. Returns `None` if the input
+/// does not consist of whole commands.
 fn tag(mut commands: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let mut args = Vec::new();
     while !commands.is_empty() {
@@ -142,8 +147,9 @@ fn tag(mut commands: &[u8], out: &mut Vec<u8>) -> Option<()> {
         let keys = keys(&args)?;
         for (i, arg) in args.iter().enumerate() {
             let is_name = match &keys {
-                // Scripts get names among their other arguments as well. An owner that has chosen such a name
-                // is another one to the server, but always the same; and one with a tag gets a second.
+                // Scripts also receive names among their non-key arguments. An owner value that
+                // looks like such a name gets tagged too, which is harmless because it happens
+                // consistently. A value that already has a tag gets a second one.
                 Some(keys) => {
                     keys.contains(&i)
                         || arg.starts_with(INTERNAL_PREFIX.as_bytes())
@@ -161,20 +167,22 @@ fn tag(mut commands: &[u8], out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// The positions of keys among the arguments of a command, besides names of our own; `None` for a command
-/// without names.
+/// Returns the positions of the keys among a command's arguments. Internal names are recognised by
+/// their prefix instead. The inner `None` means that the command takes no names, the outer one that
+/// it is malformed.
 fn keys(args: &[&[u8]]) -> Option<Option<Range<usize>>> {
     Some(match *args.first()? {
         b"CLIENT" | b"CLUSTER" | b"CONFIG" | b"HELLO" | b"INFO" | b"SCRIPT" | b"TIME" => None,
         b"PUBLISH" | b"SUBSCRIBE" => Some(0..0),
         b"EVAL" | b"EVALSHA" => Some(3..3 + number(args.get(2)?)?),
-        // A pattern.
+        // The `MATCH` pattern.
         b"SCAN" => Some(3..4),
         _ => Some(1..2),
     })
 }
 
-/// Appends replies without tags. Returns how many of the bytes are complete.
+/// Appends `replies` to `out` with the tags removed. Returns the number of bytes consumed, which
+/// excludes an incomplete value at the end.
 fn untag(replies: &[u8], out: &mut Vec<u8>) -> usize {
     let mut complete = 0;
     while let Some(end) = replies[complete..]
@@ -183,7 +191,8 @@ fn untag(replies: &[u8], out: &mut Vec<u8>) -> usize {
     {
         let (line, rest) = replies[complete..].split_at(end + 2);
         let text = match line[0] {
-            // Nil has a negative length. One that is too long is refused by those who read it.
+            // Pass on nil, which has a negative length, and an excessive length, which the decoder
+            // rejects.
             b'$' | b'=' | b'!' => number(&line[1..end]).filter(|length| *length <= REPLY_MAX),
             _ => None,
         };
@@ -197,7 +206,7 @@ fn untag(replies: &[u8], out: &mut Vec<u8>) -> usize {
         };
         complete += line.len() + text.len();
         let text = &text[..length];
-        // The news that a client is the first to wait begins with a line feed.
+        // The notification that a client is first in a queue has a line feed before the name.
         let (before, name) = text.split_at(usize::from(text.starts_with(b"\n")));
         match name.strip_prefix(TAG.as_bytes()) {
             Some(name) if line[0] == b'$' => push_joined(out, before, name),
@@ -211,7 +220,7 @@ fn untag(replies: &[u8], out: &mut Vec<u8>) -> usize {
     complete
 }
 
-/// Appends an argument that has two parts.
+/// Appends the concatenation of `before` and `rest` as one bulk string.
 fn push_joined(out: &mut Vec<u8>, before: &[u8], rest: &[u8]) {
     push_line(out, b'$', (before.len() + rest.len()) as u64);
     [before, rest, b"\r\n"]
@@ -219,7 +228,7 @@ fn push_joined(out: &mut Vec<u8>, before: &[u8], rest: &[u8]) {
         .for_each(|part| out.extend_from_slice(part));
 }
 
-/// Splits off a line with a number, such as `*3`.
+/// Parses a header line such as `*3`, and returns its number and the remaining bytes.
 fn header(kind: u8, bytes: &[u8]) -> Option<(usize, &[u8])> {
     let end = bytes.iter().position(|byte| *byte == b'\r')?;
     let digits = bytes[..end].strip_prefix(&[kind])?;

@@ -1,7 +1,7 @@
-//! Questions to a server before its connection is shared, the login among them.
+//! The login, and other requests on a connection that is not yet multiplexed.
 //!
-//! A server that does not know `AUTH` or `HELLO` repeats the arguments in its error, the password among them.
-//! The error of a login therefore repeats only those words of a server that are known from here.
+//! A server that does not know `AUTH` or `HELLO` echoes the arguments in its error, including the
+//! password. A login failure therefore quotes only phrases from a fixed list.
 
 use std::borrow::Borrow;
 use std::future::poll_fn;
@@ -15,10 +15,11 @@ use crate::error::NodeFailure;
 use crate::node::connection::{self, CLUSTER, Inbound, Info, failure};
 use crate::types::Login;
 
-/// A function that is asked each time for a value that may change.
+/// An async function that supplies the current value of something that may change, such as
+/// credentials.
 pub(crate) type Ask<T> = Arc<dyn Fn() -> BoxFuture<'static, Result<T, NodeFailure>> + Send + Sync>;
 
-/// What servers say to a login that they refuse, without arguments.
+/// Phrases from login errors that are safe to quote, because they contain no arguments.
 const KNOWN_WORDS: [&str; 6] = [
     "invalid username-password pair or user is disabled",
     "unknown command",
@@ -28,13 +29,13 @@ const KNOWN_WORDS: [&str; 6] = [
     "max number of clients",
 ];
 
-/// Sends a command on a stream that nobody else uses, and awaits its reply.
+/// Sends a command on an exclusively owned stream, and awaits its reply.
 pub(crate) async fn ask(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     command: &Cmd,
 ) -> RedisResult<Value> {
-    // The answer is read also where the question could not be sent: a server that refuses us says why and
-    // closes at once, and our first bytes may meet the closed connection.
+    // Read the reply even if the write fails: a server that refuses us sends the reason and closes
+    // at once, possibly before our first bytes arrive.
     let _ = stream.write_all(&command.get_packed_command()).await;
     let _ = stream.flush().await;
     let mut inbound = Inbound::default();
@@ -46,8 +47,8 @@ pub(crate) async fn ask(
     }
 }
 
-/// Logs in, with `HELLO` for RESP3, and chooses a database. Returns whether the server is a member of a
-/// cluster.
+/// Logs in, with `HELLO` for RESP3, and selects the database. Returns whether the server is a
+/// cluster member.
 pub(crate) async fn log_in(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     protocol: ProtocolVersion,
@@ -72,8 +73,8 @@ pub(crate) async fn log_in(
     Ok(Info::new(&info).mode() == Some(CLUSTER))
 }
 
-/// Logs in with `HELLO 3`, and gives the connection a name for `CLIENT LIST`. Returns the server's mode, if
-/// the server tells it.
+/// Logs in with `HELLO 3`, and names the connection for `CLIENT LIST`. Returns the server's mode,
+/// if the reply includes it.
 async fn greet(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     login: &Login,
@@ -94,10 +95,11 @@ async fn greet(
     Ok(mode.and_then(|(_, mode)| redis::from_redis_value_ref(mode).ok()))
 }
 
-/// How the names of our connections begin.
+/// The prefix of our connection names in `CLIENT LIST`.
 pub(crate) const CLIENT: &str = "redlock-quorum:";
 
-/// `redlock-quorum:PROGRAM:PID`, without what servers refuse in a name.
+/// Returns the connection name `redlock-quorum:PROGRAM:PID`. Characters that servers reject in a
+/// name are replaced by `_`.
 fn client_name() -> String {
     static PROGRAM: LazyLock<String> = LazyLock::new(|| {
         let program = std::env::current_exe().unwrap_or_default();
@@ -121,7 +123,7 @@ pub(crate) async fn authenticate(
     if let Err(error) = &reply
         && error.to_string().contains("wrong number of arguments")
     {
-        // Servers that have no users.
+        // Servers without ACL users accept only a password.
         reply = ask(stream, redis::cmd("AUTH").arg(password.reveal())).await;
     }
     match reply.map_err(of_login) {
@@ -131,7 +133,7 @@ pub(crate) async fn authenticate(
     }
 }
 
-/// Translates the error of a login.
+/// Translates a login error without quoting anything that could contain the password.
 fn of_login(error: impl Borrow<RedisError>) -> NodeFailure {
     let error = error.borrow();
     let Some(code) = error.code() else {

@@ -1,5 +1,5 @@
-//! A node whose server may change: the master that a majority names, of the sentinels that watch a service,
-//! or of the members of a cluster.
+//! Master discovery: finds a node's current master by a majority vote of the Sentinels that monitor
+//! a service, or of the members of a cluster.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,55 +15,56 @@ use crate::node::connection::{Stream, failure};
 use crate::types::Login;
 use crate::types::sync::Mutex;
 
-/// How often the voters are asked whether the master is still the same. A client must notice a failover
-/// before the new master's quarantine ends, which is two seconds longer than any lease.
+/// The interval at which the voters are polled for a change of master. A client must notice a
+/// failover before the new master's quarantine ends, which is two seconds longer than any lease.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The time limit for the answers to a check.
+/// The timeout for the voters' replies in a periodic check.
 const CHECK_LIMIT: Duration = Duration::from_millis(500);
 
-/// Those who know which server the master is: how they are asked, and how errors speak of them.
+/// A kind of voter in master discovery: Sentinels or cluster members. Defines how a voter is
+/// queried, and how failures are worded.
 pub(crate) trait Voters: Send + Sync + 'static {
-    /// Asks the voter at the other end, which is known as `voter`.
+    /// Queries `voter` for the current master, over `stream`.
     fn ask(
         &self,
         stream: &mut Box<dyn Stream>,
         voter: &Server,
     ) -> impl Future<Output = Result<Report, NodeFailure>> + Send;
 
-    /// Why no majority names one master.
+    /// Explains, for a failure message, why no majority agrees on a master.
     fn disagreement(&self, counts: &Counts) -> String;
 
     fn failure(&self, detail: String) -> NodeFailure;
 }
 
-/// Connects to the master that a majority of the voters names.
+/// A connector that connects to the master named by a majority of the voters.
 ///
-/// All voters are asked each time, over connections that stay open. Any two majorities share a voter, and a
-/// voter names one master at a time, so clients that ask at the same time never find different masters.
-/// Agreement on an epoch would not be enough, because a forced failover needs no majority: one voter chooses
-/// the epoch alone, and two may choose the same one.
+/// All voters are queried each time, over persistent connections. Any two majorities share a voter,
+/// and a voter names one master at a time, so clients that query at the same time never find
+/// different masters. Agreement on an epoch would not be enough, because a forced failover needs no
+/// majority: one voter chooses the epoch alone, and two voters may choose the same epoch.
 pub(crate) struct Majority<V> {
     pub(super) voters: V,
     watched: Mutex<Vec<Arc<Voter>>>,
     transport: Transport,
     login: Ask<Login>,
-    /// The time limit for all answers when we connect.
+    /// The timeout for the voters' replies while connecting.
     limit: Duration,
     followed: Mutex<Option<Server>>,
 }
 
-/// A server, by the id that all voters know it by, and its address.
+/// A server's address, and the id by which all voters know the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Server {
     pub(super) id: String,
     pub(super) host: String,
     pub(super) port: u16,
-    /// The name that its certificate has, if that is known to be another one than the host.
+    /// The name to expect in the server's TLS certificate, if known. It may differ from `host`.
     pub(super) certified_as: Option<String>,
 }
 
 impl Server {
-    /// A server that voters know by its address.
+    /// Creates a server whose id is its address.
     pub(crate) fn at(host: String, port: u16) -> Self {
         Self {
             id: format!("{host}:{port}"),
@@ -80,19 +81,20 @@ impl fmt::Display for Server {
     }
 }
 
-/// What one voter knows.
+/// One voter's view of the current master and of the other voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Report {
     pub(super) master: Server,
     /// The configuration epoch, which grows with every failover.
     pub(super) epoch: u64,
-    /// The number of voters, with this one.
+    /// The number of voters that the reporting voter knows, including itself.
     pub(super) voters: usize,
-    /// Who they are; empty where the URL names them.
+    /// The voters that the reporting voter knows. Empty for Sentinels, which the URL lists.
     pub(super) members: Vec<Server>,
 }
 
-/// How many voters there are.
+/// The tally of a discovery round, for failure messages: how many voters were queried, reported a
+/// master, exist, and make a majority.
 pub(crate) struct Counts {
     pub(super) asked: usize,
     pub(super) knowing: usize,
@@ -100,7 +102,7 @@ pub(crate) struct Counts {
     pub(super) majority: usize,
 }
 
-/// A voter, and the connection to it while that is open.
+/// A voter, and the connection to it if one is open.
 struct Voter {
     server: Server,
     stream: tokio::sync::Mutex<Option<Box<dyn Stream>>>,
@@ -115,11 +117,12 @@ impl Voter {
     }
 }
 
-/// A voter's host and port, and its answer.
+/// A voter's `host:port`, and its report or failure.
 type MemberAnswer = (String, Result<Report, NodeFailure>);
 
 impl<V: Voters> Majority<V> {
-    /// `limit` is the time in which a connection must become usable.
+    /// Creates a connector that has no voters yet. `limit` is the connect timeout, of which the
+    /// voters get half.
     pub(crate) fn new(voters: V, transport: Transport, login: Ask<Login>, limit: Duration) -> Self {
         Self {
             voters,
@@ -131,7 +134,7 @@ impl<V: Voters> Majority<V> {
         }
     }
 
-    /// Asks these voters from now on.
+    /// Replaces the list of voters. Voters that stay in the list keep their connections.
     pub(crate) fn set_voters(&self, voters: &[Server]) {
         let mut watched = self.watched.lock();
         let voters = voters.iter().map(|server| {
@@ -147,12 +150,12 @@ impl<V: Voters> Majority<V> {
         !self.watched.lock().is_empty()
     }
 
-    /// Asks a single voter, over a connection of its own.
+    /// Queries a single voter over a temporary connection.
     pub(super) async fn ask_one(&self, voter: Server) -> Result<Report, NodeFailure> {
         let limit = if self.has_voters() {
             self.limit / 2
         } else {
-            // There is nobody else to ask. The attempt to connect has a limit.
+            // No other voter is known, so wait until the connect timeout ends the whole attempt.
             Duration::MAX
         };
         self.ask_voter(&Voter::new(voter), limit).await
@@ -161,8 +164,8 @@ impl<V: Voters> Majority<V> {
     async fn ask_voter(&self, voter: &Voter, limit: Duration) -> Result<Report, NodeFailure> {
         let answer = tokio::time::timeout(limit, async {
             let mut kept = voter.stream.lock().await;
-            // The stream is taken out for the duration of the questions, so that one with a question that was
-            // dropped midway is not used again.
+            // Take the stream out during the request, so that it is not reused if the request is
+            // cancelled midway.
             if let Some(mut stream) = kept.take() {
                 let answer = self.voters.ask(&mut stream, &voter.server).await;
                 if !matches!(answer, Err(NodeFailure::Unreachable { .. })) {
@@ -170,7 +173,8 @@ impl<V: Voters> Majority<V> {
                     return answer;
                 }
             }
-            // Connected first, because a login may cost a question to a secrets manager.
+            // Connect first, because getting the credentials may cost a request to a secrets
+            // manager.
             let mut stream = self.tcp(&voter.server).connect().await?.stream;
             let login = (self.login)().await?;
             authenticate(&mut stream, &login).await?;
@@ -191,14 +195,14 @@ impl<V: Voters> Majority<V> {
         }
     }
 
-    /// Returns the master that a majority names.
+    /// Queries all voters, and returns the master that a majority names.
     async fn ask(&self, limit: Duration) -> Result<Server, NodeFailure> {
         let watched = self.watched.lock().clone();
         let answers = watched.iter().map(|voter| async move {
             (voter.server.to_string(), self.ask_voter(voter, limit).await)
         });
         let answers = future::join_all(answers).await;
-        // Those who have joined are asked the next time, and count already.
+        // New members are queried only in the next round, but already count towards the total.
         let reports = answers
             .iter()
             .filter_map(|(_, answer)| answer.as_ref().ok());
@@ -221,7 +225,7 @@ impl<V: Voters> Connector for Majority<V> {
                 let NodeFailure::Unreachable { detail } = failure else {
                     return failure;
                 };
-                // The node's name is that of a voter.
+                // Add the master's address, because the node's name is a voter's address.
                 failure::unreachable(format_args!("{detail}, at the present master {master}"))
             })
         })
@@ -250,11 +254,11 @@ impl<V: Voters> Connector for Majority<V> {
     }
 }
 
-/// Returns the master of the latest configuration, if a majority of all voters names that master. Those that
-/// were not asked count as silent.
+/// Returns the master of the latest epoch, if a majority of all voters names that master. Voters
+/// that were not queried count as not having replied.
 ///
-/// The epoch matters where voters have restarted without their files, and name the first master until they
-/// hear of the present one.
+/// The epoch matters if voters have restarted without their files: they name the original master
+/// until they learn of the current one.
 pub(super) fn agreed(
     voters: &impl Voters,
     answers: &[MemberAnswer],
@@ -278,7 +282,8 @@ pub(super) fn agreed(
             let alike = reports.iter().filter(|other| other.master.id == master.id);
             alike.count() >= majority
         });
-    // They may tell several addresses of one master, when it has just got another one.
+    // Voters may report different addresses for a master whose address has just changed. Take the
+    // most common one.
     let most_named = named.max_by_key(|master| {
         let alike = reports.iter().filter(|other| other.master == **master);
         alike.count()

@@ -1,5 +1,7 @@
-//! How the server of a node is found, and logged in to: by its address, over TLS, by the vote of sentinels or of the members
-//! of a cluster. All of that is behind a [`Connector`]. Nothing here knows of locks.
+//! Transports: finding a node's server, connecting to it over TCP or TLS, and logging in.
+//!
+//! A server is found by its address, or by a majority of Sentinels or cluster members. A
+//! [`Connector`] hides the difference. This module knows nothing about locks.
 
 mod cluster;
 mod connector;

@@ -1,4 +1,5 @@
-//! What Redis Sentinels are asked about the master of a service, and what they answer.
+//! Master discovery through Redis Sentinel: the requests to a Sentinel, and the parsing of its
+//! replies.
 
 use std::collections::HashMap;
 use std::str::FromStr;
@@ -10,9 +11,9 @@ use super::master_discovery::{Counts, Report, Server, Voters};
 use crate::error::NodeFailure;
 use crate::node::connection::{self, Stream, failure};
 
-/// The values of `failover-state` before a replica is promoted. Until then, the sentinel that leads the
-/// failover has the old master under its own epoch. In the states that follow, `SENTINEL MASTER` shows the
-/// new epoch, but the address of the old master.
+/// The values of `failover-state` before a replica is promoted. In these states, the Sentinel that
+/// leads the failover reports the old master with the old epoch. In later states, `SENTINEL MASTER`
+/// shows the new epoch but still the old master's address.
 const BEFORE_PROMOTION: [&str; 4] = [
     "wait_start",
     "select_slave",
@@ -20,16 +21,16 @@ const BEFORE_PROMOTION: [&str; 4] = [
     "wait_promotion",
 ];
 
-/// The sentinels of a service.
+/// The Sentinels that monitor a service, as voters in master discovery.
 pub(crate) struct Sentinels {
     pub(crate) service: String,
 }
 
-/// The reply to `SENTINEL MASTER`.
+/// The parsed reply to `SENTINEL MASTER`.
 #[derive(Debug, PartialEq, Eq)]
 enum Named {
     Master(Report),
-    /// The address is that of the old master, although the epoch is the new one.
+    /// A failover is in progress: the report has the new epoch, but the old master's address.
     OldMaster(Report),
 }
 
@@ -40,8 +41,7 @@ impl Voters for Sentinels {
         match parse(&reply)? {
             Named::Master(report) => Ok(report),
             Named::OldMaster(report) => {
-                // The second question comes after the first, so that the master is never older than the
-                // epoch.
+                // The address is read after the epoch, so the master is never older than the epoch.
                 let reply = self.ask_about(stream, "GET-MASTER-ADDR-BY-NAME").await;
                 let master = parse_address(&reply.map_err(of_new_master)?)?;
                 Ok(Report { master, ..report })
@@ -106,7 +106,7 @@ fn parse(reply: &Value) -> Result<Named, NodeFailure> {
         voters: usize::from(others) + 1,
         members: Vec::new(),
     };
-    // The field exists only during a failover, and only at the sentinel that leads it.
+    // The field exists only during a failover, and only on the Sentinel that leads it.
     Ok(match fields.get("failover-state") {
         Some(state) if !BEFORE_PROMOTION.contains(&state.as_str()) => Named::OldMaster(report),
         Some(_) | None => Named::Master(report),
@@ -123,7 +123,8 @@ fn parse_address(reply: &Value) -> Result<Server, NodeFailure> {
     resolved(host, port)
 }
 
-/// A sentinel that has not resolved the master's host name yet has an empty address.
+/// Returns the server at an address that a Sentinel reported. Fails if the host is empty, which
+/// means that the Sentinel has not resolved the master's host name yet.
 fn resolved(host: String, port: u16) -> Result<Server, NodeFailure> {
     if host.is_empty() {
         return Err(failure::unexpected(
@@ -133,7 +134,7 @@ fn resolved(host: String, port: u16) -> Result<Server, NodeFailure> {
     Ok(Server::at(host, port))
 }
 
-/// Translates the error of `SENTINEL GET-MASTER-ADDR-BY-NAME`, which only failovers need.
+/// Translates an error of `SENTINEL GET-MASTER-ADDR-BY-NAME`, which is sent only during a failover.
 fn of_new_master(error: RedisError) -> NodeFailure {
     let failure = failure::of_connect(error);
     if !matches!(failure, NodeFailure::Permission { .. }) {

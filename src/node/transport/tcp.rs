@@ -1,4 +1,4 @@
-//! Connects to a server over TCP.
+//! The TCP connector, with optional TLS.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 #[cfg(target_os = "linux")]
 const USER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Connects over TCP.
+/// A connector that opens TCP connections to a fixed host and port.
 #[derive(Clone)]
 pub(crate) struct Tcp {
     pub(crate) host: String,
@@ -26,7 +26,7 @@ pub(crate) struct Tcp {
     pub(crate) transport: Transport,
 }
 
-/// The transport over TCP.
+/// Whether a TCP connection is plain or uses TLS.
 #[derive(Clone)]
 pub(crate) enum Transport {
     Plain,
@@ -35,7 +35,8 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
-    /// This transport to a server whose certificate has this name, unless the settings say another one.
+    /// Returns a copy of this transport that expects `name` in the server's certificate. A
+    /// configured server name takes precedence.
     pub(super) fn certified_as(&self, name: Option<&str>) -> Self {
         #[cfg(feature = "tls")]
         if let Self::Tls(tls) = self
@@ -96,9 +97,9 @@ impl Tcp {
 }
 
 impl Stream for TcpStream {
-    /// Sets linger to 0, so that the drop sends RST instead of FIN. A stopped peer's kernel then usually
-    /// discards the commands that it has not read, but not always. Releases are therefore repeated all the
-    /// same.
+    /// Sets linger to 0, so that dropping the stream sends RST instead of FIN. The kernel of a
+    /// stopped peer then usually discards unread commands, but not always, so releases are still
+    /// retried.
     fn abandon(&mut self) {
         // The call fails only on a socket that is already gone.
         let _ = self.set_zero_linger();

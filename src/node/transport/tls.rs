@@ -1,4 +1,4 @@
-//! TLS over TCP: the handshake, and the certificates on which it relies.
+//! TLS over TCP: the handshake, and the validity periods of the certificates.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,14 +18,15 @@ use super::login::Ask;
 use crate::error::{NodeFailure, TlsCause};
 use crate::node::connection::{Stream, failure};
 
-/// How to make TLS out of TCP.
+/// The settings for the TLS handshake on a TCP connection.
 #[derive(Clone)]
 pub(crate) struct TlsClient {
-    /// The TLS configuration, asked for with each connection because files change.
+    /// Supplies the TLS configuration. Called for each connection, because the files may change.
     pub(crate) config: Ask<Arc<ClientConfig>>,
-    /// The name that the certificate must have, if it differs from the host that is connected to.
+    /// The name to expect in the server's certificate, if it differs from the dialed host.
     pub(crate) server_name: Option<ServerName<'static>>,
-    /// The time limit for the server's greeting. One that does not speak TLS waits for more of ours.
+    /// The handshake timeout. A server that does not speak TLS never replies, because it waits for
+    /// more input.
     pub(crate) limit: Duration,
 }
 
@@ -73,7 +74,9 @@ impl Stream for TlsStream<TcpStream> {
     }
 }
 
-/// rustls tells these times only with its errors, and looks at them before it looks for the CA.
+/// Returns a certificate's validity period. rustls exposes the period only in its errors, so this
+/// verifies the certificate at a very early and a very late time. No CA is needed, because rustls
+/// checks the dates first.
 fn validity(certificate: &CertificateDer<'_>) -> Option<Range<SystemTime>> {
     const LAST: Duration = Duration::from_secs(u32::MAX as u64 * 1000);
     let certificate = ParsedCertificate::try_from(certificate).ok()?;
@@ -89,7 +92,7 @@ fn validity(certificate: &CertificateDer<'_>) -> Option<Range<SystemTime>> {
     }
 }
 
-/// What is wrong with the certificate at this time since 1970.
+/// Returns the error from verifying a certificate at Unix time `at`, without any trusted CA.
 fn refusal(certificate: &ParsedCertificate<'_>, at: Duration) -> Option<CertificateError> {
     let roots = RootCertStore::empty();
     let at = UnixTime::since_unix_epoch(at);
