@@ -1,4 +1,4 @@
-//! The state of one resource on all nodes, for people.
+//! The result of inspecting one resource on all nodes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use crate::node::{FoundKey, KeySnapshot};
 use crate::protocol::{Holders, NodeSet, Quorum};
 use crate::types::{Claim, EndedLabel, FoundValue, NodeId};
 
-/// Who held a resource, on each node, when [`Redlock::inspect`](crate::Redlock::inspect) asked.
+/// A snapshot of a resource's holders on each node, taken by
+/// [`Redlock::inspect`](crate::Redlock::inspect).
 #[derive(Clone, Debug)]
 pub struct Inspection {
     claim: Claim,
@@ -18,28 +19,29 @@ pub struct Inspection {
     pub(super) nodes: Vec<NodeInspection>,
 }
 
-/// What one node held of a resource.
+/// The state of a resource on one node, as part of an [`Inspection`].
 #[derive(Clone, Debug)]
 pub struct NodeInspection {
     pub(super) name: Arc<str>,
     pub(super) seen: Result<KeySnapshot, NodeFailure>,
 }
 
-/// What a node holds under the key of a resource.
+/// What a node stores under the key of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KeyContent {
-    /// Nothing: the lock is free on this node.
+    /// No key: the lock is free on this node.
     Nothing,
-    /// A lock.
+    /// A lock with a single holder.
     Lock(Holder),
-    /// Readers, at most 64 of them, those that stay longest.
+    /// The readers of a lock. At most 64 are listed, those that expire last.
     Readers(Vec<Holder>),
-    /// A key of another type, which is no lock. The node denies every attempt until somebody removes the key.
+    /// A key of another type, which is not a lock. The node denies every attempt until the key is
+    /// removed.
     Other,
 }
 
-/// Whether somebody holds a resource.
+/// Whether a resource is held, and by whom.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LockState {
@@ -47,15 +49,15 @@ pub enum LockState {
     Held(Holder),
     /// Readers hold the lock, each on a quorum of nodes.
     HeldByReaders(Vec<Holder>),
-    /// No owner holds the lock, whatever is on the nodes that are not known. Keys on fewer nodes than a
-    /// quorum belong to an attempt that failed or is still running.
+    /// The lock is not held, whatever the nodes with unknown state contain. Keys on fewer nodes
+    /// than a quorum belong to an attempt that failed or is still running.
     NotHeld,
-    /// Not known: it depends on nodes that did not answer, that have no vote, or that this client does not
-    /// know although others use them.
+    /// The state depends on nodes that did not reply, whose votes do not count, or that other
+    /// clients use but this client does not know.
     Unknown,
 }
 
-/// Who holds a lock.
+/// The holder of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
     value: FoundValue,
@@ -64,7 +66,8 @@ pub struct Holder {
     held: Option<Duration>,
 }
 
-/// How the work under a lock ended, after which the lock was [left taken](crate::Guard::leave).
+/// When and how the work under a lock ended, for a lock that was then [left
+/// taken](crate::Guard::leave).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WorkEnd {
     at: SystemTime,
@@ -79,7 +82,7 @@ pub struct Waiter {
 }
 
 impl Holder {
-    /// `clock_ms` is the time on a node that has the value.
+    /// Creates a holder from a key's value. `clock_ms` is the clock of a node that has the value.
     fn new(value: &FoundValue, remaining: Option<Duration>, clock_ms: u64) -> Self {
         let since = value.since_ms();
         Self {
@@ -104,15 +107,15 @@ impl Holder {
         self.value.given()
     }
 
-    /// The whole value of the key, by which a [`TokenLock`](crate::TokenLock) extends or releases the lock;
-    /// `None` if it is no text, which other implementations may write.
+    /// The key's whole value, with which a [`TokenLock`](crate::TokenLock) extends or releases the
+    /// lock. `None` if the value is not UTF-8, which is possible with other implementations.
     #[must_use]
     pub fn token(&self) -> Option<&str> {
         std::str::from_utf8(self.value.as_bytes()).ok()
     }
 
-    /// Whether `earlier` is this holder under the same lock: renewed perhaps, but neither released nor taken
-    /// again.
+    /// Whether this holder and `earlier` are the same acquisition: the lock may have been renewed
+    /// in between, but not released or acquired again.
     #[must_use]
     pub fn is_still(&self, earlier: &Self) -> bool {
         self.value == earlier.value
@@ -124,15 +127,15 @@ impl Holder {
         self.remaining
     }
 
-    /// How long ago the holder acquired the lock, by its clock and the nodes' clocks. `None` if the key does not
-    /// say it, as with other implementations.
+    /// How long ago the holder acquired the lock, comparing the holder's clock with a node's.
+    /// `None` if the key does not record the time, as with other implementations.
     #[must_use]
     pub fn held(&self) -> Option<Duration> {
         self.held
     }
 
-    /// How the holder's work ended, if the lock was [left taken](crate::Guard::leave) after it. `None` while the
-    /// work goes on, and for readers and holders that do not say it.
+    /// How the holder's work ended, if the lock was then [left taken](crate::Guard::leave). `None`
+    /// while the work is running, and for readers and holders that do not record it.
     #[must_use]
     pub fn ended(&self) -> Option<WorkEnd> {
         self.value.ended().map(WorkEnd::new)
@@ -162,7 +165,7 @@ impl WorkEnd {
 }
 
 impl Waiter {
-    /// The owner label of the client; `None` if the client does not tell it.
+    /// The client's owner label; `None` if the client does not publish one.
     #[must_use]
     pub fn owner(&self) -> Option<&str> {
         self.owner.as_deref()
@@ -176,7 +179,8 @@ impl Waiter {
 }
 
 impl Inspection {
-    /// `holders` tells by which quorums keys make a holder.
+    /// Creates an inspection. `holders` is the set of active quorums, which decides whether an
+    /// owner's keys amount to holding the lock.
     pub(super) fn new(
         claim: Claim,
         quorum: Quorum,
@@ -191,12 +195,12 @@ impl Inspection {
         }
     }
 
-    /// What was looked at: a lock, or a slot of a semaphore.
+    /// The inspected claim: a lock, or a slot of a semaphore.
     pub(crate) fn claim(&self) -> &Claim {
         &self.claim
     }
 
-    /// Whether any node had this value under the key, or this reader.
+    /// Whether any node had `owner` as the key's value or among its readers.
     pub(crate) fn has(&self, owner: &FoundValue) -> bool {
         self.answers().any(|(_, seen)| match &seen.key {
             FoundKey::Plain(value) => value == owner,
@@ -205,7 +209,7 @@ impl Inspection {
         })
     }
 
-    /// The value on each node that has one under the key.
+    /// Returns the key's value on each node where the key is a string.
     pub(crate) fn values(&self) -> impl Iterator<Item = (NodeId, &FoundValue)> {
         self.answers().filter_map(|(node, seen)| match &seen.key {
             FoundKey::Plain(value) => Some((node, value)),
@@ -213,7 +217,7 @@ impl Inspection {
         })
     }
 
-    /// By which quorums keys make a holder.
+    /// The active quorums, which decide whether an owner's keys amount to holding the lock.
     pub(crate) fn holders(&self) -> &Holders {
         &self.holders
     }
@@ -223,7 +227,8 @@ impl Inspection {
         nodes.filter_map(|(i, node)| Some((NodeId(i), node.seen.as_ref().ok()?)))
     }
 
-    /// The nodes that did not answer, or lack a key that they may have forgotten.
+    /// Returns the nodes whose state is unknown: they did not reply, or they lack the key but may
+    /// have lost it.
     pub(crate) fn silent(&self) -> NodeSet {
         let known = self
             .answers()
@@ -238,30 +243,33 @@ impl Inspection {
         self.claim.name()
     }
 
-    /// How many nodes make a quorum, at least.
+    /// The minimum number of nodes in a quorum.
     #[must_use]
     pub fn quorum(&self) -> usize {
         self.quorum.needed()
     }
 
-    /// Every node, in the order of the configuration.
+    /// The result for each node, in configuration order.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = &NodeInspection> {
         self.nodes.iter()
     }
 
-    /// The number of permits of the semaphore of this name, while somebody holds one or did so lately; `None`
-    /// if a quorum of the nodes knows of none.
-    /// [`Redlock::inspect_semaphore`](crate::Redlock::inspect_semaphore) says who holds them.
+    /// The number of permits of the semaphore with this name, if a permit is held or was held
+    /// recently. `None` if a quorum of the nodes knows of no such semaphore.
+    /// [`Redlock::inspect_semaphore`](crate::Redlock::inspect_semaphore) returns the holders of the
+    /// permits.
     #[must_use]
     pub fn permits(&self) -> Option<usize> {
         self.holders
             .hold_for(|node| self.nodes[node.0].seen.as_ref().ok()?.permits)
     }
 
-    /// The clients that wait for the lock, or for a permit of the semaphore of this name. The first one has
-    /// waited longest. Each client is there once, even if many of its tasks wait. A client that died while it
-    /// waited stays for a while. A client that polls is missing: its [`Retry`](crate::Retry) says so, or its
-    /// nodes cannot notify it.
+    /// The clients that wait for the lock, or for a permit of the semaphore with this name, longest
+    /// wait first.
+    ///
+    /// Each client is listed once, even if many of its tasks wait. A client that died while waiting
+    /// stays listed for a while. A client that only polls is not listed. It polls if its
+    /// [`Retry`](crate::Retry) says so, or if its nodes cannot notify it.
     #[must_use]
     pub fn waiters(&self) -> Vec<Waiter> {
         let mut clients: HashMap<&str, Waiter> = HashMap::new();
@@ -279,8 +287,8 @@ impl Inspection {
         waiters
     }
 
-    /// Whether so many nodes have a key of another type under the name that nobody can take the lock. Such
-    /// keys are probably data of an application.
+    /// Whether keys of another type occupy the name on so many nodes that the lock cannot be
+    /// acquired. Such keys are probably application data.
     #[must_use]
     pub fn is_other_data(&self) -> bool {
         let others = self
@@ -291,12 +299,12 @@ impl Inspection {
             .is_met_without(others.map(|(node, _)| node).collect())
     }
 
-    /// Whether somebody holds the resource, derived from all answers.
+    /// Whether the resource is held, derived from the replies of all nodes.
     #[must_use]
     pub fn state(&self) -> LockState {
         let mut keys: HashMap<&FoundValue, OnNodes> = HashMap::new();
         let mut reading: HashMap<&FoundValue, OnNodes> = HashMap::new();
-        // A node that may have forgotten the key has neither value nor readers.
+        // A node that may have lost the key contributes neither a value nor readers.
         for (node, seen) in self.answers() {
             match &seen.key {
                 FoundKey::Plain(value) => {
@@ -336,14 +344,15 @@ impl Inspection {
         }
     }
 
-    /// Whether a value on these nodes may be on a quorum, because others are silent.
+    /// Whether a value found on `nodes` could be on a quorum, counting the nodes whose state is
+    /// unknown.
     fn may_be_held_on(&self, nodes: &OnNodes) -> bool {
         let nodes: NodeSet = nodes.iter().map(|(node, _)| *node).collect();
         self.holders.may_hold_on(nodes.union(self.silent()))
     }
 
-    /// The owner of a value that is on a quorum of nodes. The remaining time is how long it stays on a
-    /// quorum.
+    /// Returns the holder of `value` if `nodes` form a quorum. The holder's remaining time is how
+    /// long the value stays on a quorum.
     fn holder(&self, value: &FoundValue, nodes: &OnNodes) -> Option<Holder> {
         let remaining = self.holders.hold_for(|node| {
             let (_, left) = nodes.iter().find(|(on, _)| *on == node)?;
@@ -356,7 +365,7 @@ impl Inspection {
     }
 }
 
-/// The nodes that hold a value, and for how long.
+/// The nodes that have a given value, each with the value's remaining time there.
 type OnNodes = Vec<(NodeId, Duration)>;
 
 impl NodeInspection {
@@ -366,13 +375,13 @@ impl NodeInspection {
         &self.name
     }
 
-    /// Why the node's content is not known; `None` if the node answered.
+    /// Why the node's content is unknown; `None` if the node replied.
     #[must_use]
     pub fn failure(&self) -> Option<&NodeFailure> {
         self.seen.as_ref().err()
     }
 
-    /// What the node holds; `None` if the node did not answer.
+    /// What the node stores under the key; `None` if the node did not reply.
     #[must_use]
     pub fn content(&self) -> Option<KeyContent> {
         let seen = self.seen.as_ref().ok()?;
@@ -391,8 +400,8 @@ impl NodeInspection {
         })
     }
 
-    /// The highest fencing token of the resource that the node remembers; `None` if the node did not answer or
-    /// remembers none, as for a lock that was taken longer than `fence_retention` ago.
+    /// The resource's highest fencing token on this node. `None` if the node did not reply or has
+    /// no token, as for a lock that was last acquired more than `fence_retention` ago.
     #[must_use]
     pub fn fence(&self) -> Option<f64> {
         let seen = self.seen.as_ref().ok()?;

@@ -1,4 +1,4 @@
-//! Asks the nodes who holds a lock, and breaks one.
+//! Operations for inspecting, listing and breaking locks on all nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::node::{
 };
 use crate::types::{Claim, FoundValue, NodeId, name_of};
 
-/// The number of names after which a search ends, because people read the result.
+/// The number of names at which a search stops. The result is meant for people to read.
 const NAMES_MAX: usize = 10_000;
 
-/// What [`Redlock::dangerous_break`](crate::Redlock::dangerous_break) and its like did with a lock's key on
-/// one node.
+/// What [`Redlock::dangerous_break`](crate::Redlock::dangerous_break) or a related method did with
+/// a lock's key on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Removal {
@@ -33,19 +33,19 @@ pub enum Removal {
     TooLate,
     /// Nothing was removed: readers hold the lock.
     Readers,
-    /// Nothing was removed: the key is of another type, and so no lock.
+    /// Nothing was removed: the key has another type, and so is not a lock.
     NoLock,
 }
 
 impl Nodes {
-    /// Asks each node what it holds under the key of a claim.
+    /// Reads the state of a claim's key from every node.
     pub(crate) async fn inspect(&self, claim: Claim) -> Inspection {
         self.inspect_until(claim, |_| false).await
     }
 
-    /// As [`inspect`](Self::inspect), but returns as soon as the replies decide the caller's
-    /// question, which is asked after every reply. Nodes that have not replied by then count as
-    /// silent: they may have any key.
+    /// Like [`inspect`](Self::inspect), but returns as soon as `is_decided` returns true. It is
+    /// called after every reply. Nodes that have not replied by then count as unknown: they may
+    /// have any key.
     pub(crate) async fn inspect_until(
         &self,
         claim: Claim,
@@ -64,8 +64,8 @@ impl Nodes {
                 if let Some((node, reply)) = pending.next().await {
                     replies[node.0] = reply.result;
                 }
-                // Built again each time, because a node that connects meanwhile can change which
-                // lists are known and which nodes vote.
+                // Rebuild the inspection each time, because a node that connects meanwhile can
+                // change which voter sets are known and which nodes vote.
                 let inspection = self.inspection(&claim, &replies);
                 if is_decided(&inspection) || pending.is_empty() {
                     return inspection;
@@ -103,8 +103,8 @@ impl Nodes {
         }
     }
 
-    /// Asks the connected nodes who has the lock of a claim, for programs: until the answers are enough, for at
-    /// most `limit`.
+    /// Queries the connected nodes for the holder of a claim. Meant for programs rather than
+    /// operators: returns as soon as the replies decide the state, or `Unknown` after `limit`.
     pub(crate) async fn holder(&self, claim: Claim, limit: Duration) -> LockState {
         let mut answers = FuturesUnordered::new();
         for (node, link) in self.ids().zip(self.links()) {
@@ -134,7 +134,7 @@ impl Nodes {
             .unwrap_or(LockState::Unknown)
     }
 
-    /// Whether somebody has a part of a claim; of a semaphore, all its permits.
+    /// Whether any key of a claim is held or, for a semaphore, whether all its permits are held.
     pub(crate) async fn is_taken(&self, claim: &Claim) -> bool {
         let parts: Vec<Claim> = match claim.as_slot() {
             Some(slot) => (0..slot.of.slots().len())
@@ -158,14 +158,16 @@ impl Nodes {
         }
     }
 
-    /// Why each node does not say who holds a lock, if it does not.
+    /// Returns a vote for each node, with the failure of each node that did not reply to the
+    /// inspection or whose vote does not count.
     pub(crate) fn votes_of(&self, seen: &Inspection) -> Votes {
         let known = self.known().into_iter().zip(seen.nodes());
         let votes = known.map(|(known, seen)| vote(seen.failure().cloned().or(known.failure)));
         self.votes(votes.collect())
     }
 
-    /// The names that begin with `beginning` of the locks and semaphores of which each node has keys.
+    /// Lists, for each node, the locks and semaphores that have keys there and whose names start
+    /// with `beginning`.
     pub(crate) async fn names(&self, beginning: &str) -> Vec<NodeResult<BTreeSet<String>>> {
         let prefix = &self.settings.key_prefix;
         let part = format!("{}{beginning}", prefix.as_str());
@@ -193,8 +195,9 @@ impl Nodes {
         .await
     }
 
-    /// Removes the key of a claim from every node if its owner is meant; for a reader's claim, the readers
-    /// that are. A key that gets another owner between reading and removing stays.
+    /// Removes a claim's key from every node where `is_meant` accepts its value. For a reader's
+    /// claim, removes the readers that `is_meant` accepts. A key whose owner changes between
+    /// reading and removing is kept.
     pub(crate) async fn break_lock(
         &self,
         claim: &Claim,

@@ -1,6 +1,6 @@
-//! The state of the nodes, and who holds a lock, for monitoring and operators.
+//! The state of nodes and locks, for monitoring and for operators.
 
-// Nothing here runs on the way of a lock that is won.
+// Nothing in this module runs on the path of a successful acquire.
 
 mod inspection;
 mod locks;
@@ -29,8 +29,8 @@ fn vote(failure: Option<NodeFailure>) -> NodeVote {
 }
 
 impl Nodes {
-    /// Sends one command, and waits `connect_timeout` instead of the shorter `node_timeout`, because people
-    /// want to know how slow a node is.
+    /// Sends a command to one node. Waits for `connect_timeout` instead of the shorter
+    /// `node_timeout`, because operators want to see how slow a node is.
     async fn ask_one<R>(&self, link: Arc<Link>, command: Command<R>) -> Result<R, NodeFailure> {
         self.in_time(link.wire.send(command)).await
     }
@@ -45,8 +45,8 @@ impl Nodes {
             .unwrap_or(Err(NodeFailure::NoAnswer { after }))
     }
 
-    /// Asks all nodes concurrently, each when the first attempt to connect to it has ended. A node without a
-    /// connection is not asked.
+    /// Runs `ask` on all nodes concurrently, each after its first connection attempt has finished.
+    /// A node that is not connected yields its failure instead.
     async fn of_each<T, F: Future<Output = Result<T, NodeFailure>>>(
         &self,
         ask: impl Fn(Arc<Link>) -> F,
@@ -55,7 +55,7 @@ impl Nodes {
         self.with_timers(all).await
     }
 
-    /// One node's part of [`of_each`](Self::of_each).
+    /// Runs `ask` on one node, as described for [`of_each`](Self::of_each).
     async fn of_one<T, F: Future<Output = Result<T, NodeFailure>>>(
         &self,
         node: NodeId,

@@ -1,4 +1,4 @@
-//! The state of the nodes, for people and monitoring.
+//! The public types that describe the status and the measurements of a node.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -13,13 +13,14 @@ use crate::error::NodeFailure;
 use crate::node::{Certificate, NodeFacts};
 use crate::protocol::ClockReading;
 
-/// One node as the client sees it. `Display` says whether it votes, or why not.
+/// The status of one node, as the client sees it. `Display` shows whether the node votes, or why
+/// not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
     pub(super) name: Arc<str>,
     pub(super) failure: Option<NodeFailure>,
     pub(super) facts: Option<Arc<NodeFacts>>,
-    /// Empty until the client has observed the node.
+    /// The node's random id. Empty until the client has observed the node.
     pub(super) id: String,
     pub(super) others: OtherClients,
     pub(super) lists: Vec<ListInUse>,
@@ -28,21 +29,21 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// The node's configured name; without one, host and port, and the database if it is not 0.
+    /// The node's configured name. Defaults to host and port, plus the database if that is not 0.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Why the node's vote is lost now; `None` while the vote counts. A node in
+    /// Why the node's vote does not count at present; `None` if it counts. A node in
     /// [quarantine](NodeFailure::Quarantined) has a failure although it is connected.
     #[must_use]
     pub fn failure(&self) -> Option<&NodeFailure> {
         self.failure.as_ref()
     }
 
-    /// Whether the node has a usable connection, so that attempts ask the node. The vote of a connected node
-    /// may still not count: see [`Quarantined`](NodeFailure::Quarantined) and
+    /// Whether the node has a usable connection, so that attempts are sent to it. The vote of a
+    /// connected node may still not count: see [`Quarantined`](NodeFailure::Quarantined) and
     /// [`NotObserved`](NodeFailure::NotObserved).
     #[must_use]
     pub fn is_connected(&self) -> bool {
@@ -59,16 +60,16 @@ impl NodeStatus {
         )
     }
 
-    /// What the node reported of itself when the client last tried to connect; `None` if the node did not
-    /// answer then.
+    /// What the node reported about itself at the client's last connection attempt; `None` if the
+    /// node did not reply then.
     #[must_use]
     pub fn facts(&self) -> Option<&NodeFacts> {
         self.facts.as_deref()
     }
 
-    /// The node's random id, which the node got when a client first observed it, and keeps as long as its
-    /// data. `None` until this client has observed the node. [`OtherClients::Different`] names nodes by their
-    /// ids.
+    /// The node's random id. It is assigned when a client first observes the node, and lasts as
+    /// long as the node's data. `None` until this client has observed the node.
+    /// [`OtherClients::Different`] names nodes by their ids.
     #[must_use]
     pub fn id(&self) -> Option<&str> {
         Some(self.id.as_str()).filter(|id| !id.is_empty())
@@ -80,29 +81,29 @@ impl NodeStatus {
         &self.others
     }
 
-    /// The lists of nodes that clients have announced to the node, as of the last observation. Lists that
-    /// nobody uses any more are kept for a while, and those that were given up for good.
+    /// The node lists that clients have announced to the node, as of the last observation. Unused
+    /// lists are kept for a while, and lists that were given up are kept permanently.
     #[must_use]
     pub fn lists(&self) -> &[ListInUse] {
         &self.lists
     }
 
-    /// Host and port of the present master, for a node that sentinels manage; `None` while the client is not
-    /// connected to it.
+    /// Host and port of the current master, for a node that Sentinels manage; `None` while the
+    /// client is not connected to it.
     #[must_use]
     pub fn master(&self) -> Option<&str> {
         self.master.as_deref()
     }
 
-    /// The TLS certificates of the present connection: those of the server, and ours. A server presents the
-    /// ones that it has loaded, whatever its files have by now.
+    /// The TLS certificates of the current connection, both the server's and the client's. A server
+    /// presents the certificates that it has loaded, even if its files have changed since.
     #[must_use]
     pub fn certificates(&self) -> &[Certificate] {
         &self.certificates
     }
 }
 
-/// The name, whether the node votes, and if not, why.
+/// Serialises the node's name, whether it votes, and its failure, if any.
 #[cfg(feature = "serde")]
 impl serde::Serialize for NodeStatus {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -123,7 +124,7 @@ impl fmt::Display for NodeStatus {
     }
 }
 
-/// One node's answer to an operation that asks every node.
+/// One node's result of an operation that runs on every node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeResult<T> {
     pub(super) name: Arc<str>,
@@ -137,11 +138,12 @@ impl<T> NodeResult<T> {
         &self.name
     }
 
-    /// The node's answer.
+    /// The node's result.
     ///
     /// # Errors
     ///
-    /// Why there is no answer. The node may have done what it was asked for, or not.
+    /// The reason why the node returned no result. The operation may or may not have taken effect
+    /// there.
     pub fn result(&self) -> Result<&T, &NodeFailure> {
         self.result.as_ref()
     }
@@ -158,25 +160,25 @@ pub struct NodeSurvey {
 /// The measurements of a node.
 #[derive(Clone, Debug)]
 pub(super) struct Measured {
-    /// All round trips, sorted; never empty.
+    /// All round-trip times, sorted; never empty.
     pub(super) round_trips: Vec<Duration>,
     pub(super) clock_offset_micros: i64,
     /// The reading of the node's clock with the fastest round trip.
     pub(super) reading: ClockReading,
     pub(super) clients: u64,
-    /// The times that writes took, sorted; none if our user may not write.
+    /// The latencies of the test writes, sorted; empty if our user may not write.
     pub(super) writes: Vec<Duration>,
 }
 
-/// How fast a node's clock runs against this machine's; see [`NodeSurvey::clock_rate_since`].
+/// The rate of a node's clock relative to this machine's; see [`NodeSurvey::clock_rate_since`].
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct ClockRate {
-    /// How many parts in a million the node's clock runs faster than this machine's monotonic clock; negative
-    /// where the node's clock is the slower one.
+    /// How much faster the node's clock runs than this machine's monotonic clock, in parts per
+    /// million. Negative if the node's clock is slower.
     pub ppm: f64,
-    /// By how much `ppm` may be wrong, either way: it is unknown at which moment of a round trip the node
-    /// reads its clock.
+    /// The maximum error of `ppm` in either direction. It arises because the node may read its
+    /// clock at any moment of a round trip.
     pub uncertainty_ppm: f64,
 }
 
@@ -187,9 +189,9 @@ impl NodeSurvey {
         &self.status
     }
 
-    /// The addresses to which the host name of the node leads from this machine, also while the node cannot be
-    /// reached. Another machine may be led elsewhere. Empty if the name could not be looked up, and for the master of
-    /// a Sentinel service.
+    /// The addresses to which the node's host name resolves on this machine, even if the node is
+    /// unreachable. Another machine may resolve the name differently. Empty if the lookup failed,
+    /// and for the master of a Sentinel service.
     #[must_use]
     pub fn addresses(&self) -> &[IpAddr] {
         &self.addresses
@@ -205,26 +207,27 @@ impl NodeSurvey {
         self.probed.as_ref().ok()
     }
 
-    /// A quantile of the round trips: `quantile` is 0 to 1, and 0.5 is the median. `None` if the node could
-    /// not be measured.
+    /// A quantile of the round-trip times. `quantile` ranges from 0 to 1, and 0.5 is the median.
+    /// `None` if the node could not be measured.
     #[must_use]
     pub fn round_trip(&self, quantile: f64) -> Option<Duration> {
         let round_trips = &self.measured()?.round_trips;
         let last = round_trips.len().saturating_sub(1);
-        // A few dozen round trips, and a float becomes the nearest index there is.
+        // There are only a few dozen samples, and the cast saturates, so this is the nearest index.
         let index = (last as f64 * quantile).round() as usize;
         round_trips.get(index.min(last)).copied()
     }
 
-    /// The longest time that a write took, of five. A lock waits for a write: on a node that keeps every
-    /// write, for its disk. `None` if the node could not be measured, or the user may not write.
+    /// The highest latency among five test writes. Acquiring a lock waits for a write, which
+    /// includes the disk on a node that persists every write. `None` if the node could not be
+    /// measured, or the user may not write.
     #[must_use]
     pub fn longest_write(&self) -> Option<Duration> {
         self.writes().last().copied()
     }
 
-    /// The times that the five writes took, the shortest first. Empty if the node could not be measured, or
-    /// the user may not write.
+    /// The latencies of the five test writes, shortest first. Empty if the node could not be
+    /// measured, or the user may not write.
     #[must_use]
     pub fn writes(&self) -> &[Duration] {
         self.measured().map_or(&[], |measured| &measured.writes)
@@ -237,10 +240,12 @@ impl NodeSurvey {
         Some(self.measured()?.clock_offset_micros)
     }
 
-    /// How fast the node's clock ran against this machine's since `earlier`, a survey of the same node by the
-    /// same client. The longer ago that survey is, the more exact is the result: after a second it is exact
-    /// to about one part in a million for each microsecond of a round trip. A clock that was stepped in
-    /// between appears to run at a wrong rate. `None` if the node could not be measured in both surveys.
+    /// The rate of the node's clock relative to this machine's since `earlier`, a survey of the
+    /// same node by the same client. `None` unless the node was measured in both surveys.
+    ///
+    /// Accuracy grows with the time between the surveys: after one second, the error is about 1 ppm
+    /// per microsecond of round-trip time. A clock that was stepped in between appears to run at a
+    /// wrong rate.
     #[must_use]
     pub fn clock_rate_since(&self, earlier: &Self) -> Option<ClockRate> {
         let reading = self.measured()?.reading;

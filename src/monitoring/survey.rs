@@ -1,4 +1,5 @@
-//! Asks the nodes about themselves. The protocol does not use the answers.
+//! Node status and surveys, which measure each node's latency, clock and clients. The lock protocol
+//! does not use the results.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,18 +18,19 @@ use crate::node::{Declared, Link, count_clients, declare, list_clients, read_clo
 use crate::protocol::{ClockReading, ORDINARY_TTL};
 use crate::types::micros;
 
-/// How often a survey asks a node for its time: enough for a median and a rough maximum of the round trips.
+/// The number of `TIME` requests per node in a survey: enough for a median and a rough maximum of
+/// the round-trip time.
 pub(crate) const PROBES: usize = 50;
 
-/// A survey asks again when the node has answered, or after this time: fifty questions then take half a
-/// second on the longest way, and not fifty round trips.
+/// The longest wait for a reply before a survey sends its next `TIME` request. Sending 50 requests
+/// thus takes at most half a second on a slow link, instead of 50 round trips.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How often a survey writes to a node.
+/// The number of test writes per node in a survey.
 const WRITES: usize = 5;
 
 impl Nodes {
-    /// What the client knows of each node. Sends nothing.
+    /// Returns the last known status of each node. Sends nothing.
     pub(crate) fn known(&self) -> Vec<NodeStatus> {
         let links = self.links();
         let now = self.now();
@@ -53,14 +55,15 @@ impl Nodes {
         nodes.collect()
     }
 
-    /// The votes that the nodes would have in a round now. Sends nothing.
+    /// Returns the votes that the nodes would have in a round now. Sends nothing.
     pub(crate) fn present_votes(&self) -> Votes {
         let votes = self.known().into_iter().map(|known| vote(known.failure));
         self.votes(votes.collect())
     }
 
-    /// As [`present_votes`](Self::present_votes), but for nodes that do not answer: they may have died since the client last
-    /// heard of them.
+    /// Like [`present_votes`](Self::present_votes), but sends `TIME` to each voting node, and
+    /// reports a failure for any that does not reply. A node may have died since the client last
+    /// heard from it.
     pub(crate) async fn answering_votes(&self) -> Votes {
         let known = self.known();
         let votes: Vec<_> = known.into_iter().map(|known| vote(known.failure)).collect();
@@ -84,7 +87,7 @@ impl Nodes {
         let measured = self.of_each(|link| self.measure(link));
         let (addresses, measured) = join(addresses, measured).await;
         let heard = join_all(self.ids().map(|node| self.roster.heard(node)));
-        // For a node that does not answer in time, the other clients stay unknown.
+        // If a node does not reply in time, its other clients stay unknown.
         let _ = tokio::time::timeout(self.settings.node_timeout(), heard).await;
         let surveys = self.known().into_iter().zip(measured).zip(addresses);
         surveys
@@ -96,10 +99,10 @@ impl Nodes {
             .collect()
     }
 
-    /// How long leases of all clients of the nodes may last, as far as it was announced.
+    /// Returns the longest lease duration that any client of the nodes has announced.
     pub(crate) fn longest_max_ttl(&self) -> Duration {
         let longest = self.roster.max_ttl().as_duration();
-        // The milliseconds of a longer one are the mark of its client.
+        // Above `ORDINARY_TTL`, the milliseconds only identify the announcing client, so drop them.
         if longest <= ORDINARY_TTL {
             longest
         } else {
@@ -131,14 +134,14 @@ impl Nodes {
         })
     }
 
-    /// Readings of the node's clock, each with our wall clock before it. The fastest is the first; there is
-    /// one at least.
+    /// Takes `PROBES` readings of the node's clock, each paired with our wall clock just before it.
+    /// The result is sorted by round-trip time, and is never empty.
     async fn probe_clock(&self, link: &Arc<Link>) -> Result<Vec<(ClockReading, u64)>, NodeFailure> {
         let mut asked = FuturesUnordered::new();
         let mut answers = Vec::with_capacity(PROBES);
         for _ in 0..PROBES {
             asked.push(self.read_clock(link));
-            // No answer yet is no failure, because each question has a time limit of its own.
+            // A timeout here is not a failure, because each request has its own timeout.
             if let Ok(Some(answer)) = tokio::time::timeout(PROBE_INTERVAL, asked.next()).await {
                 answers.push(answer?);
             }
@@ -157,9 +160,9 @@ impl Nodes {
             let began = self.now();
             match self.ask_one(link.clone(), write.clone()).await {
                 Ok(()) => writes.push(began.until(self.now())),
-                // A user for monitoring.
+                // A monitoring user may lack write permission.
                 Err(NodeFailure::Permission { .. }) => return Ok(Vec::new()),
-                // The node has just answered questions, so that its disk is what takes so long.
+                // The node has just replied to reads, so its disk is the cause of the delay.
                 Err(NodeFailure::NoAnswer { after }) => {
                     writes.push(after);
                     break;
@@ -171,7 +174,7 @@ impl Nodes {
         Ok(writes)
     }
 
-    /// Reads a node's clock, and our wall clock before that.
+    /// Reads a node's clock. Also returns our wall clock from just before the request.
     async fn read_clock(&self, link: &Arc<Link>) -> Result<(ClockReading, u64), NodeFailure> {
         let sent = self.now();
         let wall = self.ambient.wall_micros();
@@ -185,18 +188,19 @@ impl Nodes {
         Ok((reading, wall))
     }
 
-    /// The clients of this library that are connected to each node.
+    /// Lists this library's clients that are connected to each node.
     pub(crate) async fn clients(&self) -> Vec<NodeResult<BTreeSet<String>>> {
         self.of_each(|link| self.ask_one(link, list_clients()))
             .await
     }
 
-    /// Declares every node new, because an operator said so.
+    /// Declares every node new, on an operator's request.
     pub(crate) async fn declare_new(&self) -> Vec<NodeResult<Declared>> {
         self.of_each(|link| self.ask_one(link, declare())).await
     }
 
-    /// Deletes what clients have announced to every node: their nodes, quorum and longest lease.
+    /// Deletes the clients' announcements from every node: their node lists, quorums and longest
+    /// leases.
     pub(crate) async fn forget_clients(&self) -> Vec<NodeResult<()>> {
         self.of_each(|link| self.in_time(link.forget_clients()))
             .await

@@ -1,11 +1,19 @@
-//! What goes out with one write. Commands of one kind are merged into one, because a server takes longer to
-//! call a command than to execute it: where 64 locks went out together, each took a server 8.4 us of CPU with
-//! its release, and 4.5 us merged.
+//! The batcher, which merges the calls of one write into few commands, and splits the replies.
 //!
-//! A write has the releases in one call of a script for each kind, then each `SET`, one call for each kind of
-//! lock that takes a script, one `ZADD` for all fencing tokens, one `ZSCORE` for the floor that they have to exceed, and
-//! one `TIME`. So each fencing token is raised after its lock is set, the floor is read after the token was raised, and
-//! the clock is read after all of them.
+//! A server takes longer to dispatch a command than to execute it. With 64 locks per write, a lock
+//! and its release cost the server 8.4 us of CPU unbatched, and 4.5 us batched.
+//!
+//! A batch is written in this order:
+//!
+//! 1. the releases, in one script call for each kind of lock;
+//! 2. each `SET`;
+//! 3. one script call for each kind of lock that needs a script;
+//! 4. one `ZADD` for all fencing tokens;
+//! 5. one `ZSCORE` for the floor that the tokens must exceed;
+//! 6. one `TIME`.
+//!
+//! So each fencing token is raised after its lock is set, the floor is read after the tokens are
+//! raised, and the clock is read last.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,71 +32,74 @@ use crate::node::connection::{
 use crate::protocol::{ClockReading, Raise};
 use crate::types::{Moment, internal_key};
 
-/// The number of keys that one command sets or releases at most. The command blocks the server: for 0.1 ms
-/// when the keys are gone, as they are for nearly all repeated releases, and for 1 ms when it has to remove
-/// each key and notify a waiter for each.
+/// Maximum number of keys that one command sets or releases. Such a command blocks the server for
+/// 0.1 ms if the keys are already gone, as in nearly all retried releases, and for 1 ms if it has
+/// to remove each key and notify a waiter for each.
 pub(crate) const BATCH_MAX: usize = 128;
 
-/// How many commands go out one by one after one of them has spoilt a merged one: a fencing token that was
-/// not raised, because the reply does not say which; or a key that our user may not touch, because the server
-/// refuses the whole script. Those beside it then take further round trips. What spoils one command may come
-/// again and again, such as a busy lock where our clock lags, and other locks must not suffer.
+/// How many calls are sent unbatched after one call has made a whole batch fail.
+///
+/// A batch fails if one fencing token is not raised, because the reply does not say which, or if
+/// our user may not access one key, because the server then refuses the whole script. The other
+/// calls in the batch need extra round trips. The cause may recur, for example with a busy lock
+/// while our clock lags, and must not keep slowing down other locks.
 const UNMERGED: usize = 1000;
 
-/// Turns calls into the bytes of a write, and replies into answers to the calls.
+/// Batches calls into the bytes of a write, and splits the replies into results for each call.
 #[derive(Default)]
 pub(crate) struct Merger {
-    /// The last write, and when it began.
+    /// The bytes of the latest write. `sent` is the time at which they were encoded.
     pub(crate) bytes: Vec<u8>,
     sent: Moment,
-    /// How the server removes a key.
+    /// The command with which the server releases a key.
     pub(crate) delete: CompareAndDelete,
-    /// `ZADD key GT CH`, encoded.
+    /// The start of the command that raises fencing tokens, encoded: `ZADD key GT CH`.
     zadd: Vec<u8>,
-    /// The question for the node's floor, encoded.
+    /// The encoded request that reads the node's floor.
     floor: Vec<u8>,
-    /// What the next replies answer.
+    /// The outstanding replies, in order.
     awaited: VecDeque<Awaited>,
-    /// The calls that get the next replies, in the order of `awaited`: their slots, and for how many keys
-    /// they are.
+    /// The calls that receive the outstanding replies, in the order of `awaited`. Each entry is a
+    /// call's slot and its number of keys.
     calls: VecDeque<(usize, usize)>,
-    /// What goes out next, each with its slot.
+    /// The releases and acquires of the current batch, each with its slot.
     removes: Vec<(usize, Arc<Part>)>,
     sets: Vec<(usize, Arc<SetKeys>)>,
-    /// The number of keys of `removes` and `sets`.
+    /// The total number of keys in `removes` and `sets`.
     keys: usize,
-    /// How many fencing tokens have gone out since the last step that removes old ones.
+    /// The number of fencing tokens sent since the last garbage collection step.
     fenced: u64,
-    /// Whether so many have gone out that a skip list was asked for.
+    /// Whether the server was made to store the fencing tokens in a skip list. This happens once,
+    /// when the first garbage collection step is due.
     has_skip_list: bool,
-    /// How many fencing tokens still go out one by one.
+    /// How many more fencing tokens are sent unbatched.
     fences_unmerged: usize,
-    /// The same for calls of scripts.
+    /// How many more script calls are sent unbatched.
     scripts_unmerged: usize,
     pub(crate) uncached: Uncached,
 }
 
-/// A reply that is awaited.
+/// An outstanding reply.
 struct Awaited {
     kind: Kind,
     shape: Shape,
-    /// How many calls have the reply in common.
+    /// The number of calls that share the reply.
     calls: usize,
 }
 
-/// What kind of command a reply answers.
+/// The kind of command to which an outstanding reply belongs.
 #[derive(Clone, Copy)]
 enum Kind {
-    /// That of a single call.
+    /// An unbatched command, whose reply is passed on unchanged.
     Plain,
-    /// A compare-and-delete by a command of its own.
+    /// A native compare-and-delete command.
     Deletion,
     Script(&'static Lua),
     /// `ZADD` with this number of fencing tokens.
     Fences(i64),
-    /// The node's floor, and the lowest of the fencing tokens that went out before.
+    /// The read of the node's floor. Holds the lowest fencing token of the batch.
     Floor(u64),
-    /// `TIME`, and when it was sent.
+    /// `TIME`. Holds the moment at which the command was sent.
     Clock(Moment),
 }
 
@@ -107,8 +118,11 @@ impl Merger {
         }
     }
 
-    /// Encodes the calls of a write, each with its slot. Those about one key keep their order. A `step` that removes 100 old
-    /// fencing tokens follows 50 new ones, so that removal keeps pace however fast they come.
+    /// Encodes the calls of one write, each given with its slot. Calls on the same key keep their
+    /// order.
+    ///
+    /// After every 50 new fencing tokens, `step` may supply a garbage collection call that removes
+    /// 100 old ones, so that removal keeps pace at any rate.
     pub(crate) fn encode(
         &mut self,
         calls: impl Iterator<Item = (usize, Packed)>,
@@ -129,7 +143,7 @@ impl Merger {
             if let Some(step) = step() {
                 let by = self.uncached.next_call(step.script(1));
                 push_call(&mut self.bytes, [&step].into_iter(), by);
-                // Nobody awaits the answer.
+                // No caller awaits this reply.
                 self.expect(Kind::Plain, Shape::Number(0, i64::MAX), []);
             }
         }
@@ -146,8 +160,8 @@ impl Merger {
                 self.call([(slot, &*part)].into_iter());
             }
             Packed::Delete { claim, part } => {
-                // Releases go out first, but this one has to follow its `SET`. Another claim with the same
-                // hash only keeps them from being merged.
+                // A batch writes its releases first, but this release must follow its own `SET`. A
+                // hash collision with another claim only splits the batch.
                 if self.sets.iter().any(|(_, set)| set.hash == claim) {
                     self.flush();
                 }
@@ -176,7 +190,7 @@ impl Merger {
         }
     }
 
-    /// Makes room for this number of keys in the next commands.
+    /// Counts `keys` more keys in the current batch, after flushing it if they would not fit.
     fn make_room(&mut self, keys: usize) {
         if self.keys + keys > BATCH_MAX {
             self.flush();
@@ -193,7 +207,8 @@ impl Merger {
             self.expect(Kind::Plain, Shape::OkayOrNil, [(*slot, 1)]);
         }
         self.call_all(&mut sets, |set| set.script.as_ref());
-        // Threads overtake each other, and a reader's token would be refused behind the higher one of another reader.
+        // Threads may queue tokens out of order. Sort them, or a reader's token would be refused
+        // after another reader's higher token.
         sets.sort_unstable_by_key(|(_, set)| set.fence);
         self.raise(&sets);
         if sets.iter().any(|(_, set)| set.reads_clock) {
@@ -205,7 +220,7 @@ impl Merger {
                 clocked.map(|(slot, _)| (*slot, 0)),
             );
         }
-        // Their memory is kept.
+        // Reuse the allocations.
         removes.clear();
         sets.clear();
         self.removes = removes;
@@ -213,7 +228,8 @@ impl Merger {
         self.keys = 0;
     }
 
-    /// Raises the fencing tokens of these locks, and asks for the floor that they have to exceed.
+    /// Appends the commands that raise the fencing tokens of `sets` and read the floor that the
+    /// tokens must exceed.
     fn raise(&mut self, sets: &[(usize, Arc<SetKeys>)]) {
         for sets in sets.chunks(together(self.fences_unmerged)) {
             let tokens: usize = fenced(sets).map(|(_, set)| set.fenced).sum();
@@ -235,7 +251,8 @@ impl Merger {
         }
     }
 
-    /// Calls scripts for all calls that have a part in one, as few as possible.
+    /// Appends as few script invocations as possible for `calls`. Entries for which `part` returns
+    /// `None` are skipped.
     fn call_all<T>(&mut self, calls: &mut [(usize, Arc<T>)], part: impl Fn(&T) -> Option<&Part>) {
         calls.sort_by(|(_, one), (_, other)| {
             part(one)
@@ -255,7 +272,8 @@ impl Merger {
         }
     }
 
-    /// Calls a script once for all these parts, if there are any. They are of one group.
+    /// Appends one script invocation for all `parts`, if there are any. They must have the same
+    /// batching key.
     fn call<'a>(&mut self, parts: impl Iterator<Item = (usize, &'a Part)> + Clone) {
         let Some((_, first)) = parts.clone().next() else {
             return;
@@ -288,18 +306,18 @@ impl Merger {
         });
     }
 
-    /// Whether the reply behind so many others is the node's clock.
+    /// Whether the outstanding reply at index `behind` is a reply to `TIME`.
     pub(crate) fn awaits_time(&self, behind: usize) -> bool {
         let awaited = self.awaited.get(behind);
         awaited.is_some_and(|awaited| matches!(awaited.kind, Kind::Clock(_)))
     }
 
-    /// Checks replies that were read together, before any of them is handled.
+    /// Validates the shapes of the replies from one read, before any of them is handled.
     ///
     /// # Errors
     ///
-    /// A reply that its command never gives, or one to no command. Those beside it may be replies to other commands than
-    /// they seem.
+    /// A reply does not match its command, or there are more replies than commands. The other
+    /// replies may then belong to different commands too.
     pub(crate) fn check(&self, replies: &[Value]) -> Result<(), RedisError> {
         if replies.len() > self.awaited.len() {
             return Err(malformed("a reply to no command"));
@@ -309,7 +327,7 @@ impl Merger {
         wrong.map_or(Ok(()), |(reply, _)| Err(misplaced(reply)))
     }
 
-    /// The readings of the node's clock among these replies.
+    /// Returns the readings of the node's clock that are among `replies`.
     pub(crate) fn readings(
         &self,
         replies: &[Value],
@@ -326,7 +344,8 @@ impl Merger {
             })
     }
 
-    /// Returns the answers that the next reply has, and the calls that get them: their slots, and for how many keys they are.
+    /// Matches `reply` with the oldest outstanding command. Returns the results that the reply
+    /// contains, and the calls that receive them, each as its slot and number of keys.
     pub(crate) fn handle_reply(
         &mut self,
         reply: Value,
@@ -338,7 +357,8 @@ impl Merger {
             Kind::Plain => Answers::One(reply),
             Kind::Deletion if matches!(reply, Value::Int(_)) => Answers::One(reply),
             Kind::Deletion => {
-                // The user may lack the permission, or the key may be of another type. The script tells.
+                // The user may lack the permission, or the key may have another type. Fall back to
+                // the script, which distinguishes the two.
                 self.delete = CompareAndDelete::Script;
                 Answers::Missing
             }
@@ -350,8 +370,8 @@ impl Merger {
         (answers, self.calls.drain(..calls))
     }
 
-    /// Whether the fencing tokens of these calls were raised. The reply tells how many were, but not which, so
-    /// that all count as not raised if one was not.
+    /// Interprets the reply to the `ZADD` of fencing tokens. The reply says how many tokens were
+    /// raised but not which, so all count as stale unless all were raised.
     fn raised(&mut self, reply: &Value, tokens: i64, calls: usize) -> Result<Raise, NodeFailure> {
         if *answer(reply)? == Value::Int(tokens) {
             return Ok(Raise::Raised);
@@ -386,22 +406,22 @@ impl Merger {
     }
 }
 
-/// A reply, as the answers to its calls.
+/// A reply, ready to be distributed to the calls that share it.
 pub(crate) enum Answers {
     One(Value),
     AllDone,
     Each(vec::IntoIter<Value>),
-    /// A digit for each key.
+    /// One digit for each key.
     Digits(vec::IntoIter<u8>),
-    /// The script was not run for any of them.
+    /// The command did not run for any of the calls.
     Missing,
-    /// Of the fencing tokens, and then of the floor.
+    /// The outcome of raising the fencing tokens, or of comparing them with the floor.
     Raised(Result<Raise, NodeFailure>),
     Clock(Result<ClockReading, NodeFailure>),
 }
 
 impl Answers {
-    /// Adds the answer to the next call, which is for this number of keys.
+    /// Adds the next call's result to that call's `replies`. `keys` is the call's number of keys.
     pub(crate) fn give(&mut self, keys: usize, replies: &mut Replies) {
         match self {
             Self::One(reply) => replies.push(std::mem::replace(reply, Value::Nil)),
@@ -432,7 +452,7 @@ fn reading(time: &Value, sent: Moment, received: Moment) -> Result<ClockReading,
     })
 }
 
-/// Whether a fencing token is above the node's floor.
+/// Compares a fencing token with the node's floor. The token is stale unless it is higher.
 fn is_above(token: u64, floor: &Value) -> Result<Raise, NodeFailure> {
     #[expect(clippy::cast_precision_loss, reason = "no token is above 2^52")]
     let is_above = token as f64 > score(floor)?;
@@ -443,7 +463,8 @@ fn is_above(token: u64, floor: &Value) -> Result<Raise, NodeFailure> {
     })
 }
 
-/// How many calls go out in one command while this number of them still goes out one by one.
+/// Returns the batch size: 1 while `unmerged` calls remain to be sent unbatched, otherwise the
+/// maximum.
 fn together(unmerged: usize) -> usize {
     if unmerged > 0 { 1 } else { BATCH_MAX }
 }

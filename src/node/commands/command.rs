@@ -1,5 +1,7 @@
-//! Commands, encoded once for all nodes, and their replies. The two of each lock are in parts that can be merged with
-//! those of other locks. redis-rs encodes the rare ones; these two would take seven more allocations.
+//! Encoded commands and their replies. A command is encoded once for all nodes.
+//!
+//! A lock's acquire and release are stored in pieces that can be batched with those of other locks.
+//! redis-rs encodes only the rare commands; for these two it would need seven more allocations.
 
 use std::sync::Arc;
 
@@ -15,7 +17,7 @@ use crate::node::connection::{
 use crate::protocol::{ClockReading, Raise};
 use crate::types::{Claim, FencingToken, internal_key};
 
-/// A command, built once and sent to every node, and how its replies are read.
+/// An encoded command that can be sent to every node, and the function that parses its replies.
 pub(crate) struct Command<R> {
     pub(crate) packed: Packed,
     pub(crate) read: fn(Replies) -> Result<R, NodeFailure>,
@@ -46,10 +48,10 @@ impl<R> Clone for Command<R> {
 #[derive(Clone)]
 pub(crate) enum Packed {
     Plain(Arc<Pipeline>),
-    /// A call of a script that nobody else shares.
+    /// A script call that is never batched.
     Script(Arc<Part>),
     Set(Arc<SetKeys>),
-    /// The release of the keys of a claim, which may notify waiters.
+    /// The release of a claim's keys, which may notify waiters.
     Delete {
         /// The [`hash`] of the claim.
         claim: u64,
@@ -78,12 +80,12 @@ impl From<Part> for Packed {
 }
 
 impl Packed {
-    /// Whether this releases locks. It then goes out even if nobody awaits the answer.
+    /// Whether this call releases locks. A release is written even if its caller has dropped it.
     pub(crate) fn is_release(&self) -> bool {
         matches!(self, Self::Delete { .. })
     }
 
-    /// Whether this may go out again if the node has not run the script.
+    /// Whether this call may be retried if the node did not run its script.
     pub(crate) fn may_go_again(&self) -> bool {
         match self {
             Self::Plain(_) | Self::Script(_) | Self::Delete { .. } => true,
@@ -91,7 +93,7 @@ impl Packed {
         }
     }
 
-    /// Appends a release as it goes out by itself.
+    /// Appends a release to `out` as an unbatched script call. Does nothing for other calls.
     pub(crate) fn write_alone(&self, out: &mut Vec<u8>, uncached: &mut Uncached) {
         if let Self::Delete { part, .. } = self {
             let by = uncached.next_call(part.script(1));
@@ -99,7 +101,7 @@ impl Packed {
         }
     }
 
-    /// The number of replies.
+    /// Returns the number of replies that this call expects.
     pub(crate) fn replies(&self) -> usize {
         match self {
             Self::Plain(plain) => plain.answers.len(),
@@ -109,7 +111,7 @@ impl Packed {
                     one.set_end > 0,
                     one.script.is_some(),
                     one.fenced > 0,
-                    // The floor of fencing tokens.
+                    // The read of the floor, which follows the fencing tokens.
                     one.fenced > 0,
                     one.reads_clock,
                 ];
@@ -118,7 +120,7 @@ impl Packed {
         }
     }
 
-    /// About how many bytes go out.
+    /// Returns the approximate encoded size, in bytes.
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Plain(plain) => plain.bytes.len(),
@@ -132,13 +134,13 @@ impl Packed {
 #[derive(Default)]
 pub(crate) struct Replies {
     first: Option<Value>,
-    /// The replies to the other commands of a pipeline.
+    /// The replies after the first, for a pipeline.
     others: Vec<Value>,
-    /// Whether all fencing tokens were raised; stale also where that is not known.
+    /// Whether all fencing tokens were raised. An unknown outcome counts as stale.
     pub(crate) raised: Option<Result<Raise, NodeFailure>>,
     pub(crate) clock: Option<Result<ClockReading, NodeFailure>>,
-    /// Whether the call has to go out again: the node has forgotten its script, or has refused it because of
-    /// another caller.
+    /// Whether the call needs a retry: the node did not have the script cached, or refused the
+    /// batch because of another call.
     pub(crate) is_unanswered: bool,
 }
 
@@ -150,7 +152,8 @@ impl Replies {
         }
     }
 
-    /// The reply to the only command, or the failure that a server or the end of the connection is.
+    /// Borrows the first reply. Fails if it is an error reply, if the script did not run, or if the
+    /// connection closed before the reply.
     pub(crate) fn look(&self) -> Result<&Value, NodeFailure> {
         match &self.first {
             Some(reply) => answer(reply),
@@ -159,50 +162,52 @@ impl Replies {
         }
     }
 
-    /// Takes the reply to the only command, or to the first.
+    /// Takes the first reply, which may be an error reply.
     pub(crate) fn one(&mut self) -> RedisResult<Value> {
         self.first.take().ok_or_else(closed)
     }
 
-    /// As [`look`](Self::look), and takes the reply.
+    /// Like [`look`](Self::look), but takes the reply.
     pub(crate) fn answer(&mut self) -> Result<Value, NodeFailure> {
         self.look()?;
         self.one().map_err(failure::of_command)
     }
 
-    /// As [`answer`](Self::answer), in another type. `command` is for the failure.
+    /// Takes the first reply and converts it to `R`. `command` names the command in the failure
+    /// message.
     pub(crate) fn parse<R: FromRedisValue>(mut self, command: &str) -> Result<R, NodeFailure> {
         parse(command, &self.answer()?)
     }
 
-    /// The replies to all commands of a pipeline.
+    /// Returns the replies to all commands of a pipeline.
     pub(crate) fn all(self) -> Vec<Value> {
         self.first.into_iter().chain(self.others).collect()
     }
 }
 
-/// Sets the keys of a claim, raises its fencing tokens, and reads the node's clock. Each of these may be
-/// absent.
+/// The encoded pieces of an acquire: setting a claim's keys, raising its fencing tokens, and
+/// reading the node's clock. Each piece is optional.
 #[derive(Default)]
 pub(crate) struct SetKeys {
     pub(crate) hash: u64,
-    /// `SET`, and behind it the arguments of `ZADD`: a score and a member for each resource.
+    /// The `SET` command, followed by the arguments for `ZADD`: a score and a member for each
+    /// resource.
     pub(crate) encoded: Vec<u8>,
-    /// Where `SET` ends.
+    /// The offset in `encoded` at which `SET` ends.
     pub(crate) set_end: usize,
-    /// What sets the keys where `SET` cannot.
+    /// The script call that sets the keys, for claims that a plain `SET` cannot acquire.
     pub(crate) script: Option<Part>,
-    /// The number of resources that get a score.
+    /// The number of resources whose score is raised.
     pub(crate) fenced: usize,
-    /// Their fencing token.
+    /// The fencing token to which the scores are raised.
     pub(crate) fence: u64,
     pub(crate) reads_clock: bool,
-    /// Whether the command goes out again if the node has not run the script.
+    /// Whether the call is retried if the node did not run the script.
     pub(crate) may_go_again: bool,
 }
 
 impl SetKeys {
-    /// Raises the node's score of each resource to a fencing token as well.
+    /// Adds the `ZADD` arguments that raise the score of each of the claim's resources to `fence`.
     pub(crate) fn raise(&mut self, claim: &Claim, fence: FencingToken) {
         let resources = claim.resources();
         self.encoded.reserve(
@@ -219,7 +224,7 @@ impl SetKeys {
         self.fence = fence.get();
     }
 
-    /// `SET`; empty if a script sets the keys.
+    /// Returns the encoded `SET`, which is empty if a script sets the keys.
     pub(crate) fn command(&self) -> &[u8] {
         &self.encoded[..self.set_end]
     }
@@ -229,7 +234,8 @@ impl SetKeys {
     }
 }
 
-/// Tells claims apart, mostly: the last bytes of the first key, where most keys differ, and its length.
+/// Returns a cheap hash of a claim, from the length and the last bytes of its first key, where most
+/// keys differ. Collisions are possible.
 pub(crate) fn hash(claim: &Claim) -> u64 {
     let key = claim.keys()[0].key().as_bytes();
     key.iter()
@@ -240,10 +246,10 @@ pub(crate) fn hash(claim: &Claim) -> u64 {
         })
 }
 
-/// The command by which a server removes a key that has a certain value.
+/// The command with which a server deletes a key only if it has a given value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum CompareAndDelete {
-    /// None of its own, but scripts can do it.
+    /// A Lua script, for servers without a usable native command.
     #[default]
     Script,
     /// `DELEX key IFEQ value`
@@ -253,8 +259,9 @@ pub(crate) enum CompareAndDelete {
 }
 
 impl CompareAndDelete {
-    /// Asks whether our user may run the command, and gets 1 if so; `None` for a script. Trying the command
-    /// would add an entry to `ACL LOG` where it is refused, which operators watch.
+    /// Builds a request whose reply is 1 if our user may run the native command. Returns `None` for
+    /// `Script`. Simply trying the command would add an entry to `ACL LOG` if it is refused, and
+    /// operators monitor that log.
     pub(crate) fn is_permitted(self) -> Option<Question> {
         let question = match self {
             Self::Script => return None,
@@ -265,7 +272,8 @@ impl CompareAndDelete {
         Some(eval.arg(question).arg(1).arg(internal_key(ABSENT_KEY)))
     }
 
-    /// What goes out before the key, and between the key and its value; `None` for a script.
+    /// Returns the encoded parts of the native command: the bytes before the key, and the bytes
+    /// between key and value. Returns `None` for `Script`.
     pub(crate) fn words(self) -> Option<(&'static [u8], &'static [u8])> {
         match self {
             Self::Script => None,

@@ -1,7 +1,8 @@
-//! Fencing tokens on one node.
+//! The commands that read fencing tokens on one node.
 //!
-//! What a node remembers of a resource is the higher of its score and the node's floor. Removal turns scores into the
-//! floor, so that this never falls. A token counts only if it was raised above both.
+//! A node's high-water mark for a resource is the higher of the resource's score and the node's
+//! floor. Garbage collection raises the floor to the scores that it removes, so the mark never
+//! falls. A fencing token counts only if it is above both.
 
 use redis::Value;
 
@@ -10,32 +11,33 @@ use crate::error::NodeFailure;
 use crate::node::connection::{self, Pipeline, Question, Shape, read_time, wall_micros};
 use crate::types::{Claim, Resource, internal_key};
 
-/// The internal key of the sorted set in which a node keeps the highest fencing token of each lock, by the
-/// lock's key.
+/// The internal key of the sorted set in which a node stores each lock's highest fencing token. The
+/// members are the locks' keys.
 pub(crate) const FENCES: &str = "fences";
 
-/// The internal name of a member of that set that is no lock. Its score is the node's floor: the highest token that
-/// was ever removed from the node.
+/// The internal name of the member of [`FENCES`] whose score is the node's floor: the highest
+/// fencing token ever removed from the node.
 pub(crate) const FLOOR: &str = "floor";
 
-/// The highest token that a node remembers of a claim.
+/// The highest fencing token that a node has stored for a claim.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Score {
-    /// The position of the key that has it; `None` for the node's floor.
+    /// The index of the claim's key that has this score; `None` if the score is the node's floor.
     pub(crate) key: Option<usize>,
-    /// 0 where the node remembers none.
+    /// The fencing token, or 0 if the node has none.
     pub(crate) score: f64,
-    /// What stands in front of our internal names on the node. An operator has to type it.
+    /// The hash tag that prefixes our internal names on the node, if any. An operator has to
+    /// include it in commands.
     pub(crate) tag: &'static str,
 }
 
-/// Reads the node's scores of a claim and its floor, and answers the highest.
+/// Builds a command that reads a claim's scores and the node's floor, and returns the highest.
 pub(crate) fn read_fence(claim: &Claim) -> Command<Score> {
     let mut pipeline = Pipeline::default();
     for key in claim.resources() {
         pipeline.ask(&read_score(key));
     }
-    // Behind the scores, one of which may just have been removed.
+    // Read the floor last, because garbage collection may just have moved a score into it.
     pipeline.ask(&read_floor());
     Command::new(pipeline, |replies| {
         let scores: Result<Vec<f64>, NodeFailure> = replies.all().iter().map(score).collect();
@@ -54,22 +56,25 @@ pub(crate) fn read_fence(claim: &Claim) -> Command<Score> {
     })
 }
 
-/// Asks for the highest fencing token of a lock; the reply is for [`score`].
+/// Builds a request for a lock's highest fencing token. Parse the reply with [`score`].
 pub(crate) fn read_score(key: &Resource) -> Question {
     Question::new("ZSCORE", Shape::Score)
         .arg(internal_key(FENCES))
         .arg(key.key())
 }
 
-/// Asks for the node's floor; the reply is for [`score`].
+/// Builds a request for the node's floor. Parse the reply with [`score`].
 pub(crate) fn read_floor() -> Question {
     Question::new("ZSCORE", Shape::Score)
         .arg(internal_key(FENCES))
         .arg(internal_key(FLOOR))
 }
 
-/// Makes the server keep the tokens in a skip list, and leaves no trace. Up to 128 members of up to 64 bytes are in a plain
-/// list, which each `ZADD` searches twice: with 64 names that is a fifth of what a lock and its release cost Redis 7.0.
+/// Builds a pipeline that makes the server convert the set of fencing tokens to a skip list, by
+/// adding and removing a long member.
+///
+/// Redis stores up to 128 members of up to 64 bytes in a flat list, which each `ZADD` scans twice.
+/// With 64 names, that is a fifth of what a lock and its release cost Redis 7.0.
 pub(super) fn make_skip_list() -> Pipeline {
     let fences = internal_key(FENCES);
     let long = internal_key(&"-".repeat(64));
@@ -82,7 +87,7 @@ pub(super) fn make_skip_list() -> Pipeline {
     pipeline
 }
 
-/// Parses the reply of `ZSCORE`; 0 where there is no score.
+/// Parses the reply to `ZSCORE`. A missing score is 0.
 pub(crate) fn score(reply: &Value) -> Result<f64, NodeFailure> {
     let score: Option<f64> = connection::parse("ZSCORE", reply)?;
     Ok(score.unwrap_or(0.0))
@@ -93,5 +98,6 @@ pub(crate) fn read_clock() -> Command<u64> {
     Command::new(&read_time(), |mut replies| wall_micros(&replies.answer()?))
 }
 
-/// The number of tokens that one step removes. A step blocks the server for about 0.1 ms.
+/// The number of fencing tokens that one garbage collection step removes. A step blocks the server
+/// for about 0.1 ms.
 pub(crate) const STEP: u64 = 100;

@@ -1,4 +1,4 @@
-//! Read-only commands for inspection.
+//! The commands for inspecting locks and surveying nodes. All but `try_write` are read-only.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,58 +15,62 @@ use crate::node::connection::{
 use crate::node::transport::CLIENT;
 use crate::types::{Channel, Claim, FoundValue, Resource, internal_key};
 
-/// How many readers are read at most, those that stay longest.
+/// Maximum number of readers in a snapshot. The readers that expire last are included.
 const READERS_MAX: usize = 64;
-/// How many waiting clients are read at most, those that have waited longest.
+/// Maximum number of waiting clients read from a queue. The clients that have waited longest are
+/// included.
 const WAITERS_MAX: usize = 64;
 
-/// A resource on one node: its key, its TTL and its highest fencing token.
+/// The state of a resource on one node: its key, TTL, highest fencing token and waiters.
 #[derive(Clone, Debug)]
 pub(crate) struct KeySnapshot {
     pub(crate) key: FoundKey,
     /// The time to live in milliseconds; `None` for a key that does not expire.
     pub(crate) ttl_ms: Option<u64>,
-    /// The highest fencing token; 0 where there is none.
+    /// The highest fencing token, or 0 if there is none.
     pub(crate) score: f64,
-    /// The number of permits of the semaphore of this name, while somebody holds one or did so lately.
+    /// The number of permits of the semaphore with this name, if a permit is held or was held
+    /// recently.
     pub(crate) permits: Option<usize>,
     /// The clients in the node's queues for the lock and for the semaphore of this name.
     pub(crate) waiters: Vec<Waiting>,
     /// The node's clock, in milliseconds since 1970.
     pub(crate) clock_ms: u64,
-    /// Whether the key is absent on a node that has no vote. That proves nothing: the node may have forgotten
-    /// the key, or the clients use other nodes.
+    /// Whether the key is absent on a node whose vote does not count. Such an absence proves
+    /// nothing: the node may have lost the key, or the clients may use other nodes.
     pub(crate) is_forgetful: bool,
 }
 
-/// A client in the queue of a lock.
+/// A client's entry in the wait queue of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Waiting {
     /// The name of the client's channel, which is the same on all nodes.
     pub(crate) channel: String,
-    /// The owner label; `None` for a client that does not tell it.
+    /// The client's owner label; `None` if its channel name has none.
     pub(crate) owner: Option<String>,
     pub(crate) waited: Duration,
 }
 
-/// The key under the name of a resource.
+/// What a node stores under a resource's key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FoundKey {
     Absent,
-    /// A string, as the keys of locks are.
+    /// A string, which is how an exclusive lock is stored.
     Plain(FoundValue),
-    /// Readers, one at least, and how long the node keeps each.
+    /// At least one reader, each with its remaining time on the node.
     Readers(Vec<(FoundValue, Duration)>),
-    /// A key of another type, which is no lock; no lock can be taken under its name.
+    /// A key of another type. It is not a lock, and prevents acquiring a lock with its name.
     Other,
 }
 
-/// Reads only who holds a lock, for those who ask often.
+/// Builds a command that reads only a lock's holder. Cheaper than [`inspect_key`], for frequent
+/// polling.
 pub(crate) fn inspect_holder(resource: &Resource) -> Command<KeySnapshot> {
     Command::new(key_and_readers(resource), snapshot)
 }
 
-/// Reads what a node holds of the first key of a claim, and of its semaphore or the one of the same name.
+/// Builds a command that reads the full snapshot of a claim's first key, including the claim's
+/// semaphore or the semaphore with the same name.
 pub(crate) fn inspect_key(claim: &Claim) -> Command<KeySnapshot> {
     let resource = &claim.keys()[0];
     let semaphore = match claim.as_slot() {
@@ -78,7 +82,7 @@ pub(crate) fn inspect_key(claim: &Claim) -> Command<KeySnapshot> {
         .ask(&read_score(resource))
         .ask(&get(semaphore.key()));
     for waited_for in [resource, &semaphore] {
-        // Clients that have been notified have a score below zero.
+        // Skip clients that have been notified, which have a negative score.
         let waiters = Question::new("ZRANGEBYSCORE", Shape::List)
             .arg(queue_key(waited_for))
             .arg("(0")
@@ -113,7 +117,7 @@ fn get(key: &str) -> Question {
     Question::new("GET", Shape::TextOrNil).arg(key)
 }
 
-/// The number of answers that make a snapshot. What was not asked is absent.
+/// The number of replies in a full snapshot. Replies that were not requested are padded with nil.
 const ANSWERS: usize = 8;
 
 fn snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
@@ -165,7 +169,8 @@ fn plain_key(reply: Value) -> Result<FoundKey, NodeFailure> {
     }
 }
 
-/// The readers of a reply to `ZREVRANGE`; none if the key is an application's, or if their time has passed.
+/// Parses the readers from a reply to `ZREVRANGE`. Skips expired readers, and members that are
+/// application data.
 fn readers_of(
     reply: Result<Value, RedisError>,
     now_micros: u64,
@@ -185,7 +190,8 @@ fn readers_of(
     Ok(readers.collect())
 }
 
-/// The clients of a reply to `ZRANGEBYSCORE`; none if the user may not read the queue.
+/// Parses the waiting clients from a reply to `ZRANGEBYSCORE`. Returns none if the user may not
+/// read the queue.
 fn waiters_of(reply: &Value, now_micros: u64) -> Vec<Waiting> {
     let waiters: Vec<(String, f64)> = connection::parse("ZRANGEBYSCORE", reply).unwrap_or_default();
     let waiters = waiters.into_iter().map(|(channel, ticket)| {
@@ -199,13 +205,15 @@ fn waiters_of(reply: &Value, now_micros: u64) -> Vec<Waiting> {
     waiters.collect()
 }
 
-/// How many keys the server looks at in one step.
+/// The `COUNT` for `SCAN`: how many keys the server examines in one step.
 const SCANNED: usize = 1000;
 
-/// One step of a search for keys, which blocks the server only briefly: answers the next cursor, which is 0
-/// after the last step, and keys. A key may be in several steps.
+/// Builds one `SCAN` step for keys whose names contain `part`. A step blocks the server only
+/// briefly.
 ///
-/// `part` is in the names of the wanted keys. `cursor` is what the step before answered; 0 for the first.
+/// `cursor` is 0 for the first step, and otherwise the cursor from the previous step. The reply is
+/// the next cursor, which is 0 after the last step, and the keys found. A key may appear in several
+/// steps.
 pub(crate) fn scan_keys(part: &str, cursor: u64) -> Command<(u64, Vec<Vec<u8>>)> {
     let mut pattern = String::from("*");
     for c in part.chars() {
@@ -223,8 +231,9 @@ pub(crate) fn scan_keys(part: &str, cursor: u64) -> Command<(u64, Vec<Vec<u8>>)>
     })
 }
 
-/// Writes a key of our own that soon expires, as a lock does. A node that keeps every write answers when its
-/// disk has it. `has_tokens`: locks have fencing tokens, whose permission is tried as well.
+/// Builds a test write, which sets a short-lived internal key as a lock would. A node that persists
+/// every write replies only once the write is on disk. With `has_tokens`, the permission to write
+/// fencing tokens is tested too.
 pub(crate) fn try_write(has_tokens: bool) -> Command<()> {
     let mut pipeline = Pipeline::default();
     pipeline.ask(
@@ -235,7 +244,7 @@ pub(crate) fn try_write(has_tokens: bool) -> Command<()> {
             .arg(1000),
     );
     if has_tokens {
-        // Changes nothing, because no lock has this name.
+        // This `ZADD XX` changes nothing, because no lock has an empty name.
         let zadd = Question::new("ZADD", Shape::Number(0, 0)).arg(internal_key(FENCES));
         pipeline.ask(&zadd.arg("XX").arg(0).arg(""));
     }
@@ -259,8 +268,8 @@ pub(crate) fn count_clients() -> Command<u64> {
     )
 }
 
-/// Lists the clients of this library that are connected to the server: program, process and host of each, as
-/// people read them. Needs a permission that locks do not need.
+/// Lists this library's clients that are connected to the server, each as a readable text with
+/// program, process id and host. Needs the permission for `CLIENT LIST`, which locks do not need.
 pub(crate) fn list_clients() -> Command<BTreeSet<String>> {
     Command::new(
         &Question::new("CLIENT", Shape::Text).arg("LIST"),
@@ -271,7 +280,9 @@ pub(crate) fn list_clients() -> Command<BTreeSet<String>> {
     )
 }
 
-/// `addr=10.0.0.7:40123 ... name=redlock-quorum:web:812 ...` is `web, process 812, at 10.0.0.7`.
+/// Describes a line of `CLIENT LIST`, if it is a connection of this library. For example,
+/// `addr=10.0.0.7:40123 ... name=redlock-quorum:web:812 ...` becomes `web, process 812, at
+/// 10.0.0.7`.
 fn client(line: &str) -> Option<String> {
     let name = line
         .split(' ')

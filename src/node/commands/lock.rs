@@ -19,15 +19,15 @@ use crate::types::{
     Claim, FencingToken, FoundValue, KEYS_MAX, KeySet, Precedence, Token, Ttl, millis,
 };
 
-/// `SET key token NX PX ttl`, and behind it, with a fencing token,
-/// `ZADD redlock-quorum:fences GT CH fence key`. For several resources, a script in the place of `SET`, and
-/// one `ZADD` with all of them. The last command may be `TIME`.
+/// Builds the command that acquires a claim on one node.
 ///
-/// Native commands in one pipeline instead of a script: measured at 1.07 instead of 1.22 times the latency of
-/// a bare `SET` on a quorum. Nothing depends on the commands being atomic: a clock that is stepped between
-/// `SET` and `TIME` looks as if it had been stepped before.
+/// The command is `SET key token NX PX ttl`, or a script for claims other than a single exclusive
+/// key. With a `fence`, `ZADD redlock-quorum:fences GT CH fence key` follows, once for all
+/// resources. With `reads_clock`, `TIME` comes last.
 ///
-/// `reads_clock`: the node's clock is read as well, after the rest.
+/// Pipelined native commands are faster than one script: they measured 1.07 instead of 1.22 times
+/// the latency of a bare `SET` on a quorum. They need not be atomic: a clock step between `SET` and
+/// `TIME` is treated like a step before `SET`.
 pub(crate) fn acquire(
     claim: &Claim,
     precedence: Precedence,
@@ -40,9 +40,11 @@ pub(crate) fn acquire(
         hash: hash(claim),
         reads_clock,
         may_go_again: match precedence {
-            // Its answer is dropped before its releases are queued, and nothing is repeated after that.
+            // An attempt drops this call before it queues its releases, so no retry can follow
+            // them.
             Precedence::New | Precedence::Due => true,
-            // The keeper awaits the answer beyond the end of the lease, and the keys would be set behind their release.
+            // The renewer awaits a restore beyond the end of the lease, so a retry could set the
+            // keys after their release.
             Precedence::Back => false,
         },
         ..SetKeys::default()
@@ -59,7 +61,7 @@ pub(crate) fn acquire(
     Command::new(Packed::Set(Arc::new(set)), answered)
 }
 
-/// `SET key token NX PX ttl`, with room for the score of the fencing token.
+/// Encodes `SET key token NX PX ttl`, with spare capacity for the fencing token's `ZADD` arguments.
 fn encode_set(key: &str, token: &[u8], ttl: Ttl) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(88 + token.len() + 2 * key.len());
     encoded.extend_from_slice(b"*6\r\n$3\r\nSET\r\n");
@@ -102,8 +104,9 @@ fn set_by_script(claim: &Claim, precedence: Precedence, token: &[u8], ttl: Ttl) 
     }
 }
 
-/// Raises the node's score of each resource strictly to a token. The answer is yes if all scores were lower,
-/// and no if one was equal or higher, or if that is not known.
+/// Builds the command that raises the score of each of a claim's resources to `fence`. The reply is
+/// `Yes` if all scores were lower, and `No` if any was equal or higher, or if the outcome is
+/// unknown.
 pub(crate) fn raise_fence(claim: &Claim, fence: FencingToken) -> Command<KeyReply> {
     let mut set = SetKeys {
         hash: hash(claim),
@@ -117,18 +120,18 @@ pub(crate) fn raise_fence(claim: &Claim, fence: FencingToken) -> Command<KeyRepl
     })
 }
 
-/// A node's answer to an acquire, and its clock right after.
+/// A node's reply to an acquire, and its clock right afterwards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AcquireReply {
     pub(crate) acquired: Acquired,
-    /// `None` if it was not asked for.
+    /// The clock reading; `None` if none was requested.
     pub(crate) clock: Option<Result<ClockReading, NodeFailure>>,
 }
 
-/// A node's answer to an acquire.
+/// Whether a node granted or denied an acquire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Acquired {
-    /// All keys were free and are ours now.
+    /// All keys are now set to our token. Holds the outcome of raising the fencing token.
     Granted(Raise),
     Denied(Denial),
 }
@@ -136,13 +139,13 @@ pub(crate) enum Acquired {
 /// Why a node denies an acquire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Denial {
-    /// Keys belong to other owners. They are named if the claim has several.
+    /// Keys belong to other owners. The keys are listed if the claim has several.
     Taken(Box<[TakenKey]>),
-    /// The slot of the semaphore is taken; these slots are free.
+    /// The requested semaphore slot is taken. `free` lists the slots that are available.
     SlotTaken { free: KeySet },
 }
 
-/// A node's known answer to a question about our key.
+/// A node's yes-or-no reply to an operation on our key, such as an extension or a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyReply {
     Yes,
@@ -154,18 +157,18 @@ impl KeyReply {
         if is_yes { Self::Yes } else { Self::No }
     }
 
-    /// The answer about a lock, from those about its keys.
+    /// Combines the replies for a lock's keys: `Yes` if there is at least one, and all are `Yes`.
     pub(crate) fn all(keys: &[Self]) -> Self {
         Self::of(!keys.is_empty() && !keys.contains(&Self::No))
     }
 }
 
-/// A key of a claim that belongs to another owner, as a node says.
+/// A key of a claim that a node reports as belonging to another owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TakenKey {
-    /// The position in the claim.
+    /// The index of the key in the claim.
     pub(crate) key: usize,
-    /// The key's value; empty for a key of another type, which is no lock.
+    /// The key's value. Empty if the key has another type and so is not a lock.
     pub(crate) value: FoundValue,
 }
 
@@ -194,7 +197,8 @@ fn answered(mut replies: Replies) -> Result<AcquireReply, NodeFailure> {
     })
 }
 
-/// Parses the keys that belong to others, one at least.
+/// Parses a non-empty list of keys that belong to other owners, given as pairs of position and
+/// value.
 fn taken_keys(reply: Vec<Value>) -> Result<Box<[TakenKey]>, NodeFailure> {
     let (pairs, rest) = reply.as_chunks::<2>();
     let taken: Option<Box<[_]>> = pairs.iter().map(taken_key).collect();
@@ -214,18 +218,19 @@ fn taken_key([position, value]: &[Value; 2]) -> Option<TakenKey> {
     })
 }
 
-/// Extends the TTL of the keys of a claim. The answer is yes if all of them are ours and live at least a TTL
-/// from now on, and no if one is not ours.
+/// Builds the command that extends the TTL of a claim's keys. The reply is `Yes` if all keys are
+/// ours and now live for at least `ttl`, and `No` if any key is not ours.
 pub(crate) fn extend(claim: &Claim, token: &Token, ttl: Ttl) -> Command<KeyReply> {
     Command::new(extension(&[(claim, token, ttl)]), is_extended)
 }
 
-/// As [`extend`], but the keys live for exactly this time from now, also if they would live longer.
+/// Like [`extend`], but sets the TTL to exactly `ttl`, even if that shortens it.
 pub(crate) fn extend_exactly(claim: &Claim, token: &Token, ttl: Ttl) -> Command<KeyReply> {
     leave_taken(claim, token, token, ttl)
 }
 
-/// As [`extend_exactly`], for a lease that has ended. `stays` is the value of the keys from now on.
+/// Like [`extend_exactly`], but for a lease that has ended. Also replaces the keys' value with
+/// `stays`.
 pub(crate) fn leave_taken(
     claim: &Claim,
     token: &Token,
@@ -245,7 +250,7 @@ pub(crate) fn leave_taken(
     Command::new(part, is_extended)
 }
 
-/// `locks` are those of readers, or none is.
+/// Builds the script call that extends `locks`. Either all of them or none must be read locks.
 fn extension(locks: &[(&Claim, &Token, Ttl)]) -> Part {
     let script = if locks.iter().any(|(claim, ..)| claim.is_shared()) {
         &EXTEND_SHARED
@@ -253,7 +258,7 @@ fn extension(locks: &[(&Claim, &Token, Ttl)]) -> Part {
         &EXTEND
     };
     let locks = locks.iter();
-    // Semaphores come last.
+    // The semaphores' own keys follow the keys of all locks.
     let semaphores = locks
         .clone()
         .filter_map(|(claim, _, ttl)| Some((&claim.as_slot()?.of, ttl)));
@@ -278,7 +283,8 @@ fn is_extended(replies: Replies) -> Result<KeyReply, NodeFailure> {
     Ok(KeyReply::all(&answers))
 }
 
-/// [`extend`] for several locks, all of them shared or none. The answer is one for each key, in their order.
+/// Like [`extend`], but for several locks, of which either all or none must be read locks. The
+/// reply has one entry for each key, in order.
 pub(crate) fn extend_many(locks: &[(&Claim, &Token, Ttl)]) -> Command<Vec<KeyReply>> {
     Command::new(extension(locks), are_extended)
 }
@@ -289,9 +295,8 @@ fn are_extended(replies: Replies) -> Result<Vec<KeyReply>, NodeFailure> {
     Ok(answers.collect())
 }
 
-/// Removes the keys of a claim that are the owner's, and notifies waiters: `owner` is the value that a key
-/// must have to be removed. A waiter is notified for each key in `notify`, and then has `grace` for its
-/// attempt.
+/// Builds the command that releases a claim: deletes each key whose value is `owner`. For each key
+/// in `notify`, a waiter is notified, which then has `grace` for its attempt.
 pub(crate) fn delete_key(
     claim: &Claim,
     owner: &[u8],
@@ -323,10 +328,10 @@ pub(crate) fn delete_key(
     Command::new(delete, |replies| deleted(&replies))
 }
 
-/// A node's answer to a release.
+/// A node's reply to a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DeleteReply {
-    /// Yes if all keys were ours and are gone now; no if one was not ours.
+    /// `Yes` if all keys were ours and have been deleted; `No` if any key was not ours.
     pub(crate) key: KeyReply,
     /// The keys for which a waiter was notified.
     pub(crate) notified: KeySet,
@@ -343,8 +348,8 @@ pub(crate) fn deleted(replies: &Replies) -> Result<DeleteReply, NodeFailure> {
     Ok(removed(digits.iter().map(|digit| i64::from(digit & 3))))
 }
 
-/// The answer for one lock. Of the bits of each key, the first says that it was removed, and the second that
-/// a waiter was notified.
+/// Combines the status bits of a lock's keys into one reply. Bit 0 means that the key was deleted,
+/// and bit 1 that a waiter was notified.
 fn removed(keys: impl Iterator<Item = i64>) -> DeleteReply {
     let mut removed = DeleteReply {
         key: KeyReply::Yes,
@@ -361,8 +366,9 @@ fn removed(keys: impl Iterator<Item = i64>) -> DeleteReply {
     removed
 }
 
-/// Removes the key of a lock that was taken with the value of `token`, whose random part is unknown. The
-/// answer is the token that the key had; `None` if it was no such lock.
+/// Builds the command that releases a lock identified only by the user-supplied value in `token`,
+/// without the token's random part. The reply is the key's full token, or `None` if there was no
+/// such lock.
 pub(crate) fn delete_of_value(claim: &Claim, token: &Token) -> Command<Option<Token>> {
     Command::new(of_value(claim, token, 0), |replies| {
         let token: String = replies.parse("EVALSHA")?;
@@ -370,8 +376,8 @@ pub(crate) fn delete_of_value(claim: &Claim, token: &Token) -> Command<Option<To
     })
 }
 
-/// As [`extend_exactly`] for a lock that was taken with the value of `token`, whose random part is unknown.
-/// The answer is no as well if the key would live longer.
+/// Like [`extend_exactly`], but for a lock identified only by the user-supplied value in `token`,
+/// without the token's random part. The reply is also `No` if the key's TTL is already longer.
 pub(crate) fn extend_of_value(claim: &Claim, token: &Token, ttl: Ttl) -> Command<KeyReply> {
     Command::new(of_value(claim, token, ttl.as_millis()), |replies| {
         let token: String = replies.parse("EVALSHA")?;

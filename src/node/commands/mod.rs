@@ -1,4 +1,5 @@
-//! What a node understands: its commands as bytes, and what their replies mean. Nothing here sends or waits.
+//! The commands that are sent to a node: their encoding, and the parsing of their replies. This
+//! module does no IO.
 
 pub(super) mod batch;
 pub(super) mod command;

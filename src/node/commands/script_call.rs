@@ -1,41 +1,43 @@
-//! One caller's part in the call of a script: a server takes longer to call a script than to run it for one
-//! more caller.
+//! Script calls that can be batched. Invoking a script costs a server more than running it for one
+//! more caller, so several callers can share one invocation.
 
 use super::scripts::Lua;
 use crate::node::connection::{Argument, start};
 use crate::types::Resource;
 
-/// What one caller adds to the call of a script. Some scripts serve all callers whose parts go out with one
-/// write.
+/// One caller's keys and arguments for a script. Some scripts serve all calls of one write in a
+/// single invocation.
 pub(crate) struct Part {
     script: &'static Lua,
     /// The encoded arguments of all sections.
     encoded: Vec<u8>,
-    /// The number of arguments in each section, and where it ends.
+    /// For each section, the number of arguments and the end offset in `encoded`.
     sections: [(usize, usize); 3],
     alone: Option<Alone>,
 }
 
-/// The arguments of a part, in this order.
+/// The sections of a script call's arguments, in the order in which they are encoded.
 #[derive(Clone, Copy)]
 enum Section {
     Keys,
-    /// The same for all callers of one call.
+    /// Arguments that are equal for all calls in a batch, and are sent once.
     Common,
     Own,
 }
 
-/// A script that serves a single caller faster. Its arguments are the key, the first of the caller's own, and
-/// the rest where that is of use.
+/// A faster script that is used when a batch has only one call. It receives the key and the
+/// caller's first argument. With `takes_rest`, it also receives the common and the remaining
+/// arguments.
 struct Alone {
     script: &'static Lua,
-    /// Where the first of the caller's own arguments ends.
+    /// The end offset of the caller's first argument, within the `Own` section.
     first_end: usize,
     takes_rest: bool,
 }
 
 impl Part {
-    /// `bytes` is about how long the arguments are.
+    /// Creates a call of `script` without arguments. `bytes` is the estimated size of the encoded
+    /// arguments.
     pub(crate) fn new(script: &'static Lua, bytes: usize) -> Self {
         Self {
             script,
@@ -53,12 +55,13 @@ impl Part {
         keys.into_iter().fold(self, |part, key| part.key(key.key()))
     }
 
-    /// Adds an argument that is the same for all callers who share a call. These come after the keys.
+    /// Adds an argument that all calls in a batch share. Must be called after adding the keys.
     pub(crate) fn common(self, arg: impl Argument) -> Self {
         self.push(Section::Common, arg)
     }
 
-    /// Adds an argument of this caller. These come last.
+    /// Adds an argument specific to this call. Must be called after adding the keys and common
+    /// arguments.
     pub(crate) fn arg(self, arg: impl Argument) -> Self {
         self.push(Section::Own, arg)
     }
@@ -72,8 +75,8 @@ impl Part {
         self
     }
 
-    /// Calls another script, which is faster, where this caller is the only one. Has one key, and one
-    /// argument of its own by now.
+    /// Sets a faster script to use if this call is alone in its batch. At this point, the call must
+    /// have exactly one key and one argument of its own.
     pub(crate) fn alone_by(mut self, script: &'static Lua, takes_rest: bool) -> Self {
         self.alone = Some(Alone {
             script,
@@ -83,7 +86,7 @@ impl Part {
         self
     }
 
-    /// The script that serves this number of callers.
+    /// Returns the script to run for a batch of `callers` calls.
     pub(crate) fn script(&self, callers: usize) -> &'static Lua {
         match &self.alone {
             Some(alone) if callers == 1 => alone.script,
@@ -95,8 +98,8 @@ impl Part {
         self.args(Section::Keys)
     }
 
-    /// The key and its owner, encoded, if a server may compare them by a command of its own. Only a script
-    /// can do the rest.
+    /// Returns the encoded key and owner token, if a native compare-and-delete can replace this
+    /// call. Returns `None` if the call needs a script.
     pub(crate) fn key_and_owner(&self) -> Option<[&[u8]; 2]> {
         let alone = self.alone.as_ref().filter(|alone| !alone.takes_rest)?;
         Some([
@@ -119,7 +122,8 @@ impl Part {
         }]
     }
 
-    /// The parts of which this is equal may share a call.
+    /// Returns the batching key. Calls with the same script and common arguments can go into one
+    /// `EVALSHA`.
     pub(crate) fn group(&self) -> (&str, &[u8]) {
         (self.script.hash(), self.encoded(Section::Common))
     }
@@ -129,8 +133,8 @@ impl Part {
     }
 }
 
-/// Appends one call for all parts, which are of one group. `by` is the command, with the hash or the text of
-/// the script.
+/// Appends one script invocation for all `parts`, which must have the same batching key. `by` is
+/// `EVALSHA` and the script's hash, or `EVAL` and its text.
 pub(crate) fn push_call<'a>(
     out: &mut Vec<u8>,
     parts: impl Iterator<Item = &'a Part> + Clone,

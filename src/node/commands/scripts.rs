@@ -1,5 +1,5 @@
-//! The Lua scripts, and how they are called. Each is in a file whose head comment documents its arguments and
-//! its answer.
+//! The Lua scripts, and the choice between `EVAL` and `EVALSHA`. The header comment of each
+//! script's file documents its arguments and its reply.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -8,16 +8,17 @@ use redis::Script;
 
 use crate::node::connection::{Pipeline, Question, Shape};
 
-/// One script.
+/// A Lua script, with its hash and the shape of its reply.
 pub(crate) struct Lua {
     text: String,
     hash: String,
-    /// What the script answers to this number of callers about this number of keys.
+    /// Computes the expected reply shape for a batch with this many callers and keys.
     answer: fn(callers: usize, keys: usize) -> Shape,
 }
 
 impl Lua {
-    /// Leaves out the comments, more than half of the text, which goes out once on each connection.
+    /// Creates a script, stripping its comment lines. They are more than half of the text, which is
+    /// sent once on each connection.
     fn new(text: &str, answer: fn(usize, usize) -> Shape) -> Self {
         let code = text
             .lines()
@@ -38,17 +39,18 @@ impl Lua {
         &self.hash
     }
 
-    /// The command that calls the script, and its first argument.
+    /// Returns the command name and first argument that call the script by its hash.
     pub(crate) fn by_hash(&self) -> [&str; 2] {
         ["EVALSHA", self.hash()]
     }
 
-    /// The same for a node that may lack the script. `EVAL` also puts the script into the cache.
+    /// Returns the command name and first argument that call the script by its text, for a node
+    /// that may lack it. `EVAL` also puts the script into the cache.
     pub(crate) fn by_text(&self) -> [&str; 2] {
         ["EVAL", self.text()]
     }
 
-    /// What the script answers to this number of callers about this number of keys.
+    /// Returns the expected reply shape for a batch with this many callers and keys.
     pub(crate) fn answer(&self, callers: usize, keys: usize) -> Shape {
         (self.answer)(callers, keys)
     }
@@ -60,8 +62,8 @@ impl Lua {
 pub(crate) struct Uncached(BTreeSet<&'static str>);
 
 impl Default for Uncached {
-    /// All scripts but the one of the handshake. That one goes by hash first, so that a user who
-    /// may not run `EVALSHA` is refused before taking a lock.
+    /// Marks all scripts as uncached, except the one that the handshake uses. That script is called
+    /// by hash first, so that a user who may not run `EVALSHA` is refused before taking a lock.
     fn default() -> Self {
         let mut hashes: BTreeSet<_> = ALL.iter().map(|(_, lua)| lua.hash()).collect();
         hashes.remove(WRITE_RECORD.hash());
@@ -70,13 +72,14 @@ impl Default for Uncached {
 }
 
 impl Uncached {
-    /// For a server that has all scripts.
+    /// Marks no script as uncached, as for a server that has all of them.
     #[cfg(test)]
     pub(crate) fn none() -> Self {
         Self(BTreeSet::new())
     }
 
-    /// The command for the next call of a script, and its first argument.
+    /// Returns the command name and first argument for the next call of `script`, and assumes from
+    /// then on that the script is cached.
     pub(crate) fn next_call(&mut self, script: &'static Lua) -> [&'static str; 2] {
         if self.0.remove(script.hash()) {
             script.by_text()
@@ -85,7 +88,8 @@ impl Uncached {
         }
     }
 
-    /// The server has replied `NOSCRIPT`: its cache was flushed, or has evicted the script.
+    /// Marks `script` as uncached after a `NOSCRIPT` reply: the server's cache was flushed, or has
+    /// evicted the script.
     pub(crate) fn handle_missing(&mut self, script: &'static Lua) {
         self.0.insert(script.hash());
     }
@@ -101,7 +105,7 @@ pub(crate) fn mark_as_used() -> Pipeline {
     pipeline
 }
 
-/// Lets a simulated server run all scripts, without Lua.
+/// Registers native stand-ins for all scripts, so that a simulated server can run them without Lua.
 #[cfg(feature = "testing")]
 pub(crate) fn stand_in(settings: &mut redlock_sim::Settings) {
     for (name, lua) in ALL.iter().chain([&("PERMISSIONS", &PERMISSIONS)]) {
@@ -109,21 +113,21 @@ pub(crate) fn stand_in(settings: &mut redlock_sim::Settings) {
     }
 }
 
-/// Makes a script of each row: its name, the files that it consists of, and what it answers to a number of callers about a
-/// number of keys.
+/// Defines a script for each row. A row has the script's name, the files that are concatenated into
+/// its text, and its reply shape as a function of the numbers of callers and keys.
 macro_rules! scripts {
     ($($script:ident = $($file:literal)+ => $answer:expr;)+) => {
         $(pub(crate) static $script: LazyLock<Lua> = LazyLock::new(|| {
             Lua::new(concat!($(include_str!(concat!("scripts/", $file, ".lua"))),+), $answer)
         });)+
 
-        /// All scripts that are called by their hashes, by their names.
+        /// All scripts that are called by hash, with their names.
         static ALL: &[(&str, &LazyLock<Lua>)] = &[$((stringify!($script), &$script)),+];
     };
 }
 
-// A release comes first: it returns when nobody waits, before the functions of `notify.lua` are made, because making
-// them takes a server longer than the release.
+// In the release scripts, `notify.lua` comes second, so that a release without waiters returns
+// before its functions are defined. Defining them takes a server longer than the release itself.
 scripts! {
     ACQUIRE_MANY = "acquire_many" => |callers, _| Shape::OneOrEach(callers);
     ACQUIRE_SHARED = "acquire_shared" => |callers, _| Shape::OneOrEach(callers);
@@ -143,7 +147,8 @@ scripts! {
     DECLARE = "declare" => |_, _| Shape::Text;
 }
 
-/// Only sent as text, for the reason in its head comment.
+/// The script that checks the user's permissions. It is always sent as text, which also tests the
+/// permission for `EVAL`.
 pub(crate) static PERMISSIONS: LazyLock<Lua> =
     LazyLock::new(|| Lua::new(include_str!("scripts/permissions.lua"), |_, _| Shape::Text));
 

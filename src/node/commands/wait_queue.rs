@@ -1,5 +1,5 @@
-//! The commands of clients that wait for a lock: its queue on a node, which `scripts/notify.lua` explains,
-//! and the intent of a writer, which keeps new readers out.
+//! The commands for waiting: a lock's queue on a node, which `scripts/notify.lua` describes, and a
+//! writer's intent, which keeps new readers out.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::types::{
     Subscription, Ticket, Token, millis, slot_of,
 };
 
-/// A call of a script with the keys of a lock.
+/// Starts a script call whose keys are the lock, its queue and, for a semaphore, its slots.
 fn lock_call(script: &'static Lua, resource: &Resource) -> Part {
     let part = Part::new(script, 256)
         .key(resource.key())
@@ -78,7 +78,7 @@ fn registered(mut replies: Replies) -> Result<Registered, NodeFailure> {
         && let Ok(ticket) = std::str::from_utf8(ticket)
     {
         let slot = std::str::from_utf8(key).ok().and_then(slot_of);
-        // A key that is no lock has no owner.
+        // A key that is not a lock (`readers == 2`) blocks the lock, but has no holder value.
         let is_held = !holder.is_empty() || *readers == 2;
         return Ok(Registered {
             reply: queue_reply(*wait, *ahead),
@@ -112,13 +112,14 @@ pub(crate) fn leave(
     leave_for(resource, for_whom, channel.as_str(), None, grace)
 }
 
-/// Only notifies the next waiter. Used by a client that is not in the queue.
+/// Notifies the next waiter without changing our own entry. Used by a client that is not in the
+/// queue.
 pub(crate) fn notify_next(resource: &Resource, for_whom: ForWhom, grace: Duration) -> Command<()> {
     leave_for(resource, for_whom, "", None, grace)
 }
 
-/// As [`leave`], but notifies only clients that came after this ticket. Used by a client that has no use for
-/// a slot, and that registers again with its ticket.
+/// Like [`leave`], but notifies only clients that are queued behind `ticket`. Used by a client that
+/// cannot use a free slot, and will register again with the same ticket.
 pub(crate) fn pass_on(
     slot: &Resource,
     channel: &Channel,
@@ -143,7 +144,7 @@ fn leave_for(
         .arg(channel)
         .arg(millis(grace))
         .arg(reads);
-    // The answer does not matter: either something was done, or there was nothing to do.
+    // The reply is ignored: either a waiter was notified, or there was no need to.
     Command::new(
         behind
             .into_iter()
@@ -156,27 +157,30 @@ fn is_done(mut replies: Replies) -> Result<(), NodeFailure> {
     replies.answer().map(drop)
 }
 
-/// Keeps new readers of a lock out for a while, because somebody waits to have it alone. `wait` is a token of
-/// this wait alone: a writer that goes must not let readers in while another one waits. A writer that has
-/// died is waited for at most this long. Without a time, the writer waits no more.
+/// Builds the command that sets or withdraws a writer's intent, which keeps new readers out.
+///
+/// `wait` is a token unique to this wait, so that a writer that withdraws does not let readers in
+/// while another writer still waits. The intent expires after `lasts`, which limits the delay if
+/// the writer dies. `None` withdraws the intent.
 pub(crate) fn intend(key: &Resource, wait: &Token, lasts: Option<Duration>) -> Command<()> {
     let key = intent_key(key);
     let Some(lasts) = lasts else {
         let withdraw = Question::new("HDEL", Shape::Number(0, 1));
         return Command::new(&withdraw.arg(key).arg(wait.as_str()), is_done);
     };
-    // As text: a call by hash would be repeated after `NOSCRIPT`, and could run behind its removal.
+    // Send the script as text: a call by hash would be retried after `NOSCRIPT`, and could then run
+    // after the intent's withdrawal.
     let eval = Question::new("EVAL", INTEND.answer(1, 1)).arg(INTEND.text());
     let eval = eval.arg(1).arg(key).arg(wait.as_str());
     Command::new(&eval.arg(millis(lasts)), is_done)
 }
 
-/// The key of a lock's queue.
+/// Returns the key of a lock's queue.
 pub(crate) fn queue_key(resource: &Resource) -> String {
     [INTERNAL_PREFIX, "queue:", resource.key()].concat()
 }
 
-/// The key that exists while a writer waits for a lock.
+/// Returns the key of a lock's intent, which exists while a writer waits for the lock.
 pub(crate) fn intent_key(key: &Resource) -> String {
     [INTERNAL_PREFIX, "intent:", key.key()].concat()
 }
