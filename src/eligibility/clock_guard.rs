@@ -1,5 +1,6 @@
-//! The clocks of all nodes as one client has followed them; the rules are in
-//! `protocol/memory/clock_history.rs`, `protocol/memory/gains.rs` and `protocol/memory/clock_peers.rs`.
+//! The clock guard's state: one client's readings of all node clocks, and the jumps detected in
+//! them. The rules are in `clock_history.rs`, `clock_jumps.rs` and `clock_offsets.rs` in
+//! `protocol/eligibility/`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,19 +12,21 @@ use crate::protocol::{
 use crate::types::sync::Mutex;
 use crate::types::{Guarding, Moment, NodeId, Published, Ttl};
 
-/// The clock guard of one client.
+/// The clock guard of one client. It tracks each node's clock, and records the jumps that shorten
+/// leases and delay grants.
 pub(crate) struct Clocks {
     clock_guard: Guarding,
     rule: ClockRule,
     clock_drift_factor: f64,
     quorum: Quorum,
-    /// A mutex for each, because every grant brings a reading along.
+    /// The clock history of each node. Each has its own mutex, because every grant comes with a
+    /// clock reading.
     nodes: Box<[Mutex<ClockHistory>]>,
-    /// What the clocks have gained on ours.
+    /// The jumps of the nodes' clocks relative to ours.
     pub(crate) gains: Arc<Gains>,
-    /// Changes when our clock may have stood still: all nodes are observed then.
+    /// Signals that our own clock may have stopped, which triggers an observation of all nodes.
     pub(crate) jumps: Published<()>,
-    /// Has all leases checked.
+    /// A callback that triggers a check of all leases.
     check_leases: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -53,13 +56,14 @@ impl Clocks {
         self.clock_guard == Guarding::On
     }
 
-    /// Returns a gain that may concern all nodes.
+    /// Processes a reading of a node's clock. Returns the jump if it is large enough to suggest
+    /// that our own clock stopped, which would affect all nodes.
     pub(crate) fn handle_reading(&self, node: NodeId, reading: ClockReading) -> Option<Duration> {
         if !self.are_guarded() {
             return None;
         }
-        // Locked until the gain is noted: only the first reading after a step shows it, and the next one must not
-        // count before.
+        // Hold the lock until the jump is recorded. Only the first reading after a jump reveals it,
+        // and the next reading must not count before then.
         let mut history = self.nodes[node.0].lock();
         let gained = history.handle_reading(reading, self.rule);
         let concerns_all = self.gains.handle_reading(node, reading, gained);
@@ -73,9 +77,11 @@ impl Clocks {
         })
     }
 
-    /// How far the clock of `node`, read just now, is from those of others, by their ids. Whoever has
-    /// noticed that a clock has gained writes nothing of it, so that clients that come later notice it as
-    /// well.
+    /// Returns the offsets of the clock of `node`, which has just been read, from the clocks of
+    /// `others`, by peer id.
+    ///
+    /// Clocks with a recent jump are omitted. Their old offsets stay in the records, so that
+    /// clients that start later detect the jump too.
     pub(crate) fn distances<'a>(
         &self,
         node: NodeId,
@@ -94,7 +100,8 @@ impl Clocks {
         distances.collect()
     }
 
-    /// Compares the clocks with what other clients wrote. `longest` is the longest lease of all clients.
+    /// Compares the nodes' clocks with the offsets in their records, and stores the jumps that this
+    /// reveals. `longest` is the longest lease of any client.
     pub(crate) fn handle_known(&self, known: &[Option<NodeView>], longest: Ttl, now: Moment) {
         if !self.are_guarded() {
             return;
@@ -107,7 +114,7 @@ impl Clocks {
             .handle_written(span(longest, self.clock_drift_factor), ahead.collect(), now);
     }
 
-    /// Of the last readings of all nodes.
+    /// Returns the longest round trip among the nodes' latest clock readings.
     #[cfg(test)]
     pub(crate) fn longest_round_trip(&self) -> Duration {
         let readings = self.nodes.iter().filter_map(|node| node.lock().last());
@@ -115,7 +122,7 @@ impl Clocks {
         round_trips.max().unwrap_or_default()
     }
 
-    /// Whether as many nodes were asked for their time since then as no quorum can do without.
+    /// Whether so many clocks have been read since `at` that every quorum includes one of them.
     #[cfg(test)]
     pub(crate) fn are_read_since(&self, at: Moment) -> bool {
         let all = self.quorum.all().iter();

@@ -1,5 +1,5 @@
-//! The node lists of a client and of others: what we announce, and what the records of nodes say that others
-//! use.
+//! The membership part of the eligibility tracker. It determines the membership that we announce,
+//! and reads the memberships of other clients from the node records.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,56 +11,60 @@ use crate::protocol::{
 };
 use crate::types::{Guarding, Moment, NodeId};
 
-/// Whether other clients use one of our nodes together with other nodes or another quorum. Quorums of two
-/// different lists need not intersect.
+/// Whether other clients use one of our nodes with a different node list or a different quorum. The
+/// quorums of two different lists need not intersect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OtherClients {
-    /// Unknown, because we have not met all of our nodes yet, or this node has not answered.
+    /// The comparison is not possible yet, because this client has not reached all of its nodes, or
+    /// this node has not replied.
     #[default]
     Unknown,
     /// Other clients use the same nodes and quorum.
     Same,
-    /// Another client uses a different list: its quorum and the ids that its nodes gave themselves, as
-    /// `2 of ID ID ID`.
+    /// Another client uses a different node list. The string has that list's quorum and node ids,
+    /// in the form `2 of ID ID ID`.
     Different(String),
 }
 
-/// A list of nodes that clients use together with a node, as the node remembers it.
+/// A node list that clients use with a node, as stored in that node's record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ListInUse {
-    /// The quorum and the ids that the nodes gave themselves, as `2 of ID ID ID`; `~` stands for a node that
-    /// the clients had not met. A change of lists is `2 of ID ID ID > 2 of ID ID ID`, the present list and
-    /// the next one.
+    /// The quorum and the ids of the nodes, in the form `2 of ID ID ID`. A `~` stands for a node
+    /// that the clients had not reached. A change of lists has the form `2 of ID ID ID > 2 of ID ID
+    /// ID`, with the present list first and the next list second.
     pub list: String,
     /// Whether this client uses the list.
     pub is_ours: bool,
-    /// How long ago the clients began to use the list, without a long pause since then.
+    /// How long ago clients began to use the list, with no long pause since then.
     pub begun: Duration,
     /// How long ago a client last announced the list.
     pub announced: Duration,
-    /// Whether leases of its clients may still last.
+    /// Whether clients that use the list may still hold valid leases.
     pub may_hold_locks: bool,
-    /// Whether clients use the list, and one of them and this one may hold one lock: a quorum of the list may
-    /// have no node in common with a quorum of ours.
+    /// Whether the list is in use and does not intersect ours: one of its quorums may have no node
+    /// in common with one of our quorums. One of its clients and this client could then hold the
+    /// same lock.
     pub misses_ours: bool,
-    /// Whether clients with our list get no votes, because ours is later and only a part of this list:
-    /// [`NodeFailure::NodesLeftOut`](crate::NodeFailure::NodesLeftOut). Also a client that only looks is told.
+    /// Whether clients with our list get no votes, because our list is newer than this list and
+    /// only a subset of it. See [`NodeFailure::NodesLeftOut`](crate::NodeFailure::NodesLeftOut).
+    /// This is also reported to a read-only client.
     pub keeps_ours_out: bool,
-    /// Whether this client changes lists, and that waits for the clients of this list to end.
+    /// Whether this client is changing its node list, and the change is waiting for the clients of
+    /// this list to stop.
     pub hinders_ours: bool,
-    /// How far a change of lists has got on the node; `None` for a single list.
+    /// The progress of the change on this node, or `None` if the list is not a change of lists.
     pub progress: Option<ChangeProgress>,
 }
 
 impl Roster {
-    /// Whether other clients of `node` use other nodes or another quorum.
+    /// Returns whether other clients use `node` with a different node list or quorum.
     pub(crate) fn others(&self, node: NodeId) -> OtherClients {
         self.members.with(|members| members[node.0].others.clone())
     }
 
-    /// The lists in the node's record at its last observation.
+    /// Returns the memberships that were in the node's record at its last observation.
     pub(crate) fn lists(&self, node: NodeId) -> Vec<ListInUse> {
         let ours = self.list.with(NamedNodes::clone);
         self.members.with(|members| {
@@ -78,8 +82,9 @@ impl Roster {
         })
     }
 
-    /// Whether our list is [kept out](whole_of) in an observation. Notes first whether we
-    /// have the votes of a quorum, which the observation may take away.
+    /// Whether our voter set is [excluded by an older superset](whole_of) in the current
+    /// observation. First records whether we have the votes of a quorum, because the observation
+    /// may take them away.
     pub(super) fn is_kept_out(
         &self,
         members: &[Member],
@@ -99,16 +104,17 @@ impl Roster {
         self.whole(members, ours, read).is_some()
     }
 
-    /// The list that [keeps ours out](whole_of), by the records of the connected nodes. `read` is a node with the record
-    /// and the clock that are being observed.
+    /// Returns the [older superset](whole_of) that excludes our voter set, according to the records
+    /// of the connected nodes. `read` is the node that is being observed, with its new record and
+    /// clock reading.
     fn whole<'a>(
         &self,
         members: &'a [Member],
         ours: &NamedNodes,
         read: Option<(NodeId, &'a Record, u64)>,
     ) -> Option<&'a NamedNodes> {
-        // Without the restart guard all votes count, so that others have to know of us.
-        // A client that had votes may hold locks, and keeps its votes.
+        // Without the restart guard all votes count, so we must announce ourselves to other
+        // clients. A client that has had votes may hold locks, and therefore keeps its votes.
         if self.guard.guarding == Guarding::Off || self.had_votes.load(Ordering::Relaxed) {
             return None;
         }
@@ -124,7 +130,8 @@ impl Roster {
         whole_of(ours, &records.collect::<Vec<_>>())
     }
 
-    /// By which quorums clients may hold locks now; by ours, if the nodes know of no client.
+    /// Returns the quorum rules under which clients may currently hold locks. Falls back to our own
+    /// rules if the records show no membership in use.
     pub(crate) fn holders(&self) -> Holders {
         self.members.with(|members| {
             let ids: Vec<_> = members.iter().map(Member::id).collect();
@@ -135,8 +142,8 @@ impl Roster {
         })
     }
 
-    /// Returns when an observation has shown what other clients of `node` use; at once while not all nodes
-    /// have been met. Cancel safe.
+    /// Waits until an observation has shown which memberships the other clients of `node` use.
+    /// Returns immediately if we have not yet seen all of our nodes. Cancel safe.
     pub(crate) async fn heard(&self, node: NodeId) {
         if self
             .list
@@ -149,9 +156,10 @@ impl Roster {
             .await;
     }
 
-    /// The nodes among which waiting clients meet: all of them. While the node list changes, those of the
-    /// present list, where the clients that do not change yet are, and once these are shut out, those of the
-    /// next one.
+    /// Returns the nodes that may host wait queues, which are normally all nodes.
+    ///
+    /// During a membership change they are the current voter set, where the clients that have not
+    /// joined the change are waiting. Once those clients are excluded, they are the next voter set.
     pub(crate) fn waiting_nodes(&self) -> NodeSet {
         let Some(next) = self.quorum.next() else {
             return self.quorum.all();
@@ -167,7 +175,8 @@ impl Roster {
         }
     }
 
-    /// Whether a quorum of the present list, by their records, excludes clients that use it alone.
+    /// Whether the change `list` is closed on a quorum of the current voter set, according to their
+    /// records. Clients that use only the current set are then excluded.
     pub(super) fn is_present_closed(&self, members: &[Member], list: &NamedNodes) -> bool {
         let closed = those(members, |member| {
             member
@@ -178,10 +187,12 @@ impl Roster {
         self.quorum.present().is_met_by(closed)
     }
 
-    /// Updates our list once a quorum has been met. Two nodes have the same id for a moment when a server has
-    /// moved from one name to another; the list then stays as it is.
+    /// Updates our membership once we have seen a quorum of nodes. The membership stays unchanged
+    /// while two nodes have the same id, which happens briefly when a server moves from one name to
+    /// another.
     pub(super) fn handle_members(&self, now: Moment) {
-        // The nodes are read in the same step, because another one may be observed at the same time.
+        // Read the nodes while the membership is locked, because another node may be observed
+        // concurrently.
         self.list.change_if(|list| {
             let met = self.members.with(|members| self.met(members, now));
             let met = met.filter(|met| list != met);
@@ -193,9 +204,10 @@ impl Roster {
         });
     }
 
-    /// The list by the nodes that we have met; `None` while these are too few, or two of them have the same id.
+    /// Computes our membership from the nodes that we have seen. Returns `None` if they are not a
+    /// quorum, or if two of them have the same id.
     fn met(&self, members: &[Member], now: Moment) -> Option<NamedNodes> {
-        // No lease of ours is left that counts on a node that has been out of reach for as long.
+        // None of our leases can still rely on a node that has been unreachable since this time.
         let lost_before = now.ago(span(self.guard.max_ttl, 0.1));
         let ids: Vec<_> = members.iter().map(Member::id).collect();
         let met = those(members, |member| !member.id().is_empty());
@@ -214,7 +226,7 @@ impl Roster {
         }
         let remembered = members.iter().filter_map(Member::up).flat_map(|known| {
             let gap = known.record.gap();
-            // A list that was given up has no votes, even if late clients use it.
+            // Skip retired memberships: they get no votes, even if late clients still use them.
             let lists = known.record.lists.iter();
             let lists = lists.filter(|(list, _)| !known.record.has_given_up(list));
             lists.map(move |(list, used)| (list, used.is_in_use(known.reading.clock, gap)))
@@ -223,7 +235,7 @@ impl Roster {
         Some(taken_over(&ours, &reachable, remembered).unwrap_or(ours))
     }
 
-    /// Our lists, if these are the nodes that we have met.
+    /// Builds our membership from the ids of the nodes in `met`. All other nodes count as unseen.
     fn named(&self, ids: &[&str], met: NodeSet) -> NamedNodes {
         NamedNodes {
             present: named_list(self.quorum.present(), ids, met),
@@ -238,7 +250,7 @@ impl Roster {
         let clock = seen.reading.clock;
         let recent = span(self.max_ttl(), 0.0);
         let lists = &seen.record.lists;
-        // Only the clients of the later list are warned; the clients that were there before are not bothered.
+        // Warn only the clients of the newer membership, not the clients that were there first.
         let since = lists.get(ours).map_or(clock, |ours| ours.first);
         let different = lists.iter().find(|(theirs, used)| {
             theirs.has(&seen.record.id)
@@ -255,14 +267,16 @@ impl Roster {
 }
 
 impl Member {
-    /// Whether the node's grants have counted at some time until `now`, by its last observation.
+    /// Whether the node's grants have counted at some time up to `now`, according to its last
+    /// observation.
     fn has_voted(&self, now: Moment) -> bool {
         let counts = &self.standings[Purpose::Grant as usize].counts;
         !counts.is_empty() && counts.start <= now
     }
 }
 
-/// For how long `list` has been in use at `now`, by the node that has known it the longest.
+/// Returns how long the membership `list` has been in use at `now`, according to the node that has
+/// known it the longest.
 pub(super) fn age_of<'a>(
     list: &NamedNodes,
     nodes: impl Iterator<Item = &'a NodeView>,
@@ -291,7 +305,8 @@ fn named_list(list: ListQuorum, ids: &[&str], met: NodeSet) -> NodeList {
 fn list_in_use(list: &NamedNodes, used: ListUse, ours: &NamedNodes, known: &NodeView) -> ListInUse {
     let now = known.reading.clock;
     let may_hold_locks = used.is_in_use(now, known.record.lately());
-    // A client announces a list without the node only before it knows the node's new id, as after a `FLUSHALL`.
+    // A client announces a membership without this node only until it learns the node's new id, for
+    // example after a `FLUSHALL`.
     let is_used_here = list.has(&known.record.id);
     let may_miss_ours = may_hold_locks && is_used_here && !used.is_left && !ours.is_empty();
     ListInUse {
@@ -307,7 +322,7 @@ fn list_in_use(list: &NamedNodes, used: ListUse, ours: &NamedNodes, known: &Node
     }
 }
 
-/// In microseconds of a node's clock.
+/// Returns the time from `at` to `now`, which are both in microseconds on a node's clock.
 fn time_since(at: u64, now: u64) -> Duration {
     Duration::from_micros(now.saturating_sub(at))
 }

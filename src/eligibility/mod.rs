@@ -1,5 +1,8 @@
-//! What a client knows of all of its nodes, and what each node has yet to learn of the others. The
-//! supervisors write into the roster what they observe. The rules are in `protocol/`.
+//! The eligibility tracker: a client's shared knowledge about all its nodes, and about whose votes
+//! count.
+//!
+//! The supervisors report their observations to the tracker, and get from it what to announce to
+//! each node about the other nodes. The rules themselves are in `protocol/eligibility/`.
 
 mod clock_guard;
 mod membership;
@@ -18,32 +21,33 @@ use crate::types::{Ambient, Moment, NewNodes, NodeId, Published, Ttl, log};
 pub(crate) use clock_guard::Clocks;
 pub use membership::{ListInUse, OtherClients};
 
-/// The nodes of one client: which server may vote under which name, so that no server votes twice, and the
-/// last observation of each.
+/// Tracks the eligibility of one client's nodes. It stores the last observation of each node, and
+/// which server process may vote under which name, so that no server votes twice.
 pub(crate) struct Roster {
     names: Vec<Arc<str>>,
     quorum: Quorum,
     pub(crate) terms: Terms,
     pub(crate) guard: RestartGuard,
-    /// Whether the client is shut down and announces nothing any more.
+    /// Whether the client has shut down and stopped announcing itself.
     has_left: AtomicBool,
-    /// Whether a quorum of nodes has had votes for the client at any time.
+    /// Whether the votes of a quorum of nodes have ever counted for this client.
     had_votes: AtomicBool,
-    /// When the client was made.
+    /// When the client was created.
     since: Moment,
     members: Published<Vec<Member>>,
-    /// When the last look at a connected node will be too long ago, in nanoseconds of our clock.
+    /// When the oldest observation of a connected node becomes stale, in nanoseconds on our clock.
     outdated_at: AtomicU64,
-    /// The nodes and the quorum that we use; empty until we have met a quorum.
+    /// Our membership: the nodes and the quorum that we use. Empty until we have seen a quorum of
+    /// nodes.
     pub(crate) list: Published<NamedNodes>,
-    /// The clock guard.
+    /// The clock guard, which detects jumps of the nodes' clocks.
     pub(crate) clocks: Clocks,
 }
 
-/// The settings of this client that others rely on.
+/// The settings of this client that affect the node records, and therefore other clients.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Terms {
-    /// In seconds.
+    /// The retention time for fencing tokens, in seconds.
     pub(crate) retention: u64,
     pub(crate) only_looks: bool,
     pub(crate) new_nodes: NewNodes,
@@ -51,11 +55,12 @@ pub(crate) struct Terms {
 
 #[derive(Clone, Debug, Default)]
 struct Member {
-    /// The server process that may vote under this name; empty where none may.
+    /// The `run_id` of the server process that may vote under this node's name. Empty if no process
+    /// may.
     run_id: String,
     known: Option<NodeView>,
     others: OtherClients,
-    /// Whether the node's answers count, for each [`Purpose`], by what is known of all nodes.
+    /// The node's eligibility for each [`Purpose`], computed from the observations of all nodes.
     standings: [Standing; 2],
 }
 
@@ -91,19 +96,19 @@ impl Roster {
             list: Published::new(NamedNodes::default()),
             clocks,
         };
-        // Without the restart guard, also nodes count that nobody has met.
+        // Compute the initial eligibility: without the restart guard, even unobserved nodes count.
         roster.members.change(|members| {
             roster.judge(members);
         });
         roster
     }
 
-    /// How long ago the client was made.
+    /// Returns the time since the client was created.
     pub(crate) fn age(&self, now: Moment) -> Duration {
         self.since.until(now)
     }
 
-    /// Announces nothing any more.
+    /// Stops all further announcements, because the client is shutting down.
     pub(crate) fn leave(&self) {
         self.has_left.store(true, Ordering::SeqCst);
     }
@@ -112,19 +117,20 @@ impl Roster {
         self.has_left.load(Ordering::SeqCst)
     }
 
-    /// The longest lease that any client of these nodes may hold, as far as they have announced it; at least
-    /// ours.
+    /// Returns the longest lease that any client has announced to these nodes, or our own if that
+    /// is longer.
     pub(crate) fn max_ttl(&self) -> Ttl {
         longest_lease(&self.known(), self.guard.max_ttl)
     }
 
-    /// The last observation of each node; `None` for a node that has not been met.
+    /// Returns the last observation of each node, with `None` for a node that has not been
+    /// observed.
     pub(crate) fn known(&self) -> Vec<Option<NodeView>> {
         self.members
             .with(|members| members.iter().map(|member| member.known.clone()).collect())
     }
 
-    /// Reads whether answers of `node` count.
+    /// Calls `read` with the eligibility of `node` for `purpose`.
     pub(crate) fn with_standing<R>(
         &self,
         node: NodeId,
@@ -135,10 +141,12 @@ impl Roster {
             .with(|members| read(&members[node.0].standings[purpose as usize]))
     }
 
-    /// Whether a reply counts that the server process `run_id` gave to a command sent at `sent_at`.
+    /// Whether the reply of the server process `run_id` to a command sent at `sent_at` counts as a
+    /// vote of `node`.
     ///
-    /// A standing is derived from the last observation, so it says nothing about another process.
-    /// A client can have two connections to one node, and they can lead to different processes.
+    /// Eligibility is derived from the last observation, so it says nothing about any other
+    /// process. A client can have two connections to one node, and they can lead to different
+    /// processes.
     pub(crate) fn counts(
         &self,
         node: NodeId,
@@ -153,8 +161,8 @@ impl Roster {
         })
     }
 
-    /// The nodes that have loaded older data since `at`, in microseconds since 1970. A key from before may have been
-    /// released since, and be back.
+    /// Returns the nodes that have loaded older data since `at`, which is in microseconds since
+    /// 1970. On these nodes, a key that was released may have reappeared.
     pub(crate) fn rolled_back_since(&self, at: u64) -> NodeSet {
         self.members.with(|members| {
             those(members, |member| {
@@ -166,18 +174,21 @@ impl Roster {
         })
     }
 
-    /// The random id that `node` gave itself; empty until the node has been met.
+    /// Returns the random id from the record of `node`, or an empty string if the node has not been
+    /// observed.
     pub(crate) fn id(&self, node: NodeId) -> String {
         self.with_id(node, str::to_owned)
     }
 
-    /// Calls `read` with the [`id`](Self::id), which may change while a connection lives.
+    /// Calls `read` with the node's [`id`](Self::id). The id may change during the life of a
+    /// connection.
     pub(crate) fn with_id<R>(&self, node: NodeId, read: impl FnOnce(&str) -> R) -> R {
         self.members.with(|members| read(members[node.0].id()))
     }
 
-    /// Returns when every connected node knows that we use the others, or `is_enough` says so of those that
-    /// do. Cancel safe.
+    /// Waits until every connected node is [introduced](is_introduced), which means that all
+    /// connected nodes know that we use it. Returns earlier if `is_enough` accepts the set of nodes
+    /// introduced so far. Cancel safe.
     pub(crate) async fn introduced(&self, is_enough: impl Fn(NodeSet) -> bool) {
         let introduced = self.members.wait_for(|members| {
             let known: Vec<_> = members.iter().map(|member| member.known.clone()).collect();
@@ -190,10 +201,10 @@ impl Roster {
         introduced.await;
     }
 
-    /// Whether too few nodes have a vote at `now`, although a quorum is connected, because the last look at some is too long
-    /// ago: this process has stood still.
+    /// Whether a quorum is connected, but too few nodes are eligible at `now` because some
+    /// observations are stale. This indicates that our process was paused.
     pub(crate) fn is_outdated(&self, now: Moment) -> bool {
-        // Asked before every lock, and mostly no.
+        // Fast path: this check runs before every lock, and the result is usually false.
         if now.as_nanos() <= self.outdated_at.load(Ordering::Relaxed) {
             return false;
         }
@@ -216,34 +227,36 @@ impl Roster {
         known.reading.sent + observation_lasts(observe_every(self.guard.max_ttl))
     }
 
-    /// Whether we follow the clock of a node at `now`. Readings that are far apart hide a step in their drift.
+    /// Whether we are tracking the node's clock at `now`: the node is connected, and its last
+    /// reading is recent. The drift allowed between readings that are far apart could hide a jump.
     fn follows(&self, known: &NodeView, now: Moment) -> bool {
         known.is_up && now <= self.lasts_until(known)
     }
 
-    /// The number of changes of what is known so far, for [`changed_since`](Self::changed_since).
+    /// Returns a counter of the updates to the tracker, to pass to
+    /// [`changed_since`](Self::changed_since).
     pub(crate) fn version(&self) -> u64 {
         self.members.version()
     }
 
-    /// Returns when more is known of a node. Cancel safe.
+    /// Waits until the tracker has been updated since `version`. Cancel safe.
     pub(crate) async fn changed_since(&self, version: u64) {
         self.members.changed_since(version).await;
     }
 
-    /// Lets the server process `run_id` vote under the name of `node`.
+    /// Allows the server process `run_id` to vote under the name of `node`.
     ///
     /// # Errors
     ///
-    /// [`NodeFailure::Duplicate`] if another of the nodes is the same server.
+    /// Returns [`NodeFailure::Duplicate`] if the same server is already admitted as another node.
     pub(crate) fn admit(&self, node: NodeId, run_id: &str) -> Result<(), NodeFailure> {
         let mut admitted = Ok(());
         self.members.change_if(|members| {
             let mut others = (0..members.len()).filter(|i| *i != node.0);
             match others.find(|i| members[*i].run_id == run_id) {
                 Some(other) => {
-                    // The member's last observation stays, because the name may lead to yet another server
-                    // next.
+                    // Keep the node's last observation, because its name may lead to yet another
+                    // server next.
                     members[node.0].run_id.clear();
                     members[node.0].others = OtherClients::Unknown;
                     admitted = Err(NodeFailure::Duplicate {
@@ -257,7 +270,8 @@ impl Roster {
         admitted
     }
 
-    /// Handles a reading of a node's clock.
+    /// Passes a reading of a node's clock to the clock guard, and logs a warning if it shows a
+    /// large jump.
     pub(crate) fn handle_reading(&self, node: NodeId, reading: ClockReading) {
         if let Some(gained) = self.clocks.handle_reading(node, reading) {
             let node = &self.names[node.0];
@@ -265,7 +279,8 @@ impl Roster {
         }
     }
 
-    /// Returns our wall clock, in microseconds since 1970, once those of a quorum agree with it. Cancel safe.
+    /// Waits until the wall clocks of a quorum agree with ours, and returns our wall clock in
+    /// microseconds since 1970. Cancel safe.
     pub(crate) async fn confirmed_wall_clock(
         &self,
         max_skew: Duration,
@@ -281,21 +296,23 @@ impl Roster {
         }
     }
 
-    /// Whether the wall clocks of a quorum of connected nodes agree with ours, by their last observations.
+    /// Whether the wall clocks of a quorum of connected nodes are within `max_skew` of `ours`,
+    /// judging by their last observations.
     pub(crate) fn confirms(&self, ours: u64, now: Moment, max_skew: Duration) -> bool {
         self.members.with(|members| {
             wall_clock::is_confirmed(self.quorum, wall_clocks(members, now), ours, max_skew)
         })
     }
 
-    /// The wall clocks of the connected nodes.
+    /// Returns the estimated wall clock of each connected node at `now`, in microseconds since
+    /// 1970.
     pub(crate) fn wall_clocks(&self, now: Moment) -> Vec<(NodeId, u64)> {
         self.members
             .with(|members| wall_clocks(members, now).collect())
     }
 
-    /// Returns what to tell a node that was admitted and has this record. What the node says of itself is not
-    /// filled in.
+    /// Builds the client's part of an observation: what to announce to an admitted node that has
+    /// this `record`. The caller fills in the facts that the node reports about itself.
     pub(crate) fn announcement<'a>(
         &self,
         node: NodeId,
@@ -305,7 +322,8 @@ impl Roster {
         let ours = self.list.with(NamedNodes::clone);
         self.members.with(|members| {
             let own = &members[node.0];
-            // Our list lacks a node that we only meet now. It need not know that list while no other node does.
+            // Our membership does not yet include a node that we observe for the first time. That
+            // node need not learn this membership as long as no other node has.
             let mut met = members.iter().filter_map(|member| member.known.as_ref());
             let is_early = own.known.is_none() && met.all(|known| known.told.is_empty());
             let list = if is_early {
@@ -316,7 +334,8 @@ impl Roster {
             let others = members.iter().enumerate().filter(|(i, _)| *i != node.0);
             let known = others.clone();
             let known = known.filter_map(|(i, other)| Some((NodeId(i), other.known.as_ref()?)));
-            // A clock that we have not followed is compared with what others wrote before we write.
+            // Write offsets only for clocks that we have been tracking. Any other clock must first
+            // be compared with the offsets that other clients recorded.
             let follows = |known| self.follows(known, reading.sent);
             let is_met = own.known.as_ref().is_some_and(follows);
             let compared = known.clone().filter(|(_, other)| is_met && follows(other));
@@ -361,8 +380,9 @@ impl Roster {
         })
     }
 
-    /// Handles an observation of a node, with the record as it was written. An observation that is
-    /// older than the known one is dropped: its reply was late on another connection.
+    /// Stores an observation of a node, with the record as it was written, and recomputes
+    /// eligibility. An observation that is older than the stored one is dropped, because it is a
+    /// late reply from another connection.
     pub(crate) fn handle_observed(
         &self,
         node: NodeId,
@@ -388,7 +408,8 @@ impl Roster {
             let before = member.known.take();
             let is_same = before.as_ref().is_none_or(|before| {
                 let [before, now] = [&before.record, &seen.record];
-                // After a `FLUSHALL` the same server has a new record. The user vouches that no lock was lost.
+                // After a `FLUSHALL`, the same server has a new record. With `NewNodes::Free`, the
+                // user vouches that no lock was lost.
                 let is_vouched = self.terms.new_nodes == NewNodes::Free && !now.run.is_empty();
                 before.id == now.id || is_vouched && before.run == now.run
             });
@@ -397,14 +418,14 @@ impl Roster {
             member.known = Some(seen);
             member.others = others;
             let mut known = self.judge(members);
-            // Another node may have been observed since.
+            // Another node may have a more recent observation, so use the latest time of all.
             let readings = known.iter().flatten().map(|known| known.reading.received);
             let now = readings.fold(now, Moment::max);
             for known in known.iter_mut().flatten() {
                 known.is_up = self.follows(known, now);
             }
-            // In the same step, because all nodes are observed at once: what was known a moment ago would replace
-            // what is known now.
+            // Update the clock guard under the same lock. All nodes are observed concurrently, so
+            // an older state could otherwise overwrite a newer one.
             let longest = longest_lease(&known, self.guard.max_ttl);
             self.clocks.handle_known(&known, longest, now);
         });
@@ -423,7 +444,7 @@ impl Roster {
         });
     }
 
-    /// Returns what is known of all nodes.
+    /// Recomputes the eligibility of all nodes, and returns the last observation of each.
     fn judge(&self, members: &mut [Member]) -> Vec<Option<NodeView>> {
         let known: Vec<_> = members.iter().map(|member| member.known.clone()).collect();
         for (node, member) in members.iter_mut().enumerate() {
@@ -437,13 +458,15 @@ impl Roster {
 }
 
 impl Member {
-    /// Whether this server votes and has the same record as another process. A server that has moved from one name
-    /// to another is no copy, because its process is the same.
+    /// Whether this node is admitted and has the same record id as a different server process
+    /// `run_id`, so that one has a copy of the other's data. A server that has moved from one name
+    /// to another is not a copy, because its process is the same.
     fn has_copy(&self, record: &Record, run_id: &str) -> bool {
         !self.run_id.is_empty() && self.id() == record.id && self.run_id != run_id
     }
 
-    /// The list that we announced to this node last, if we have left it for `list`; otherwise an empty one.
+    /// Returns the membership that we last announced to this node if it differs from `list`, and an
+    /// empty membership otherwise.
     fn left_for(&self, list: &NamedNodes) -> NamedNodes {
         let told = self.known.as_ref().map(|known| &known.told);
         told.filter(|told| *told != list)
@@ -461,14 +484,14 @@ impl Member {
         self.run_id == run_id && self.known.as_ref().is_some_and(is_observed)
     }
 
-    /// Whether the node's grants count.
+    /// Whether the node's grants count at `now`.
     fn votes(&self, now: Moment) -> bool {
         self.standings[Purpose::Grant as usize]
             .counts
             .contains(&now)
     }
 
-    /// The last observation of a connected node.
+    /// Returns the node's last observation if the node is connected.
     fn up(&self) -> Option<&NodeView> {
         self.known.as_ref().filter(|known| known.is_up)
     }

@@ -1,6 +1,7 @@
-//! The protocol: pure rules over values. No async, no IO, no clock, no randomness, no logging.
+//! The rules of the protocol, as pure functions and state machines. This module contains no async
+//! code and no IO, reads no clock, draws no random numbers and does not log.
 //!
-//! Time and randomness are arguments, so tests choose both.
+//! Time and randomness are passed in as arguments, so tests control both.
 
 mod eligibility;
 mod lease;

@@ -1,26 +1,30 @@
-//! Whether somebody holds a lock: the keys on our nodes, counted by the lists of nodes that clients use.
+//! The quorum rules that clients currently use. Monitoring applies them to the keys found on our
+//! nodes, to decide whether any client holds a lock.
 
 use super::super::votes::quorum::ListQuorum;
 use super::membership::NamedNodes;
 use crate::protocol::{NodeSet, Quorum};
 use crate::types::NodeId;
 
-/// By which quorums clients hold locks. An observer may know some of their nodes only, and a client may have
-/// a list that others do not use, or not yet.
+/// The quorum rules under which clients may hold locks, one for each voter set in use.
+///
+/// The observing client may know only some nodes of a voter set, and one client may use a voter set
+/// that others do not use, or not yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Holders(Vec<(ListQuorum, Strangers)>);
 
-/// The number of nodes on a list that are not ours.
+/// The number of nodes in a voter set that are not among our configured nodes.
 type Strangers = usize;
 
 impl Holders {
-    /// By our own lists. While the node list changes, others may go by the present list alone or by the next
-    /// one, so that a quorum of either holds.
+    /// Builds the rules from our own configuration. During a membership change, other clients may
+    /// use only the current or only the next voter set, so a quorum of either set holds a lock.
     pub(crate) fn of(quorum: Quorum) -> Self {
         Self(quorum.lists().map(|ours| (ours, 0)).collect())
     }
 
-    /// By the lists that clients name; `ids` are those of our nodes. `None` if there are no lists.
+    /// Builds the rules from the memberships that clients have announced. `ids` are the ids of our
+    /// nodes. Returns `None` if `named` is empty.
     pub(crate) fn by<'a>(
         named: impl Iterator<Item = &'a NamedNodes>,
         ids: &[&str],
@@ -28,7 +32,8 @@ impl Holders {
         let lists = named.flat_map(NamedNodes::lists).map(|list| {
             let ours = ids.iter().enumerate().filter(|(_, id)| list.has(id));
             let ours: NodeSet = ours.map(|(node, _)| NodeId(node)).collect();
-            // Two of our nodes have one id for a moment when a server has moved from one name to another.
+            // Two of our nodes briefly have the same id when a server moves from one name to
+            // another.
             let strangers = list.nodes().saturating_sub(ours.len());
             (ListQuorum::part(ours, list.needed), strangers)
         });
@@ -36,21 +41,22 @@ impl Holders {
         (!lists.is_empty()).then_some(Self(lists))
     }
 
-    /// Whether somebody holds a lock whose key is on these nodes.
+    /// Whether a lock is held, given that its key exists on `nodes`.
     pub(crate) fn hold_on(&self, nodes: NodeSet) -> bool {
         self.hold_for(|node| nodes.contains(node).then_some(()))
             .is_some()
     }
 
-    /// Whether somebody may hold a lock whose key is on these nodes, or may be: each node that is not ours
-    /// may have it.
+    /// Whether a lock may be held, given that its key exists or may exist on `nodes`. Every node
+    /// outside of our configuration is assumed to have the key.
     pub(crate) fn may_hold_on(&self, nodes: NodeSet) -> bool {
         self.0
             .iter()
             .any(|(ours, strangers)| ours.lacks(nodes) <= *strangers)
     }
 
-    /// For how long somebody holds a lock, whose key is on these nodes for these times; `None` for nobody.
+    /// Returns how much longer a lock is held, given the remaining lifetime `left` of its key on
+    /// each node. Returns `None` if the lock is not held.
     pub(crate) fn hold_for<T: Copy + Default + Ord>(
         &self,
         left: impl Fn(NodeId) -> Option<T>,

@@ -1,25 +1,27 @@
-//! The clock of one node, as a client follows it: the client reads the clock again and again, also with every
-//! grant, and compares how far it advanced with its own clock.
+//! Detection of clock jumps on one node. The client reads the node's clock repeatedly, including
+//! with every grant, and compares its advance with that of the client's own clock.
 //!
-//! Redis ends a key by its wall clock. When that clock gains more than the drift within the life of a lease,
-//! the key is gone before the lease is over, and the node would help a second client to a quorum. `gains.rs`
-//! says what follows from a gain.
+//! Redis expires keys by its wall clock. If that clock moves ahead by more than the drift during a
+//! lease, the key expires before the lease does, and the node could help a second client to a
+//! quorum. `clock_jumps.rs` handles the consequences of a jump.
 //!
-//! An example with a drift factor of 0.01 and 2 ms: between two readings 1 s apart the node's clock advances
-//! by 1.032 s. Two clocks may run apart by 10 ms in that time, so that 22 ms are a gain. Were it 2 ms or
-//! less, the next readings would have to add to it.
+//! Example with a drift factor of 0.01 and a floor of 2 ms: between two readings 1 s apart, the
+//! node's clock advances by 1.032 s. The allowed drift for that time is 10 ms, so the jump is 22
+//! ms. An excess of 2 ms or less would be reported only once later readings had added to it.
 
 use std::time::Duration;
 
 use crate::protocol::Drift;
 use crate::types::Moment;
 
-/// The part of the drift that does not grow with time, at most: Redis' granularity of 1 ms and our rounding.
-/// A client with a larger floor allows for round trips, but those of other clients may be shorter.
+/// The upper limit for the constant part of the allowed drift: Redis' granularity of 1 ms, plus our
+/// rounding. A client with a larger drift floor allows for its round trips, but the round trips of
+/// other clients may be shorter.
 const SLACK_MAX: Duration = Duration::from_millis(2);
 
-/// By how much clocks may run apart at most before it is a gain, in parts per million: the default. A client
-/// that allows more for its own leases still has to wait for those of others, which last longer.
+/// The upper limit for the drift rate that is not treated as a jump, in parts per million. It
+/// equals the default drift factor. A client that allows more drift for its own leases must still
+/// wait for the leases of other clients, which subtract less drift and so last longer.
 const DRIFT_MAX: u64 = 10_000;
 
 /// One reading of a node's clock. The node read its clock at some moment between `sent` and `received`.
@@ -36,7 +38,8 @@ impl ClockReading {
         self.sent.until(self.received)
     }
 
-    /// How far the node's clock was ahead of ours, in nanoseconds: at least the first and at most the second.
+    /// Returns the lower and upper bound of how far the node's clock was ahead of ours, in
+    /// nanoseconds.
     pub(super) fn offset(self) -> (i128, i128) {
         let clock = i128::from(self.clock) * 1000;
         (
@@ -45,8 +48,9 @@ impl ClockReading {
         )
     }
 
-    /// How many parts in a million the node's clock ran faster than ours from `earlier` to here: at least the
-    /// first and at most the second. `None` unless the earlier reading was over when this one began.
+    /// Returns the lower and upper bound of how much faster than ours the node's clock ran since
+    /// `earlier`, in parts per million. Returns `None` unless `earlier` was received before this
+    /// reading was sent.
     pub(crate) fn rate_since(self, earlier: Self) -> Option<(f64, f64)> {
         let shortest = earlier.received.until(self.sent).as_secs_f64();
         let longest = earlier.sent.until(self.received).as_secs_f64();
@@ -58,14 +62,15 @@ impl ClockReading {
         // Both readings are rounded down to a microsecond.
         let least = theirs - 1.0;
         let most = theirs + 1.0;
-        // Of a clock that was set back both are negative, and a shorter time makes them lower.
+        // If the clock was set back, both bounds are negative, and the shorter interval gives the
+        // lower rate.
         let slowest = (least / longest).min(least / shortest);
         let fastest = (most / longest).max(most / shortest);
         (shortest > 0.0).then_some((slowest - 1e6, fastest - 1e6))
     }
 }
 
-/// By how much clocks may run apart; what exceeds this is a gain.
+/// The allowed drift between two clocks. Any advance beyond it is a clock jump.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct ClockRule {
     per_million: u64,
@@ -80,31 +85,33 @@ impl ClockRule {
         }
     }
 
-    /// How far two clocks may run apart within `stretch`.
+    /// Returns how far two clocks may drift apart within `stretch`.
     pub(crate) fn allowed(self, stretch: Duration) -> Duration {
         nanos(self.drifted(Moment::from_nanos(0) + stretch)) + self.slack
     }
 
-    /// As [`allowed`](Self::allowed), without the slack, since our clock's origin, in nanoseconds.
+    /// Returns the drift allowed between our clock's origin and `at`, in nanoseconds. Unlike
+    /// [`allowed`](Self::allowed), it excludes the constant slack.
     fn drifted(self, at: Moment) -> i128 {
         i128::from(at.as_nanos()) * i128::from(self.per_million) / 1_000_000
     }
 }
 
-/// The clock of one node, as far as a client has followed it.
+/// A summary of one client's readings of one node's clock, from which jumps are detected.
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(test, derive(PartialEq, Eq, Hash))]
 pub(crate) struct ClockHistory {
-    /// How far the node's clock was ahead of ours, without its gains, and less the drift since our clock's
-    /// origin: the lowest of all readings, in nanoseconds. What a later reading has above that is a gain.
+    /// The baseline for detecting jumps, in nanoseconds: the minimum, over all readings, of the
+    /// node's offset from our clock, minus its known jumps and the drift allowed since our clock's
+    /// origin. A later reading that exceeds the baseline shows a jump.
     lowest: Option<i128>,
     gained: Duration,
     last: Option<ClockReading>,
 }
 
 impl ClockHistory {
-    /// Returns by how much the clock has gained on ours, beyond the drift, since the readings before; zero if
-    /// that is little.
+    /// Adds a reading, and returns how far the node's clock has jumped ahead of ours since the
+    /// earlier readings, beyond the allowed drift. Returns zero if the excess is within the slack.
     pub(crate) fn handle_reading(&mut self, reading: ClockReading, rule: ClockRule) -> Duration {
         let (least, most) = reading.offset();
         let before = self.gained;

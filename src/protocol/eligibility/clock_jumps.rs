@@ -1,20 +1,24 @@
-//! What the clocks of nodes have gained on ours, beyond what two clocks may run apart.
+//! The log of clock jumps, and their effect on leases and grants. A clock jump is the amount by
+//! which a node's clock has moved ahead of ours, beyond the allowed drift.
 //!
-//! A gain has two explanations: the node's clock was put ahead, or ours stood still, as on a machine that its
-//! host has frozen. In both, the node ends keys earlier than we would think without the reading. Therefore
+//! A jump has two possible causes: the node's clock was set forward, or our clock stopped, as on a
+//! virtual machine that its host has frozen. In both cases the node expires keys earlier than our
+//! clock suggests. Therefore:
 //!
-//! - **our leases** on the node end earlier by the gain, if their last command was sent before we noticed it;
-//! - **our grants** there count later by the gain, because the key may have been another client's, whose
-//!   lease lasts longer than its key by that time.
+//! - **Our leases** on the node end earlier by the jump, if their last command was sent before we
+//!   noticed the jump.
+//! - **Our grants** from the node count later by the jump, because the key may have belonged to
+//!   another client, whose lease outlasts its key by that time.
 //!
-//! Grants heed a gain until the leases from before it are over. What so many nodes have gained that no quorum
-//! can do without one of them is a standstill of our own clock, and concerns nobody else. Such a gain is
-//! heeded for [`ALL_READ_WITHIN`] only: if all clocks were put ahead alike, their other clients have noticed
-//! by then.
+//! A jump delays grants until the leases from before the jump have expired. The exception is a jump
+//! that is common to so many nodes that every quorum includes one of them. It is attributed to a
+//! stop of our own clock, which affects no other client, and delays grants only for
+//! [`ALL_READ_WITHIN`]. If instead all node clocks were set forward equally, the other clients have
+//! noticed it by then.
 //!
-//! An example with leases of 10 s, of which one was acquired at 0 s: our clock stands still for 3 s. The
-//! first readings afterwards, at 5 s of our clock, show a gain of 3 s. The lease ends at 7 s. A grant of 6 s
-//! counts from 9 s on, and one of 11 s at once.
+//! Example: a lease of 10 s is acquired at 0 s, and our clock then stops for 3 s. The first
+//! readings afterwards, at 5 s on our clock, show a jump of 3 s. The lease now ends at 7 s. A grant
+//! at 6 s counts from 9 s on, and a grant at 11 s counts immediately.
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
@@ -26,43 +30,50 @@ use crate::protocol::Quorum;
 use crate::types::sync::{AtomicU64, Mutex, MutexGuard};
 use crate::types::{Moment, NodeId};
 
-/// Older gains of a node are added up for each such time, because a clock may gain at every reading.
+/// The length of the periods within which a node's old jumps are merged into one log entry. Merging
+/// bounds the log, because a clock may jump at every reading.
 const ADDED_UP_FOR: Duration = Duration::from_secs(10 * 60);
 
-/// The gains of all nodes, as one client has noticed them. Shared by its leases.
+/// The clock jumps that one client has noticed on all its nodes. The client's leases share this
+/// value.
 #[derive(Debug)]
 pub(crate) struct Gains {
     quorum: Quorum,
-    /// What the time between two readings may hide of a gain.
+    /// The largest jump that can go unnoticed in the drift allowed between two readings.
     hidden: Duration,
-    /// When the last one was noticed, in nanoseconds of our clock; 0 for never. Nearly always there is none
-    /// to add up.
+    /// When the latest jump was noticed, in nanoseconds on our clock, or 0 if there was none.
+    /// Provides a lock-free fast path, because there is almost never a jump to account for.
     latest: AtomicU64,
     log: Mutex<Log>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Log {
-    /// How long the longest lease of all clients may last.
+    /// How long the longest lease of any client may last.
     lasts: Duration,
     gains: Vec<Gain>,
-    /// How far nodes are ahead of the others, by what clients have written down, and until when that matters.
+    /// The jumps derived from recorded clock offsets: the node, how far it is ahead of the other
+    /// nodes, and until when that matters.
     ahead: Vec<(NodeId, Duration, Moment)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Gain {
     node: NodeId,
-    /// At least.
+    /// The lower bound of the jump's size.
     by: Duration,
-    /// By so much more, at most: the node read its clock at any moment of the round trip.
+    /// How much larger than `by` the jump may be. The node read its clock at an unknown moment
+    /// within this round trip.
     round_trip: Duration,
     noticed: Moment,
 }
 
 impl Log {
-    /// Keeps the gains as long as a lease may last, and adds up the older ones of a node that came soon after each
-    /// other. A lease that nobody has renewed since then may end earlier by that than it must.
+    /// Compacts the log: drops jumps that are older than the longest possible lease, and merges old
+    /// jumps of one node that fall into the same period.
+    ///
+    /// Merging errs on the safe side: a lease that has not been renewed since then may end earlier
+    /// than necessary.
     fn add_up(&mut self, now: Moment) {
         let kept_since = now.ago(LONGEST_LEASE);
         let apart_since = now.ago(self.lasts * 2);
@@ -87,7 +98,7 @@ impl Log {
         self.gains = kept;
     }
 
-    /// What the node has gained since `at`.
+    /// Returns a lower bound for the sum of the node's jumps noticed since `at`.
     fn since(&self, node: NodeId, at: Moment) -> Duration {
         self.gains
             .iter()
@@ -96,7 +107,7 @@ impl Log {
             .sum()
     }
 
-    /// What the node has gained since `at`, at most.
+    /// Returns an upper bound for the sum of the node's jumps noticed since `at`.
     fn at_most_since(&self, node: NodeId, at: Moment) -> Duration {
         let gains = self.gains.iter();
         let hidden = gains
@@ -107,17 +118,18 @@ impl Log {
     }
 }
 
-/// What a gain means for grants of the node.
+/// The delay that a clock jump imposes on a node's grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Delay {
-    /// When a key that the node grants now can be no other client's any more.
+    /// The time from which a grant made now counts. By then, no other client's lease can rely on
+    /// the same key.
     pub(crate) counts_from: Moment,
-    /// From when on grants count at once.
+    /// The time from which grants count immediately again.
     pub(crate) over: Moment,
 }
 
 impl Gains {
-    /// `lasts` is how long the longest lease of all clients may last.
+    /// Creates an empty log. `lasts` is how long the longest lease of any client may last.
     pub(crate) fn new(quorum: Quorum, hidden: Duration, lasts: Duration) -> Self {
         let log = Log {
             lasts,
@@ -132,8 +144,8 @@ impl Gains {
         }
     }
 
-    /// Handles a reading that shows a gain of `by`, which is zero for most. Returns whether all nodes have to
-    /// be read now, because our clock may have stood still.
+    /// Records that `reading` showed a jump of `by`, which is zero for most readings. Returns
+    /// whether the clocks of all nodes must be read now, because our own clock may have stopped.
     pub(crate) fn handle_reading(&self, node: NodeId, reading: ClockReading, by: Duration) -> bool {
         if by.is_zero() {
             return false;
@@ -151,8 +163,9 @@ impl Gains {
         by > self.hidden
     }
 
-    /// Handles what other clients have written down by `now`: how long the longest lease may last, and which
-    /// nodes are ahead of the others, by how much, and until when that matters.
+    /// Stores what the node records show at `now`. `lasts` is how long the longest lease may last.
+    /// `ahead` lists the nodes that are ahead of the others, by how much, and until when that
+    /// matters.
     pub(crate) fn handle_written(
         &self,
         lasts: Duration,
@@ -167,9 +180,11 @@ impl Gains {
         log.ahead = ahead;
     }
 
-    /// What the node's clock has gained since `at`, at most. What is a standstill of our own clock counts for all
-    /// nodes, also for those that have not answered since. A clock that stood still shows the same time before
-    /// and after.
+    /// Returns an upper bound for how far the node's clock has jumped since `at`.
+    ///
+    /// A jump that is attributed to a stop of our own clock applies to all nodes, including nodes
+    /// that have not replied since. A jump noticed exactly at `at` is included, because a stopped
+    /// clock shows the same time before and after the stop.
     pub(crate) fn since(&self, node: NodeId, at: Moment) -> Duration {
         if self.latest.load(Ordering::Acquire) < at.as_nanos() {
             return Duration::ZERO;
@@ -179,7 +194,8 @@ impl Gains {
         log.at_most_since(node, at).max(shared)
     }
 
-    /// What so many nodes have gained that no quorum can do without one of them.
+    /// Returns the largest jump that is common to so many nodes that every quorum includes one of
+    /// them.
     fn shared(&self, gained: impl Fn(NodeId) -> Duration) -> Duration {
         let shared = self
             .quorum
@@ -187,7 +203,8 @@ impl Gains {
         shared.unwrap_or_default().0
     }
 
-    /// When the node's grants count, if not at once: leases of other clients may outlast their keys there.
+    /// Returns the delay for the node's grants, or `None` if they count immediately. Grants are
+    /// delayed while other clients' leases may outlast their keys on the node.
     pub(crate) fn delay(&self, node: NodeId, now: Moment) -> Option<Delay> {
         if !self.are_any(now) {
             return None;
@@ -201,8 +218,8 @@ impl Gains {
             counts_from: fresh_until.min(now + fresh),
             over: fresh_until,
         };
-        // Of the others it is not known for certain how long they matter: somebody may just have taken a
-        // longer lease.
+        // For jumps of this node alone, it is not certain how long they matter: a client may just
+        // have acquired a longer lease.
         let since = now.ago(log.lasts);
         let alone = log
             .since(node, since)
@@ -226,7 +243,8 @@ impl Gains {
             })
     }
 
-    /// Whether a lease may be left that has outlasted its key on a node.
+    /// Whether any jump is so recent that a lease may still be valid although its key has expired
+    /// on a node.
     pub(crate) fn are_any(&self, now: Moment) -> bool {
         let latest = self.latest.load(Ordering::Acquire);
         latest > 0 && now < Moment::from_nanos(latest) + self.log().lasts
@@ -240,7 +258,7 @@ impl Gains {
 #[cfg(test)]
 mod tests;
 
-/// Models hash states that hold leases.
+/// Test support: the models clone, compare and hash states that contain leases, and so this log.
 #[cfg(test)]
 mod state {
     use std::hash::{Hash, Hasher};
@@ -248,7 +266,7 @@ mod state {
     use super::*;
 
     impl Gains {
-        /// Of clocks that run alike.
+        /// Returns an empty log, for clocks that never jump.
         pub(crate) fn none() -> std::sync::Arc<Self> {
             let quorum = Quorum::new(
                 crate::protocol::NODES_MAX,

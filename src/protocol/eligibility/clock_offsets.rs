@@ -1,10 +1,12 @@
-//! How far the clocks of nodes are from each other. Clients write it into each node's record, and a client
-//! that comes later, and has not followed any clock yet, learns from it which clock has got ahead.
+//! Offsets between the clocks of nodes. Clients store them in each node's record. A client that
+//! starts later has no clock history of its own, and uses the stored offsets to detect a clock that
+//! has jumped ahead.
 //!
-//! An example with three nodes, of which two make a quorum: the record of `a` says that its clock was 100 ms
-//! ahead of those of `b` and `c`. Now it is 5.1 s ahead of both, so that `a` has got ahead by 5 s. If it
-//! still is 100 ms ahead of `b`, then `c` was set back, which endangers no lease: as many clocks as no quorum
-//! can do without do not step alike.
+//! Example with three nodes and a quorum of two: the record of `a` says that its clock was 100 ms
+//! ahead of the clocks of `b` and `c`. If it is now 5.1 s ahead of both, then `a` has jumped ahead
+//! by 5 s. If it is still 100 ms ahead of `b`, then `c` was set back, which endangers no lease. The
+//! rule assumes that `n - q + 1` clocks, enough to be part of every quorum, do not jump by the same
+//! amount.
 
 use std::time::Duration;
 
@@ -13,8 +15,8 @@ use super::quarantine::NodeView;
 use crate::protocol::{NodeSet, Quorum};
 use crate::types::{NodeId, micros};
 
-/// How far a node's clock was ahead of another node's, in microseconds: at least `least` and at most `most`.
-/// Measured at `at` of the node's clock.
+/// The offset of a node's clock from a peer's clock. The node was ahead by at least `least` and at
+/// most `most` microseconds, measured at the time `at` on the node's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PeerClock {
     pub(crate) at: u64,
@@ -23,7 +25,8 @@ pub(crate) struct PeerClock {
 }
 
 impl PeerClock {
-    /// The distance of two clocks that were read about the same time. Dated to the earlier of the readings.
+    /// Computes the offset between two clocks that were read at about the same time. The result is
+    /// dated to the earlier of the two readings.
     pub(crate) fn of(own: ClockReading, other: ClockReading) -> Self {
         let (own_least, own_most) = own.offset();
         let (other_least, other_most) = other.offset();
@@ -36,9 +39,11 @@ impl PeerClock {
     }
 }
 
-/// By how much the clock of `node` has got ahead of the others' since clients wrote about it, and for how
-/// much longer that may endanger leases. Whoever takes a lease writes, so that leases of before anything
-/// written more than `lately` ago are over.
+/// Returns how far the clock of `node` has jumped ahead of the other nodes' clocks since their
+/// offsets were recorded, and for how much longer the jump may endanger leases.
+///
+/// Every client that acquires a lease also records offsets. An offset older than `lately` can
+/// therefore be ignored: the leases from before it have expired.
 pub(crate) fn ahead(
     node: usize,
     known: &[Option<NodeView>],
@@ -62,9 +67,12 @@ pub(crate) fn ahead(
     ahead.filter(|_| quorum.is_met_without(alike))
 }
 
-/// By how much a clock has got ahead of another node's, zero if they have moved alike, and for how much longer
-/// that matters. `None` where nobody has compared them lately, or the other one got ahead: it may have stepped
-/// further than this one.
+/// Compares the current offset between two nodes' clocks with the recorded offset. Returns how far
+/// `own` has jumped ahead of `other` (zero if both advanced equally), and for how much longer that
+/// matters.
+///
+/// Returns `None` if there is no recent recorded offset, or if `other` has moved ahead. In that
+/// case both clocks may have jumped, and `other` further.
 fn compared(
     own: &NodeView,
     other: &NodeView,
@@ -73,7 +81,8 @@ fn compared(
 ) -> Option<(Duration, Duration)> {
     let before = own.record.clocks.get(&other.record.id)?;
     let now = PeerClock::of(own.reading, other.reading);
-    // By the other clock, because one that has got ahead tells too great an age.
+    // Measure the age on the other node's clock, because a clock that has jumped ahead overstates
+    // it.
     let then = before
         .at
         .saturating_add_signed(before.least.saturating_neg());
@@ -87,7 +96,7 @@ fn compared(
     (!is_other_ahead).then_some((gain, left))
 }
 
-/// By how many microseconds `more` is above `than`, if it is.
+/// Returns by how much `more` exceeds `than`, both in microseconds, or zero if it does not.
 fn exceeds(more: i64, than: i64) -> Duration {
     Duration::from_micros(u64::try_from(more.saturating_sub(than)).unwrap_or(0))
 }

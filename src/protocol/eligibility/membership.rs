@@ -1,16 +1,26 @@
-//! Node lists in the records of nodes: which nodes and quorum clients use together, and since when.
+//! Memberships in node records: which nodes and quorum clients use and since when, and the rules
+//! for changing a membership safely.
 //!
-//! `2 of a b c` is the list of a client that needs two of the nodes `a`, `b` and `c`. `2 of a b ~` is the
-//! list of a client that has met only two of its three nodes. `2 of a b c > 2 of c d e` is a change of lists:
-//! its client needs a quorum of each, the present and the next one. This is also how records have them.
+//! Records and these comments use the same notation:
 //!
-//! The change of a list, as each node sees it:
+//! - `2 of a b c` is the voter set of a client that needs two of the nodes `a`, `b` and `c`.
+//! - `2 of a b ~` is an *incomplete* voter set: the client has seen only two of its three nodes,
+//!   and does not know the id of the *unseen* node.
+//! - `2 of a b c > 2 of c d e` is a *change*, or joint configuration: the client needs a quorum of
+//!   both the *current* and the *next* voter set.
 //!
-//! - `Begun`: a client has announced both lists. Clients of the present list alone have votes; those of the
-//!   next list alone have none.
-//! - `Closed`: nobody has used the present list alone on this node for as long as leases may last, and from
-//!   now on nobody can. A quorum of the present list that is closed leaves none to its clients.
-//! - `Done`: a client has met such a quorum. Clients of the next list alone have votes.
+//! Two memberships *intersect* if every quorum of one shares a node with every quorum of the other.
+//! Only then do their clients exclude each other.
+//!
+//! On each node, a change goes through three states:
+//!
+//! - `Begun`: a client has announced both voter sets. The node votes for clients that use only the
+//!   current set, but not for clients that use only the next set.
+//! - `Closed`: no client has used only the current set on this node for as long as leases may last,
+//!   and from now on none can. Once a quorum of the current set is closed, its clients cannot
+//!   obtain a quorum.
+//! - `Done`: a client has seen such a closed quorum. The node votes for clients that use only the
+//!   next set.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,80 +31,92 @@ use std::time::Duration;
 use super::record::{Observation, Record, is_due, limit};
 use crate::types::micros;
 
-/// The number of node lists that a record remembers. More than a few lists in use are a mistake of the
-/// operators.
+/// The maximum number of memberships in a record. More than a few memberships in use indicate a
+/// configuration error.
 pub(super) const LISTS_MAX: usize = 16;
 
-/// The number of changes that may replace one change with unmet nodes. The other half of a record's
-/// lists is left for the lists in use.
+/// The maximum number of completed changes that may replace one change with unseen nodes. The other
+/// half of a record's capacity is left for the memberships in use.
 const COMPLETIONS_MAX: usize = LISTS_MAX / 2;
 
-/// In texts, the mark for a node that the client has not met.
+/// The placeholder for an unseen node in the text form of a voter set.
 const UNMET: &str = "~";
-/// In texts, what stands between the present list and the next one.
+/// The separator between the current and the next voter set in the text form of a membership.
 const CHANGE: &str = " > ";
 
-/// Nodes that clients use together.
+/// A voter set: the nodes that a client uses together, identified by their ids, and its quorum
+/// size.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct NodeList {
     /// The number of nodes that have to agree.
     pub(crate) needed: usize,
-    /// The ids of the nodes that the clients have met, in order. Shared, because each observation copies many lists.
+    /// The sorted ids of the nodes that the client has seen. They are reference-counted, because
+    /// each observation clones many voter sets.
     pub(crate) members: Arc<[String]>,
-    /// The number of the other nodes.
+    /// The number of nodes that the client has not seen, and whose ids are therefore unknown.
     pub(crate) unmet: usize,
 }
 
-/// What a client names: the list that it uses and, while it changes lists, the next one. Empty by default, for a
-/// client that has met fewer nodes than a quorum.
+/// A client's membership: its current voter set and, during a change, the next one. The default
+/// value is empty, and stands for a client that has not yet seen a quorum of its nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct NamedNodes {
     pub(crate) present: NodeList,
     pub(crate) next: Option<NodeList>,
 }
 
-/// The use of one node list.
+/// A record's entry for one membership: when clients have used it, and how far it has progressed if
+/// it is a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ListUse {
-    /// Since when clients have announced the list without a pause that ends its use.
+    /// The time since which clients have announced the membership without a pause long enough to
+    /// end its use.
     pub(crate) first: u64,
     pub(crate) last: u64,
-    /// Whether a client that used the list has changed to another one, and `last` was not written since.
+    /// Whether a client has switched from this membership to another one, and `last` has not been
+    /// refreshed since.
     pub(crate) is_left: bool,
-    /// How far the change has got on this node; always `Begun` for a list that is no change.
+    /// The state of the change on this node. Always `Begun` for a membership that is not a change.
     pub(crate) progress: ChangeProgress,
 }
 
-/// How far a change of node lists has got on one node.
+/// The progress of a change from the present node list to the next one, on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ChangeProgress {
-    /// Clients of the present list alone have votes of the node; those of the next list alone have none.
+    /// The node votes for clients that use only the present list, but not for clients that use only
+    /// the next list.
     #[default]
     Begun,
-    /// Clients of neither list alone have votes of the node.
+    /// The node votes neither for clients that use only the present list, nor for clients that use
+    /// only the next list.
     Closed,
-    /// Clients of the next list alone have votes of the node; those of the former list alone have none.
+    /// The node votes for clients that use only the next list, but not for clients that use only
+    /// the former list.
     Done,
 }
 
-/// Why a client with its list has no vote from a node.
+/// The reason why a node's votes do not count for a client with a given membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ListRefusal {
-    /// Clients of the list before ours may be left, and ours would miss them.
+    /// Clients of the previous voter set may still be running, and our membership does not
+    /// intersect theirs.
     TooEarly,
-    /// Clients have moved on to a list that ours would miss.
+    /// Clients have changed to a voter set that our membership does not intersect.
     TooLate,
-    /// Clients go on using a list that ours would miss, and neither has priority.
+    /// Other clients keep using a membership that ours does not intersect, and neither has
+    /// priority.
     InDispute,
-    /// Our list is only a part of an older list in use that it would miss: see [`whole_of`].
+    /// Our voter set is a proper subset of an older one that is in use, and does not intersect it.
+    /// See [`whole_of`].
     OnlyAPart,
 }
 
 impl ListUse {
-    /// Whether clients have announced the list without a longer pause than `gap` until `now`. `gap` is
-    /// shorter than half of any quarantine, so no node that took another's place can have had a vote within a
-    /// pause.
+    /// Whether the membership was last announced at most `gap` before `now`.
+    ///
+    /// [`Record::gap`] is no longer than a quarantine, so a node that replaced another one cannot
+    /// have voted within such a pause.
     pub(crate) fn is_in_use(&self, now: u64, gap: Duration) -> bool {
         Duration::from_micros(now - self.last.min(now)) <= gap
     }
@@ -108,13 +130,13 @@ impl ListUse {
     }
 }
 
-/// Why a client that has announced `named` to the node with this record has no vote from it at `now`, because of a
-/// change of lists.
+/// Returns the reason why a membership change in `record` denies the node's vote at `now` to a
+/// client that has announced `named`, or `None` if no change does.
 pub(crate) fn bar(named: &NamedNodes, record: &Record, now: u64) -> Option<ListRefusal> {
     record.lists.iter().find_map(|(change, used)| {
         let present = &change.present;
         let next = change.next.as_ref()?;
-        // Nobody but its own clients waits for the end of a change that was given up.
+        // An abandoned change blocks only the clients of its own next voter set.
         let concerns = named.meets_list(next) || used.is_in_use(now, record.lately());
         let is_open = used.progress < ChangeProgress::Done;
         if is_open && concerns && !named.keeps_meeting(present, next) {
@@ -125,13 +147,14 @@ pub(crate) fn bar(named: &NamedNodes, record: &Record, now: u64) -> Option<ListR
     })
 }
 
-/// The longer list that keeps a client with `named` out, by the records of its nodes, each with its
-/// node's clock. Such a client announces nothing, and has no votes.
+/// Returns the older superset that excludes a client with the membership `named`, if there is one.
+/// `records` are the records of the client's nodes, each with the time on that node's clock. An
+/// excluded client announces nothing and gets no votes.
 ///
-/// An example: clients use `2 of a b c`, and another one comes with `1 of a`. It could hold a lock
-/// on `a` while they hold it on `b` and `c`. So a list is kept out if it is only a part of a list
-/// that it would miss, and that list is in use and was there first. A list with an unmet node may
-/// be any list.
+/// Example: clients use `2 of a b c`, and a new client arrives with `1 of a`. It could hold a lock
+/// on `a` while the others hold it on `b` and `c`. A voter set is therefore excluded if it is a
+/// proper subset of a voter set that it does not intersect, and that larger set is in use and was
+/// there first. A voter set with an unseen node is never excluded, because it could be any set.
 pub(crate) fn whole_of<'a>(
     named: &NamedNodes,
     records: &[(&'a Record, u64)],
@@ -153,15 +176,15 @@ pub(crate) fn whole_of<'a>(
 }
 
 impl Record {
-    /// The lists whose clients may hold leases at `now`.
+    /// Returns the memberships whose clients may hold leases at `now`.
     pub(crate) fn in_use(&self, now: u64) -> impl Iterator<Item = (&NamedNodes, &ListUse)> {
         let lately = self.lately();
         let lists = self.lists.iter();
         lists.filter(move |(_, used)| used.is_in_use(now, lately))
     }
 
-    /// Whether `part` has priority over `whole` on this node: it was in use first, or a change of
-    /// lists leads to it.
+    /// Whether the subset `part` has priority over its superset `whole` on this node, because
+    /// `part` was in use first or is the target of a membership change.
     fn prefers(&self, part: &NodeList, whole: &NamedNodes, now: u64) -> bool {
         let theirs = self.in_use(now).find(|(list, _)| *list == whole);
         let since = theirs.map_or(now, |(_, used)| used.first);
@@ -171,16 +194,19 @@ impl Record {
             || goals.any(|goal| goal.resembles(part))
     }
 
-    /// Notes the list that the client announces, and the one that it has left.
+    /// Records the membership that the client announces, and marks the membership that it has left.
     pub(super) fn handle_list(&mut self, look: &Observation<'_>) {
         let now = look.now;
         let gap = self.gap();
         let progress = self.progress_so_far(look);
-        // A client that has met more of its nodes announces a longer list: first `2 of n b ~`, then
-        // `2 of n b c`. The longer list replaces the shorter one. A client of which one node only got another
-        // id goes from `2 of a b c` to `2 of a b d`. Both lists are as old as those before, because the
-        // client's leases are. Otherwise a client that came in between with `2 of a x y` would count as the
-        // older one.
+        // The announced membership inherits the age of its predecessor in two cases:
+        //
+        // - The client has seen more of its nodes, and goes from `2 of n b ~` to `2 of n b c`. The
+        //   more complete membership replaces the earlier one.
+        // - One of the client's nodes has a new id, and it goes from `2 of a b c` to `2 of a b d`.
+        //
+        // In both cases the client's leases date from the predecessor. Without the inherited age, a
+        // client that arrived in between with `2 of a x y` would count as the older one.
         let before = self.lists.iter().filter(|(list, used)| {
             (**list == look.left || list.is_beginning_of(&look.list)) && used.is_in_use(now, gap)
         });
@@ -201,34 +227,38 @@ impl Record {
         };
         let has_forgotten = !self.is_declared && now - self.memory_since < micros(gap);
         let list = self.lists.entry(look.list.clone()).or_insert(fresh);
-        // A change goes on where it was, because the node has noted all the time who would miss its next
-        // list.
+        // After a pause, a single voter set starts over. A change resumes where it was, because the
+        // node has kept recording all clients that do not intersect its next voter set.
         if !list.is_in_use(now, gap) && look.list.next.is_none() {
             *list = fresh;
         } else if is_due(list.last, look) {
             list.last = now;
-            // Not at once. Thousands of clients leave a list one after the other when a node gets another id, and each of
-            // them would undo the write of one that has yet to leave.
+            // Clear the flag only with a due refresh. When a node gets a new id, thousands of
+            // clients leave a membership one after another, and each client that has yet to leave
+            // would otherwise undo the write of one that has left.
             list.is_left = false;
         }
-        // A node that has lost its data learns the age of a list from the other nodes, so that the
-        // priority does not go to the client that reconnects first. This ends with its quarantine.
+        // A node that has lost its data learns the age of a membership from the other nodes, so
+        // that priority does not go to the client that reconnects first. The node does so only
+        // during its quarantine.
         if has_forgotten && list.last == now && look.list.next.is_none() {
             list.first = list.first.min(now.saturating_sub(micros(look.list_age)));
         }
         self.handle_change(look);
-        // What excludes clients of a list that was given up is kept the longest.
+        // Evict closed and done changes last, because they exclude the clients of retired voter
+        // sets.
         limit(&mut self.lists, LISTS_MAX, |list, used| {
             (*list == look.list, used.progress, used.last)
         });
     }
 
-    /// Fills in the unmet nodes of the closed changes that refuse the client.
+    /// Fills in the ids of unseen nodes in the closed changes that refuse the observing client.
     ///
     /// If `d` replaces the dead node `c`, the recorded change is `2 of a b ~ > 2 of a b d`. Any id
-    /// matches its placeholder, including the one that `d` gets when it restarts without data, so
-    /// the change would refuse the clients of its own next list. `2 of a b c > 2 of a b d` refuses
-    /// only those of the former list. A change that is in use stays as its clients announce it.
+    /// matches its placeholder, including the id that `d` gets when it restarts without data, so
+    /// the change would refuse the clients of its own next voter set. The completed change `2 of a
+    /// b c > 2 of a b d` refuses only the clients of the former set. A change that is still in use
+    /// stays as its clients announce it.
     pub(super) fn complete_changes(&mut self, look: &Observation<'_>) {
         while let Some((change, used, completions)) = self.next_to_complete(look) {
             self.lists.remove(&change);
@@ -239,7 +269,8 @@ impl Record {
         }
     }
 
-    /// A change to complete, and the changes that replace it.
+    /// Finds the next change whose unseen nodes can be filled in. Returns that change, its usage,
+    /// and the completed changes that replace it.
     fn next_to_complete(
         &self,
         look: &Observation<'_>,
@@ -266,11 +297,13 @@ impl Record {
         })
     }
 
-    /// The ids that the unmet nodes of the present list may have: those that the change lacks of the
-    /// newest complete list from before it. They outnumber the unmet nodes if other nodes have got
-    /// new ids since.
+    /// Returns the candidate ids for the unseen nodes in the current voter set of `change`. They
+    /// are the members of the newest complete voter set from before the change that `change` does
+    /// not mention. There are more candidates than unseen nodes if other nodes have got new ids
+    /// since.
     ///
-    /// The age of a list is that of its nodes, because [`ListUse::first`] is reset by a late client.
+    /// A voter set is dated by when its nodes were first announced, because a late client resets
+    /// [`ListUse::first`].
     fn missing_from<'a>(&'a self, change: &NamedNodes) -> Option<Vec<&'a String>> {
         let began = self.lists.get(change)?.first;
         let present = &change.present;
@@ -286,7 +319,7 @@ impl Record {
         earlier.max().map(|(_, missing)| missing)
     }
 
-    /// Advances the change of lists that the client announces.
+    /// Advances the state of the membership change that the client announces, if it announces one.
     fn handle_change(&mut self, look: &Observation<'_>) {
         let Some(next) = &look.list.next else {
             return;
@@ -300,7 +333,8 @@ impl Record {
         match change.progress {
             ChangeProgress::Begun if is_alone && micros(lately) < now - change.first => {
                 change.progress = ChangeProgress::Closed;
-                // Only now: a client that comes late, or stays long, must not undo the change that followed.
+                // Clean up only at this transition. A client that arrives late or keeps running
+                // must not undo a subsequent change.
                 self.handle_closed(&look.list, next, now);
             }
             ChangeProgress::Closed if is_alone && look.is_present_closed => {
@@ -308,18 +342,21 @@ impl Record {
             }
             ChangeProgress::Begun | ChangeProgress::Closed | ChangeProgress::Done => {}
         }
-        // Where a node of the next list is not met, more changes seem to lead to it than do.
+        // The next voter set must be complete. With an unseen node, unrelated changes would appear
+        // to lead to it.
         let is_done = self.lists[&look.list].progress == ChangeProgress::Done;
         if is_done && next.is_complete() && !self.has_given_up(&next.clone().into()) {
             self.handle_done(next, now);
         }
     }
 
-    /// How far the client's change has got on this node. One that is new to the record has got as far as the
-    /// same change of clients that have met more or fewer of its nodes.
+    /// Returns the state of the client's change on this node. A change that is new to the record
+    /// inherits the state of the same change as announced by clients that have seen more or fewer
+    /// of its nodes.
     ///
-    /// Two changes look the same if only unmet nodes differ. Therefore a change begins anew if clients may
-    /// hold leases that those of its next list would miss, or if its next list has been given up in between.
+    /// Two different changes look the same if they differ only in unseen nodes. A new change
+    /// therefore starts at `Begun` if clients that its next voter set does not intersect may hold
+    /// leases, or if its next voter set has been retired in the meantime.
     fn progress_so_far(&self, look: &Observation<'_>) -> ChangeProgress {
         let ours = &look.list;
         if let Some(known) = self.lists.get(ours) {
@@ -343,7 +380,8 @@ impl Record {
             .unwrap_or_default()
     }
 
-    /// Whether clients have moved on from these nodes, to a list that theirs would miss.
+    /// Whether `named` is retired: a closed change has moved its clients on to a voter set that
+    /// `named` does not intersect.
     pub(crate) fn has_given_up(&self, named: &NamedNodes) -> bool {
         self.lists.iter().any(|(change, used)| {
             let next = change.next.as_ref().filter(|_| used.is_closed());
@@ -351,11 +389,12 @@ impl Record {
         })
     }
 
-    /// Forgets the earlier changes in which the `next` list was given up, once the client's own change to it
-    /// has closed the present list.
+    /// Removes the earlier changes that retired the voter set `next`. Called when the client's own
+    /// change back to `next` becomes closed.
     ///
-    /// Waiting until the change is done would be too late for a node that is down then. The node would take
-    /// the earlier change for done when it is made again, although clients use the list that it gives up.
+    /// Waiting until the change is done would be too late for a node that is down at that time. If
+    /// the earlier change were then repeated, that node would consider it done, although clients
+    /// still use the voter set that it retires.
     fn handle_closed(&mut self, closed: &NamedNodes, next: &NodeList, now: u64) {
         let lately = self.lately();
         self.lists.retain(|list, used| {
@@ -366,11 +405,13 @@ impl Record {
         });
     }
 
-    /// Ends the other changes to the `next` list, once the client's own change to it is done.
+    /// Marks the other, unused changes that lead to `next` as done. Called when the client's own
+    /// change to `next` is done.
     ///
-    /// A node on the lists may have had another id for a while, or may not have been met at first. Then there
-    /// are other changes to the same nodes, and their clients have gone on to ours. No client is left to
-    /// advance these changes, which would exclude the clients of the next list for ever.
+    /// A node may have had a different id for a while, or may have been unseen at first. The record
+    /// then has other changes to the same nodes, whose clients have since switched to our change.
+    /// No client is left to advance those changes, so they would exclude the clients of `next`
+    /// forever.
     fn handle_done(&mut self, next: &NodeList, now: u64) {
         let lately = self.lately();
         for (list, used) in &mut self.lists {
@@ -383,7 +424,7 @@ impl Record {
 }
 
 impl NamedNodes {
-    /// Parses the text of a record; `None` for one that cannot be read.
+    /// Parses the text form that records use. Returns `None` if the text is malformed.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (present, next) = match text.split_once(CHANGE) {
             Some((present, next)) => (present, Some(NodeList::parse(next)?)),
@@ -403,19 +444,19 @@ impl NamedNodes {
         iter::once(&self.present).chain(&self.next)
     }
 
-    /// Whether the node with this id is named.
+    /// Whether the current or the next voter set contains the node with this id.
     pub(crate) fn has(&self, id: &str) -> bool {
         self.lists().any(|list| list.has(id))
     }
 
-    /// Whether the client had met all of its nodes.
+    /// Whether the membership has no unseen nodes.
     pub(crate) fn is_complete(&self) -> bool {
         self.lists().all(NodeList::is_complete)
     }
 
-    /// Whether each quorum of one client shares a node with each quorum of the other. A change has the quorums of
-    /// both of its lists. Nodes that a client has not met do not count, because their votes do not count before
-    /// it has announced them.
+    /// Whether the two memberships intersect: every quorum of one shares a node with every quorum
+    /// of the other. A quorum of a change contains a quorum of each of its voter sets. Unseen nodes
+    /// are ignored, because their votes do not count until the client has announced them.
     pub(crate) fn meets(&self, other: &Self) -> bool {
         other.lists().any(|list| self.meets_list(list))
     }
@@ -428,14 +469,16 @@ impl NamedNodes {
         self.lists().any(|ours| ours.keeps_meeting(list, other))
     }
 
-    /// Whether these nodes may be the present list of `change`, and would miss its next list.
+    /// Whether this membership may be the current voter set of `change`, and does not reliably
+    /// intersect its next voter set.
     fn is_left_behind_by(&self, change: &Self) -> bool {
         let present = &change.present;
         let next = change.next.as_ref();
         next.is_some_and(|next| self.meets_list(present) && !self.keeps_meeting(next, present))
     }
 
-    /// This change with each choice of `ids` for the unmet nodes of its present list.
+    /// Returns a copy of this change for each way to fill the unseen nodes of its current voter set
+    /// with `ids`.
     fn completed_with(&self, ids: &[&String]) -> Vec<Self> {
         if self.present.is_complete() {
             return vec![self.clone()];
@@ -454,8 +497,9 @@ impl NamedNodes {
         completions
     }
 
-    /// Whether clients of these nodes keep `change` from going on, because its next list would miss theirs, or
-    /// the list to which they change.
+    /// Whether the clients of this membership block `change` from advancing. They do if the next
+    /// voter set of `change` does not reliably intersect their voter set or, if they are in a
+    /// change themselves, their next voter set.
     pub(crate) fn hinders(&self, change: &Self) -> bool {
         let Some(next) = &change.next else {
             return false;
@@ -464,7 +508,8 @@ impl NamedNodes {
         !goal.keeps_meeting(next, &change.present)
     }
 
-    /// Whether these are the nodes of `longer` as a client announces them that has met fewer.
+    /// Whether this membership is a less complete form of `longer`, as announced by a client that
+    /// has seen fewer of its nodes.
     pub(crate) fn is_beginning_of(&self, longer: &Self) -> bool {
         let mut lists = self.lists().zip(longer.lists());
         self != longer
@@ -474,7 +519,7 @@ impl NamedNodes {
     }
 }
 
-/// One list, which its clients do not change.
+/// Creates a membership with a single voter set and no change in progress.
 impl From<NodeList> for NamedNodes {
     fn from(present: NodeList) -> Self {
         Self {
@@ -495,7 +540,7 @@ impl NodeList {
         })
     }
 
-    /// The number of nodes on the list.
+    /// The number of nodes in the voter set, including unseen nodes.
     pub(super) fn nodes(&self) -> usize {
         self.members.len() + self.unmet
     }
@@ -512,23 +557,27 @@ impl NodeList {
         self.of_shared(other) + other.of_shared(self) > self.shared(other)
     }
 
-    /// As [`meets`](Self::meets), for one list of a change, also when clients of that list have met the nodes that
-    /// are missing in it. `other` is the other list of the change.
+    /// Whether this voter set [intersects](Self::meets) `list`, and still will once the clients of
+    /// `list` have seen its unseen nodes. `list` and `other` are the two voter sets of one change.
     ///
-    /// An example: clients change from `3 of a b c d e` to `2 of c d e` while `d` cannot be reached. Until `d` is
-    /// back, two of the next list are `c` and `e`, and each quorum of the present one has one of them. When `d`
-    /// is back, `a`, `b` and `d` have none.
+    /// Example: clients change from `3 of a b c d e` to `2 of c d e` while `d` is unreachable.
+    /// Until `d` is back, the only quorum of the next set is `c` and `e`, and every quorum of the
+    /// current set contains one of them. Once `d` is back, the quorum `a`, `b` and `d` contains
+    /// neither.
     fn keeps_meeting(&self, list: &Self, other: &Self) -> bool {
-        // One list may look like both.
+        // Matching `list` is not enough, because an incomplete voter set may match both sets of the
+        // change.
         self.looks_like(list) && !self.looks_like(other) || self.always_meets(list)
     }
 
-    /// Whether our quorums of nodes that we have met share a node with all that the others may have.
+    /// Whether every quorum of our seen nodes shares a node with every possible quorum of `other`,
+    /// including quorums that use its unseen nodes.
     fn always_meets(&self, other: &Self) -> bool {
         self.of_shared(other) + other.needed > other.nodes()
     }
 
-    /// Whether `whole` has all of our nodes and more, and a quorum of it may have no node of a quorum of ours.
+    /// Whether this voter set is a proper subset of `whole`, and some quorum of `whole` may be
+    /// disjoint from one of our quorums.
     fn misses_as_part_of(&self, whole: &Self) -> bool {
         self.shared(whole) == self.nodes()
             && self.nodes() < whole.nodes()
@@ -539,13 +588,14 @@ impl NodeList {
         self.members.iter().filter(|id| other.has(id)).count()
     }
 
-    /// The number of shared nodes in a quorum that avoids them as far as possible.
+    /// Returns the minimum number of nodes shared with `other` that any of our quorums contains.
     fn of_shared(&self, other: &Self) -> usize {
         self.needed
             .saturating_sub(self.members.len() - self.shared(other))
     }
 
-    /// Whether only the nodes differ that clients have met.
+    /// Whether the two voter sets may be the same, and differ only in which nodes their clients
+    /// have seen.
     fn looks_like(&self, other: &Self) -> bool {
         self == other
             || !self.is_complete() && self.is_part_of(other)
@@ -556,17 +606,18 @@ impl NodeList {
         self.has_size_of(longer) && self.shared(longer) == self.members.len()
     }
 
-    /// Whether the lists may be the same but for a minority of nodes that are unmet or have new ids.
+    /// Whether the two voter sets may be the same, except for a minority of nodes that are unseen
+    /// or have new ids.
     fn resembles(&self, other: &Self) -> bool {
         self.has_size_of(other) && self.shared(other) > self.nodes() / 2
     }
 
-    /// Whether both lists have the same number of nodes and the same quorum.
+    /// Whether both voter sets have the same number of nodes and the same quorum size.
     fn has_size_of(&self, other: &Self) -> bool {
         self.needed == other.needed && self.nodes() == other.nodes()
     }
 
-    /// This list with `id` in the place of an unmet node.
+    /// Returns a copy of this voter set with `id` in place of one unseen node.
     fn with_met(&self, id: &str) -> Self {
         let mut members = self.members.to_vec();
         members.push(id.to_owned());
@@ -579,7 +630,7 @@ impl NodeList {
     }
 }
 
-/// The text for records.
+/// Formats the membership as records store it, for example `2 of a b c > 2 of c d e`.
 impl fmt::Display for NamedNodes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.present)?;
@@ -599,14 +650,19 @@ impl fmt::Display for NodeList {
     }
 }
 
-/// The nodes that a client announces which has met or meets only some of them: `reachable` lacks the others, and
-/// `met` has the ids that the client knows of them. Nodes that cannot be reached may have another id by now,
-/// which others know. So the client takes over a list of theirs, of those that nodes remember, that is like its
-/// own. Otherwise the others would have to wait until it ends, and nodes would see two changes of lists where
-/// there is one.
+/// Returns the recorded membership that a client should adopt when it has not seen, or cannot
+/// reach, some of its nodes.
 ///
-/// An example: our nodes are `a`, `b` and `c`, and `a` cannot be reached. Others use `2 of b c d`, so that
-/// `a` is `d` now.
+/// `met` has all node ids that the client knows, and `reachable` omits the unreachable nodes.
+/// `remembered` yields the memberships in the nodes' records, and whether each is in use.
+///
+/// An unreachable node may by now have a new id that other clients know. The client therefore
+/// adopts a complete recorded membership that matches its reachable nodes. Otherwise the other
+/// clients would have to wait until this client exits, and the nodes would see two membership
+/// changes where there is only one.
+///
+/// Example: our nodes are `a`, `b` and `c`, and `a` is unreachable. Other clients use `2 of b c d`,
+/// so `a` now has the id `d`.
 pub(crate) fn taken_over<'a>(
     met: &NamedNodes,
     reachable: &NamedNodes,

@@ -1,4 +1,5 @@
-//! What nodes remember, and what clients know of it: whose votes count.
+//! The rules that decide whose votes count: node records, the restart guard, the clock guard and
+//! membership changes.
 
 pub(crate) mod active_quorums;
 pub(crate) mod clock_history;

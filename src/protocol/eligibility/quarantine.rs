@@ -1,13 +1,13 @@
-//! The restart guard: which nodes' grants do not count, because the node may have forgotten locks, and for
-//! how long.
+//! The restart guard: the rules that decide which nodes are quarantined because they may have lost
+//! locks, and for how long.
 //!
-//! The Redlock specification asks operators for delayed restarts; here the clients enforce the delay. A node
-//! that forgot a lock grants nothing that counts before that lock has expired anyway, so it cannot help a
-//! second client to a quorum.
+//! The Redlock specification requires operators to delay restarts. Here the clients enforce that
+//! delay. The grants of a node that has lost a lock do not count until that lock would have expired
+//! anyway, so the node cannot help a second client to a quorum.
 //!
-//! An example with `max_ttl` 20 s and a drift factor of 0.01: a node that forgot everything at 90 s is in
-//! quarantine until 90 + 20 + 0.2 + 2 = 112.2 s. Each lease that counted on the node was granted before 90 s
-//! and has expired by 110.2 s.
+//! Example with a `max_ttl` of 20 s and a drift factor of 0.01: a node that lost all its data at 90
+//! s is in quarantine until 90 + 20 + 0.2 + 2 = 112.2 s. Every lease that relied on the node was
+//! granted before 90 s, and has expired by 110.2 s.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,75 +19,82 @@ use super::membership::{ChangeProgress, ListRefusal, ListUse, NamedNodes, bar};
 use super::record::{MemoryBreak, Record, RecordChange};
 use crate::types::{Eviction, Guarding, Moment, Persistence, QuarantineCause, Ttl, micros};
 
-/// Whether nodes that may have forgotten locks are quarantined, and by which settings.
+/// The settings of the restart guard, which quarantines nodes that may have lost locks.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct RestartGuard {
     pub(crate) guarding: Guarding,
     pub(crate) clock_drift_factor: f64,
     pub(crate) eviction: Eviction,
-    /// The lease length that the client announces: its own `max_ttl`, up to [`ORDINARY_TTL`](super::intervals::ORDINARY_TTL).
+    /// The lease length that the client announces: its own `max_ttl`, capped at
+    /// [`ORDINARY_TTL`](super::intervals::ORDINARY_TTL).
     pub(crate) max_ttl: Ttl,
-    /// Whether all nodes are addresses of this machine, which lead to no other server.
+    /// Whether all nodes have addresses on this machine, which cannot lead to a different server.
     pub(crate) are_here: bool,
 }
 
-/// A client's knowledge of one of its nodes.
+/// What a client knows about one of its nodes from the last observation.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeView {
     pub(crate) record: Arc<Record>,
     pub(crate) persistence: Persistence,
-    /// The node's clock at the observation.
+    /// The reading of the node's clock taken during the observation.
     pub(crate) reading: ClockReading,
-    /// Whether the node can be observed.
+    /// Whether the node is connected and can be observed.
     pub(crate) is_up: bool,
-    /// The list that we announced with the observation, or would have if we took locks.
+    /// The membership that we announced in the observation, or would have announced if we took
+    /// locks.
     pub(crate) told: NamedNodes,
-    /// Whether we did not announce that list, because it is [kept out](super::membership::whole_of).
+    /// Whether we withheld the announcement, because our voter set is [excluded by an older
+    /// superset](super::membership::whole_of).
     pub(crate) is_kept_out: bool,
-    /// When this client met a node with another id under the same name.
+    /// When this client last found a server with a different id behind the node's name.
     pub(crate) replaced: Option<Moment>,
 }
 
-/// What a node's answer is used for.
+/// What a node's vote is used for. Acquiring a lock has stricter conditions than renewing one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// A lock is acquired. The node must not have forgotten who has it.
+    /// The vote is for acquiring a lock. The node must not have lost the key of a current holder.
     Grant,
-    /// A lock that a quorum has granted is renewed, extended or restored. The node has just said that the key
-    /// is ours.
+    /// The vote is for renewing, extending or restoring a lock that a quorum has granted. The node
+    /// has just confirmed that the key is ours.
     Renewal,
 }
 
-/// Whether a node's answers count.
+/// A node's eligibility: when its votes count, or why they do not.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Standing {
-    /// From when to when they count; empty where they do not.
+    /// The interval in which the node's votes count. Empty if they do not count at all.
     pub(crate) counts: Range<Moment>,
-    /// Why they do not count because of a change of node lists.
+    /// The membership conflict that keeps the node's votes from counting, if there is one.
     pub(crate) bar: Option<ListRefusal>,
-    /// Why they do not count yet, or did not. `None` where no rule applies: a node that was not met, or a
-    /// declared one without another cause.
+    /// The node's latest quarantine, which may already have ended. `None` if no rule applies: the
+    /// node has not been observed yet, or it was declared new and there is no other cause.
     pub(crate) quarantine: Option<Quarantine>,
 }
 
-/// A quarantine: grants of the node do not count before `until`.
+/// A period after a state loss in which a node's grants do not count. It ends at `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quarantine {
-    /// The node may have forgotten what was set before.
+    /// The time of the state loss. The node may have lost any key that was set before it.
     pub(crate) forgot: Moment,
     pub(crate) until: Moment,
     pub(crate) cause: QuarantineCause,
 }
 
 impl RestartGuard {
-    /// Returns from when to when the answers of `node` count, by what the client knows of all its nodes.
-    /// Nothing else in this library decides that, but for the node's clock.
+    /// Computes the eligibility of `node` from what the client knows about all its nodes. Apart
+    /// from the clock guard, nothing else in this library decides whether a node's votes count.
     ///
-    /// - The node and all others that can be observed know which nodes we use, by an observation that is not
-    ///   too old. Without that, others would take our leases for over.
-    /// - No change of the node lists speaks against it.
-    /// - No client uses another server for the node. Grants also wait until such a client's leases are over.
-    /// - Grants count only if the node remembers all leases.
+    /// The votes count under these conditions:
+    ///
+    /// - The node and all other connected nodes know our membership, and the node's last
+    ///   observation is recent enough. Otherwise other clients would assume that our leases have
+    ///   expired.
+    /// - No membership change or conflict excludes us.
+    /// - No client uses a different server in place of the node. Grants also wait until the leases
+    ///   of such a client have expired.
+    /// - For grants, the node has lost no lease that may still be valid.
     pub(crate) fn standing(
         self,
         node: usize,
@@ -133,34 +140,36 @@ impl RestartGuard {
 }
 
 impl NodeView {
-    /// The record of this view alone.
+    /// Returns the record for modification, cloning it first if other views share it.
     #[cfg(test)]
     pub(crate) fn record_mut(&mut self) -> &mut Record {
         Arc::make_mut(&mut self.record)
     }
 
-    /// The node's wall clock at `now`, in microseconds since 1970, extrapolated by our own clock.
+    /// Estimates the node's wall clock at `now`, in microseconds since 1970, by extrapolating the
+    /// last reading with our own clock.
     pub(crate) fn wall_micros(&self, now: Moment) -> u64 {
         self.reading
             .clock
             .saturating_add(micros(self.reading.received.until(now)))
     }
 
-    /// Why the node has no vote for us because of a change of node lists.
+    /// Returns the reason why a membership change denies us this node's vote, if it does.
     pub(crate) fn bar(&self) -> Option<ListRefusal> {
         bar(&self.told, &self.record, self.reading.clock)
     }
 
-    /// Whether the node keeps out clients that use the present list of this change alone. A change back may
-    /// have let them in again at a node that we have lost.
+    /// Whether `change` is closed on this node, so that the node excludes clients that use only the
+    /// current voter set. Always false for a disconnected node, because a reverse change may have
+    /// admitted those clients again.
     pub(crate) fn has_closed(&self, change: &NamedNodes) -> bool {
         let progress = self.record.lists.get(change).map(|used| used.progress);
         self.is_up && progress >= Some(ChangeProgress::Closed)
     }
 }
 
-/// Returns the changes of a record that clients of these other nodes have met and that the record does not
-/// know.
+/// Returns the versions of `record` that the records of `others` have noted, but that are missing
+/// from its own history. Any such version shows that the node has gone back to older data.
 pub(crate) fn lacking<'a>(
     record: &Record,
     others: impl IntoIterator<Item = &'a NodeView>,
@@ -174,9 +183,11 @@ pub(crate) fn lacking<'a>(
         .collect()
 }
 
-/// Whether `node` and every other connected node know that we use `node`. Until then no record would show
-/// that another server has taken the node's place while we hold leases that count on it, nor that we change
-/// the node list.
+/// Whether we have announced, to `node` and to every other connected node, a membership that
+/// includes `node`.
+///
+/// Until then, no record would reveal that another server has replaced the node while our leases
+/// rely on it, or that we are changing the membership.
 pub(crate) fn is_introduced(node: usize, known: &[Option<NodeView>]) -> bool {
     known[node].as_ref().is_some_and(|own| {
         let id = &own.record.id;
@@ -185,7 +196,7 @@ pub(crate) fn is_introduced(node: usize, known: &[Option<NodeView>]) -> bool {
     })
 }
 
-/// The longest lease that clients have announced to any of the nodes; at least `ours`.
+/// Returns the longest lease that clients have announced to any node, or `ours` if that is longer.
 pub(crate) fn longest_lease(known: &[Option<NodeView>], ours: Ttl) -> Ttl {
     known
         .iter()
@@ -199,12 +210,13 @@ struct Judge<'a> {
     node: usize,
     own: &'a NodeView,
     known: &'a [Option<NodeView>],
-    /// The longest lease of all clients.
+    /// The longest lease of any client.
     longest: Ttl,
 }
 
 impl Judge<'_> {
-    /// Returns when the quarantine of the node ends, or has ended.
+    /// Returns the node's quarantine, which may already have ended. If there are several causes, it
+    /// lasts until the latest of their ends.
     fn quarantine(&self) -> Option<Quarantine> {
         let forgotten = self.forgotten();
         let reasons = [
@@ -216,8 +228,9 @@ impl Judge<'_> {
             .into_iter()
             .flatten()
             .max_by_key(|quarantine| quarantine.until)?;
-        // A wiped server also looks like a replacement, because it has a new id. Its own break of memory says
-        // more, so the break is the reported cause if its quarantine ends last, or little before the last.
+        // A wiped server also looks like a replacement, because it has a new id. The state loss in
+        // its own record is more informative, so that is the reported cause if its quarantine ends
+        // last, or shortly before the last.
         let told =
             forgotten.filter(|own| own.until + announced_late(self.longest) * 2 >= longest.until);
         Some(Quarantine {
@@ -226,33 +239,39 @@ impl Judge<'_> {
         })
     }
 
-    /// Since when the node remembers all leases, by our clock; `None` for one that was declared new.
+    /// Returns the time on our clock since which the node's state is intact, or `None` if the node
+    /// was declared new.
     fn memory_since(&self) -> Option<Moment> {
         let record = &self.own.record;
-        // A process that nobody had used has nothing to forget but what was there before it. On other machines an
-        // idle server behind a changed name would look the same.
+        // A process that no client had used can only lack locks from before its start. This
+        // shortcut is limited to local nodes: on another machine, an idle server behind a
+        // redirected name would look the same.
         let started = record.unused_since.filter(|_| self.guard.are_here);
         let since = started.unwrap_or(record.memory_since);
         (!record.is_declared).then(|| self.own.latest(since))
     }
 
-    /// The node's memory is younger than the longest lease. With memory since 90 s: a `max_ttl` of 20 s that
-    /// was announced at 0 s counts, and one of 60 s that was announced at 93 s does not.
+    /// Returns the quarantine for the node's last state loss. It covers the longest lease that had
+    /// been announced by the time of the loss.
+    ///
+    /// For example, after a state loss at 90 s, a `max_ttl` of 20 s announced at 0 s counts, but a
+    /// `max_ttl` of 60 s announced at 93 s does not.
     fn forgotten(&self) -> Option<Quarantine> {
         let memory_since = self.memory_since()?;
         let known = self.known.iter().flatten();
-        // A lease of a length that was announced only after memory began cannot have been forgotten.
+        // The node cannot have lost a lease whose length was first announced after the state loss.
         let lengths = known.clone().flat_map(|known| {
             let announced = known.record.announced.iter();
             announced
                 .filter(move |(_, told)| known.earliest(told.first) <= memory_since + MARGIN)
                 .map(|(length, _)| *length)
         });
-        // Where nobody had announced a length by then, as when only clients that look have met the node since
-        // it forgot, the node may have forgotten leases like ours.
+        // If no length had been announced by then, assume that the node has lost leases of our own
+        // length. This happens, for example, if only read-only clients have observed the node since
+        // the state loss.
         let longest = lengths.max().map_or(self.guard.max_ttl, Ttl::from_millis);
-        // Where another connected node was last observed before memory began, a longer lease may have been
-        // announced there, and won, in between.
+        // If another connected node was last observed before the state loss, a longer lease may
+        // have been announced there, and acquired, in the meantime.
         let mut connected = known.filter(|known| known.is_up);
         let is_stale = connected.any(|known| known.reading.sent < memory_since);
         let since = if is_stale {
@@ -267,7 +286,8 @@ impl Judge<'_> {
         })
     }
 
-    /// Locks may have been evicted while the server's memory was full.
+    /// Returns the quarantine for the node's last eviction, because a server that ran out of memory
+    /// may have evicted locks.
     fn evicted(&self) -> Option<Quarantine> {
         let evicted = self
             .own
@@ -282,19 +302,22 @@ impl Judge<'_> {
         })
     }
 
-    /// Another server was the node before, and clients may hold leases that count on that server.
+    /// Returns the quarantine for a node that has replaced another server, on which clients' leases
+    /// may still rely.
     ///
-    /// The quarantine ends when two things are true for each other node whose record has such a list: nobody
-    /// has used the other node without this one for a span, and the two have been used together for a span.
-    /// `span` is how long leases may last that count on the other server, or zero where it is enough that
-    /// there are no more.
+    /// For each peer whose record has a [membership without this node](Self::lists_without), two
+    /// conditions must hold before the quarantine ends: no client has used the peer without this
+    /// node for `span`, and the two nodes have been used together for `span`.
+    ///
+    /// `span` is how long the leases that rely on the former server may last. It is zero if it
+    /// suffices that no new such leases are acquired.
     fn replaced(&self, span: Duration) -> Option<Quarantine> {
         let own = self.own;
         let by_us = own.replaced.map(|at| at + span);
         let by_others = self.others().filter_map(|other| {
             let last = self.lists_without(other).map(|used| used.last).max()?;
-            // The clients of that list may be about to observe again, and one of them may just have won a
-            // lease.
+            // The clients of that membership may be just about to observe again, and one of them
+            // may just have acquired a lease.
             let unused = other.latest(last) + announced_late(self.longest) + span;
             let joined = own.record.met.get(&other.record.id);
             let joined = joined.map_or(own.reading.received, |met| own.latest(met.first));
@@ -308,15 +331,17 @@ impl Judge<'_> {
         })
     }
 
-    /// Whether the node, or another one that can be observed, does not know our list because it is kept out.
+    /// Whether we withheld our announcement from this node or from another connected node, because
+    /// an older superset excludes our voter set.
     fn is_kept_out(&self) -> bool {
         let mut reached = self.others().filter(|other| other.is_up);
         self.own.is_kept_out || reached.any(|other| other.is_kept_out)
     }
 
-    /// Whether clients go on using another of our nodes without this one, although both have been known to belong
-    /// together for so long that each client of ours has noticed. Their list is another one then, and the
-    /// quarantine lasts as long as they run.
+    /// Whether other clients keep using one of our other nodes without this node, although the two
+    /// have been used together for so long that every client with our configuration has noticed.
+    /// Those clients must have a different node list, and the quarantine lasts for as long as they
+    /// run.
     fn is_in_dispute(&self) -> bool {
         self.others().any(|other| {
             let Some(met) = other.record.met.get(&self.own.record.id) else {
@@ -330,7 +355,7 @@ impl Judge<'_> {
         })
     }
 
-    /// What we know of the other nodes.
+    /// Returns the views of all other nodes that have been observed.
     fn others(&self) -> impl Iterator<Item = &NodeView> {
         let others = self.known.iter().enumerate();
         others
@@ -338,21 +363,23 @@ impl Judge<'_> {
             .filter_map(|(_, other)| other.as_ref())
     }
 
-    /// The lists by which clients use `other` without the node, as far as they count.
+    /// Returns the usage of each membership in the record of `other` that lacks this node, and so
+    /// suggests that this node has replaced another server.
     ///
-    /// An example: the nodes of our client are `d`, `b` and `c`, the node is `d`, and `other` is `b`. The
-    /// lists in the record of `b`:
+    /// Example: our nodes are `d`, `b` and `c`, this node is `d`, and `other` is `b`. Depending on
+    /// the memberships in the record of `b`, the result is:
     ///
-    /// - `2 of a b c` from 0 s to 80 s, `2 of b c d` since 62 s: the first counts, because `d` took the place of
-    ///   `a`, and leases may still count on `a`.
-    /// - `2 of b c d` since 0 s, `2 of a b c` since 50 s: none counts, because the other client came later with
-    ///   another list. That client has to wait: a client that joins must not block the clients that were there
-    ///   before.
-    /// - `2 of b c d` from 0 s to 60 s and now unused, `2 of a b c` from 62 s to 98 s: the second counts, because
-    ///   only a list that is still in use has precedence.
-    /// - `2 of b c d` and `2 of a x y` since 0 s: none counts, because `b` is not on the second list.
-    /// - `2 of a b c` since 0 s, and ours is `2 of a b c > 2 of b c d`: none counts, because any quorum of ours
-    ///   meets theirs.
+    /// - `2 of a b c` from 0 s to 80 s, and `2 of b c d` since 62 s: the first counts, because `d`
+    ///   replaced `a`, and leases may still rely on `a`.
+    /// - `2 of b c d` since 0 s, and `2 of a b c` since 50 s: neither counts, because the client
+    ///   with the different membership came later. That client has to wait: a joining client must
+    ///   not block the clients that were there before it.
+    /// - `2 of b c d` from 0 s to 60 s and now unused, and `2 of a b c` from 62 s to 98 s: the
+    ///   second counts, because only a membership that is still in use has priority.
+    /// - `2 of b c d` and `2 of a x y`, both since 0 s: neither counts, because the second does not
+    ///   include `b`.
+    /// - `2 of a b c` since 0 s, while ours is `2 of a b c > 2 of b c d`: it does not count,
+    ///   because each of our quorums intersects each of its quorums.
     fn lists_without<'b>(&'b self, other: &'b NodeView) -> impl Iterator<Item = &'b ListUse> {
         let lists = other.record.lists.iter();
         lists
@@ -360,7 +387,8 @@ impl Judge<'_> {
             .map(|(_, used)| used)
     }
 
-    /// Whether this list of `other` is one of [`lists_without`](Self::lists_without).
+    /// Whether the membership `list` from the record of `other` belongs in the result of
+    /// [`lists_without`](Self::lists_without).
     fn is_used_without(&self, other: &NodeView, list: &NamedNodes, used: &ListUse) -> bool {
         let id = &self.own.record.id;
         let is_without = !list.has(id) && list.has(&other.record.id);
@@ -368,8 +396,8 @@ impl Judge<'_> {
             return false;
         }
         let gap = other.record.gap();
-        // Whether clients that use the node, and would miss those of the list, were there before the list.
-        // The numbers are compared first, because they cost nothing.
+        // `list` is late if an older membership is still in use that includes this node and does
+        // not intersect `list`. The timestamps are compared first, because that is cheap.
         let is_late = other.record.lists.iter().any(|(with, theirs)| {
             theirs.first < used.first
                 && theirs.is_in_use(other.reading.clock, gap)
@@ -379,9 +407,12 @@ impl Judge<'_> {
         !is_late && (list.is_complete() || self.is_strange(list))
     }
 
-    /// Whether an incomplete list certainly means other nodes than ours: it has more ids that we do not know
-    /// than we have unmet nodes. Our nodes `b`, `c` and `d` are all met: on `2 of b c ~` the unmet node may
-    /// be `d`, so the list says nothing; on `2 of b x ~` the node `x` is none of ours.
+    /// Whether an incomplete membership certainly refers to nodes other than ours: it has more ids
+    /// that we do not know than we have unseen nodes.
+    ///
+    /// For example, suppose that we have seen all of our nodes `b`, `c` and `d`. The unseen node in
+    /// `2 of b c ~` may be `d`, so that membership proves nothing. In `2 of b x ~`, the node `x`
+    /// cannot be one of ours.
     fn is_strange(&self, named: &NamedNodes) -> bool {
         let known: Vec<_> = self.known.iter().flatten().collect();
         let members = named.lists().flat_map(|list| list.members.iter());
@@ -395,12 +426,13 @@ impl Judge<'_> {
 }
 
 impl NodeView {
-    /// Converts a time of the node's clock to ours: the latest time that it can have been.
+    /// Converts a time on the node's clock to the latest moment that it can have been on our clock.
     fn latest(&self, at: u64) -> Moment {
         self.reading.received.ago(self.age(at))
     }
 
-    /// Converts a time of the node's clock to ours: the earliest time that it can have been.
+    /// Converts a time on the node's clock to the earliest moment that it can have been on our
+    /// clock.
     fn earliest(&self, at: u64) -> Moment {
         self.reading.sent.ago(self.age(at))
     }
@@ -409,13 +441,15 @@ impl NodeView {
         Duration::from_micros(self.reading.clock.saturating_sub(at))
     }
 
-    /// The cause to report: the first thing to change for the node to keep its vote the next time.
+    /// Returns the quarantine cause to report. It names the first thing that an operator should
+    /// change for the node to keep its vote next time.
     fn cause(&self) -> QuarantineCause {
         match (self.record.broken_by, self.persistence) {
             (MemoryBreak::Promoted, _) => QuarantineCause::Promoted,
-            // The record is a key as well, and may have been evicted with the locks.
+            // The record is itself a key, and may have been evicted along with the locks.
             (MemoryBreak::Made, _) if self.record.evicted.is_some() => QuarantineCause::Evicted,
-            // After a crash, such a server loads an old snapshot by itself.
+            // Weak persistence also explains a rollback: after a crash, such a server loads an old
+            // snapshot by itself.
             (_, Persistence::Weak) => QuarantineCause::NotDurable,
             (_, Persistence::NotTold) => QuarantineCause::DurabilityUnknown,
             (MemoryBreak::RolledBack, Persistence::Durable) => QuarantineCause::RolledBack,

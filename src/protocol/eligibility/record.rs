@@ -1,23 +1,26 @@
-//! The record of a node: since when its memory of locks is unbroken, and what clients have announced to it.
+//! The node record, and the rules by which an observation updates it. The record stores when the
+//! node last suffered a state loss, and what clients have announced to the node.
 //!
-//! A node's memory is unbroken while its data still holds every grant that the node has acknowledged. A
-//! restarted server cannot know whether that is so. Clients therefore observe each node at short intervals
-//! and write what they see into the node's record. Every exemption from a quarantine rests on this record.
-//! Uptime, a creator or a replication id prove nothing, because they change, or stay, independently of the
-//! memory of locks.
+//! A node's state is *intact* while its data holds every grant that the node has acknowledged. A
+//! restarted server cannot know whether that is so. Clients therefore observe each node at short
+//! intervals, and write what they see into the node's record. Every exemption from a quarantine
+//! rests on this record. Uptime, the record's creator and the replication id prove nothing, because
+//! whether they change is independent of whether locks were lost.
 //!
-//! The rules by example; `r1` to `r4` are server processes, and `memory_since` is the time since which memory
-//! is unbroken:
+//! In this example, `r1` to `r4` are successive server processes, and `memory_since` is the time
+//! since which the state is intact:
 //!
-//! - 10 s: a client observes `r1`, which keeps every write (`appendfsync always`) and has no record. The
-//!   record is made, with `memory_since` 10 by `Made`, durable.
-//! - 50 s: `r2` has loaded the file of `r1` and keeps every write. `memory_since` stays 10, because nothing
-//!   can be missing.
-//! - 70 s: `r3` does not keep every write. `memory_since` becomes 70 by `Restarted`, not durable.
-//! - 90 s: `r4` keeps every write. `memory_since` becomes 90 by `Restarted`, because `r3` may have lost some;
-//!   durable from now on.
+//! - 10 s: a client observes `r1`, which persists every write (`appendfsync always`) and has no
+//!   record. The record is created with `memory_since` 10 and the cause `Made`, and is marked
+//!   durable.
+//! - 50 s: `r2` has loaded the file of `r1` and persists every write. `memory_since` stays 10,
+//!   because nothing can be missing.
+//! - 70 s: `r3` does not persist every write. `memory_since` becomes 70 with the cause `Restarted`,
+//!   and the record is marked not durable.
+//! - 90 s: `r4` persists every write. `memory_since` becomes 90 with the cause `Restarted`, because
+//!   `r3` may have lost writes. The record is marked durable again.
 //!
-//! All times are those of the node's own wall clock, in microseconds since 1970.
+//! All times are on the node's own wall clock, in microseconds since 1970.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,169 +31,184 @@ use super::intervals::{ANNOUNCED_LATE_MAX, observe_every, span, used_for};
 use super::membership::{ListUse, NamedNodes};
 use crate::types::{Ttl, micros};
 
-/// The number of earlier processes that a record remembers. A node that has been observed in more processes
-/// since another node's record met it looks rolled back, and is quarantined without need.
+/// The maximum number of earlier server processes in a record. If a node goes through more
+/// processes than this after a peer's record last noted its version, the node appears rolled back
+/// and is quarantined needlessly.
 const PAST_MAX: usize = 32;
-/// The number of other nodes that a record remembers: the members of four of the largest lists.
+/// The maximum number of peers in a record, which is enough for two voter sets of the maximum size.
 const MET_MAX: usize = 64;
-/// The number of other nodes whose clocks a record remembers.
+/// The maximum number of clock offsets to peers in a record.
 const CLOCKS_MAX: usize = MET_MAX;
-/// The number of lease lengths that a record remembers: the longest.
+/// The maximum number of announced lease lengths in a record. The longest ones are kept.
 const ANNOUNCED_MAX: usize = 32;
 
 /// The content of a node's record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Record {
-    /// The node's own random name.
+    /// The random id that identifies the node.
     pub(crate) id: String,
-    /// The number of changes so far. Data from before a change that clients have met is older than it should
-    /// be.
+    /// The record's version number, which grows with each update. If clients have seen a later
+    /// version than the node has, the node's data was rolled back.
     pub(crate) sequence: u64,
-    /// The server process (`run_id`) that was observed last.
+    /// The `run_id` of the server process that was observed last.
     pub(crate) run: String,
-    /// The last change in each earlier process, the latest process first.
+    /// The record's last version in each earlier server process, most recent process first.
     pub(crate) past: Vec<RecordChange>,
     pub(crate) replication_id: String,
-    /// Whether the present process was observed to keep every write.
+    /// Whether the current server process was observed to persist every write.
     pub(crate) is_durable: bool,
-    /// When the record was made.
+    /// When the record was created.
     pub(crate) made: u64,
-    /// Since when the memory of locks is unbroken.
+    /// The time since which the node's state is intact: it has lost no lock granted after this
+    /// time.
     pub(crate) memory_since: u64,
-    /// The reason why memory began at `memory_since` and not earlier.
+    /// The kind of state loss that was detected at `memory_since`.
     pub(crate) broken_by: MemoryBreak,
-    /// Whether an operator has declared that nobody held a lock on the node when its memory began.
+    /// Whether an operator has declared that no lock was held on the node at `memory_since`.
     pub(crate) is_declared: bool,
-    /// When the process started in which the memory began, if no client had used that process before; `None` if
-    /// one may have.
+    /// The start time of the server process that was running at `memory_since`, if no client had
+    /// used that process before. `None` if a client may have used it.
     pub(crate) unused_since: Option<u64>,
-    /// The number of keys that the present process has evicted.
+    /// The number of keys that the current server process has evicted.
     pub(crate) evicted_keys: u64,
     /// When `evicted_keys` was last seen to have grown.
     pub(crate) evicted: Option<u64>,
-    /// How long leases of clients may last, in milliseconds, and when clients announced it.
+    /// The lease lengths that clients have announced, in milliseconds, each with the times of its
+    /// first and last announcement.
     pub(crate) announced: BTreeMap<u64, Span>,
-    /// The nodes that clients use together with this one.
+    /// The memberships that clients have announced to this node, and the usage of each.
     pub(crate) lists: BTreeMap<NamedNodes, ListUse>,
-    /// The other nodes that clients use together with this one, by id.
+    /// The node's peers by id: the other nodes that clients use together with this node.
     pub(crate) met: BTreeMap<String, MetNode>,
-    /// How far the node's clock was from those of other nodes, by id.
+    /// The offsets of the node's clock from its peers' clocks, by peer id.
     pub(crate) clocks: BTreeMap<String, PeerClock>,
-    /// The longest time for which clients want fencing tokens to be kept, in seconds, and when it was last
-    /// announced.
+    /// The longest fencing token retention that any client has announced, in seconds, and the time
+    /// of its last announcement.
     pub(crate) retention: Option<(u64, u64)>,
 }
 
-/// Why the memory of a node begins when it does.
+/// The kind of event in which a node may have lost locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum MemoryBreak {
-    /// The node had no record: the node is new, or lost its data.
+    /// The node had no record, so it is new or has lost its data.
     #[default]
     Made,
-    /// Another process runs, and either the process before it or the present one was not seen to keep every
-    /// write.
+    /// The server has restarted, and the previous or the current process was not observed to
+    /// persist every write.
     Restarted,
-    /// The node was a replica in between.
+    /// The node has been a replica since the previous observation.
     Promoted,
-    /// Clients have met a later state of the node's record, so the node's data is older than that.
+    /// Clients have seen a later version of the node's record, so the node has gone back to older
+    /// data.
     RolledBack,
 }
 
-/// The first and the last time of an announcement.
+/// The times at which a lease length was first and last announced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Span {
     pub(crate) first: u64,
     pub(crate) last: u64,
 }
 
-/// A change of a record. The process is part of it, because older data may reach the same number again.
+/// A version of a record. It includes the server process, because rolled-back data may reach the
+/// same sequence number again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct RecordChange {
-    /// The server process in which the record was changed.
+    /// The `run_id` of the server process in which this version was written.
     pub(crate) run: String,
     pub(crate) sequence: u64,
 }
 
-/// Another node, as clients of both have announced it.
+/// A record's entry for a peer: another node that clients use together with the record's node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct MetNode {
-    /// When a client first announced the other node.
+    /// When a client first announced the peer.
     pub(crate) first: u64,
-    /// The latest change of the other node's record that a client met.
+    /// The latest version of the peer's record that a client has seen.
     pub(crate) change: RecordChange,
 }
 
-/// An observation: the facts that a client sees of a node, and what the client tells the node.
+/// The input for updating a record: the facts that a client has read from the node, and what the
+/// client announces to the node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observation<'a> {
-    /// The node's clock.
+    /// The current time on the node's clock.
     pub(crate) now: u64,
     pub(crate) run_id: &'a str,
     pub(crate) replication_id: &'a str,
-    /// Whether the server has been a replica, as far as it remembers.
+    /// Whether the server reports that it has been a replica.
     pub(crate) was_replica: bool,
     pub(crate) durability: Durability,
-    /// For how long the process had been running before anybody used it as a node; `None` if somebody may
-    /// have.
+    /// How long the server process had been running before any client used it as a node. `None` if
+    /// a client may already have used it.
     pub(crate) unused_for: Option<Duration>,
     pub(crate) evicted_keys: u64,
-    /// Whether an operator has declared the node new before any client met it.
+    /// Whether an operator has declared the node new before any client observed it.
     pub(crate) is_declared: bool,
-    /// The id of the node if it has none yet.
+    /// The id to give the node if it has none yet.
     pub(crate) new_id: String,
-    /// Whether the record's id belongs to another node of the client, because one of them is a copy of the
-    /// other's data.
+    /// Whether another of the client's nodes has the same record id, because the data of one node
+    /// was copied from the other.
     pub(crate) is_copy: bool,
-    /// Changes that clients have met and the node's record does not know.
+    /// The versions of the node's record that clients have seen, but that are missing from the
+    /// record's history.
     pub(crate) lacks: Vec<RecordChange>,
-    /// Whether the client takes no locks, so that nobody has to know its leases and its nodes.
+    /// Whether the client is read-only. Such a client takes no locks, so other clients need not
+    /// know its lease length or its membership.
     pub(crate) only_looks: bool,
-    /// Whether the client wants locks, but has a list that is [kept out](super::membership::whole_of).
+    /// Whether the client wants to take locks, but its voter set is [excluded by an older
+    /// superset](super::membership::whole_of).
     pub(crate) is_kept_out: bool,
-    /// How long its leases may last, up to [`ORDINARY_TTL`](super::intervals::ORDINARY_TTL).
+    /// The client's longest lease, capped at [`ORDINARY_TTL`](super::intervals::ORDINARY_TTL).
     pub(crate) max_ttl: Ttl,
-    /// The age of the client, during which it may have held such leases on other nodes.
+    /// The age of the client. During this time it may have held leases of `max_ttl` on other nodes.
     pub(crate) age: Duration,
-    /// For how long the client keeps fencing tokens, in seconds.
+    /// The client's retention time for fencing tokens, in seconds.
     pub(crate) retention: u64,
-    /// The nodes and the quorum that the client uses.
+    /// The client's membership: the nodes and the quorum that it uses.
     pub(crate) list: NamedNodes,
-    /// For how long that list has been in use on the client's other nodes.
+    /// How long the client's membership has been in use on its other nodes.
     pub(crate) list_age: Duration,
-    /// The list that the client has announced to this node last, if it uses another one now; otherwise empty.
+    /// The membership that the client last announced to this node, if it now uses a different one.
+    /// Empty otherwise.
     pub(crate) left: NamedNodes,
-    /// Whether a quorum of the present list has closed it, for a client that changes lists.
+    /// Whether the client's membership change is closed on a quorum of the current voter set.
     pub(crate) is_present_closed: bool,
-    /// The other nodes of the client: their ids, and the latest change of their records that it met.
+    /// The client's other nodes: the id of each, and the latest version of its record that the
+    /// client has seen.
     pub(crate) met: Vec<(String, RecordChange)>,
     /// The records of the client's other nodes.
     pub(crate) records: Vec<Arc<Record>>,
-    /// How far the node's clock is from those of others, by their ids.
+    /// The offsets of the node's clock from its peers' clocks, by peer id.
     pub(crate) clocks: Vec<(String, PeerClock)>,
 }
 
-/// Whether a server's acknowledged writes survive its death, as its present state shows.
+/// The facts about a server that show whether its acknowledged writes survive a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Durability {
-    /// The server syncs an append-only file with every write, has no replicas, and is not managed by
-    /// sentinels.
+    /// Whether the server syncs an append-only file on every write, has no replicas, and is not
+    /// managed by Sentinels.
     pub(crate) syncs: bool,
-    /// The append-only file is being rewritten. During the first rewrite there may be no file yet.
+    /// Whether the append-only file is being rewritten. During the first rewrite there may be no
+    /// file yet.
     pub(crate) is_rewriting: bool,
-    /// The present process has rewritten the append-only file; otherwise the process has loaded it.
+    /// Whether the current process has rewritten the append-only file. If not, the process loaded
+    /// the file at startup.
     pub(crate) was_rewritten: bool,
 }
 
 impl Observation<'_> {
-    /// Whether the client tells the node of itself. One that only looks holds no lease, and may name any nodes, so it writes
-    /// only what it sees of this node.
+    /// Whether the client announces its lease length and membership to the node. A read-only or
+    /// excluded client holds no lease and may be configured with any nodes, so it writes only what
+    /// it observes about this node.
     pub(crate) fn announces(&self) -> bool {
         !self.only_looks && !self.is_kept_out
     }
 }
 
 impl Record {
-    /// Returns the record after an observation; equal to `old` where there is nothing to write.
+    /// Returns the record that results from applying an observation to `old`. The result equals
+    /// `old` if nothing needs to be written.
     pub(crate) fn after(old: Option<&Self>, look: &Observation<'_>) -> Self {
         let mut record = match old {
             Some(old) if !look.is_copy => old.clone(),
@@ -206,9 +224,9 @@ impl Record {
         record
     }
 
-    /// Returns the record without the announcements of clients: their node lists, their `max_ttl`s, and the
-    /// other nodes. What they measured of clocks stays, because it stays true. Clients that still run
-    /// announce theirs again with their next observation.
+    /// Returns a copy of the record without the clients' announcements: memberships, lease lengths,
+    /// peers and retention. The clock offsets are kept, because they remain true. Clients that are
+    /// still running repeat their announcements with their next observation.
     pub(crate) fn without_clients(&self) -> Self {
         Self {
             sequence: self.sequence + 1,
@@ -220,8 +238,9 @@ impl Record {
         }
     }
 
-    /// How long a list stays in use after its last announcement: the quarantine for the shortest announced
-    /// lease. A client with other nodes cannot have had their votes earlier.
+    /// Returns the longest pause between announcements that does not interrupt the use of a
+    /// membership. It equals the quarantine for the shortest announced lease, without drift. A
+    /// client with different nodes cannot have obtained their votes any sooner.
     pub(crate) fn gap(&self) -> Duration {
         let shortest = self.announced.keys().next().copied();
         span(shortest.map(Ttl::from_millis).unwrap_or_default(), 0.0)
@@ -233,7 +252,7 @@ impl Record {
         longest.map(Ttl::from_millis).unwrap_or_default()
     }
 
-    /// How long after its last announcement leases of a list may last.
+    /// Returns how long the leases of a membership may remain valid after its last announcement.
     pub(crate) fn lately(&self) -> Duration {
         used_for(self.longest())
     }
@@ -250,7 +269,8 @@ impl Record {
             } else {
                 MemoryBreak::Made
             },
-            // Data that was copied from a master carries the declaration of that master.
+            // Data copied from a master includes that master's declaration, which does not apply
+            // here.
             is_declared: look.is_declared && !look.is_copy && !look.was_replica,
             evicted_keys: look.evicted_keys,
             evicted: (look.evicted_keys > 0).then_some(look.now),
@@ -258,7 +278,8 @@ impl Record {
         }
     }
 
-    /// Cuts all times to `now`: after the clock was set back, nothing may seem to happen in the future.
+    /// Clamps all stored times to `now`, so that none lies in the future after the node's clock was
+    /// set back.
     fn handle_clock(&mut self, now: u64) {
         let spans = self.announced.values_mut();
         let spans = spans.flat_map(|span| [&mut span.first, &mut span.last]);
@@ -285,11 +306,12 @@ impl Record {
         } = look.durability;
         let is_same = self.run == look.run_id;
         let is_promoted = self.replication_id != look.replication_id && look.was_replica;
-        // The present process has loaded a file to which the process before it was seen to write everything.
+        // No write is lost if the previous process was observed to persist every write, and the
+        // current process has loaded its file.
         let is_kept = self.is_durable && syncs && !is_rewriting && !was_rewritten;
-        // Promotion is tested first, because a promoted replica that lagged behind lacks changes of its
-        // record as well.
-        // Others may tell only later what its master had not sent to it.
+        // Promotion is tested before rollback, because a promoted replica that lagged behind also
+        // lacks versions of its record. Other nodes may reveal those missing versions only in a
+        // later observation, which then still counts as the promotion.
         let was_promoted = is_same && self.broken_by == MemoryBreak::Promoted;
         let is_behind = !look.lacks.is_empty();
         if is_promoted || is_behind && was_promoted {
@@ -309,8 +331,9 @@ impl Record {
                 self.handle_past(lacking.clone());
             }
         }
-        // Of several first clients, another one may have noticed the break. Memory that is older than the process
-        // was not broken by its start.
+        // If several clients connect first at the same time, another client may already have
+        // recorded the state loss. The process's start time applies only if the loss was recorded
+        // after it: older intact state has survived the start.
         if let Some(unused_for) = look.unused_for {
             let started = look.now.saturating_sub(micros(unused_for));
             if started <= self.memory_since {
@@ -327,9 +350,11 @@ impl Record {
         self.past.truncate(PAST_MAX);
     }
 
-    /// Whether the record is at this change or after it. A record at `r3:12` with the past `r2:9 r1:4` knows
-    /// `r3:12`, `r2:9` and `r1:3`. The record does not know `r1:5`: in its history `r2` followed `r1:4`. Nor
-    /// does it know `r4:1`.
+    /// Whether the given version is part of this record's history.
+    ///
+    /// For example, a record at `r3:12` with the past `r2:9 r1:4` knows `r3:12`, `r2:9` and `r1:3`.
+    /// It does not know `r1:5`, because in its history `r2` followed `r1:4`. Nor does it know
+    /// `r4:1`.
     pub(crate) fn knows(&self, change: &RecordChange) -> bool {
         let RecordChange { run, sequence } = change;
         if *run == self.run {
@@ -340,7 +365,7 @@ impl Record {
             .any(|known| known.run == *run && *sequence <= known.sequence)
     }
 
-    /// Returns the latest change.
+    /// Returns the record's current version.
     pub(crate) fn change(&self) -> RecordChange {
         RecordChange {
             run: self.run.clone(),
@@ -382,8 +407,9 @@ impl Record {
             .announced
             .entry(look.max_ttl.as_millis())
             .or_insert(Span { first, last: now });
-        // An older client announces the same length, and may have held such leases on other nodes. Smaller
-        // differences come from the observations of a single client, and are not written.
+        // An older client that announces the same length may have held such leases on other nodes,
+        // so move the first announcement back. Differences within the tolerance arise between the
+        // observations of a single client, and are not written.
         if first + micros(ANNOUNCED_LATE_MAX) < told.first {
             told.first = first;
         }
@@ -394,7 +420,8 @@ impl Record {
         limit(&mut self.announced, ANNOUNCED_MAX, |length, _| *length);
     }
 
-    /// Notes how long tokens are to be kept: the longest of all clients, as long as its client may be there.
+    /// Updates the retention time for fencing tokens. The longest announced time is kept for as
+    /// long as the client that announced it may still be running.
     fn handle_retention(&mut self, look: &Observation<'_>) {
         let kept = micros(self.lately());
         let is_kept = self.retention.is_some_and(|(longest, last)| {
@@ -407,15 +434,16 @@ impl Record {
         }
     }
 
-    /// Forgets the lease lengths that no client has announced for longer than such a lease may last.
+    /// Removes each lease length whose last announcement is so old that all such leases have
+    /// expired.
     fn forget_announced(&mut self, now: u64) {
         self.announced
             .retain(|ttl, told| now - told.last <= micros(used_for(Ttl::from_millis(*ttl))));
     }
 
-    /// Writes the changes of other nodes' records, and the distances of clocks, only along with another change
-    /// of this record, or with a node that is new to it. Otherwise writing would never end, because each
-    /// written record is a change to all the others.
+    /// Updates the peers' record versions and clock offsets, but only if this record changes anyway
+    /// or a peer is new to it. Otherwise the writes would never stop, because each write creates a
+    /// new version that all peers would have to record.
     fn handle_others(&mut self, look: &Observation<'_>, old: Option<&Self>) {
         let is_new = look.met.iter().any(|(id, _)| !self.met.contains_key(id))
             || look
@@ -444,7 +472,7 @@ impl Record {
     }
 }
 
-/// Removes those of the lowest rank, until no more than `max` are left.
+/// Removes the lowest-ranked entries from `all` until at most `max` remain.
 pub(super) fn limit<K: Clone + Ord, V, R: Ord>(
     all: &mut BTreeMap<K, V>,
     max: usize,
@@ -459,8 +487,8 @@ pub(super) fn limit<K: Clone + Ord, V, R: Ord>(
     }
 }
 
-/// Whether a time is old enough to be written again. Not every observation writes, because each write costs a
-/// node with `appendfsync always` one sync.
+/// Whether the stored timestamp `last` is old enough to be refreshed. Not every observation writes,
+/// because each write costs one disk sync on a node with `appendfsync always`.
 pub(super) fn is_due(last: u64, look: &Observation<'_>) -> bool {
     look.now - last >= micros(observe_every(look.max_ttl) / 2)
 }

@@ -1,4 +1,4 @@
-//! Counting votes: how many nodes are enough, and which they are.
+//! Vote counting: the definition of a quorum, and the outcome of a round of votes.
 
 pub(crate) mod quorum;
 pub(crate) mod round;

@@ -1,12 +1,12 @@
-//! The quorum: how many of the configured nodes must agree, and which.
+//! Quorums: how many of the configured nodes, and which of them, must agree.
 
 use std::fmt;
 
 use crate::protocol::NodeSet;
 use crate::types::NodeId;
 
-/// The limit on nodes. More nodes are a mistake: latency and cost grow with n, and fault tolerance hardly
-/// does.
+/// The maximum number of nodes. A larger number is a configuration error: latency and cost grow
+/// with the number of nodes, while fault tolerance hardly improves.
 pub(crate) const NODES_MAX: usize = 31;
 
 const _: () = assert!(
@@ -14,7 +14,7 @@ const _: () = assert!(
     "one bit for each node of a `NodeSet`"
 );
 
-/// The quorum size that the user asked for.
+/// The configured quorum size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum QuorumSize {
     /// n/2 + 1, the smallest size at which any two quorums intersect.
@@ -24,19 +24,20 @@ pub(crate) enum QuorumSize {
     Exactly(usize),
 }
 
-/// Enough nodes: q nodes of the list in use. While the node list changes, also q nodes of the next list,
-/// which may share nodes with the present one (joint quorums).
+/// The rule that decides whether a set of nodes is a quorum: it must contain q nodes of the current
+/// node list. During a membership change it must also contain a quorum of the next list, which may
+/// overlap the current list (a joint quorum).
 ///
-/// Any two quorums of one list share a node. Every joint quorum contains a quorum of each of its lists, and
-/// so shares a node with every quorum of either. The lists are those of the **configured** nodes, never of
-/// those that happen to be connected.
+/// Any two quorums of one list share a node. A joint quorum contains a quorum of each of its lists,
+/// and so shares a node with every quorum of either list. The lists always consist of the
+/// **configured** nodes, never of the nodes that happen to be connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Quorum {
     present: ListQuorum,
     next: Option<ListQuorum>,
 }
 
-/// A quorum of one list of nodes.
+/// The quorum rule of a single node list: `needed` of `nodes` must agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ListQuorum {
     nodes: NodeSet,
@@ -58,12 +59,12 @@ pub(crate) enum QuorumError {
 }
 
 impl Quorum {
-    /// The quorum of one list of nodes.
+    /// Creates the quorum rule for a single list of `nodes` nodes.
     ///
     /// # Errors
     ///
-    /// There are no nodes or more than [`NODES_MAX`], or the quorum is below the majority or above the number
-    /// of nodes.
+    /// Fails if there are no nodes or more than [`NODES_MAX`], or if the quorum size is below the
+    /// majority or above the number of nodes.
     pub(crate) fn new(nodes: usize, size: QuorumSize) -> Result<Self, QuorumError> {
         if nodes > NODES_MAX {
             return Err(QuorumError::TooManyNodes {
@@ -77,11 +78,14 @@ impl Quorum {
         })
     }
 
-    /// The quorum while the node list changes: one of this list, and one of the `next` list.
+    /// Creates the joint quorum rule for a membership change, which requires both a quorum of the
+    /// current list and a quorum of the `next` list. The two lists together must have at most
+    /// [`NODES_MAX`] nodes.
     ///
     /// # Errors
     ///
-    /// As for [`new`](Self::new); both lists together have at most [`NODES_MAX`] nodes.
+    /// Fails if `next` is empty, or if the quorum size is below its majority or above its number of
+    /// nodes.
     pub(crate) fn with_next(self, next: NodeSet, size: QuorumSize) -> Result<Self, QuorumError> {
         Ok(Self {
             present: self.present,
@@ -93,14 +97,14 @@ impl Quorum {
         self.all().len()
     }
 
-    /// All nodes of all lists.
+    /// The union of the current and the next node list.
     pub(crate) fn all(self) -> NodeSet {
         self.next.map_or(self.present.nodes, |next| {
             self.present.nodes.union(next.nodes)
         })
     }
 
-    /// Whether the next list is the present one, with the same quorum.
+    /// Whether a next list is configured that equals the current list, with the same quorum size.
     pub(crate) fn is_no_change(self) -> bool {
         self.next == Some(self.present)
     }
@@ -113,34 +117,35 @@ impl Quorum {
         self.next
     }
 
-    /// The quorums that are needed, one for each list.
+    /// Returns the rule of each node list. A quorum has to satisfy all of them.
     pub(crate) fn lists(self) -> impl Iterator<Item = ListQuorum> {
         [Some(self.present), self.next].into_iter().flatten()
     }
 
-    /// Whether these nodes are enough.
+    /// Whether `nodes` contains a quorum.
     pub(crate) fn is_met_by(self, nodes: NodeSet) -> bool {
         self.lists().all(|list| list.is_met_by(nodes))
     }
 
-    /// Whether the nodes other than these are enough.
+    /// Whether a quorum remains if `nodes` are excluded.
     pub(crate) fn is_met_without(self, nodes: NodeSet) -> bool {
         self.is_met_by(self.all().without(nodes))
     }
 
-    /// The highest value that enough nodes have or exceed; `None` if too few nodes have one.
+    /// Returns the highest value that a quorum of nodes reaches or exceeds, or `None` if the nodes
+    /// that have a value are not a quorum.
     pub(crate) fn highest_of_enough<T: Copy + Default + Ord>(
         self,
         value: impl Fn(NodeId) -> Option<T>,
     ) -> Option<T> {
-        // The lower of two, and `None` is the lowest.
+        // A joint quorum takes the lower result of its two lists. `None` sorts below every value.
         self.lists()
             .map(|list| list.highest_of_enough(&value))
             .min()
             .flatten()
     }
 
-    /// The smallest number of nodes that can be enough.
+    /// The size of the smallest set of nodes that is a quorum.
     pub(crate) fn needed(self) -> usize {
         let Some(next) = self.next else {
             return self.present.needed;
@@ -150,7 +155,7 @@ impl Quorum {
         self.present.needed + next.needed - both
     }
 
-    /// The number of nodes that may fail, whichever they are, while a quorum is still possible.
+    /// The fault tolerance: how many arbitrary nodes may fail while a quorum remains possible.
     pub(crate) fn spare(self) -> usize {
         let next = self.next.map_or(usize::MAX, ListQuorum::spare);
         self.present.spare().min(next)
@@ -158,23 +163,24 @@ impl Quorum {
 }
 
 impl ListQuorum {
-    /// The known nodes of a list of which `needed` must agree.
+    /// Creates the rule for a list of which only `nodes` are known to us, and of which `needed`
+    /// nodes must agree. The quorum size is not validated.
     pub(crate) fn part(nodes: NodeSet, needed: usize) -> Self {
         Self { nodes, needed }
     }
 
-    /// How many further nodes must agree.
+    /// Returns how many nodes must agree in addition to `agreed` to form a quorum.
     pub(crate) fn lacks(self, agreed: NodeSet) -> usize {
         self.needed
             .saturating_sub(self.nodes.intersection(agreed).len())
     }
 
-    /// The highest value that q nodes of the list have or exceed.
+    /// Returns the highest value that `needed` nodes of the list reach or exceed.
     pub(crate) fn highest_of_enough<T: Copy + Default + Ord>(
         self,
         value: impl Fn(NodeId) -> Option<T>,
     ) -> Option<T> {
-        // The array is on the stack, because each lock computes its deadline several times.
+        // A stack array avoids allocations, because each lock computes its deadline several times.
         let mut values = [T::default(); NODES_MAX];
         let mut count = 0;
         for value in self.nodes.iter().filter_map(value) {
@@ -222,13 +228,13 @@ impl ListQuorum {
         self.nodes.len() - self.needed
     }
 
-    /// Whether the nodes of the list other than these are enough.
+    /// Whether a quorum of this list remains if `nodes` are excluded.
     pub(crate) fn is_met_without(self, nodes: NodeSet) -> bool {
         self.is_met_by(self.nodes.without(nodes))
     }
 }
 
-/// `2 of 3 nodes`; `2 of 3 nodes and 3 of 5 of the next list`.
+/// Formats as `2 of 3 nodes`, or as `2 of 3 nodes and 3 of 5 of the next list`.
 impl fmt::Display for Quorum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { present, next } = self;

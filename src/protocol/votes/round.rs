@@ -1,9 +1,11 @@
-//! A round: one command to all nodes, and the decision from their votes, as a state machine.
+//! The state machine of a round: one command is sent to all nodes, and their votes decide the
+//! outcome.
 
 use crate::protocol::{NodeSet, Quorum};
 use crate::types::NodeId;
 
-/// A node's answer to one command of one attempt. `Unknown` means that the command may or may not have run.
+/// A node's reply to one command of one attempt. `Unknown` means that the command may or may not
+/// have been executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Vote {
     Granted,
@@ -11,7 +13,8 @@ pub(crate) enum Vote {
     Unknown,
 }
 
-/// The decision from the votes so far. `Won` and `Failed` are final, because no later vote can change them.
+/// The state of a round, given the votes so far. `Won` and `Failed` are final, because no later
+/// vote can change them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
     Pending,
@@ -22,27 +25,29 @@ pub(crate) enum Decision {
 /// Why a round failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RoundFailure {
-    /// Enough nodes answered, but too many of them denied.
+    /// Enough nodes for a quorum replied, but too many of them denied.
     Contended,
-    /// Too few nodes answered for a quorum, whatever the answers were.
+    /// Too few nodes replied to form a quorum, even if all of them had granted.
     NoQuorum,
 }
 
-/// The votes on one question, which decide it as early as possible. A node that is in none of the last three sets has no
-/// vote: it was not asked, or its answer is unknown.
+/// The tally of the votes on one command, which decides the round as early as possible.
+///
+/// A node that is in none of `granted`, `denied` and `open` has no vote: the command was not sent
+/// to it, or its vote is unknown.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Round {
     pub(crate) quorum: Quorum,
-    /// The nodes that the question concerns. The others are known to lack what is asked for.
+    /// The nodes that the command applies to. All other nodes are known not to have our keys.
     pub(crate) asked: NodeSet,
     pub(crate) granted: NodeSet,
     pub(crate) denied: NodeSet,
-    /// The nodes whose votes are awaited.
+    /// The nodes whose votes are still outstanding.
     pub(crate) open: NodeSet,
 }
 
 impl Round {
-    /// A round in which the votes of all nodes are awaited.
+    /// Starts a round in which the votes of all nodes are outstanding.
     pub(crate) fn new(quorum: Quorum) -> Self {
         Self {
             quorum,
@@ -53,7 +58,8 @@ impl Round {
         }
     }
 
-    /// Counts the vote of `node`. Only its first vote counts, so that a node can never count twice.
+    /// Records the vote of `node`. Later votes of the same node are ignored, so a node never counts
+    /// twice.
     pub(crate) fn handle_vote(&mut self, node: NodeId, vote: Vote) {
         if !self.open.contains(node) {
             return;
@@ -66,8 +72,8 @@ impl Round {
         }
     }
 
-    /// The earliest possible decision: won when enough nodes have granted, failed as soon as they cannot any
-    /// more.
+    /// Returns the earliest possible decision: won once a quorum has granted, and failed as soon as
+    /// the outstanding votes cannot complete a quorum.
     pub(crate) fn decision(&self) -> Decision {
         if self.quorum.is_met_by(self.granted) {
             Decision::Won
@@ -82,23 +88,25 @@ impl Round {
         self.decision() == Decision::Pending
     }
 
-    /// Whether neither a quorum has our keys, nor the lock is [denied](Self::is_denied).
+    /// Whether it is still uncertain if we hold the lock: the round is not won, and the lock is not
+    /// [denied](Self::is_denied) either.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.decision() != Decision::Won && !self.is_denied()
     }
 
-    /// Whether enough nodes for a quorum have answered, whatever they say.
+    /// Whether a quorum of nodes has replied, counting both grants and denials.
     pub(crate) fn is_answered(&self) -> bool {
         self.quorum.is_met_by(self.granted.union(self.denied))
     }
 
-    /// Whether so many nodes lack our keys that the others are no quorum: the lock is lost. A round may fail before that is
-    /// certain.
+    /// Whether the lock is certainly lost: so many nodes lack our keys that the remaining nodes are
+    /// not a quorum. A round may fail before this is certain.
     pub(crate) fn is_denied(&self) -> bool {
         !self.quorum.is_met_by(self.asked.without(self.denied))
     }
 
-    /// How the round ends if nobody waits for further votes. One that is still pending has run out of time.
+    /// Returns the result of the round if no further votes are awaited. A round that is still
+    /// pending is treated as timed out.
     pub(crate) fn outcome(&self) -> Result<(), RoundFailure> {
         let alive = self.granted.union(self.denied).union(self.open);
         match self.decision() {
