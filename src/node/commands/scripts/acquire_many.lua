@@ -1,20 +1,20 @@
--- Sets all locks of a caller, or none if one of them belongs to somebody else. A lock that the caller owns already is kept,
--- and its TTL is not shortened: the caller sets its locks again on a node that has lost some of them. Serves several callers,
--- one after the other.
+-- Acquires all of a caller's locks, or none if any of them has another owner. Serves a batch of
+-- callers in order. A lock that the caller already owns is kept, and its TTL is not shortened, so
+-- that a caller can restore its locks on a node that has lost some of them.
 --
--- KEYS         the locks of the first caller, then those of the second, and so on
--- ARGV[1]      time to live, in milliseconds
--- ARGV[2]      how many locks each caller wants
--- ARGV[2+i]    the token of caller i
--- Returns      1 if all locks are their callers' now; else a list with an answer to each caller: 1, or a list of the locks that
---              are not the caller's, each by its position and its value: of readers the one that stays longest, and empty for
---              a key that is no lock
+-- KEYS       the locks of the first caller, then those of the second, and so on
+-- ARGV[1]    time to live, in milliseconds
+-- ARGV[2]    the number of locks per caller
+-- ARGV[2+i]  the token of caller i
+-- Returns    1 if all callers succeeded. Otherwise a list with a result for each caller: 1, or a
+--            list with the position and value of each lock that has another owner. For a read lock,
+--            the value is the reader that expires last. For a key that is not a lock, it is empty.
 local ttl, count, answers, are_all_set = ARGV[1], tonumber(ARGV[2]), {}, true
--- Mostly nobody has any of them. A node that denies writes nothing.
+-- Usually all keys are free. A node that denies an attempt writes nothing.
 local are_free = redis.call('EXISTS', unpack(KEYS)) == 0
 for i = 1, #ARGV - 2 do
   local token, before, set = ARGV[2 + i], (i - 1) * count, 0
-  -- Unless another caller of this call has one of them.
+  -- SET can still fail if an earlier caller in this batch has taken the key.
   while are_free and set < count and redis.call('SET', KEYS[before + set + 1], token, 'NX', 'PX', ttl) do
     set = set + 1
   end
@@ -22,9 +22,9 @@ for i = 1, #ARGV - 2 do
   if set < count then
     local values, taken = redis.call('MGET', unpack(KEYS, before + 1, before + count)), {}
     for j, value in ipairs(values) do
-      -- MGET also returns nothing for a key of another type.
+      -- MGET also returns nil for a key of another type.
       if value ~= token and (value or redis.call('EXISTS', KEYS[before + j]) == 1) then
-        -- A reader ends with a colon and 32 digits.
+        -- A reader's token ends with a colon and 32 digits.
         local reader = not value and redis.pcall('ZREVRANGE', KEYS[before + j], '0', '0')[1] or ''
         taken[#taken + 1] = j
         taken[#taken + 1] = value or string.sub(reader, -33, -33) == ':' and reader or ''

@@ -1,22 +1,26 @@
--- Adds readers to locks, each unless the lock has another kind of owner, or a writer keeps new readers out. A reader that is there
--- already stays, and its time is not shortened: the caller adds its reader again on a node that may have lost it.
+-- Adds readers to locks. A reader is denied if the lock has another kind of owner, or if a writer's
+-- intent keeps new readers out. An existing reader is kept, and its time is not shortened, so that
+-- a caller can restore its reader on a node that may have lost it.
 --
--- The readers of a lock are a sorted set at the lock's own key: one member for each reader, its token; the score is the
--- time until which the node keeps the reader, in milliseconds since 1970. The key lives as long as its last reader.
+-- The readers of a lock are a sorted set under the lock's own key. Each member is a reader's token,
+-- and its score is the reader's expiry time, in milliseconds since 1970. The key expires with its
+-- last reader.
 --
--- KEYS[i]      a lock; the same lock may occur several times, with different tokens
--- ARGV[1]      time to live, in milliseconds
--- ARGV[2]      empty for new readers; `due` for those whose turn has come, and `back` for those that have the lock, which this
---              node may have lost: no waiting writer keeps them out
--- ARGV[2i+1]   the reader's token
--- ARGV[2i+2]   the key that exists while a writer waits. Not among the keys, so that its absence is no matter of permissions
--- Returns      1 if all are readers now; else a list with the answer for each: 1 if it is a reader now; 0 if a writer waits; or
---              1 and the value of the lock in a list, if that is held, empty for a key that is no lock
+-- KEYS[i]     a lock; the same lock may occur several times, with different tokens
+-- ARGV[1]     time to live, in milliseconds
+-- ARGV[2]     empty for new readers, `due` for readers whose turn has come, `back` for readers that
+--             are being restored. An intent blocks only new readers.
+-- ARGV[2i+1]  the reader's token
+-- ARGV[2i+2]  the lock's intent key. Not in KEYS, so that the script runs without permission for
+--             this key.
+-- Returns     1 if all readers were added. Otherwise a list with a result for each: 1 if added, 0
+--             if a writer waits, or {1, value} if the lock is held. The value is empty for a key
+--             that is not a lock.
 local ttl, precedence, answers, are_all_set = tonumber(ARGV[1]), ARGV[2], {}, true
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local score = string.format('%.0f', now + ttl + 1)
--- Mostly nobody has the locks, and no writer waits for any of them.
+-- Usually all locks are free, and no writer waits for any of them.
 local names = {}
 for i, key in ipairs(KEYS) do
   names[2 * i - 1], names[2 * i] = key, ARGV[2 * i + 2]
@@ -31,8 +35,8 @@ for i, key in ipairs(KEYS) do
       if last.err and not string.find(last.err, 'WRONGTYPE', 1, true) then
         return last
       end
-      -- Readers' keys expire, and each reader ends with a colon and 32 digits. Another set is an application's: it stays as
-      -- it is.
+      -- A set of readers has a TTL, and each token ends with a colon and 32 digits. Any other
+      -- sorted set is application data, and is left untouched.
       is_open = left ~= -1 and string.sub(last[1] or '', -33, -33) == ':'
       if not is_open then
         local owner = redis.pcall('GET', key)
@@ -50,7 +54,7 @@ for i, key in ipairs(KEYS) do
     redis.call('ZADD', key, 'GT', score, token)
     local expires = left >= ttl or redis.pcall('PEXPIRE', key, ARGV[1])
     if type(expires) == 'table' then
-      -- Where PEXPIRE is refused, nothing is left that never expires.
+      -- If PEXPIRE is refused, do not leave a key without a TTL behind.
       if left == -2 then
         redis.call('ZREM', key, token)
       end

@@ -1,17 +1,21 @@
--- Sets slots of semaphores, each unless the slot belongs to somebody else. A slot that the caller owns already is kept, and its
--- TTL is not shortened: the caller sets its slot again on a node that may have lost it. Each slot is a lock of its own, so that
--- callers may differ in the number of slots: no more hold one than the largest number.
+-- Acquires semaphore slots, each unless it has another owner. A slot that the caller already owns
+-- is kept, and its TTL is not shortened, so that a caller can restore its slot on a node that may
+-- have lost it.
 --
--- KEYS[2i-1]   a semaphore: the largest number of slots with which somebody has acquired one lately. Only people ask for it
--- KEYS[2i]     one of its slots
--- ARGV[1]      time to live, in milliseconds
--- ARGV[2]      how many slots each semaphore has
--- ARGV[2+i]    the token of the slot's owner
--- Returns      1 if all slots are their callers' now; else a list with the answer for each: 1; or a string with one digit for
---              each slot of the semaphore, 1 if it is free
+-- Each slot is a separate lock, so callers may disagree on the number of slots. The number of
+-- holders never exceeds the largest number in use.
+--
+-- KEYS[2i-1]  a semaphore's key, which stores the largest recently used number of slots. It serves
+--             only for inspection.
+-- KEYS[2i]    one of that semaphore's slots
+-- ARGV[1]     time to live, in milliseconds
+-- ARGV[2]     the number of slots of each semaphore
+-- ARGV[2+i]   the token of caller i
+-- Returns     1 if all callers succeeded. Otherwise a list with a result for each: 1, or a string
+--             with one digit for each slot of the semaphore, 1 if the slot is free.
 local ttl, slots, answers, are_all_set = ARGV[1], tonumber(ARGV[2]), {}, true
 
--- Returns a digit for each slot of a semaphore, 1 if it is free. `slot` is any of them.
+-- Returns a digit for each slot of a semaphore, 1 if it is free. `slot` is the key of any slot.
 local function free_slots(slot)
   local first, name = string.match(slot, '^(.-)%d+(:.*)$')
   local free = {}
@@ -21,13 +25,14 @@ local function free_slots(slot)
   return table.concat(free)
 end
 
--- In one call. What an earlier caller writes meanwhile is the same number, for the same time.
+-- Read all keys at once. A value may go stale, but earlier callers in this batch only write the
+-- same number with the same TTL.
 local before = redis.call('MGET', unpack(KEYS))
 for i = 1, #KEYS / 2 do
   local semaphore, slot, token = KEYS[2 * i - 1], KEYS[2 * i], ARGV[2 + i]
   if redis.call('SET', slot, token, 'NX', 'PX', ttl) then
     answers[i] = 1
-  -- pcall, because GET on another type is an error; the error is not equal to any token.
+  -- Use pcall, because GET fails on another type. The error never equals a token.
   elseif redis.pcall('GET', slot) == token then
     redis.call('PEXPIRE', slot, math.max(redis.call('PTTL', slot), tonumber(ttl)))
     answers[i] = 1
@@ -39,7 +44,7 @@ for i = 1, #KEYS / 2 do
     if largest < slots then
       redis.call('SET', semaphore, ARGV[2], 'PX', ttl)
     elseif largest == slots and redis.call('PTTL', semaphore) < tonumber(ttl) then
-      -- An eighth longer, so that those who come soon after write nothing.
+      -- Add an eighth to the TTL, so that callers that follow soon need not write.
       redis.call('PEXPIRE', semaphore, ttl + math.floor(ttl / 8))
     end
   end

@@ -1,15 +1,15 @@
--- Declares a node new: an operator confirms that nobody holds a lock on the node. The script refuses if it finds
--- evidence to the contrary.
+-- Declares a node new: an operator confirms that no lock is held on the node. The script refuses if
+-- it finds evidence to the contrary.
 --
 -- KEYS[1]  the node's record; scripts/write_record.lua describes its fields
--- ARGV[1]  the prefix of the library's own keys
--- ARGV[2]  how many keys are checked at most; a node with more keys is not new
--- Returns  'declared'
---          'again'  the node was declared before
---          'older'  the memory of the node has been broken since clients first met it
---          'held'   a key may be a lock: the key expires, and is not the library's own, but for the slots of semaphores. On a
---                   cluster, locks have the tag of the record
---          'large'  the node has too many keys to be checked
+-- ARGV[1]  the prefix of the library's internal keys
+-- ARGV[2]  the maximum number of keys to check; a node with more keys is not new
+-- Returns  'declared' on success
+--          'again' if the node was already declared
+--          'older' if the node has lost state since clients first observed it
+--          'held' if a key may be a lock: it has a TTL, and is either a semaphore slot or not an
+--          internal key. On a cluster, it must also have the record's hash tag.
+--          'large' if the node has too many keys to check
 local record = KEYS[1]
 local known = redis.call('HMGET', record, 'made', 'whole', 'declared', 'sequence')
 if known[3] then

@@ -1,13 +1,14 @@
 -- Extends the TTL of locks that the caller still owns. Never creates or deletes a key.
 --
--- KEYS[i]      a lock
--- ARGV[2i-1]   the owner's token
--- ARGV[2i]     time to live from now, in milliseconds. A longer time stays. A plus sign before it says that KEYS[i] is no
---              lock but a semaphore, whose owner is the number of its slots: its answer is always 1
--- Returns      a string with one digit for each lock. 1: the lock lives at least this time. 0: the lock is not the
---              caller's: absent, another owner's, or of another type
+-- KEYS[i]     a lock
+-- ARGV[2i-1]  the owner's token
+-- ARGV[2i]    time to live from now, in milliseconds; a longer TTL is kept. A leading plus sign
+--             marks KEYS[i] as a semaphore's key: its token is the number of slots, and its result
+--             is always 1.
+-- Returns     a string with one digit for each lock: 1 if the lock now lives at least this long, 0
+--             if it is absent, has another owner, or has another type
 --
--- pcall, because GET on another type is an error; the error is not equal to any token.
+-- GET uses pcall, because it fails on another type. The error never equals a token.
 local answers = {}
 for i, key in ipairs(KEYS) do
   local ttl = tonumber(ARGV[2 * i])

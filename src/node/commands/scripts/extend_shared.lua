@@ -1,10 +1,11 @@
--- Extends the time of readers that are still there. Never shortens it, never adds a reader. A writer's key with the
--- reader's token becomes a reader's: the writer has become a reader since (a downgrade).
+-- Extends the expiry time of existing readers. Never shortens it, and never adds a reader. A write
+-- lock with the reader's token is converted to a read lock, because its holder has downgraded it.
 --
--- KEYS[i]      a lock; acquire_shared.lua describes its readers
--- ARGV[2i-1]   the reader's token
--- ARGV[2i]     time to live from now, in milliseconds
--- Returns      a string with one digit for each lock. 1: the reader stays at least this time. 0: there is no such reader
+-- KEYS[i]     a lock; acquire_shared.lua describes how readers are stored
+-- ARGV[2i-1]  the reader's token
+-- ARGV[2i]    time to live from now, in milliseconds
+-- Returns     a string with one digit for each lock: 1 if the reader now stays at least this long,
+--             0 if there is no such reader
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local answers = {}
@@ -13,17 +14,18 @@ for i, key in ipairs(KEYS) do
   answers[i] = '0'
   if redis.pcall('GET', key) == token then
     local left = math.max(redis.call('PTTL', key), ttl)
-    -- Before the write: where PEXPIRE is not permitted any more, nothing is left that never expires.
+    -- Try PEXPIRE first: if its permission was revoked, no key without a TTL is left behind.
     redis.call('PEXPIRE', key, string.format('%.0f', left))
     redis.call('DEL', key)
     redis.call('ZADD', key, string.format('%.0f', now + left + 1), token)
     redis.call('PEXPIRE', key, string.format('%.0f', left))
     answers[i] = '1'
   else
-    -- An error on another type is a table.
+    -- For a key of another type, pcall returns an error table.
     local score = redis.pcall('ZSCORE', key, token)
     if type(score) == 'string' and tonumber(score) > now then
-      -- First and always: with full memory, a server refuses ZADD unless the script has written before.
+      -- Always run PEXPIRE first: when out of memory, a server refuses ZADD unless the script has
+      -- already written.
       redis.call('PEXPIRE', key, string.format('%.0f', math.max(redis.call('PTTL', key), ttl)))
       redis.call('ZADD', key, 'XX', 'GT', string.format('%.0f', now + ttl + 1), token)
       answers[i] = '1'

@@ -1,20 +1,23 @@
--- Announces that a writer waits: somebody who wants a lock alone. New readers are kept out. The key is a hash with a field for
--- each wait: a writer whose wait ends removes its own field, and readers are kept out until the last has. The value is the
--- time until which the node keeps the field, in milliseconds since 1970: the field of a writer that has died must not
--- live on with the others, which prolong the key.
+-- Sets a writer's intent, which keeps new readers out while the writer waits for the lock.
 --
--- KEYS[1]  the key that exists while a writer waits
+-- The key is a hash with one field for each wait. A writer removes its own field when its wait
+-- ends, and readers are kept out until no field is left. A field's value is its expiry time, in
+-- milliseconds since 1970. Without it, a dead writer's field would survive as long as other writers
+-- extend the key.
+--
+-- KEYS[1]  the intent key
 -- ARGV[1]  the token of the wait
--- ARGV[2]  for how long readers are kept out, in milliseconds: until the writer looks again, and a second more
+-- ARGV[2]  how long readers are kept out, in milliseconds: until the writer's next poll, plus one
+--          second
 -- Returns  1
 
--- No intent lasts longer than this. After the clock was set back, more is left.
+-- Maximum duration of an intent. A longer remaining time means that the clock was set back.
 local LASTS_MAX = 60000
 local key, lasts = KEYS[1], math.min(tonumber(ARGV[2]), LASTS_MAX)
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local kept = math.min(math.max(redis.call('PTTL', key), lasts), LASTS_MAX)
--- Before the write, too: where PEXPIRE is not permitted any more, nothing is left that never expires.
+-- Try PEXPIRE first: if its permission was revoked, no key without a TTL is left behind.
 redis.call('PEXPIRE', key, string.format('%.0f', kept))
 local waits = redis.call('HGETALL', key)
 for i = 1, #waits, 2 do

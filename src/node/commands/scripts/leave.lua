@@ -1,20 +1,22 @@
--- Removes a client from the queue of a lock. If the lock is free, notifies the next client, because the one that leaves
--- may have been notified. If others hold it, another client may be the first in line now.
+-- Removes a client from the queue of a lock. If the lock is free, notifies the next client, because
+-- the leaving client may have received the notification. If the lock is held, informs the client
+-- that is now first in the queue.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  its queue
--- KEYS[i]  the slots of a semaphore; none for another lock
+-- KEYS[i]  the slots of a semaphore; none for other locks
 -- ARGV[1]  the client's channel; empty for a client that is not in the queue
--- ARGV[2]  for how long a notified client is expected, in milliseconds
--- ARGV[3]  not empty if the next client is notified also while others read, because it may be a reader, too
--- ARGV[4]  given to notify only clients that came after this ticket: the client that leaves has no use for a slot, and comes
---          back to its place
+-- ARGV[2]  how long a notified client has for its attempt, in milliseconds
+-- ARGV[3]  not empty to notify the next client even while readers hold the lock, because that
+--          client may be a reader too
+-- ARGV[4]  optional ticket: only clients behind it are notified. Given by a client that cannot use
+--          a free slot and will return to its position.
 -- Returns  1 if a client was notified, else 0
 local queue = KEYS[2]
 if ARGV[1] ~= '' then
   redis.pcall('ZREM', queue, ARGV[1])
 end
--- PTTL, because a lock may be of any type.
+-- Check with PTTL, which works for a key of any type.
 local ttl, free = held_for(KEYS[1])
 local is_free = ttl == -2 or ARGV[3] ~= '' and last_reader(KEYS[1])
 if not is_free or expected_for(queue, tonumber(ARGV[2])) > 0 then

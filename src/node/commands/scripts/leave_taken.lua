@@ -1,14 +1,15 @@
--- Leaves a lock taken whose lease has ended: its keys live for exactly a time from now, also if they would live longer.
+-- Keeps a lock taken after its lease has ended: sets the TTL of its keys to an exact value, even if
+-- that shortens it.
 --
--- KEYS[i]  the keys of the lock; behind the slot of a semaphore also the semaphore
+-- KEYS[i]  the keys of the lock; for a semaphore, the slot and then the semaphore's key
 -- ARGV[1]  time to live, in milliseconds
 -- ARGV[2]  the owner's token
--- ARGV[3]  the value from now on: that of a leader says no more that somebody leads
--- ARGV[4]  the number of slots of the semaphore; absent for another lock
--- Returns  a string with one digit for each key, 0 if it was not the owner's, else 1
+-- ARGV[3]  the new value of the keys. For a leader, the new value stops advertising leadership.
+-- ARGV[4]  the semaphore's number of slots; absent for other locks
+-- Returns  a string with one digit for each key: 0 if the key was not the owner's, else 1
 local ttl, answers = tonumber(ARGV[1]), {}
 for i, key in ipairs(KEYS) do
-  -- pcall, because GET on another type is an error; the error is not equal to any token.
+  -- Use pcall, because GET fails on another type. The error never equals a token.
   local value = redis.pcall('GET', key)
   answers[i] = '1'
   if ARGV[4] and i == #KEYS then
@@ -16,7 +17,7 @@ for i, key in ipairs(KEYS) do
       redis.call('PEXPIRE', key, ARGV[1])
     end
   elseif value == ARGV[2] then
-    -- With full memory, a server refuses SET and ZADD unless the script has written before.
+    -- When out of memory, a server refuses SET and ZADD unless the script has already written.
     redis.call('PEXPIRE', key, ARGV[1])
     redis.call('SET', key, ARGV[3], 'PX', ARGV[1])
   elseif type(redis.pcall('ZSCORE', key, ARGV[2])) == 'string' then

@@ -1,13 +1,16 @@
--- Functions for the scripts that handle waiters. The library puts this file in front of these scripts.
+-- Helper functions for the scripts that handle waiters. The library concatenates this file with
+-- those scripts.
 --
--- The queue of a lock is a sorted set with one member for each waiting client: the client's channel. The score is the
--- client's ticket, the time of its first registration in microseconds. The score of a notified client is minus the time
--- of the notification, until the client registers again, leaves, or the lock is released. Every command is a pcall, so
--- that an error here never changes what happens to a lock.
+-- A lock's queue is a sorted set whose members are the channels of the waiting clients. The score
+-- is the client's ticket: the time of its first registration, in microseconds. A notified client's
+-- score is the negated time of the notification, until the client registers again or leaves, or the
+-- lock is released. Every command on the queue uses pcall, so that an error there never affects the
+-- lock.
 
--- How many clients that are gone one search removes at most, so that a script blocks the server only briefly.
+-- Maximum number of disconnected clients that one search removes, so that a script blocks the
+-- server only briefly.
 local GONE_MAX = 100
--- For how long a queue is kept at most whose clients all poll every second, in milliseconds.
+-- Maximum TTL, in milliseconds, of a queue in which all clients poll every second.
 local ALL_LOOK = 10000
 -- Above 2^53, in the year 2255, a score cannot distinguish one microsecond from the next.
 local LAST_TICKET = 9007199254740991
@@ -18,9 +21,9 @@ local function micros()
   return time.err and 0 or time[1] * 1000000 + time[2]
 end
 
--- Returns for how many more milliseconds a notified client is expected: a client that was notified within the last
--- `grace` milliseconds may be about to take the lock. Returns 0 if there is no such client. A notification in the
--- future was made before the node's clock was set back; its age is unknown, so the notification counts as over.
+-- Returns how many milliseconds a notified client has left for its attempt, or 0 if no client was
+-- notified within the last `grace` milliseconds. A notification dated in the future was made before
+-- the node's clock was set back. Its age is unknown, so it counts as expired.
 local function expected_for(queue, grace)
   local called = redis.pcall('ZRANGEBYSCORE', queue, '-inf', '(0', 'WITHSCORES', 'LIMIT', '0', '1')
   if not called[2] then
@@ -33,8 +36,8 @@ local function expected_for(queue, grace)
   return grace - since
 end
 
--- Returns a ticket for a client that registers now. The ticket is never before the last one in the queue, because
--- otherwise new clients would overtake the waiting ones after the clock was set back.
+-- Returns a ticket for a client that registers now. The ticket is never earlier than the last one
+-- in the queue. Otherwise, new clients would overtake waiting ones after the clock was set back.
 local function new_ticket(queue)
   local last = redis.pcall('ZREVRANGE', queue, '0', '0', 'WITHSCORES')
   local after = math.max(tonumber(last[2]) or 0, 0) + 1
@@ -44,8 +47,9 @@ local function new_ticket(queue)
   return string.format('%.0f', math.max(micros(), after))
 end
 
--- Returns for how long a lock is held, as PTTL does, and a key that says so. A semaphore, whose slots are KEYS[3] and the
--- following, is free if a slot is, and held until the first of them expires.
+-- Returns a lock's remaining time, as PTTL does, and the key from which it was read. A semaphore,
+-- whose slots are KEYS[3] onwards, is free if any slot is free, and otherwise held until the first
+-- slot expires.
 local function held_for(lock)
   local first, of = redis.call('PTTL', KEYS[3] or lock), KEYS[3] or lock
   for i = 4, #KEYS do
@@ -57,8 +61,8 @@ local function held_for(lock)
   return first, of
 end
 
--- Returns the reader that has the lock for longest; nil if no readers have it. Their key expires, and each of them ends with a
--- colon and 32 digits. Another sorted set is an application's.
+-- Returns the reader that expires last, or nil if the lock has no readers. A set of readers has a
+-- TTL, and each token ends with a colon and 32 digits. Any other sorted set is application data.
 local function last_reader(lock)
   local last = redis.pcall('ZREVRANGE', lock, '0', '0')[1]
   return last and string.sub(last, -33, -33) == ':' and redis.pcall('PTTL', lock) ~= -1 and last or nil
@@ -70,8 +74,9 @@ local function mark_notified(queue, channel)
   redis.pcall('ZADD', queue, 'XX', string.format('-%.0f', math.max(micros(), 1)), channel)
 end
 
--- Tells the first in line that it is the first, if it may sleep for long: up to 15 s, and up to 300 s
--- in earlier versions, which share the queue. The newline is in no name of a lock.
+-- Notifies the first client in the queue that it is first, if its poll interval may be long: up to
+-- 15 s, or 300 s for earlier versions that share the queue. The message begins with a newline,
+-- which no lock name contains.
 local function tell_first(queue, resource)
   local kept = redis.pcall('PTTL', queue)
   if type(kept) == 'number' and kept > ALL_LOOK then
@@ -82,14 +87,14 @@ local function tell_first(queue, resource)
   end
 end
 
--- Publishes a message to the first client that is subscribed, and removes the clients before it, which
--- are gone. `me` counts as subscribed and gets no message. With `behind`, a ticket, the search begins
--- after that ticket. Returns the client's channel; nil if there is none.
+-- Publishes a message to the first subscribed client, and removes the disconnected clients ahead of
+-- it. `me` counts as subscribed, and gets no message. If the ticket `behind` is given, the search
+-- starts after it. Returns the client's channel, or nil if there is none.
 local function publish_to_first(queue, message, me, behind)
   for _ = 1, GONE_MAX do
     local first = redis.pcall('ZRANGEBYSCORE', queue, behind and '(' .. behind or '0', '+inf', 'LIMIT', '0', '1')
     local channel = first[1]
-    -- Where PUBLISH is not permitted, every client counts as subscribed, and polls.
+    -- If PUBLISH is not permitted, every client counts as subscribed, and polls.
     if not channel or channel == me or redis.pcall('PUBLISH', channel, message) ~= 0 then
       return channel
     end
@@ -98,7 +103,7 @@ local function publish_to_first(queue, message, me, behind)
   return nil
 end
 
--- Notifies the client that `publish_to_first` finds, and returns its channel; nil if there is none.
+-- Notifies the client that `publish_to_first` finds. Returns its channel, or nil if there is none.
 local function notify_next(queue, resource, me, behind)
   redis.pcall('ZREMRANGEBYSCORE', queue, '-inf', '(0')
   local channel = publish_to_first(queue, resource, me, behind)

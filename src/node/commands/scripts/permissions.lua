@@ -1,14 +1,15 @@
--- Returns the commands that a lock needs and that the caller's user may not run. A missing permission is thus
--- reported when a client connects, not when its lock is lost. The script changes nothing, because the key does not
--- exist.
+-- Returns the commands that locks need but the caller's user may not run. A missing permission is
+-- thus reported when a client connects, not when it loses a lock. The script changes nothing,
+-- because the key does not exist.
 --
--- The client sends this script as a text, never by its hash, and so learns whether EVAL is permitted, too.
+-- The client always sends this script as text, which also tests the permission for EVAL.
 --
 -- KEYS[1]  a key that never exists
--- Returns  the refused commands, separated by blanks; empty if there are none
+-- Returns  the refused commands, separated by spaces; empty if there are none
 local function refuses(reply)
   local said = type(reply) == 'table' and reply.err
-  -- The texts until 7.0, and from 7.2 on. Other errors, such as missing memory, do not concern permissions.
+  -- Redis uses the first text up to 7.0, and the second since 7.2. Other errors, such as OOM, are
+  -- not about permissions.
   return said and (string.find(said, 'The user executing', 1, true) or string.find(said, 'ACL failure', 1, true))
 end
 

@@ -1,13 +1,15 @@
--- Removes the locks that the callers still own. For each lock that is absent afterwards, notifies the first waiting client.
--- The library puts notify.lua and release_many_notify.lua behind this file.
+-- Deletes the locks that the callers still own. For each lock that is absent afterwards, notifies
+-- the first waiting client. The library appends notify.lua and release_many_notify.lua to this
+-- file.
 --
--- KEYS[i]      a lock; the same lock may occur several times, with different tokens
--- ARGV[1]      for how long a notified client is expected, in milliseconds
--- ARGV[2i]     the owner's token
--- ARGV[2i+1]   the lock's queue; empty to notify nobody. Not among the keys, so that a user without permission for the
---              queue can still release
--- Returns      1 if all locks were removed and nobody was notified; else a string with one digit for each lock: 1 removed; 0
---              not the caller's. 2 is added if a client was notified
+-- KEYS[i]     a lock; the same lock may occur several times, with different tokens
+-- ARGV[1]     how long a notified client has for its attempt, in milliseconds
+-- ARGV[2i]    the owner's token
+-- ARGV[2i+1]  the lock's queue; empty to notify no client. Not in KEYS, so that a user without
+--             permission for the queue can still release.
+-- Returns     1 if all locks were deleted and no client was notified. Otherwise a string with one
+--             digit for each lock: 1 if deleted, 0 if not the caller's. 2 is added if a client was
+--             notified.
 local values, ours, queues, answers = redis.call('MGET', unpack(KEYS)), {}, {}, {}
 for i, key in ipairs(KEYS) do
   local is_ours = values[i] == ARGV[2 * i]
@@ -20,7 +22,7 @@ end
 if ours[1] then
   redis.call('DEL', unpack(ours))
 end
--- Mostly nobody waits, and the script ends here.
+-- Usually there are no waiters, and the script ends here.
 local waited_for = queues[1] and redis.pcall('EXISTS', unpack(queues))
 if type(waited_for) ~= 'number' or waited_for == 0 then
   return #ours == #KEYS and 1 or table.concat(answers)

@@ -1,9 +1,9 @@
--- The rest of release_many.lua and release_shared.lua, for locks of which some are waited for. The library puts one of them and
--- notify.lua in front of this file.
+-- The second half of release_many.lua and release_shared.lua, which runs if any lock has waiters.
+-- The library prepends one of those files and notify.lua.
 --
--- If this script removed the lock, an earlier notification was answered: the notified client had taken the lock. If the
--- lock was absent already, a notified client may still be about to take the lock. Several readers may leave one lock, which
--- is then free for one client.
+-- If this script deleted the lock, any earlier notification has been used: the notified client had
+-- taken the lock. If the lock was already absent, a notified client may still be about to take it.
+-- If several readers release the same lock, only one client is notified.
 local is_told = {}
 for i, key in ipairs(KEYS) do
   local queue = ARGV[2 * i + 1]

@@ -1,9 +1,9 @@
 
--- The rest of release.lua, for a lock that a client waits for. The library puts release.lua and notify.lua in front of
--- this file.
+-- The second half of release.lua, which runs if the lock has waiters. The library prepends
+-- release.lua and notify.lua.
 --
--- If this script removed the lock, an earlier notification was answered: the notified client had taken the lock. If the
--- lock was absent already, a notified client may still be about to take the lock.
+-- If this script deleted the lock, any earlier notification has been used: the notified client had
+-- taken the lock. If the lock was already absent, a notified client may still be about to take it.
 if removed == 0 and expected_for(queue, tonumber(ARGV[2])) > 0 then
   return 0
 end

@@ -1,11 +1,13 @@
--- Removes readers. Notifies the first waiting client of each lock that is absent afterwards. A writer's key with the
--- reader's token is removed, too: the writer has become a reader, and the node does not know it yet.
+-- Removes readers, and notifies the first waiting client of each lock that is absent afterwards. A
+-- write lock with the reader's token is deleted too: its holder has downgraded it, and this node
+-- has not converted it yet.
 --
--- Keys, arguments and answer are those of release_many.lua; acquire_shared.lua describes the readers of a lock.
+-- Keys, arguments and reply are as in release_many.lua. acquire_shared.lua describes how readers
+-- are stored.
 local answers, queues, removed, refused = {}, {}, 0, nil
 for i, key in ipairs(KEYS) do
   local token, answer = ARGV[2 * i], redis.pcall('ZREM', key, ARGV[2 * i])
-  -- An error that the key is of another type is expected. After another one, the lock may still be there.
+  -- WRONGTYPE is expected. After any other error, the lock may still exist.
   if type(answer) == 'table' and string.find(answer.err, 'WRONGTYPE', 1, true) then
     local writer = redis.pcall('GET', key)
     answer = writer == token and redis.call('DEL', key) or 0
@@ -28,7 +30,7 @@ if redis.call('EXISTS', unpack(KEYS)) > 0 then
   local time = redis.call('TIME')
   local now = time[1] * 1000 + math.floor(time[2] / 1000)
   for i, key in ipairs(KEYS) do
-    -- The key lives as long as the last reader that is left.
+    -- Make the key expire with its last remaining reader.
     local last = answers[i] == 1 and redis.call('ZREVRANGE', key, '0', '0', 'WITHSCORES')[2]
     local left = last and tonumber(last) - now
     if left and left < redis.call('PTTL', key) then
@@ -36,7 +38,7 @@ if redis.call('EXISTS', unpack(KEYS)) > 0 then
     end
   end
 end
--- Mostly nobody waits, and the script ends here.
+-- Usually there are no waiters, and the script ends here.
 local waited_for = queues[1] and redis.pcall('EXISTS', unpack(queues))
 if type(waited_for) ~= 'number' or waited_for == 0 then
   return removed == #KEYS and 1 or table.concat(answers)
