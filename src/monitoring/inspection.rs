@@ -45,7 +45,8 @@ pub enum KeyContent {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LockState {
-    /// One owner's key is on a quorum of nodes. The remaining time is how long the key stays on a quorum.
+    /// One owner's key is on a quorum of nodes. The remaining time is how long the key stays on a
+    /// quorum.
     Held(Holder),
     /// Readers hold the lock, each on a quorum of nodes.
     HeldByReaders(Vec<Holder>),
@@ -93,15 +94,16 @@ impl Holder {
         }
     }
 
-    /// The owner label, or the key's whole value if another implementation holds the lock. A label that is
-    /// not printable text is shown with escapes: `\xff` for a byte that is not UTF-8, `\u{1b}` for a control
-    /// character, `\\` for a backslash.
+    /// The owner label, or the key's whole value if another implementation holds the lock. A label
+    /// that is not printable text is shown with escapes: `\xff` for a byte that is not UTF-8,
+    /// `\u{1b}` for a control character, `\\` for a backslash.
     #[must_use]
     pub fn owner(&self) -> &str {
         &self.owner
     }
 
-    /// The value that was given to [`TokenLock::take`](crate::TokenLock::take); `None` for other locks.
+    /// The value that was passed to [`TokenLock::take`](crate::TokenLock::take); `None` for other
+    /// locks.
     #[must_use]
     pub fn value(&self) -> Option<&str> {
         self.value.given()

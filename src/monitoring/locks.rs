@@ -28,8 +28,7 @@ pub enum Removal {
     Removed,
     /// There was no key.
     Absent,
-    /// Nothing was removed: between reading and removing the key, it expired, was released, or got another
-    /// owner.
+    /// Nothing was removed: after the key was read, it expired, was released, or changed its owner.
     TooLate,
     /// Nothing was removed: readers hold the lock.
     Readers,

@@ -149,7 +149,8 @@ impl<T> NodeResult<T> {
     }
 }
 
-/// The round trips, clock and clients of one node, measured by [`Redlock::survey`](crate::Redlock::survey).
+/// The latency, clock and clients of one node, measured by
+/// [`Redlock::survey`](crate::Redlock::survey).
 #[derive(Clone, Debug)]
 pub struct NodeSurvey {
     pub(super) status: NodeStatus,
@@ -233,8 +234,8 @@ impl NodeSurvey {
         self.measured().map_or(&[], |measured| &measured.writes)
     }
 
-    /// How many microseconds the node's wall clock is ahead of this machine's, to within half a round trip.
-    /// `None` if the node could not be measured.
+    /// How many microseconds the node's wall clock is ahead of this machine's, to within half a
+    /// round trip. `None` if the node could not be measured.
     #[must_use]
     pub fn clock_offset_micros(&self) -> Option<i64> {
         Some(self.measured()?.clock_offset_micros)
@@ -256,8 +257,8 @@ impl NodeSurvey {
         })
     }
 
-    /// How many clients are connected to the node, including this one. `None` if the node could not be
-    /// measured.
+    /// The number of clients connected to the node, including this client. `None` if the node could
+    /// not be measured.
     #[must_use]
     pub fn connected_clients(&self) -> Option<u64> {
         Some(self.measured()?.clients)

@@ -113,7 +113,8 @@ impl Nodes {
     async fn measure(&self, link: Arc<Link>) -> Result<Measured, NodeFailure> {
         let answers = self.probe_clock(&link).await?;
         let (reading, wall) = answers[0];
-        // Assumes that the node read its clock in the middle of the round trip; wrong by at most half of it.
+        // Assume that the node read its clock in the middle of the round trip. The error is at most
+        // half a round trip.
         let half = micros(reading.round_trip()) / 2;
         let clock_offset_micros = reading
             .clock

@@ -60,9 +60,9 @@ pub(crate) enum Packed {
 }
 
 impl From<&Question> for Packed {
-    fn from(question: &Question) -> Self {
+    fn from(request: &Question) -> Self {
         let mut pipeline = Pipeline::default();
-        pipeline.ask(question);
+        pipeline.ask(request);
         Self::from(pipeline)
     }
 }
@@ -263,13 +263,13 @@ impl CompareAndDelete {
     /// `Script`. Simply trying the command would add an entry to `ACL LOG` if it is refused, and
     /// operators monitor that log.
     pub(crate) fn is_permitted(self) -> Option<Question> {
-        let question = match self {
+        let script = match self {
             Self::Script => return None,
             Self::Delex => "return redis.acl_check_cmd('DELEX', KEYS[1], 'IFEQ', '') and 1 or 0",
             Self::Delifeq => "return redis.acl_check_cmd('DELIFEQ', KEYS[1], '') and 1 or 0",
         };
         let eval = Question::new("EVAL", Shape::Number(0, 1));
-        Some(eval.arg(question).arg(1).arg(internal_key(ABSENT_KEY)))
+        Some(eval.arg(script).arg(1).arg(internal_key(ABSENT_KEY)))
     }
 
     /// Returns the encoded parts of the native command: the bytes before the key, and the bytes

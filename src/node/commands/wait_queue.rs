@@ -27,8 +27,8 @@ fn lock_call(script: &'static Lua, resource: &Resource) -> Part {
         .fold(part, |part, slot| part.key(&**slot))
 }
 
-/// Adds this client to the queue of a lock, and reads the state of the lock. `grace` is how long a notified
-/// waiter has for its attempt.
+/// Adds this client to the queue of a lock, and reads the state of the lock. `grace` is how long a
+/// notified waiter has for its attempt.
 pub(crate) fn register(
     resource: &Resource,
     for_whom: ForWhom,

@@ -107,12 +107,12 @@ pub(crate) fn of_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
         .strip_prefix(b"-")?
         .split(|byte| *byte == b'\r')
         .next()?;
-    let said = String::from_utf8_lossy(line);
-    if is_full(&said) {
+    let message = String::from_utf8_lossy(line);
+    if is_full(&message) {
         return Some(NodeFailure::TooManyClients);
     }
     // Use our own text: the server's would be truncated before the remedy at its end.
-    said.starts_with("DENIED ").then(|| refused(PROTECTED))
+    message.starts_with("DENIED ").then(|| refused(PROTECTED))
 }
 
 pub(crate) fn of_hung_connection(after: Duration) -> NodeFailure {
@@ -136,69 +136,70 @@ fn of_server(error: &RedisError) -> Option<NodeFailure> {
 }
 
 /// Translates an error reply, given its code and message. The failure may quote the message.
-pub(crate) fn of_answer(code: &str, said: &str) -> NodeFailure {
+pub(crate) fn of_answer(code: &str, message: &str) -> NodeFailure {
     if code == "ERR" {
-        of_plain_error(said)
+        of_plain_error(message)
     } else {
-        of_code(code, detail(said))
+        of_code(code, detail(message))
     }
 }
 
 /// Translates an error by its code, which may have been extracted from a script's error.
-fn of_code(code: &str, said: String) -> NodeFailure {
+fn of_code(code: &str, message: String) -> NodeFailure {
     match code {
         "NOAUTH" => NodeFailure::Authentication {
             detail: "it wants a password, and got none".to_owned(),
         },
-        "WRONGPASS" => NodeFailure::Authentication { detail: said },
-        "NOPERM" => NodeFailure::Permission { detail: said },
-        "READONLY" | "MASTERDOWN" => NodeFailure::ReadOnly { detail: said },
-        "BUSY" => refused(format_args!("{}: {said}", FailureCause::Busy)),
+        "WRONGPASS" => NodeFailure::Authentication { detail: message },
+        "NOPERM" => NodeFailure::Permission { detail: message },
+        "READONLY" | "MASTERDOWN" => NodeFailure::ReadOnly { detail: message },
+        "BUSY" => refused(format_args!("{}: {message}", FailureCause::Busy)),
         "MISCONF" => refused(FailureCause::DiskFails),
         "NOREPLICAS" => refused(FailureCause::TooFewReplicas),
         "OOM" => NodeFailure::OutOfMemory,
         "LOADING" => NodeFailure::Loading,
         "MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN" | "CROSSSLOT" => {
-            NodeFailure::Cluster { detail: said }
+            NodeFailure::Cluster { detail: message }
         }
-        _ => refused(said),
+        _ => refused(message),
     }
 }
 
 /// Translates a generic `ERR` reply, whose cause can be recognised only by its message.
-fn of_plain_error(said: &str) -> NodeFailure {
-    if is_full(said) {
+fn of_plain_error(message: &str) -> NodeFailure {
+    if is_full(message) {
         return NodeFailure::TooManyClients;
     }
     // An ACL refusal inside a script reaches us as the script's error. Redis uses the first text up
     // to 7.0, and the second since 7.2.
-    if said.contains("The user executing the script") || said.contains("ACL failure in script") {
+    if message.contains("The user executing the script") || message.contains("ACL failure in script") {
         return NodeFailure::Permission {
-            detail: detail(said),
+            detail: detail(message),
         };
     }
-    if let Some((unknown, _arguments)) = said.split_once(", with args beginning with") {
+    if let Some((unknown, _arguments)) = message.split_once(", with args beginning with") {
         return refused(unknown);
     }
-    if said.contains("SELECT is not allowed in cluster mode")
-        || said.contains("DB index is out of range")
+    if message.contains("SELECT is not allowed in cluster mode")
+        || message.contains("DB index is out of range")
     {
         return refused(ONE_DATABASE);
     }
-    of_code(code_within(said).unwrap_or_default(), detail(said))
+    of_code(code_within(message).unwrap_or_default(), detail(message))
 }
 
 /// Whether an error message says that the server has reached its connection limit.
-fn is_full(said: &str) -> bool {
+fn is_full(message: &str) -> bool {
     // Match a substring: cluster members send a longer text, because their limit also counts the
     // connections between members.
-    said.contains("max number of clients")
+    message.contains("max number of clients")
 }
 
-/// Finds the code of an inner error. Redis 6.2 wraps the error of a command into the error of its script:
-/// `ERR Error running script (call to f_...): @user_script:7: @user_script: 7: -OOM command not allowed ...`.
-fn code_within(said: &str) -> Option<&str> {
-    let (_, within) = said.split_once("Error running script")?;
+/// Extracts the code of a nested error. Redis 6.2 wraps a command's error in the error of its
+/// script: `ERR Error running script (call to f_...): @user_script:7: @user_script: 7: -OOM command
+/// not allowed ...`.
+fn code_within(message: &str) -> Option<&str> {
+    let (_, within) = message.split_once("Error running script")?;
     let (_, inner) = within.split_once(": -")?;
     inner
         .split(' ')

@@ -1,7 +1,7 @@
 //! The parser for the reply to `INFO`.
 
-/// The names of the field with the server's mode (`standalone`, `cluster`, `sentinel`). Valkey 8 and later
-/// use the second name, unless configured to be more compatible with Redis.
+/// The names of the field that holds the server's mode (`standalone`, `cluster`, `sentinel`).
+/// Valkey 8 and later use the second name, unless configured for Redis compatibility.
 pub(crate) const MODES: [&str; 2] = ["redis_mode", "server_mode"];
 /// The mode that a member of a Redis Cluster reports.
 pub(crate) const CLUSTER: &str = "cluster";

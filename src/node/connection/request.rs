@@ -38,9 +38,9 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
-    pub(crate) fn ask(&mut self, question: &Question) -> &mut Self {
-        question.cmd.write_packed_command(&mut self.bytes);
-        self.answers.push(question.answer);
+    pub(crate) fn ask(&mut self, request: &Question) -> &mut Self {
+        request.cmd.write_packed_command(&mut self.bytes);
+        self.answers.push(request.answer);
         self
     }
 }

@@ -170,8 +170,8 @@ impl Wire {
     /// # Cancel safety
     ///
     /// Dropping the future has the same effect as dropping a [`Pending`].
-    pub(super) async fn ask(&self, question: &Question) -> RedisResult<Value> {
-        let mut replies = self.call(question.into(), None).await?;
+    pub(super) async fn ask(&self, request: &Question) -> RedisResult<Value> {
+        let mut replies = self.call(request.into(), None).await?;
         replies.one()?.extract_error()
     }
 

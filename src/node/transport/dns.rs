@@ -65,18 +65,18 @@ async fn look_up(
     host: &str,
     resolve: fn(&str) -> io::Result<Vec<IpAddr>>,
 ) -> io::Result<Vec<IpAddr>> {
-    let (tell, mut answer) = {
+    let (sender, mut answer) = {
         let mut under_way = UNDER_WAY.lock();
         match under_way.get(host) {
             Some(answer) => (None, answer.clone()),
             None => {
-                let (tell, answer) = watch::channel(None);
+                let (sender, answer) = watch::channel(None);
                 under_way.insert(host.to_owned(), answer.clone());
-                (Some(tell), answer)
+                (Some(sender), answer)
             }
         }
     };
-    if let Some(tell) = tell {
+    if let Some(sender) = sender {
         let look_up = LookUp(host.to_owned());
         // Use a plain thread, because tokio would panic if the OS refuses to create another one.
         thread::Builder::new()
@@ -84,7 +84,7 @@ async fn look_up(
             .spawn(move || {
                 let found = resolve(&look_up.0).map_err(|error| (error.kind(), error.to_string()));
                 drop(look_up);
-                tell.send_replace(Some(found));
+                sender.send_replace(Some(found));
             })?;
     }
     let found = answer

@@ -139,8 +139,8 @@ fn of_login(error: impl Borrow<RedisError>) -> NodeFailure {
     let Some(code) = error.code() else {
         return failure::of_first_command(error);
     };
-    let said = error.detail().unwrap_or_default();
-    let known = KNOWN_WORDS.iter().find(|words| said.contains(**words));
+    let message = error.detail().unwrap_or_default();
+    let known = KNOWN_WORDS.iter().find(|words| message.contains(**words));
     failure::of_answer(code, known.unwrap_or(&"it refuses the login"))
 }
 
