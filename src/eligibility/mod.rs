@@ -478,7 +478,8 @@ impl Member {
         self.known.as_ref().map_or("", |known| &known.record.id)
     }
 
-    /// Whether the server process `run_id` is both admitted and the subject of the last observation.
+    /// Whether the server process `run_id` is admitted, and is also the process that was last
+    /// observed.
     fn is_process(&self, run_id: &str) -> bool {
         let is_observed = |known: &NodeView| known.record.run == run_id;
         self.run_id == run_id && self.known.as_ref().is_some_and(is_observed)

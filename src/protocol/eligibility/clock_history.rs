@@ -24,7 +24,8 @@ const SLACK_MAX: Duration = Duration::from_millis(2);
 /// wait for the leases of other clients, which subtract less drift and so last longer.
 const DRIFT_MAX: u64 = 10_000;
 
-/// One reading of a node's clock. The node read its clock at some moment between `sent` and `received`.
+/// One reading of a node's clock. The node read its clock at some moment between `sent` and
+/// `received`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ClockReading {
     pub(crate) sent: Moment,

@@ -273,15 +273,15 @@ impl Record {
     /// and the completed changes that replace it.
     fn next_to_complete(
         &self,
-        look: &Observation<'_>,
+        observation: &Observation<'_>,
     ) -> Option<(NamedNodes, ListUse, BTreeSet<NamedNodes>)> {
-        let records = || iter::once(self).chain(look.records.iter().map(Arc::as_ref));
+        let records = || iter::once(self).chain(observation.records.iter().map(Arc::as_ref));
         let mut refusing = self.lists.iter().filter(|(change, used)| {
             used.is_closed()
                 && !change.present.is_complete()
-                && **change != look.list
-                && used.is_over(look.now, self.lately())
-                && look.list.is_left_behind_by(change)
+                && **change != observation.list
+                && used.is_over(observation.now, self.lately())
+                && observation.list.is_left_behind_by(change)
         });
         refusing.find_map(|(change, used)| {
             let recorded = records().flat_map(|record| &record.lists);
@@ -320,14 +320,16 @@ impl Record {
     }
 
     /// Advances the state of the membership change that the client announces, if it announces one.
-    fn handle_change(&mut self, look: &Observation<'_>) {
-        let Some(next) = &look.list.next else {
+    fn handle_change(&mut self, observation: &Observation<'_>) {
+        let Some(next) = &observation.list.next else {
             return;
         };
-        let now = look.now;
+        let now = observation.now;
         let lately = self.lately();
-        let is_alone = !self.in_use(now).any(|(list, _)| list.hinders(&look.list));
-        let Some(change) = self.lists.get_mut(&look.list) else {
+        let is_alone = !self
+            .in_use(now)
+            .any(|(list, _)| list.hinders(&observation.list));
+        let Some(change) = self.lists.get_mut(&observation.list) else {
             return;
         };
         match change.progress {
@@ -335,16 +337,16 @@ impl Record {
                 change.progress = ChangeProgress::Closed;
                 // Clean up only at this transition. A client that arrives late or keeps running
                 // must not undo a subsequent change.
-                self.handle_closed(&look.list, next, now);
+                self.handle_closed(&observation.list, next, now);
             }
-            ChangeProgress::Closed if is_alone && look.is_present_closed => {
+            ChangeProgress::Closed if is_alone && observation.is_present_closed => {
                 change.progress = ChangeProgress::Done;
             }
             ChangeProgress::Begun | ChangeProgress::Closed | ChangeProgress::Done => {}
         }
         // The next voter set must be complete. With an unseen node, unrelated changes would appear
         // to lead to it.
-        let is_done = self.lists[&look.list].progress == ChangeProgress::Done;
+        let is_done = self.lists[&observation.list].progress == ChangeProgress::Done;
         if is_done && next.is_complete() && !self.has_given_up(&next.clone().into()) {
             self.handle_done(next, now);
         }
@@ -357,8 +359,8 @@ impl Record {
     /// Two different changes look the same if they differ only in unseen nodes. A new change
     /// therefore starts at `Begun` if clients that its next voter set does not intersect may hold
     /// leases, or if its next voter set has been retired in the meantime.
-    fn progress_so_far(&self, look: &Observation<'_>) -> ChangeProgress {
-        let ours = &look.list;
+    fn progress_so_far(&self, observation: &Observation<'_>) -> ChangeProgress {
+        let ours = &observation.list;
         if let Some(known) = self.lists.get(ours) {
             return known.progress;
         }
@@ -366,7 +368,7 @@ impl Record {
             .next
             .as_ref()
             .is_some_and(|next| self.has_given_up(&next.clone().into()));
-        let mut in_use = self.in_use(look.now);
+        let mut in_use = self.in_use(observation.now);
         let may_any_hold = in_use.any(|(list, _)| list.hinders(ours) && !self.has_given_up(list));
         if is_next_given_up || may_any_hold {
             return ChangeProgress::Begun;

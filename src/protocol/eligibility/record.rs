@@ -96,7 +96,7 @@ pub(crate) enum MemoryBreak {
     /// The server has restarted, and the previous or the current process was not observed to
     /// persist every write.
     Restarted,
-    /// The node has been a replica since the previous observation.
+    /// The node was a replica, and has been promoted to master.
     Promoted,
     /// Clients have seen a later version of the node's record, so the node has gone back to older
     /// data.
@@ -209,15 +209,15 @@ impl Observation<'_> {
 impl Record {
     /// Returns the record that results from applying an observation to `old`. The result equals
     /// `old` if nothing needs to be written.
-    pub(crate) fn after(old: Option<&Self>, look: &Observation<'_>) -> Self {
+    pub(crate) fn after(old: Option<&Self>, observation: &Observation<'_>) -> Self {
         let mut record = match old {
-            Some(old) if !look.is_copy => old.clone(),
-            Some(_) | None => Self::made(look),
+            Some(old) if !observation.is_copy => old.clone(),
+            Some(_) | None => Self::made(observation),
         };
-        record.handle_clock(look.now);
-        record.handle_process(look);
-        record.handle_eviction(look);
-        record.handle_client(look, old);
+        record.handle_clock(observation.now);
+        record.handle_process(observation);
+        record.handle_eviction(observation);
+        record.handle_client(observation, old);
         if old != Some(&record) {
             record.sequence += 1;
         }
@@ -257,23 +257,25 @@ impl Record {
         used_for(self.longest())
     }
 
-    fn made(look: &Observation<'_>) -> Self {
+    fn made(observation: &Observation<'_>) -> Self {
         Self {
-            id: look.new_id.clone(),
-            run: look.run_id.to_owned(),
-            replication_id: look.replication_id.to_owned(),
-            made: look.now,
-            memory_since: look.now,
-            broken_by: if look.was_replica {
+            id: observation.new_id.clone(),
+            run: observation.run_id.to_owned(),
+            replication_id: observation.replication_id.to_owned(),
+            made: observation.now,
+            memory_since: observation.now,
+            broken_by: if observation.was_replica {
                 MemoryBreak::Promoted
             } else {
                 MemoryBreak::Made
             },
             // Data copied from a master includes that master's declaration, which does not apply
             // here.
-            is_declared: look.is_declared && !look.is_copy && !look.was_replica,
-            evicted_keys: look.evicted_keys,
-            evicted: (look.evicted_keys > 0).then_some(look.now),
+            is_declared: observation.is_declared
+                && !observation.is_copy
+                && !observation.was_replica,
+            evicted_keys: observation.evicted_keys,
+            evicted: (observation.evicted_keys > 0).then_some(observation.now),
             ..Self::default()
         }
     }
@@ -298,14 +300,15 @@ impl Record {
         }
     }
 
-    fn handle_process(&mut self, look: &Observation<'_>) {
+    fn handle_process(&mut self, observation: &Observation<'_>) {
         let Durability {
             syncs,
             is_rewriting,
             was_rewritten,
-        } = look.durability;
-        let is_same = self.run == look.run_id;
-        let is_promoted = self.replication_id != look.replication_id && look.was_replica;
+        } = observation.durability;
+        let is_same = self.run == observation.run_id;
+        let is_promoted =
+            self.replication_id != observation.replication_id && observation.was_replica;
         // No write is lost if the previous process was observed to persist every write, and the
         // current process has loaded its file.
         let is_kept = self.is_durable && syncs && !is_rewriting && !was_rewritten;
@@ -313,19 +316,19 @@ impl Record {
         // lacks versions of its record. Other nodes may reveal those missing versions only in a
         // later observation, which then still counts as the promotion.
         let was_promoted = is_same && self.broken_by == MemoryBreak::Promoted;
-        let is_behind = !look.lacks.is_empty();
+        let is_behind = !observation.lacks.is_empty();
         if is_promoted || is_behind && was_promoted {
-            self.broken(look.now, MemoryBreak::Promoted);
+            self.broken(observation.now, MemoryBreak::Promoted);
         } else if is_behind {
-            self.broken(look.now, MemoryBreak::RolledBack);
+            self.broken(observation.now, MemoryBreak::RolledBack);
         } else if !is_same && !is_kept {
-            self.broken(look.now, MemoryBreak::Restarted);
+            self.broken(observation.now, MemoryBreak::Restarted);
         }
         if !is_same {
             self.handle_past(self.change());
-            look.run_id.clone_into(&mut self.run);
+            observation.run_id.clone_into(&mut self.run);
         }
-        for lacking in &look.lacks {
+        for lacking in &observation.lacks {
             self.sequence = self.sequence.max(lacking.sequence);
             if lacking.run != self.run {
                 self.handle_past(lacking.clone());
@@ -334,13 +337,15 @@ impl Record {
         // If several clients connect first at the same time, another client may already have
         // recorded the state loss. The process's start time applies only if the loss was recorded
         // after it: older intact state has survived the start.
-        if let Some(unused_for) = look.unused_for {
-            let started = look.now.saturating_sub(micros(unused_for));
+        if let Some(unused_for) = observation.unused_for {
+            let started = observation.now.saturating_sub(micros(unused_for));
             if started <= self.memory_since {
                 self.unused_since.get_or_insert(started);
             }
         }
-        look.replication_id.clone_into(&mut self.replication_id);
+        observation
+            .replication_id
+            .clone_into(&mut self.replication_id);
         self.is_durable = syncs && (!is_rewriting || is_same && self.is_durable);
     }
 
@@ -380,32 +385,34 @@ impl Record {
         self.unused_since = None;
     }
 
-    fn handle_eviction(&mut self, look: &Observation<'_>) {
-        let is_new_process = look.evicted_keys < self.evicted_keys;
-        if look.evicted_keys > self.evicted_keys || is_new_process && look.evicted_keys > 0 {
-            self.evicted = Some(look.now);
+    fn handle_eviction(&mut self, observation: &Observation<'_>) {
+        let is_new_process = observation.evicted_keys < self.evicted_keys;
+        if observation.evicted_keys > self.evicted_keys
+            || is_new_process && observation.evicted_keys > 0
+        {
+            self.evicted = Some(observation.now);
         }
-        self.evicted_keys = look.evicted_keys;
+        self.evicted_keys = observation.evicted_keys;
     }
 
-    fn handle_client(&mut self, look: &Observation<'_>, old: Option<&Self>) {
-        self.complete_changes(look);
-        if look.announces() {
-            self.handle_announcement(look);
-            self.handle_retention(look);
-            self.handle_list(look);
-            self.handle_others(look, old);
+    fn handle_client(&mut self, observation: &Observation<'_>, old: Option<&Self>) {
+        self.complete_changes(observation);
+        if observation.announces() {
+            self.handle_announcement(observation);
+            self.handle_retention(observation);
+            self.handle_list(observation);
+            self.handle_others(observation, old);
         } else {
-            self.forget_announced(look.now);
+            self.forget_announced(observation.now);
         }
     }
 
-    fn handle_announcement(&mut self, look: &Observation<'_>) {
-        let now = look.now;
-        let first = now.saturating_sub(micros(look.age));
+    fn handle_announcement(&mut self, observation: &Observation<'_>) {
+        let now = observation.now;
+        let first = now.saturating_sub(micros(observation.age));
         let told = self
             .announced
-            .entry(look.max_ttl.as_millis())
+            .entry(observation.max_ttl.as_millis())
             .or_insert(Span { first, last: now });
         // An older client that announces the same length may have held such leases on other nodes,
         // so move the first announcement back. Differences within the tolerance arise between the
@@ -413,7 +420,7 @@ impl Record {
         if first + micros(ANNOUNCED_LATE_MAX) < told.first {
             told.first = first;
         }
-        if is_due(told.last, look) {
+        if is_due(told.last, observation) {
             told.last = now;
         }
         self.forget_announced(now);
@@ -422,15 +429,15 @@ impl Record {
 
     /// Updates the retention time for fencing tokens. The longest announced time is kept for as
     /// long as the client that announced it may still be running.
-    fn handle_retention(&mut self, look: &Observation<'_>) {
+    fn handle_retention(&mut self, observation: &Observation<'_>) {
         let kept = micros(self.lately());
         let is_kept = self.retention.is_some_and(|(longest, last)| {
-            let is_there = look.now.saturating_sub(last) <= kept;
-            let is_fresh = longest == look.retention && !is_due(last, look);
-            is_there && (longest > look.retention || is_fresh)
+            let is_there = observation.now.saturating_sub(last) <= kept;
+            let is_fresh = longest == observation.retention && !is_due(last, observation);
+            is_there && (longest > observation.retention || is_fresh)
         });
         if !is_kept {
-            self.retention = Some((look.retention, look.now));
+            self.retention = Some((observation.retention, observation.now));
         }
     }
 
@@ -444,18 +451,21 @@ impl Record {
     /// Updates the peers' record versions and clock offsets, but only if this record changes anyway
     /// or a peer is new to it. Otherwise the writes would never stop, because each write creates a
     /// new version that all peers would have to record.
-    fn handle_others(&mut self, look: &Observation<'_>, old: Option<&Self>) {
-        let is_new = look.met.iter().any(|(id, _)| !self.met.contains_key(id))
-            || look
+    fn handle_others(&mut self, observation: &Observation<'_>, old: Option<&Self>) {
+        let is_new = observation
+            .met
+            .iter()
+            .any(|(id, _)| !self.met.contains_key(id))
+            || observation
                 .clocks
                 .iter()
                 .any(|(id, _)| !self.clocks.contains_key(id));
         if old == Some(&*self) && !is_new {
             return;
         }
-        for (id, change) in &look.met {
+        for (id, change) in &observation.met {
             let met = MetNode {
-                first: look.now,
+                first: observation.now,
                 change: change.clone(),
             };
             let met = self.met.entry(id.clone()).or_insert(met);
@@ -463,9 +473,9 @@ impl Record {
                 met.change.clone_from(change);
             }
         }
-        self.clocks.extend(look.clocks.iter().cloned());
+        self.clocks.extend(observation.clocks.iter().cloned());
         limit(&mut self.met, MET_MAX, |id, met| {
-            let is_ours = look.met.iter().any(|(ours, _)| ours == id);
+            let is_ours = observation.met.iter().any(|(ours, _)| ours == id);
             (is_ours, met.first)
         });
         limit(&mut self.clocks, CLOCKS_MAX, |_, clock| clock.at);
@@ -489,8 +499,8 @@ pub(super) fn limit<K: Clone + Ord, V, R: Ord>(
 
 /// Whether the stored timestamp `last` is old enough to be refreshed. Not every observation writes,
 /// because each write costs one disk sync on a node with `appendfsync always`.
-pub(super) fn is_due(last: u64, look: &Observation<'_>) -> bool {
-    look.now - last >= micros(observe_every(look.max_ttl) / 2)
+pub(super) fn is_due(last: u64, observation: &Observation<'_>) -> bool {
+    observation.now - last >= micros(observe_every(observation.max_ttl) / 2)
 }
 
 #[cfg(test)]
