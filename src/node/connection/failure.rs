@@ -172,7 +172,9 @@ fn of_plain_error(message: &str) -> NodeFailure {
     }
     // An ACL refusal inside a script reaches us as the script's error. Redis uses the first text up
     // to 7.0, and the second since 7.2.
-    if message.contains("The user executing the script") || message.contains("ACL failure in script") {
+    if message.contains("The user executing the script")
+        || message.contains("ACL failure in script")
+    {
         return NodeFailure::Permission {
             detail: detail(message),
         };
