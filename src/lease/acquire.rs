@@ -1,4 +1,4 @@
-//! Waits for a lock: does the steps that `protocol/waiting/wait.rs` asks for.
+//! The acquire loop: waits for a lock by executing the steps that `protocol/wait/state.rs` returns.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::wait::Waiter;
 ///
 /// # Cancel safety
 ///
-/// Cancel safe. When the future is dropped, every node that may hold the key is asked to remove it, and
+/// Cancel safe. When the future is dropped, every node that may hold the key gets a release, and
 /// the next waiter continues at once.
 pub(crate) async fn lock(
     coordinator: &Arc<Coordinator>,
@@ -35,7 +35,7 @@ pub(crate) async fn lock(
         Manner::Pauses
     };
     let mut waited = coordinator.nodes.counts.start_wait();
-    // Pinned first, because it is too large to be moved.
+    // Pin the future first, because it is too large to move cheaply.
     let mut held = pin!(wait(coordinator, request, manner, started))
         .instrument(span.clone())
         .await;
@@ -54,11 +54,12 @@ pub(crate) async fn lock(
     held
 }
 
-/// Makes one attempt, of at most `node_timeout`. Others who wait come first: the lock is then taken.
+/// Makes a single attempt, which takes at most `node_timeout`. Waiters have priority: if others are
+/// waiting for the lock, it is reported as taken.
 ///
 /// # Cancel safety
 ///
-/// As [`lock`].
+/// Cancel safe, in the same way as [`lock`].
 pub(crate) async fn try_lock(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
@@ -119,11 +120,12 @@ async fn wait(
     }
 }
 
-/// Why a waiter has no lock.
+/// Builds the error that explains why `waiter` did not get the lock.
 fn reason(coordinator: &Coordinator, claim: &Claim, waiter: &Waiter<'_>) -> LockError {
     let nodes = &coordinator.nodes;
     let (error, holder) = waiter.reason();
-    // There is no error if another waiter of this process holds the lock, or if only the queue node says that it is held.
+    // No attempt has failed if another waiter of this process holds the lock, or if only the queue
+    // node reported it as held. Report plain contention in that case.
     let error = error.unwrap_or_else(|| {
         let nobody_asked = vec![NodeVote::NotAwaited; nodes.settings.quorum.nodes()];
         nodes.failed(claim, RoundFailure::Contended, nobody_asked, Vec::new())
@@ -131,7 +133,7 @@ fn reason(coordinator: &Coordinator, claim: &Claim, waiter: &Waiter<'_>) -> Lock
     with_holder(coordinator, error, waiter.resource(), holder)
 }
 
-/// What an error that is not final means for the wait.
+/// Classifies a retryable error for the wait state machine.
 fn failure(claim: &Claim, error: &LockError, node_timeout: Duration) -> Failure {
     if let LockError::Contended { votes, .. } = error {
         return Failure::Contended {
@@ -149,9 +151,11 @@ fn failure(claim: &Claim, error: &LockError, node_timeout: Duration) -> Failure 
     Failure::CutShort
 }
 
-/// Logs a warning that a wait lasts until a quarantine ends. Without it a first deployment looks hung. Logs
-/// nothing when the wait, of which `rest` is left, ends before the quarantine, because the error then contains
-/// the reason.
+/// Warns that the wait will last until a quarantine ends. Without this warning, a first deployment
+/// appears to hang.
+///
+/// `rest` is the remaining time of the wait. If the wait ends before the quarantine does, nothing
+/// is logged, because the returned error gives the reason.
 fn warn_of_quarantine(coordinator: &Coordinator, error: &LockError, rest: Duration) {
     let Some(left) = error.quarantine().filter(|left| *left <= rest) else {
         return;
@@ -178,7 +182,7 @@ impl LockRequest<'_> {
     }
 }
 
-/// Whether further attempts are useless.
+/// Whether `error` is permanent, so that retrying is pointless.
 fn is_final(error: &LockError) -> bool {
     !matches!(
         error,

@@ -1,5 +1,5 @@
-//! One attempt at a lock: asks all nodes for its keys, and removes all keys when the attempt fails.
-//! `protocol/hold.rs` decides what follows from the answers.
+//! One attempt to acquire a lock: sends the acquire request to all nodes, and rolls back if it
+//! fails. `protocol/lease/state.rs` evaluates the replies.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -19,8 +19,9 @@ use crate::node::{Acquired, Denial, acquire as acquire_keys, raise_fence};
 use crate::protocol::{Attempt, Decision, Fence, Next, NodeSet, Retry, Round, RoundFailure};
 use crate::types::{Claim, FencingToken, Moment, Notifies, Timer as _, Token, leader_label};
 
-/// How many rounds one attempt makes in a row: at slots of a semaphore, or after reconnects. A round at a
-/// slot that was said to be free fails only if another client is faster.
+/// The maximum number of immediate tries in one call of [`attempt`]: for other slots of a
+/// semaphore, with a new leader term, or after reconnects. A try for a slot that was reported free
+/// fails only if another client is faster.
 const TRIES_MAX: u32 = 8;
 
 /// A caller's request for a lock.
@@ -29,26 +30,26 @@ pub(crate) struct LockRequest<'a> {
     pub(crate) terms: LeaseTerms,
     pub(crate) keep: Keep,
     pub(crate) retry: Retry,
-    /// Longest time that `lock` takes in all; zero means a single attempt.
+    /// The total time limit of `lock`; zero means a single attempt.
     pub(crate) max_wait: Duration,
     pub(crate) label: TokenLabel<'a>,
 }
 
-/// What the token says of its owner.
+/// The label that identifies the owner in a lock's token.
 #[derive(Clone, Copy)]
 pub(crate) enum TokenLabel<'a> {
     /// The owner label of the client.
     Client,
     Value(&'a str),
-    /// The value of a candidate for leader, the term, and since when.
+    /// The value of a leader candidate. The label also includes the term and its start time.
     Leader(&'a str),
 }
 
-/// Makes an attempt. The lease that it wins is not kept yet.
+/// Makes one attempt. The returned lease is not registered with the renewer yet.
 ///
 /// # Cancel safety
 ///
-/// When the future is dropped, every node that may hold the key is asked to remove it.
+/// When the future is dropped, every node that may hold the key gets a release.
 pub(super) async fn attempt(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
@@ -56,7 +57,7 @@ pub(super) async fn attempt(
 ) -> Result<Arc<HeldLease>, LockError> {
     let nodes = &coordinator.nodes;
     let LeaseTerms { ttl, min_validity } = request.terms;
-    // An answer after this limit is useless: less than `min_validity` of the lease would be left.
+    // A reply after this limit is useless: less than `min_validity` of the lease would remain.
     attempt.limit = attempt
         .limit
         .min(ttl.as_duration().saturating_sub(min_validity));
@@ -79,8 +80,8 @@ pub(super) async fn attempt(
     won
 }
 
-/// Acquires what is claimed; of a semaphore, any slot, and first the one that is said to be free. Tries again
-/// at once where the nodes' answers say that this helps.
+/// Acquires the claim, and retries at once if the nodes' replies show that a retry can succeed. For
+/// a semaphore any slot will do, starting with the slot that was reported free.
 async fn try_slots(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
@@ -92,7 +93,7 @@ async fn try_slots(
     let mut slot = request.claim.as_slot().map(|slot| {
         let slots = slot.of.slots().len();
         let free = attempt.slot.filter(|free| *free < slots);
-        // Clients that all try the same slot are in each other's way.
+        // Without a known free slot, pick one at random, so that clients do not all collide on one.
         Claim::slot(&slot.of, free.unwrap_or_else(|| any_slot(nodes, slots)))
     });
     let mut tries = 1;
@@ -125,7 +126,8 @@ async fn try_slots(
     }
 }
 
-/// Asks every node once for all keys of `claim`, and gets the fencing token.
+/// Makes a single try with a new token: requests all keys of `claim` from every node, and obtains
+/// the fencing token.
 async fn acquire(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
@@ -147,7 +149,8 @@ async fn acquire(
     let token = new_token(nodes, request.label, fence);
     let lease = HeldLease::new(coordinator, claim, token, request.terms, fence);
     let won = win(&lease, request, attempt).await;
-    // The caller goes on waiting. Otherwise `Drop` rolls back, and notifies the next waiters of all keys.
+    // A queue head keeps waiting, so its rollback notifies only selected waiters. For any other
+    // caller, `Drop` rolls back and notifies the next waiters of all keys.
     if let Err(failure) = &won
         && attempt.rollback == Notifies::Nobody
     {
@@ -156,7 +159,7 @@ async fn acquire(
     won.map(|()| lease)
 }
 
-/// A token that no other attempt has.
+/// Creates the unique token of an attempt.
 fn new_token(nodes: &Nodes, label: TokenLabel<'_>, fence: Fence) -> Token {
     let owner = &nodes.settings.owner;
     let wall_micros = nodes.ambient.wall_micros();
@@ -173,7 +176,7 @@ fn new_token(nodes: &Nodes, label: TokenLabel<'_>, fence: Fence) -> Token {
     }
 }
 
-/// Asks the nodes for a lock, and does what is left to do after a quorum has granted it.
+/// Runs the acquire round, and then the steps that remain after a quorum has granted.
 async fn win(
     lease: &HeldLease,
     request: &LockRequest<'_>,
@@ -211,7 +214,8 @@ async fn win(
     }
 }
 
-/// Asks every node to set the keys, and waits for a decision. Returns the votes of a quorum that did.
+/// Sends the acquire request to every node, and waits for the decision. Returns the votes if a
+/// quorum has granted.
 async fn ask_nodes(
     lease: &HeldLease,
     request: &LockRequest<'_>,
@@ -232,8 +236,9 @@ async fn ask_nodes(
     }
 }
 
-/// Hands the answers to the `Hold` until they decide the attempt, or time is up. After a refusal, goes on while it is unclear
-/// who holds the lock.
+/// Feeds replies to the lease state until they decide the attempt or time runs out. If the caller
+/// wants to know the holder, continues after a failure for as long as the denials disagree about
+/// who that is.
 async fn await_votes(
     lease: &HeldLease,
     fanout: &mut Fanout<Acquiring>,
@@ -275,8 +280,8 @@ async fn await_votes(
     }
 }
 
-/// Queues the command that sets the keys for every connected node. Those in quarantine get it too: they learn again who
-/// holds the lock. Nobody gets it if too few votes are left for a quorum.
+/// Queues the acquire command for every connected node. Nodes in quarantine get it too, so that
+/// they relearn who holds the lock. Sends nothing if too few nodes can vote to form a quorum.
 fn send(lease: &HeldLease, terms: LeaseTerms, attempt: Attempt) -> Fanout<Acquiring> {
     let nodes = &lease.coordinator.nodes;
     let links = nodes.links();
@@ -294,7 +299,8 @@ fn send(lease: &HeldLease, terms: LeaseTerms, attempt: Attempt) -> Fanout<Acquir
             fanout.votes[node.0] = NodeVote::Unknown(failure);
         }
     }
-    // Thousands may wait for a quarantine to end, and their commands would fill the memory.
+    // Send nothing: thousands of callers may be waiting for a quarantine to end, and their commands
+    // would fill up memory.
     if state.hold.round().decision() == Decision::Failed {
         return fanout;
     }
@@ -322,12 +328,13 @@ fn send(lease: &HeldLease, terms: LeaseTerms, attempt: Attempt) -> Fanout<Acquir
     fanout
 }
 
-/// Reads the fencing tokens of these nodes, and has them raise theirs to one above all of them. If others were
-/// faster, there is another try.
+/// Reads the scores of the nodes in `holders`, and raises them to a fencing token above all of
+/// them. If another attempt was faster and time remains, this also returns `Ok`, and the caller's
+/// loop tries again.
 ///
 /// # Cancel safety
 ///
-/// Cancel safe: tokens only grow, and one that is higher than needed does no harm.
+/// Cancel safe: scores only grow, and a score that is higher than necessary does no harm.
 async fn raise_tokens(lease: &HeldLease, holders: NodeSet) -> Result<(), LockError> {
     let Coordinator { nodes, tokens, .. } = &*lease.coordinator;
     let claim = lease.claim();
@@ -349,7 +356,8 @@ async fn raise_tokens(lease: &HeldLease, holders: NodeSet) -> Result<(), LockErr
     Err(nodes.failed(claim, why, fanout.votes, Vec::new()))
 }
 
-/// How long nodes have to answer before the lock is held.
+/// Returns the timeout for a fencing round: the attempt's remaining time budget, and at most
+/// `node_timeout`.
 fn spare(lease: &HeldLease) -> Duration {
     let nodes = &lease.coordinator.nodes;
     let spare = lease.lock().hold.spare(nodes.now());

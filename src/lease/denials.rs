@@ -1,5 +1,5 @@
-//! What the nodes say that deny an attempt: who holds which of several resources, and which slots of a
-//! semaphore are free.
+//! Interpretation of the denials of a failed attempt: who holds which resource, and which slots of
+//! a semaphore are free.
 
 use std::borrow::Borrow;
 
@@ -10,21 +10,21 @@ use crate::node::{Denial, TakenKey};
 use crate::protocol::{Quorum, RoundFailure};
 use crate::types::{Claim, FoundValue, KeySet, LeaderLabel, Resource};
 
-/// Why an attempt has failed, and what to do next.
+/// The error of a failed attempt, and whether to retry at once.
 pub(super) struct AttemptFailure {
     pub(super) error: LockError,
     pub(super) again: Again,
 }
 
-/// Whether another attempt at once helps.
+/// Whether a failed attempt is worth retrying at once, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Again {
     No,
-    /// This slot of the semaphore is free.
+    /// Retry with this slot of the semaphore, which is free.
     WithSlot(usize),
-    /// The term of a candidate for leader was not new, and the next one will be.
+    /// Retry with a higher term, because the leader candidate's term was stale.
     WithNewTerm,
-    /// The quorum was missed because connections were lost, and they are being re-established.
+    /// Retry after reconnecting, because lost connections prevented a quorum.
     AfterReconnect,
 }
 
@@ -48,7 +48,7 @@ impl Borrow<LockError> for AttemptFailure {
     }
 }
 
-/// An owner of a resource, and how many of the nodes that denied an attempt name it.
+/// A holder of one resource, and the number of denying nodes that report this holder.
 struct Owner<'a> {
     key: usize,
     value: &'a FoundValue,
@@ -78,8 +78,8 @@ fn owners(denials: &[Denial]) -> Vec<Owner<'_>> {
     owners
 }
 
-/// Whether several owners of one resource are named by equally many nodes: one node may have the key of somebody
-/// who is gone.
+/// Whether the denials are tied between different holders of one resource. A tie is inconclusive,
+/// because a node may have a stale key of a former holder.
 pub(super) fn owners_disagree(denials: &[Denial]) -> bool {
     let owners = owners(denials);
     let named = owners.iter().map(|owner| (owner.nodes, owner.key));
@@ -87,7 +87,8 @@ pub(super) fn owners_disagree(denials: &[Denial]) -> bool {
     named.filter(|named| Some(*named) == most).count() > 1
 }
 
-/// Why an attempt has failed. `denials` is what the nodes say that denied it.
+/// Builds the error of a failed attempt from the nodes' votes and `denials`. For a semaphore, also
+/// picks a free slot to retry with.
 pub(super) fn failure(
     coordinator: &Coordinator,
     claim: &Claim,
@@ -119,12 +120,14 @@ pub(super) fn failure(
     }
 }
 
-/// The resources that are taken, in the order of the claim; the owner with most nodes comes first.
+/// Lists the taken resources with their holders, in the order of the claim. For each resource, the
+/// holder that most nodes report comes first.
 fn taken(claim: &Claim, denials: &[Denial], is_ours: impl Fn(&FoundValue) -> bool) -> Vec<Taken> {
     let mut owners = owners(denials);
     owners.sort_by_key(|owner| (owner.key, std::cmp::Reverse(owner.nodes)));
     if claim.keys().len() == 1 {
-        // One node alone may still have the key of somebody who is gone.
+        // Report only the most frequent holder: a single node may have a stale key of a former
+        // holder.
         owners.truncate(1);
     }
     let taken = owners.iter().filter_map(|owner| {
@@ -138,7 +141,8 @@ fn taken(claim: &Claim, denials: &[Denial], is_ours: impl Fn(&FoundValue) -> boo
     taken.collect()
 }
 
-/// Adds the holder of a resource to the error of an earlier attempt, unless that names others.
+/// Sets `holder`, as reported by the queue node, in the contention error of an earlier attempt.
+/// Leaves the error unchanged if it names resources other than `resource`.
 pub(super) fn with_holder(
     coordinator: &Coordinator,
     mut error: LockError,
@@ -162,20 +166,20 @@ pub(super) fn with_holder(
 /// Whether this client holds a lock with this value.
 fn is_ours(coordinator: &Coordinator, value: &FoundValue) -> bool {
     let owner = &*coordinator.nodes.settings.owner;
-    // The label first, because searching all leases takes longer.
+    // Check the label first, because searching all leases is slower.
     value
         .label()
         .is_some_and(|label| label == owner || LeaderLabel::parse(label).is_some())
         && coordinator.holds(value)
 }
 
-/// Any of a semaphore's slots.
+/// Picks a random slot of a semaphore that has `slots` slots.
 pub(super) fn any_slot(nodes: &Nodes, slots: usize) -> usize {
     usize::try_from(nodes.random() % slots as u64).unwrap_or(0)
 }
 
-/// The position of the resource for which a waiter waits after this error: of those that are taken, the first
-/// that most nodes denied.
+/// Returns the index in the claim of the resource to wait for after `error`: the resource that most
+/// nodes denied, or the first of them in a tie.
 pub(crate) fn to_wait_for(claim: &Claim, error: &LockError) -> Option<usize> {
     let LockError::Contended { taken, .. } = error else {
         return None;
@@ -184,7 +188,7 @@ pub(crate) fn to_wait_for(claim: &Claim, error: &LockError) -> Option<usize> {
         let taken = taken.iter().filter(|taken| taken.resource == key.name());
         (i, taken.map(|taken| taken.nodes).sum::<usize>())
     });
-    // `max_by_key` would return the last of equals.
+    // Reversed, because `max_by_key` returns the last of equal maxima.
     denied
         .rev()
         .filter(|(_, nodes)| *nodes > 0)
@@ -192,12 +196,13 @@ pub(crate) fn to_wait_for(claim: &Claim, error: &LockError) -> Option<usize> {
         .map(|(i, _)| i)
 }
 
-/// An attempt has failed like this, and its caller goes on waiting. Returns the keys for which the rollback notifies
-/// others all the same.
+/// Returns the keys whose next waiters the rollback notifies, when the caller of a failed attempt
+/// keeps waiting.
 ///
-/// With several resources, all but the one for which the caller waits now: attempts of others may have met our
-/// keys, and nobody else notifies those that wait for them. No two waiters notify each other in a loop, because
-/// each notifies only for resources that fewer nodes denied, or that come later, than the one for which it waits.
+/// For contention on several resources, these are all keys except the one that the caller waits for
+/// next. Our keys may have blocked other attempts, and no one else would notify their waiters. Two
+/// waiters cannot notify each other in a loop: each notifies only for resources that fewer nodes
+/// denied than the one it waits for, or that come later in the claim.
 pub(super) fn to_notify(claim: &Claim, failure: &AttemptFailure) -> KeySet {
     let goes_elsewhere = matches!(failure.again, Again::WithSlot(_));
     // Other waiters may reach more nodes, and our keys may have denied their attempts. Two clients do not
@@ -214,10 +219,10 @@ pub(super) fn to_notify(claim: &Claim, failure: &AttemptFailure) -> KeySet {
         .without(to_wait_for(claim, &failure.error).into_iter().collect())
 }
 
-/// The slot of a semaphore that is free on most of the nodes that denied one, if a quorum may be left for it;
-/// of several such slots the first that follows `start`.
+/// Returns the semaphore slot that is free on the most denying nodes, among the slots that can
+/// still reach a quorum. In a tie, picks the first slot from `start` on, wrapping around.
 fn best_slot(free: &[KeySet], quorum: Quorum, slots: usize, start: usize) -> Option<usize> {
-    // `max_by_key` would return the last of equals.
+    // Reversed, because `max_by_key` returns the last of equal maxima.
     let in_order = (0..slots).rev().map(|i| (start + i) % slots);
     in_order
         .map(|slot| (slot, free.iter().filter(|free| free.contains(slot)).count()))

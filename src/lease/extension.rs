@@ -1,5 +1,4 @@
-//! A holder's wishes that change how long the keys of its lock live: to extend the lock, to leave it taken, and to go on as
-//! a reader.
+//! The holder's operations that change the keys of a held lease: extend, downgrade and leave.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +14,12 @@ use crate::types::{Claim, EndedLabel, KeySet, Token, Ttl};
 use crate::wait::Notifying;
 
 impl HeldLease {
-    /// Asks every connected node to keep our key for `ttl` from now.
+    /// Extends our keys to `ttl` from now, on every connected node.
     ///
     /// # Cancel safety
     ///
-    /// When the future is dropped, the old deadline stands. Nodes may have extended the key, which does no
-    /// harm.
+    /// When the future is dropped, the old deadline remains valid. Some nodes may have extended the
+    /// key, which does no harm.
     pub(crate) async fn extend(self: &Arc<Self>, ttl: Ttl) -> Result<(), ExtendError> {
         self.coordinator.nodes.observed().await;
         let nodes = &self.coordinator.nodes;
@@ -40,7 +39,8 @@ impl HeldLease {
         });
         let limit = nodes.settings.node_timeout().min(sent_at.until(deadline));
         let decided = fanout.decide(limit, |_, _| {}).await;
-        // They count as well: a lock that is not renewed has nothing but these answers.
+        // Keep handling the outstanding replies: a lease without automatic renewal gets no other
+        // grants from those nodes.
         nodes.see_through(fanout.answers);
         let left = self.deadline().map(|(now, deadline)| now.until(deadline));
         if decided.is_ok() && left.is_some() {
@@ -49,23 +49,24 @@ impl HeldLease {
         Err(not_extended(nodes, claim, left, fanout.votes))
     }
 
-    /// Turns the hold of a writer into that of a reader, without a gap: from now on all commands of the lease
-    /// are a reader's, and each node changes the key at the next extension or renewal that reaches it. Until
-    /// then the node goes on excluding everybody. An answer of a node that has not changed is no reason to
-    /// fail.
+    /// Downgrades a write lock to a read lock, without a gap. From now on, all commands of the
+    /// lease are a reader's. Each node converts the key at the next extension or renewal that
+    /// reaches it, and excludes all other clients until then. So the downgrade does not fail if a
+    /// node has not converted the key yet.
     ///
     /// # Cancel safety
     ///
-    /// When the future is dropped, the lease is a reader's; nodes that were not reached change at the next
-    /// renewal.
+    /// When the future is dropped, the lease is already a read lock. Nodes that were not reached
+    /// convert the key at the next renewal.
     pub(crate) async fn downgrade(self: &Arc<Self>) {
         let key = self.claim().first().clone();
-        // Ordered before or after the end of the lease, whose releases are those of its claim then.
+        // The mutex orders the downgrade against the end of the lease, whose releases depend on the
+        // claim.
         let state = self.lock();
         let _ = self.downgraded.set(Claim::Shared { key: key.clone() });
         drop(state);
-        // For the rest of the lease: the deadline stays, and a node whose grant came too late to be counted
-        // counts from now on.
+        // Extend by the remaining validity. The deadline stays the same, and a node whose grant
+        // arrived too late to be counted counts from now on.
         let extended = self.extend(Ttl::from_duration(self.remaining().max(Ttl::MIN)));
         let _ = self.coordinator.nodes.with_timers(extended).await;
         self.coordinator
@@ -73,8 +74,8 @@ impl HeldLease {
             .change(|local| local.handle_readable(&key));
     }
 
-    /// Ends the lease, but leaves the lock taken until `at_least` after it was acquired: the keys stay, and
-    /// expire then.
+    /// Ends the lease, but keeps the lock taken until `at_least` after its acquisition. The keys
+    /// stay on the nodes and expire at that time.
     ///
     /// # Cancel safety
     ///
@@ -101,17 +102,19 @@ impl HeldLease {
         if !self.end_in_time() {
             return Err(over(nodes, claim));
         }
-        // A renewal that is being written would let the keys last for their whole TTL, if it came later.
+        // Wait until any renewal in progress is queued. If it followed our command, it would reset
+        // the keys to their full TTL.
         self.coordinator.schedule.until_checked();
         let stays = self.ended_token(exit_code);
         let leave = leave_taken(claim, &self.token, &stays, rest);
         let mut fanout = nodes.fan_out(nodes.settings.quorum.all(), |node, link| {
-            // Also if this future is dropped: otherwise the lock would stay taken for its whole TTL.
+            // Complete the command even if this future is dropped. Otherwise the lock would stay
+            // taken for its full TTL.
             let answer = link.wire.send(leave.clone()).shared();
             nodes.node(node).see_through(answer.clone());
             answer
         });
-        // The next waiter of this process learns when the lock ends.
+        // Wake the next waiter of this process, so that it learns the new expiry time.
         let queues = &self.coordinator.queues;
         let handed_over = queues.change(|local| local.promise(claim));
         queues.handle_released(claim, handed_over, &Notifying::NOBODY);
@@ -123,17 +126,19 @@ impl HeldLease {
         let mut left = Some(nodes.now().until(deadline));
         if round.is_denied() {
             self.handle_denied(fanout.votes.clone());
-            // The names that were not lost would stay taken.
+            // Release the keys that were not lost, which would otherwise stay taken.
             self.release_keys(&stays, &queues.notifying(claim, claim.all()), KeySet::EMPTY);
             left = None;
         }
         Err(not_extended(nodes, claim, left, fanout.votes))
     }
 
-    /// The value of the keys after the work has ended. It says how, and that a leader leads no more.
+    /// Returns the value that the keys keep after [`leave`](Self::leave). Its label records when
+    /// and how the work ended, and replaces a leader's label, so that the holder stops appearing as
+    /// the leader.
     fn ended_token(&self, exit_code: Option<u8>) -> Token {
         if self.claim().is_shared() {
-            // A reader stays in the set of readers as it is.
+            // A reader's entry in the set of readers stays unchanged.
             return self.token.clone();
         }
         let nodes = &self.coordinator.nodes;

@@ -1,18 +1,19 @@
-//! Warnings that many locks may cause at once.
+//! Rate limiting for warnings that many locks can trigger at once.
 
 use std::time::Duration;
 
 use crate::types::Moment;
 use crate::types::sync::Mutex;
 
-/// When the client last logged a warning.
+/// A rate limiter for one kind of warning. Stores when the warning was last logged.
 #[derive(Default)]
 pub(super) struct Warning(Mutex<Option<Moment>>);
 
 impl Warning {
     const EVERY: Duration = Duration::from_secs(60);
 
-    /// True for one caller in every [`EVERY`](Self::EVERY).
+    /// Whether the caller should log the warning now. Returns `true` at most once per
+    /// [`EVERY`](Self::EVERY).
     pub(super) fn is_due(&self, now: Moment) -> bool {
         let mut last = self.0.lock();
         let is_due = last.is_none_or(|last| last.until(now) >= Self::EVERY);

@@ -1,4 +1,4 @@
-//! The errors that tell a holder why its lock is lost, or was not extended.
+//! Construction of the errors that explain why a lease was lost or could not be extended.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use crate::group::Nodes;
 use crate::protocol::{End, Hold, Vote};
 use crate::types::{Claim, Moment, NodeId};
 
-/// Says why a lock is lost; `None` if it was released. The keeper was to check it at `check_at`.
+/// Builds the [`Loss`] for a lease that has ended; `None` if it was released. `check_at` is when
+/// the renewer's next check of the lease was due.
 pub(super) fn loss(
     coordinator: &Coordinator,
     claim: &Claim,
@@ -33,7 +34,8 @@ pub(super) fn loss(
             max_hold: hold.max_hold(),
         },
         End::Expired => {
-            // Otherwise the keeper would have looked at the lease, and asked the nodes.
+            // A long overdue check means that the process or runtime was paused. Otherwise the
+            // renewer would have checked the lease and sent renewals.
             let stood_still = check_at.until(now);
             let is_cause = hold.is_renewed() && hold.ttl().as_duration() / 3 < stood_still;
             let votes = votes.after_standstill(is_cause.then_some(stood_still));
@@ -67,7 +69,8 @@ fn vote(coordinator: &Coordinator, node: NodeId, hold: &Hold, now: Moment) -> No
         hold.unanswered_since(node),
         last_failure,
     ) {
-        // The watchdog's failure is newer than what a blocked runtime knows of its connection.
+        // A failure that the watchdog recorded is more recent than a blocked runtime's view of its
+        // connection.
         (Ok(_), Some(asked), Some((failed, failure))) if asked <= failed => Some(failure),
         (Ok(_), Some(asked), _) => Some(NodeFailure::NoAnswer {
             after: asked.until(now),
@@ -75,11 +78,12 @@ fn vote(coordinator: &Coordinator, node: NodeId, hold: &Hold, now: Moment) -> No
         (Ok(_), None, last_failure) => last_failure.map(|(_, failure)| failure),
         (Err(failure), ..) => Some(failure),
     };
-    // Without a failure the node was not asked: this process may have been stopped.
+    // Without a failure, no renewal was sent to the node: this process may have been paused.
     failure.map_or(NodeVote::NotAwaited, NodeVote::Unknown)
 }
 
-/// The error of an extension that has failed. `left` is how long the lease still lasts; `None` if it is lost.
+/// Builds the error for a failed extension. `left` is the remaining validity; `None` if the lease
+/// is lost.
 pub(super) fn not_extended(
     nodes: &Nodes,
     claim: &Claim,
@@ -98,7 +102,7 @@ pub(super) fn not_extended(
     }
 }
 
-/// The same for a lock that had ended before anybody was asked to extend it.
+/// Builds the error for an extension that was never sent, because the lease had already ended.
 pub(super) fn over(nodes: &Nodes, claim: &Claim) -> ExtendError {
     let nobody_asked = vec![NodeVote::NotAwaited; nodes.settings.quorum.nodes()];
     not_extended(nodes, claim, None, nobody_asked)

@@ -1,6 +1,6 @@
-//! The keeper: one task that checks all leases of a client. The task renews the leases, ends them at their
-//! deadline, and sets a key again on a node that has lost the key. `schedule.rs` says when a lease is checked;
-//! `renewal.rs` does the check.
+//! The renewer: the single task that checks all leases of a client. It renews them, ends them at
+//! their deadline, and restores keys on nodes that have lost them. `schedule.rs` tracks when each
+//! lease is due, and `renewal.rs` performs the check.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use crate::error::LockError;
 use crate::protocol::End;
 use crate::types::Ambient;
 
-/// Has the keeper look after a lock that was won.
+/// Registers a newly won lease with the renewer, and starts the renewer and the watchdog if
+/// necessary.
 ///
 /// # Errors
 ///
@@ -30,27 +31,28 @@ pub(super) fn keep(lease: &Arc<HeldLease>, keep: Keep) -> Result<(), LockError> 
         lease.end(End::Released);
         refusal(closed)
     })?;
-    // With each lock, because the watch gives up a runtime that seems dead.
+    // Called for every lock, because the watchdog stops if the runtime appears deadlocked.
     watch(coordinator);
     if task == Task::Runs {
         return Ok(());
     }
-    // Made before the spawn: a runtime that has ended drops the task before its first poll.
+    // Construct the renewer outside the future, so that its `Drop` runs even if a runtime that has
+    // ended drops the task before its first poll.
     let keeper = Keeper {
         schedule: Arc::clone(schedule),
         ambient: Arc::clone(&coordinator.nodes.ambient),
         has_finished: false,
     };
     coordinator.nodes.spawn(keeper.run());
-    // The runtime may have ended, and the lease with the task.
+    // If the runtime has ended, dropping the task has just ended the lease.
     coordinator.check_open()
 }
 
-/// The task. It does not keep its client alive.
+/// The state of the renewer task. It does not keep its client alive.
 struct Keeper {
     schedule: Arc<Schedule<Arc<HeldLease>>>,
     ambient: Arc<dyn Ambient>,
-    /// Whether the task has ended by itself, without leases.
+    /// Whether the task exited normally, because no leases were left.
     has_finished: bool,
 }
 
@@ -80,7 +82,8 @@ impl Keeper {
     }
 }
 
-/// Ends all leases when the task is dropped with its runtime, because nobody would renew or end them any more.
+/// Ends all leases if the task panics or is dropped with its runtime, because nothing would renew
+/// or end them afterwards.
 impl Drop for Keeper {
     fn drop(&mut self) {
         if self.has_finished {

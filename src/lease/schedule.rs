@@ -1,4 +1,5 @@
-//! When the keeper checks which lease. The client, its leases, the keeper's task and the watch share the schedule.
+//! The renewer's schedule: when each lease is checked next. The client, its leases, the renewer and
+//! the watchdog share it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -8,50 +9,53 @@ use crate::protocol::End;
 use crate::types::Moment;
 use crate::types::sync::{AtomicBool, AtomicU64, Mutex, Notify};
 
-/// How many leases are checked before the task handles answers and yields to other tasks. A check takes about
-/// a microsecond.
+/// How many leases the renewer checks before it handles replies and yields to other tasks. One
+/// check takes about a microsecond.
 pub(super) const CHECKS_MAX: usize = 1024;
 
-/// When the last lease has ended, the task usually lives on until its next alarm, because another lock may be
-/// acquired soon. If the alarm is further away than this, the task is notified.
+/// How long the renewer may keep sleeping after the last lease has ended. It normally stays until
+/// its next alarm, because another lock may be acquired soon. If that alarm is further away than
+/// this, the renewer is woken.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// A task that finds no lease looks once more after this time, and ends unless a lease was taken meanwhile.
-/// Otherwise a lock that is released at once would cost a task and a timer: five allocations and four system
-/// calls.
+/// A renewer that finds no lease checks once more after this time, and exits unless a lease was
+/// created meanwhile. Without this delay, every lock that is released at once would cost a task and
+/// a timer: five allocations and four system calls.
 pub(super) const IDLE: Duration = Duration::from_millis(20);
 
-/// The leases of one client. The first lease starts the task; the task ends after the last lease.
+/// The leases of one client, ordered by their next check. The first lease starts the renewer task,
+/// which exits after the last lease has ended.
 pub(super) struct Schedule<L> {
     numbers: AtomicU64,
     timers: Mutex<Timers<L>>,
-    /// Notifies the task.
+    /// Wakes the renewer task.
     pub(super) wake: Notify,
-    /// Locked while leases are checked, for about a millisecond at most. Leases under check are not in
-    /// `timers`.
+    /// Held while the renewer checks leases, for about a millisecond at most. The leases being
+    /// checked are absent from `timers`.
     checking: Mutex<()>,
-    /// Whether the task has found a lease whose renewal is late, because answers are not read.
+    /// Whether the renewer has found a lease with a late renewal, a sign that replies are not being
+    /// read. The watchdog reads and resets this flag.
     pub(super) is_any_late: AtomicBool,
-    /// Whether the watch looks after the leases.
+    /// Whether the watchdog is running for this client.
     pub(super) is_watched: AtomicBool,
 }
 
 struct Timers<L> {
-    /// The leases, by the moment of their next check and their number.
+    /// The leases, keyed by the time of their next check and their number.
     leases: BTreeMap<(Moment, u64), L>,
-    /// When the task goes on without being notified; `None` if there is no task.
+    /// When the renewer wakes up on its own; `None` if the renewer is not running.
     alarm: Option<Moment>,
     /// Whether all leases are due now, because their deadlines may have moved.
     are_all_due: bool,
-    /// How all leases end, once the client accepts none any more.
+    /// Set once the client accepts no more leases: the reason with which all leases end.
     closed: Option<End>,
 }
 
-/// Whether the keeper's task runs.
+/// Whether the renewer task is running.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Task {
     Runs,
-    /// The caller has to start it.
+    /// The renewer is not running, and the caller must start it.
     Missing,
 }
 
@@ -73,21 +77,21 @@ impl<L: Clone> Schedule<L> {
         }
     }
 
-    /// How all leases end, if the client accepts none any more.
+    /// Returns why the schedule was closed; `None` while it accepts leases.
     pub(super) fn closed(&self) -> Option<End> {
         self.timers.lock().closed
     }
 
-    /// A number for a new lease.
+    /// Allocates the number of a new lease.
     pub(super) fn next_number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Schedules the next check of a lease that is new, or that the task is checking.
+    /// Schedules the next check of a lease that is new, or that the renewer is checking right now.
     ///
     /// # Errors
     ///
-    /// As [`closed`](Self::closed).
+    /// The reason why the schedule was [`closed`](Self::closed).
     pub(super) fn add(&self, check_at: Moment, number: u64, lease: L) -> Result<Task, End> {
         let mut timers = self.timers.lock();
         if let Some(end) = timers.closed {
@@ -102,12 +106,13 @@ impl<L: Clone> Schedule<L> {
         Ok(Task::Runs)
     }
 
-    /// The number of leases. The ones that are being checked may be missed.
+    /// Returns the number of scheduled leases, which excludes leases being checked right now.
     pub(super) fn len(&self) -> usize {
         self.timers.lock().leases.len()
     }
 
-    /// Whether there is such a lease. The ones that are being checked may be missed.
+    /// Whether any scheduled lease matches the predicate. Leases being checked right now are
+    /// missed.
     pub(super) fn has(&self, is_it: impl Fn(&L) -> bool) -> bool {
         self.timers.lock().leases.values().any(is_it)
     }
@@ -121,8 +126,8 @@ impl<L: Clone> Schedule<L> {
         }
     }
 
-    /// Moves the next check of lease `number`. Returns when the lease is scheduled now: still `from` if the
-    /// task is checking the lease at this moment.
+    /// Moves the next check of lease `number` from `from` to `to`. Returns the time that now
+    /// applies, which is still `from` if the renewer is checking the lease right now.
     pub(super) fn reschedule(&self, from: Moment, to: Moment, number: u64) -> Moment {
         if from == to {
             return from;
@@ -136,20 +141,21 @@ impl<L: Clone> Schedule<L> {
         to
     }
 
-    /// Has all leases checked soon, because their deadlines may have moved.
+    /// Makes all leases due at once, because their deadlines may have moved.
     pub(super) fn check_all(&self) {
         self.timers.lock().are_all_due = true;
         self.wake.notify_one();
     }
 
-    /// Notifies the task if it would go on later than `at`.
+    /// Wakes the renewer if its alarm is later than `at`.
     fn wake_before(&self, at: Moment, timers: &Timers<L>) {
         if timers.alarm.is_some_and(|alarm| at < alarm) {
             self.wake.notify_one();
         }
     }
 
-    /// Accepts no lease any more, ends the task, and returns the leases that are not being checked.
+    /// Refuses further leases and tells the renewer to exit. Removes and returns all leases, except
+    /// those being checked right now.
     pub(super) fn close(&self, end: End) -> Vec<L> {
         let mut timers = self.timers.lock();
         timers.closed.get_or_insert(end);
@@ -159,19 +165,22 @@ impl<L: Clone> Schedule<L> {
         leases
     }
 
-    /// The task has panicked. Returns its leases; the next one starts another task.
+    /// Handles a panic of the renewer: removes and returns all leases. The next lease starts a new
+    /// renewer.
     pub(super) fn handle_panic(&self) -> Vec<L> {
         let mut timers = self.timers.lock();
         timers.alarm = None;
         take_due(&mut timers.leases, Moment::NEVER, usize::MAX)
     }
 
-    /// Returns when the renewals that are being written are queued. Call without the lock of a lease.
+    /// Blocks until the renewer's current check has finished and its renewals are queued. Do not
+    /// hold a lease's mutex when calling this.
     pub(super) fn until_checked(&self) {
         drop(self.checking.lock());
     }
 
-    /// Hands the leases that are due to `check`: at most [`CHECKS_MAX`], or all if `are_all_due`. Returns their number.
+    /// Removes the leases that are due and passes them to `check`: at most [`CHECKS_MAX`], or all
+    /// leases if `are_all_due` is set. Returns their number.
     pub(super) fn check(&self, now: Moment, check: impl FnOnce(Vec<L>)) -> usize {
         let _checking = self.checking.lock();
         let mut timers = self.timers.lock();
@@ -186,8 +195,12 @@ impl<L: Clone> Schedule<L> {
         checked
     }
 
-    /// Sets and returns the alarm for the next check. `None` ends the task: no lease and no answer is left,
-    /// and no lease was taken since the task found none before. `idle` is how many had been taken then.
+    /// Sets and returns the renewer's next wake-up time. `answers` is the number of replies in
+    /// flight.
+    ///
+    /// Returns `None` if the renewer should exit: no lease or reply is left, and the schedule is
+    /// closed or no lease was created since the previous idle call. `idle` carries the lease
+    /// counter from one idle call to the next.
     pub(super) fn set_alarm(
         &self,
         answers: usize,
@@ -209,7 +222,8 @@ impl<L: Clone> Schedule<L> {
         timers.alarm
     }
 
-    /// For the watch: the leases that are to be checked before this moment. `None` if there is no task to watch.
+    /// Returns the leases whose check is due before `moment`, for the watchdog. If the renewer has
+    /// ended or the schedule is closed, clears `is_watched` and returns `None`.
     pub(super) fn due_before(&self, moment: Moment) -> Option<Vec<L>> {
         let timers = self.timers.lock();
         if timers.alarm.is_none() || timers.closed.is_some() {
@@ -221,8 +235,8 @@ impl<L: Clone> Schedule<L> {
     }
 }
 
-/// Removes and returns the items that are due, the earliest first, at most `limit` of them. The key of an item
-/// is the time at which it is due, and its number.
+/// Removes and returns at most `limit` items that are due, earliest first. Each item is keyed by
+/// its due time and its number.
 fn take_due<T>(timers: &mut BTreeMap<(Moment, u64), T>, now: Moment, limit: usize) -> Vec<T> {
     let mut due = Vec::new();
     while due.len() < limit

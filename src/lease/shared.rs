@@ -1,5 +1,6 @@
-//! A lock in this process, from the first question to the last release. Shared by its attempt, the guard and the
-//! keeper. `protocol/hold.rs` decides what happens to the lock; this file has it done.
+//! The shared handle of a lease, used by the attempt, the guard and the renewer from the acquire
+//! request to the last release. `protocol/lease/state.rs` makes the decisions, and this module
+//! carries them out.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -25,46 +26,51 @@ use crate::types::{
 };
 use crate::wait::Notifying;
 
-/// How long after the acquire the keeper first checks a lease, to handle the answers that missed the decision
-/// and free their memory: pending answers are large. A healthy node has answered by then. Most short leases
-/// end before this check.
+/// The delay between the acquisition of a lease and the renewer's first check. That check handles
+/// the replies that arrived after the attempt was decided, and frees their memory: pending replies
+/// are large. A healthy node has replied by then, and most short leases have already ended.
 const FIRST_CHECK: Duration = Duration::from_millis(20);
 
-/// How long after asking for a lock we still await answers that missed the decision. Each takes 300 bytes of
-/// memory, and a node that hangs or lags may owe very many after a burst of locks. When the time has passed, a
-/// command that has not left the process is withdrawn; a later renewal then sets the key on that node.
+/// How long after the acquire request we still await replies from nodes that missed the decision.
+///
+/// Each pending reply takes 300 bytes, and a hung or lagging node may owe very many after a burst
+/// of locks. After this time, a command that has not left the process is withdrawn, and a later
+/// renewal restores the key on that node.
 const LATE_MAX: Duration = Duration::from_millis(250);
 
-/// A lock that is asked for or held. One mutex orders its end and every command that sets a key for it: no key is
+/// A lease that is being acquired or is held.
+///
+/// One mutex orders the end of the lease and every command that sets one of its keys. So no key is
 /// set after the end, and the end releases every key that was set before.
 pub(crate) struct HeldLease {
-    /// The number of the lease, unique in this client.
+    /// The number of the lease, unique within this client.
     pub(super) number: u64,
     pub(crate) coordinator: Arc<Coordinator>,
     claim: Claim,
-    /// What is held instead since a writer has become a reader.
+    /// The reader's claim that replaces `claim` once a write lock has been downgraded.
     pub(super) downgraded: OnceLock<Claim>,
     pub(super) token: Token,
-    /// The TTL that renewals ask for.
+    /// The TTL that renewals request.
     pub(super) ttl: Ttl,
     state: Mutex<LeaseState>,
-    /// Made at first use, because most leases are never watched.
+    /// Cancelled when the lease ends. Created lazily, because most holders never wait for that.
     ended: OnceLock<CancellationToken>,
 }
 
 pub(super) struct LeaseState {
     pub(super) hold: Hold,
-    /// The answers that missed the decision and are still awaited: they count for the lock as well, and dropping one
-    /// would withdraw a command that has not left the process.
+    /// The replies that were still pending when the attempt was decided. They are kept because they
+    /// still count for the lease, and because dropping one would withdraw a command that has not
+    /// left the process.
     pub(super) late_answers: Vec<(NodeId, Acquiring)>,
-    /// When the keeper checks the lease next.
+    /// When the renewer checks the lease next.
     check_at: Moment,
-    /// Why the lock is lost. In a box, because most locks are released.
+    /// Why the lease was lost. Boxed, because most leases are released and never need it.
     loss: Option<Box<Loss>>,
 }
 
 impl HeldLease {
-    /// A lock that the nodes are about to be asked for, with this fencing token.
+    /// Creates the lease for an attempt whose acquire request is about to be sent.
     pub(super) fn new(
         coordinator: &Arc<Coordinator>,
         claim: &Claim,
@@ -94,7 +100,8 @@ impl HeldLease {
         })
     }
 
-    /// The lock was won, and is kept like this. Returns when the keeper is to check it first.
+    /// Starts the holding phase of a lock that was just won. Returns the time of the renewer's
+    /// first check.
     pub(super) fn handle_won(&self, keep: Keep) -> Moment {
         self.coordinator.nodes.counts.observe_held();
         let now = self.coordinator.nodes.now();
@@ -107,7 +114,8 @@ impl HeldLease {
         state.check_at
     }
 
-    /// What is held. A writer may become a reader between two calls, so ask once for what belongs together.
+    /// Returns the current claim. A downgrade can change it between two calls, so call this once
+    /// wherever several uses must agree.
     pub(crate) fn claim(&self) -> &Claim {
         self.downgraded.get().unwrap_or(&self.claim)
     }
@@ -124,12 +132,12 @@ impl HeldLease {
         &self.coordinator.nodes.settings
     }
 
-    /// The current time and the deadline until which the lease is exclusively ours; `None` once the lease has
-    /// ended.
+    /// Returns the current time, and the deadline until which the lock is exclusively ours. `None`
+    /// once the lease has ended.
     pub(crate) fn deadline(&self) -> Option<(Moment, Moment)> {
         let state = self.lock();
-        // Read under the lock: a renewal may have been counted while we waited, and the grants count only from when
-        // it was sent.
+        // Read the clock under the mutex. A renewal may have been counted while we waited for the
+        // mutex, and its grants count only from the time it was sent.
         let now = self.coordinator.nodes.now();
         Some((now, state.hold.deadline(now)?))
     }
@@ -140,8 +148,8 @@ impl HeldLease {
             .map_or(Duration::ZERO, |(now, deadline)| now.until(deadline))
     }
 
-    /// Why the lease was lost; `None` while it is held or if it was released. The first call after the
-    /// deadline ends the lease.
+    /// Returns why the lease was lost; `None` while it is held or if it was released. The first
+    /// call after the deadline ends the lease.
     pub(crate) fn loss(&self) -> Option<Loss> {
         if self.unless_over(self.lock()).is_some() {
             return None;
@@ -149,7 +157,7 @@ impl HeldLease {
         self.lock().loss.as_deref().cloned()
     }
 
-    /// A token that is cancelled when the lease ends in any way.
+    /// Returns a token that is cancelled when the lease ends for any reason.
     pub(crate) fn cancellation_token(&self) -> CancellationToken {
         let token = self.ended.get_or_init(CancellationToken::new).clone();
         // The lease may have ended before the token existed, or just now.
@@ -159,24 +167,24 @@ impl HeldLease {
         token
     }
 
-    /// Waits until the lease has ended. `None` if it was released.
+    /// Waits until the lease has ended. Returns the loss, or `None` if the lease was released.
     pub(crate) async fn ended(&self) -> Option<Loss> {
         let ended = self.cancellation_token();
         let mut ended = pin!(ended.cancelled());
         let mut alarm = Sleeper::new(Arc::clone(&self.coordinator.nodes.ambient));
         poll_fn(|cx| {
             loop {
-                // Checked first: after a stop or suspend the first poll reports the loss, whatever the timers
-                // say.
+                // Checked first, so that the first poll after a process pause or a suspend reports
+                // the loss, even if no timer has fired.
                 if let loss @ Some(_) = self.loss() {
                     return Poll::Ready(loss);
                 }
                 let over = ended.as_mut().poll(cx).is_ready();
                 match self.deadline() {
-                    // A timer of our own, because the keeper's runtime may be blocked. A renewal moves the
-                    // deadline.
+                    // Use our own timer, because the renewer's runtime may be blocked. When the
+                    // timer fires, loop: a renewal may have moved the deadline.
                     Some((_, deadline)) if !over => ready!(alarm.poll_reached(deadline, cx)),
-                    // The lease may have ended since `loss` was asked above.
+                    // The lease may have ended since the call to `loss` above.
                     Some(_) | None => return Poll::Ready(self.loss()),
                 }
             }
@@ -190,8 +198,9 @@ impl HeldLease {
 
     // While the lock is held
 
-    /// Ends the lease if it has expired. Otherwise schedules the next check, and returns the nodes of `live`
-    /// to ask for a renewal, which counts from `sent_at`.
+    /// The renewer's periodic check. Ends the lease if it is lost. Otherwise schedules the next
+    /// check, and returns the subset of the `live` nodes to send a renewal to. That renewal counts
+    /// from `sent_at`.
     pub(super) fn check(self: &Arc<Self>, live: NodeSet, sent_at: Moment) -> NodeSet {
         let schedule = &self.coordinator.schedule;
         let mut state = self.lock();
@@ -214,30 +223,33 @@ impl HeldLease {
         NodeSet::EMPTY
     }
 
-    /// Whether the keeper should have renewed the lease long ago.
+    /// Whether the renewal of this lease is long overdue.
     pub(super) fn is_late(&self, now: Moment) -> bool {
         self.lock().hold.is_late(now)
     }
 
-    /// Returns those of the `live` nodes that are to renew the lease over another connection than their own.
+    /// Returns the subset of the `live` nodes to which the watchdog sends a renewal over its side
+    /// connections.
     pub(super) fn renew_again(&self, live: NodeSet) -> NodeSet {
         self.update(|hold, now| hold.renew_again(live, now))
     }
 
-    /// The TTL that a renewal asks for now.
+    /// Returns the TTL for a renewal that is sent now, capped by `max_hold`.
     pub(super) fn renewed_for(&self) -> Ttl {
         let now = self.coordinator.nodes.now();
         self.lock().hold.allowed(self.ttl, now)
     }
 
-    /// Handles `node`'s answer to a renewal. Returns the nodes on which the key may be set again.
+    /// Handles the reply of `node` to a renewal. Returns the nodes on which the key may be
+    /// restored.
     pub(super) fn handle_renewed(&self, node: NodeId, sent_at: Moment, vote: Vote) -> NodeSet {
         self.handle_vote(node, vote, |hold, now| {
             hold.handle_renewed(node, sent_at, vote, now)
         })
     }
 
-    /// As [`update`](Self::update), for `node`'s answer to an extension or a renewal.
+    /// Applies the vote of `node` on an extension or renewal through [`update`](Self::update). If
+    /// the node denied because it has lost state, records that first.
     pub(super) fn handle_vote<T>(
         &self,
         node: NodeId,
@@ -256,14 +268,14 @@ impl HeldLease {
         })
     }
 
-    /// Tells the lock what happens now: the answer of a node, or a wish of the holder. Ends the lease if it is
-    /// over, and otherwise moves its next check.
+    /// Applies an event, such as a node's reply or a call by the holder, to the lease state. Then
+    /// ends the lease if it is lost, and otherwise reschedules its next check.
     pub(super) fn update<T>(&self, handle: impl FnOnce(&mut Hold, Moment) -> T) -> T {
         let mut state = self.lock();
-        // Read under the lock: an answer that waited for the lock must not extend a lease that others have
-        // seen end.
+        // Read the clock under the mutex. A reply that had to wait for the mutex must not extend a
+        // lease that other threads have already seen end.
         let now = self.coordinator.nodes.now();
-        // First the earlier answers of the node.
+        // Handle the replies to the acquire request first, because they precede this event.
         state.handle_late_answers(now);
         let handled = handle(&mut state.hold, now);
         if let Some(mut state) = self.unless_over(state) {
@@ -274,10 +286,10 @@ impl HeldLease {
         handled
     }
 
-    // The end of the lock
+    // Ending the lease
 
-    /// Asks every node that may hold our key to remove it, and returns when a quorum has confirmed. Does not wait if the
-    /// lease had ended before.
+    /// Sends a release to every node that may hold our key, and returns when a quorum has confirmed
+    /// it. Returns at once if the lease has already ended.
     ///
     /// # Cancel safety
     ///
@@ -291,7 +303,8 @@ impl HeldLease {
         let round = fanout.confirm(nodes.settings.node_timeout(), |_, _| {});
         let round = nodes.with_timers(round).await;
         if round.is_denied() {
-            // Short work ends before any renewal could notice that the keys are gone.
+            // A short lease ends before any renewal could detect that its keys are gone, so record
+            // the loss here.
             self.handle_denied(fanout.votes);
             Ok(Released::AlreadyExpired)
         } else if round.is_answered() {
@@ -301,15 +314,16 @@ impl HeldLease {
         }
     }
 
-    /// Ends the lease as wished, and releases its keys in the background. Never blocks; does nothing if the lease has
-    /// ended before.
+    /// Ends the lease for the reason `wish`, and releases its keys in the background. Never blocks.
+    /// Does nothing if the lease has already ended.
     pub(crate) fn end(&self, wish: End) {
         if let Some(end) = self.close(wish) {
             self.pass_on(end);
         }
     }
 
-    /// Ends the lease for its holder, who sees to the keys. Returns `false` if it had ended before.
+    /// Ends the lease on behalf of its holder. If this returns `true`, the caller is responsible
+    /// for the keys. Returns `false` if the lease had already ended or was lost.
     pub(super) fn end_in_time(&self) -> bool {
         let end = self.close(End::Released);
         if let Some(lost) = end.filter(|end| *end != End::Released) {
@@ -318,7 +332,8 @@ impl HeldLease {
         end == Some(End::Released)
     }
 
-    /// Returns how the lease ends; `None` if it had ended before.
+    /// Ends the lease locally, without releasing its keys. Returns the actual reason; `None` if the
+    /// lease had already ended.
     fn close(&self, wish: End) -> Option<End> {
         let mut state = self.lock();
         let end = state.hold.end(wish, self.coordinator.nodes.now())?;
@@ -326,7 +341,8 @@ impl HeldLease {
         Some(end)
     }
 
-    /// Ends the lease if it is lost. Returns its state if it goes on.
+    /// Returns `state` if the lease is still held. If the lease turns out to be lost, ends it and
+    /// releases its keys.
     fn unless_over<'a>(
         &self,
         mut state: MutexGuard<'a, LeaseState>,
@@ -339,8 +355,9 @@ impl HeldLease {
         None
     }
 
-    /// Tells everybody in this process of the end: log, counts, keeper and watchers. The watchdog
-    /// thread leaves the log and the counts to the client's runtime.
+    /// Publishes the end of the lease within this process: to the log, the counters, the renewer's
+    /// schedule and the cancellation token. On the watchdog thread, logging and counting are
+    /// delegated to the client's runtime.
     fn handle_end(&self, mut state: MutexGuard<'_, LeaseState>, end: End) {
         let coordinator = &*self.coordinator;
         let now = coordinator.nodes.now();
@@ -356,7 +373,7 @@ impl HeldLease {
             .schedule
             .forget(state.check_at, self.number, now);
         state.withdraw(now);
-        // Unlocked first, because loggers and wakers run other code, which may block.
+        // Unlock first, because loggers and wakers run foreign code that may block.
         drop(state);
         if is_thread_muted() {
             let counts = Arc::clone(counts);
@@ -373,7 +390,8 @@ impl HeldLease {
         }
     }
 
-    /// The nodes say that the lock was lost before its holder ended it, who asks for the loss next.
+    /// Records a loss that the nodes' replies revealed only after the holder had ended the lease.
+    /// The holder reads it next, through [`loss`](Self::loss).
     pub(super) fn handle_denied(&self, votes: Vec<NodeVote>) {
         let nodes = &self.coordinator.nodes;
         let loss = Loss::Denied {
@@ -386,8 +404,8 @@ impl HeldLease {
         self.lock().loss = Some(Box::new(loss));
     }
 
-    /// Releases the keys of a lease that has ended, and lets the next waiters go on. The releases go on when their answers
-    /// are dropped.
+    /// Releases the keys of a lease that has ended, and wakes the next waiters. The releases
+    /// continue even if the returned fan-out is dropped.
     fn pass_on(&self, end: End) -> Fanout<Pending<DeleteReply>> {
         let queues = &self.coordinator.queues;
         let claim = self.claim();
@@ -398,14 +416,15 @@ impl HeldLease {
         };
         let notifying = queues.notifying(claim, claim.all().without(handed_over));
         let fanout = self.release_keys(&self.token, &notifying, handed_over);
-        // After the releases are queued, so that the attempt of the next waiter here comes behind them. Other clients may
-        // wait on nodes that get no release.
+        // Wake the waiters only now, so that the next local attempt is queued behind the releases.
+        // Nodes that got no release are notified separately, because other clients may be waiting
+        // there.
         queues.handle_released(claim, handed_over, &notifying.without(fanout.asked));
         fanout
     }
 
-    /// Ends the attempt at a lock, and releases its keys. The releases notify the next waiters of the keys
-    /// `notified`. Does nothing if the lock was won, or the attempt has ended.
+    /// Ends a failed attempt and releases its keys. The releases notify the next waiters of the
+    /// keys in `notified`. Does nothing if the lock was won or the attempt has already ended.
     pub(super) fn roll_back(&self, notified: KeySet) {
         let Coordinator { nodes, queues, .. } = &*self.coordinator;
         let mut state = self.lock();
@@ -417,7 +436,7 @@ impl HeldLease {
         }
     }
 
-    /// Sends a release to each node that may have the keys with this value.
+    /// Sends a release to each node on which our keys may be set to `value`.
     pub(super) fn release_keys(
         &self,
         value: &Token,
@@ -441,8 +460,7 @@ impl HeldLease {
     }
 }
 
-/// A lock that is dropped before it was won, because the attempt has failed or was cancelled, releases its keys. Never
-/// blocks.
+/// Rolls back an attempt that failed or was cancelled, by releasing its keys. Never blocks.
 impl Drop for HeldLease {
     fn drop(&mut self) {
         self.roll_back(self.claim.all());
@@ -450,18 +468,20 @@ impl Drop for HeldLease {
 }
 
 impl LeaseState {
-    /// Handles the answers that have arrived since the last decision.
+    /// Handles the late replies to the acquire request that have arrived by now. Stops waiting for
+    /// the rest after [`LATE_MAX`].
     fn handle_late_answers(&mut self, now: Moment) {
         while let Some((node, reply)) = arrived_answer(&mut self.late_answers) {
             handle_acquired(&mut self.hold, node, &reply, now);
         }
         if self.late_answers.is_empty() || LATE_MAX <= self.hold.sent_at().until(now) {
-            // Not cleared, because an empty list may keep its memory.
+            // Replace the vector, because `clear` would keep its allocation.
             self.late_answers = Vec::new();
         }
     }
 
-    /// Withdraws the commands that set the keys and have not left the process. The others are not sent again.
+    /// Withdraws the acquire commands that have not left the process yet. Commands that were
+    /// already sent are not sent again.
     fn withdraw(&mut self, now: Moment) {
         self.handle_late_answers(now);
         for (node, acquiring) in std::mem::take(&mut self.late_answers) {
@@ -471,7 +491,7 @@ impl LeaseState {
         }
     }
 
-    /// When the keeper must check the lease again.
+    /// Returns when the renewer must check the lease again.
     fn next_check(&self, now: Moment) -> Moment {
         let check_at = self.hold.next_look(now);
         if self.late_answers.is_empty() {
@@ -482,7 +502,7 @@ impl LeaseState {
     }
 }
 
-/// Logs the end of a lease, unless the whole client has ended.
+/// Logs the end of a lease, unless it ended because the client or its runtime shut down.
 fn log_end(claim: &Claim, loss: Option<&Loss>, held: Duration) {
     match loss {
         None => tracing::debug!(resource = claim.name(), ?held, "released"),
@@ -493,7 +513,7 @@ fn log_end(claim: &Claim, loss: Option<&Loss>, held: Duration) {
     }
 }
 
-/// Hands a node's answer to the question for a lock over to that lock.
+/// Passes the reply of `node` to the acquire request on to the lease state.
 pub(super) fn handle_acquired(hold: &mut Hold, node: NodeId, reply: &Reply<Acquired>, now: Moment) {
     let raise = match reply {
         Ok(Acquired::Granted(raise)) => *raise,

@@ -1,5 +1,5 @@
-//! Locks that no lease of ours keeps: their keys stay on the nodes until they expire, and whoever has the
-//! token extends or releases them.
+//! Token locks: locks that this process does not track or renew. Their keys stay on the nodes until
+//! they expire, and any process that has the token can extend or release them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,12 @@ use crate::node::{Command, KeyReply, Release, delete_of_value};
 use crate::protocol::{Attempt, Decision, Round, SetStatus};
 use crate::types::{Claim, FencingToken, FoundValue, KeySet, Token, Ttl};
 
-/// Makes one attempt. The keys are left to whoever has the token.
+/// Makes one attempt at a token lock. Returns the token, which is needed to extend or release the
+/// lock, and the fencing token.
 ///
 /// # Cancel safety
 ///
-/// When the future is dropped, every node that may hold the key is asked to remove it.
+/// When the future is dropped, every node that may hold the key gets a release.
 pub(crate) async fn take(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
@@ -34,7 +35,7 @@ pub(crate) async fn take(
     Ok((lease.token().clone(), lease.fencing_token()))
 }
 
-/// The keys of a token, whoever took them.
+/// The keys of a token lock, which this or another process may have acquired.
 pub(crate) struct TokenKeys<'a> {
     pub(crate) coordinator: &'a Coordinator,
     pub(crate) claim: &'a Claim,
@@ -42,12 +43,12 @@ pub(crate) struct TokenKeys<'a> {
 }
 
 impl TokenKeys<'_> {
-    /// Has a quorum keep the keys for `min_validity` from the moment that this returns. `how` says what becomes
-    /// of keys that would live longer.
+    /// Extends the keys on a quorum, so that at least `min_validity` remains when this returns.
+    /// `how` builds the command, and so determines whether a longer remaining TTL is shortened.
     ///
-    /// A quorum that has the keys has had them since the lock was taken, so nobody else has held it
-    /// meanwhile. Nodes that have loaded older data since then are left out, because a released key may be back
-    /// on them.
+    /// A quorum that has the keys has had them since the lock was acquired, so no other client has
+    /// held the lock meanwhile. Nodes that have loaded older data since then are excluded, because
+    /// a released key may have reappeared on them.
     ///
     /// # Cancel safety
     ///
@@ -61,7 +62,7 @@ impl TokenKeys<'_> {
         let quorum = nodes.settings.quorum;
         let sent_at = nodes.now();
         let deadline = sent_at + nodes.settings.values.drift.validity(terms.ttl);
-        // Who knows the value alone does not know the time.
+        // A token that consists of the value alone has no acquisition time, so assume the earliest.
         let taken_ms = FoundValue::new(self.token.as_bytes()).since_ms();
         let rolled_back = nodes.roster.rolled_back_since(taken_ms.unwrap_or(0) * 1000);
         if !quorum.is_met_without(rolled_back) {
@@ -77,13 +78,14 @@ impl TokenKeys<'_> {
         let left = match round.decision() {
             Decision::Won if left >= terms.min_validity => return Ok(()),
             Decision::Won => Some(left),
-            // How long the keys live is not known.
+            // The remaining TTL of the keys is unknown, so report zero unless the lock is certainly
+            // lost.
             Decision::Failed | Decision::Pending => (!round.is_denied()).then_some(Duration::ZERO),
         };
         Err(not_extended(nodes, self.claim, left, fanout.votes))
     }
 
-    /// Removes the keys. [`Released::InTime`] says that a quorum had them until then.
+    /// Removes the keys. [`Released::InTime`] means that a quorum still had them.
     ///
     /// # Cancel safety
     ///
@@ -98,8 +100,9 @@ impl TokenKeys<'_> {
         released(&round).ok_or_else(|| unconfirmed(nodes, self.claim, fanout.votes))
     }
 
-    /// As [`release`](Self::release), for a lock that was taken with the value of the token, whose random part is
-    /// unknown. [`ReleaseError::UnknownToken`] says that nothing is repeated, because no node has named the token.
+    /// Releases a lock by its value alone, when the random part of its token is unknown. Otherwise
+    /// like [`release`](Self::release). [`ReleaseError::UnknownToken`] means that no node has
+    /// returned the full token, so the release is not retried.
     ///
     /// # Cancel safety
     ///
@@ -123,8 +126,8 @@ impl TokenKeys<'_> {
                 votes: nodes.votes(fanout.votes),
             });
         };
-        // The rest is released by the token. That is repeated where a node does not answer, which would end
-        // later locks of this value.
+        // Release on the remaining nodes by the full token. Releases are retried until the node
+        // replies, and a retry by value could remove a later lock with the same value.
         for node in nodes.ids() {
             let notify = notifying.on(node);
             let is_removed = removed.iter().any(|(on, of)| *on == node && of == token);
@@ -141,8 +144,8 @@ impl TokenKeys<'_> {
         Release {
             claim: self.claim.clone(),
             token: token.clone(),
-            // A `SET` that a stopped node has yet to read is not waited for. Its key keeps others from that
-            // node until it expires.
+            // Ignore any `SET` that a stalled node has yet to read. Its key blocks other clients on
+            // that node until it expires.
             set_status: SetStatus::Answered,
             notify,
             ttl,
@@ -150,13 +153,15 @@ impl TokenKeys<'_> {
         }
     }
 
-    /// The caller cannot ask again: a second release finds nothing to remove.
+    /// Returns the timeout for a release. It is generous because the caller cannot usefully retry:
+    /// a second release would find nothing to remove.
     fn release_limit(&self) -> Duration {
         self.coordinator.nodes.settings.node_timeout() * HUNG_AFTER_NODE_TIMEOUTS
     }
 }
 
-/// What the answers to a release say; `None` if they are too few. No deadline vouches for the nodes that are silent.
+/// Returns the outcome of a release round; `None` if too few nodes replied. A token lock has no
+/// deadline from which to infer that silent nodes still had the keys.
 fn released(round: &Round) -> Option<Released> {
     if round.decision() == Decision::Won {
         return Some(Released::InTime);

@@ -1,10 +1,10 @@
-//! The watchdog: a task outside of the client's runtime that renews the client's leases while
-//! synchronous work blocks that runtime. It runs as long as the keeper does.
+//! The watchdog: a task outside the client's runtime that renews the client's leases while
+//! synchronous work blocks that runtime. It runs as long as the renewer does.
 //!
 //! A tokio worker that starts long synchronous work can leave sockets and timers unattended while
-//! other workers are idle. So the watchdog first spawns an empty task, the heartbeat, which wakes an
-//! idle worker. If a renewal is late all the same, the watchdog takes over: it connects to every
-//! node with a second supervisor, and renews and restores keys with the keeper's own code.
+//! other workers are idle. So the watchdog first spawns an empty task, the heartbeat, which wakes
+//! an idle worker. If a renewal is still late, the watchdog takes over: it connects to every node
+//! with a second supervisor, and renews and restores keys with the same code as the renewer.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -25,15 +25,15 @@ use crate::types::{Moment, NodeId};
 /// The interval at which the watchdog checks the schedule.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The keeper retries an unanswered renewal within this time.
+/// The longest interval after which the renewer retries an incomplete renewal.
 const RETRY_MAX: Duration = Duration::from_millis(500);
 
 /// How long a takeover continues after the runtime has recovered. Longer than [`RETRY_MAX`], so that
 /// an outage of the nodes causes one takeover, and not one for each retry.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// A runtime that has run no task for this long is deadlocked. Its leases are left to expire, so
-/// that other clients get the locks.
+/// A runtime that has run no task for this long is considered deadlocked. Its leases are left to
+/// expire, so that other clients get the locks.
 const DEAD_AFTER: Duration = Duration::from_secs(10 * 60);
 
 /// Starts the client's watchdog unless it is running.
@@ -68,7 +68,7 @@ async fn run(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
             break;
         }
         let is_late = overdue.iter().any(|lease| lease.is_late(now));
-        // Held until the next tick.
+        // The permit to start a takeover is held until the next tick.
         let mut permit = None;
         if let Some(takeover) = &mut takeover {
             takeover.work.renew_again(&coordinator, &overdue);
@@ -85,7 +85,7 @@ async fn run(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
         takeover.take_if(|takeover| takeover.ends <= now && takeover.work.len() == 0);
         drop(overdue);
         drop(coordinator);
-        // On a grid, so that the thread wakes once for all clients of the process.
+        // Align the ticks, so that the thread wakes once for all clients of the process.
         let tick = now.until((now + TICK * 3 / 2).align_down(TICK));
         match &mut takeover {
             Some(takeover) => drop(timeout(tick, takeover.serve()).await),
@@ -101,10 +101,11 @@ async fn run(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
     }
 }
 
-/// The leases that the keeper has not checked or renewed in time; `None` if the keeper has ended.
+/// Returns the leases that the renewer has not checked or renewed in time; `None` if the renewer
+/// has ended.
 fn overdue(coordinator: &Coordinator, now: Moment) -> Option<Vec<Arc<HeldLease>>> {
     let schedule = &coordinator.schedule;
-    // The keeper can be running while the tasks of its connections are stuck behind blocking work.
+    // The renewer may be running while the connection tasks are stuck behind blocking work.
     if schedule.is_any_late.swap(false, Ordering::Relaxed) {
         schedule.due_before(now + RETRY_MAX)
     } else {
@@ -112,7 +113,7 @@ fn overdue(coordinator: &Coordinator, now: Moment) -> Option<Vec<Arc<HeldLease>>
     }
 }
 
-/// Has the client's runtime log a warning when it runs again.
+/// Spawns a rate-limited warning on the client's runtime, which logs it once it is unblocked.
 fn warn_of_blocking(coordinator: &Coordinator, now: Moment) {
     if coordinator.busy_warning.is_due(now) {
         let locks = coordinator.schedule.len();
@@ -131,7 +132,7 @@ fn give_up(coordinator: &Coordinator, dead_for: Duration) {
     let schedule = &coordinator.schedule;
     schedule.is_watched.store(false, Ordering::Relaxed);
     let locks = schedule.len();
-    // Neither the runtime nor the watchdog thread can log this.
+    // Log from a new thread: the runtime is deadlocked, and the watchdog thread must not log.
     let _ = spawn_thread(move || {
         tracing::error!(
             locks,
@@ -149,7 +150,8 @@ struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Spawns the task unless the last one has yet to run. Returns for how long that one has waited.
+    /// Spawns the heartbeat task, unless the previous one is still pending. Returns how long the
+    /// pending task has been waiting to run.
     fn send(&mut self, nodes: &Nodes, now: Moment) -> Duration {
         if !self.is_pending.swap(true, Ordering::Relaxed) {
             self.sent_at = now;
@@ -160,7 +162,7 @@ impl Heartbeat {
     }
 }
 
-/// The side connections of one client, and the renewals on them.
+/// A takeover by the watchdog: one client's side connections, and the renewals in flight on them.
 struct Takeover {
     side_nodes: Arc<[Node]>,
     /// The first connection attempt to each node, with the leases that were overdue at the start.

@@ -1,14 +1,14 @@
-//! The drift: how far clocks may run apart during a lease.
+//! Clock drift: how far clocks may diverge during a lease, and how much that shortens its validity.
 
 use std::time::Duration;
 
 use crate::types::Ttl;
 
-/// How far the clocks of a node and of the client may drift apart during one TTL.
+/// The bound on how far a node's clock and the client's clock may drift apart during one TTL.
 ///
-/// The drift is `ttl * factor + floor`. The factor covers the clocks' different rates; the floor covers
-/// Redis' expiry granularity of 1 ms and our rounding. 0.01 and 2 ms are the constants of the reference
-/// implementation and its descendants.
+/// The drift is `ttl * factor + floor`. The factor covers the difference in clock rates. The floor
+/// covers Redis' expiry granularity of 1 ms and our own rounding. The reference implementation and
+/// its descendants use 0.01 and 2 ms.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Drift {
     pub(crate) factor: f64,
@@ -16,9 +16,9 @@ pub(crate) struct Drift {
 }
 
 impl Drift {
-    /// The drift of one TTL, rounded up, to the disadvantage of our lease.
+    /// Returns the drift for `ttl`. Rounds up, which errs towards a shorter lease.
     pub(crate) fn of(self, ttl: Ttl) -> Duration {
-        // Up to 2^53 ms, which is 285,000 years, the TTL is exact in a double.
+        // An `f64` represents the TTL exactly up to 2^53 ms, which is 285,000 years.
         #[expect(
             clippy::cast_precision_loss,
             clippy::cast_possible_truncation,
@@ -28,7 +28,7 @@ impl Drift {
         Duration::from_nanos(relative).saturating_add(self.floor)
     }
 
-    /// By how much clocks may run apart, in whole parts per million.
+    /// Returns the drift factor in whole parts per million.
     pub(crate) fn per_million(self) -> u64 {
         #[expect(
             clippy::cast_possible_truncation,
@@ -39,12 +39,14 @@ impl Drift {
         per_million
     }
 
-    /// How long after `sent_at` a grant holds for certain: `ttl - drift`.
+    /// Returns how long a grant is guaranteed to last, measured from the time its request was sent:
+    /// `ttl - drift`.
     pub(crate) fn validity(self, ttl: Ttl) -> Duration {
         ttl.as_duration().saturating_sub(self.of(ttl))
     }
 
-    /// The TTL that holds for certain for this time after `sent_at`.
+    /// Returns the TTL to request so that a grant is guaranteed to last for `validity`. This is the
+    /// inverse of [`validity`](Self::validity), rounded up.
     pub(crate) fn ttl_for(self, validity: Duration) -> Ttl {
         let millisecond = Duration::from_millis(1);
         Ttl::from_duration((validity + self.floor).div_f64(1.0 - self.factor) + millisecond)

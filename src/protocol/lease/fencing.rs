@@ -1,40 +1,43 @@
-//! Fencing tokens over the quorum: numbers that grow with every grant of a resource, without any assumption
-//! about time. docs/safety.md has the argument; `models/fencing/` checks a model of it exhaustively.
+//! Fencing tokens over a quorum: numbers that grow with every acquisition of a resource, without
+//! any timing assumption. docs/safety.md has the proof, and `models/fencing/` checks a model of it
+//! exhaustively.
 //!
-//! Each node keeps, for each resource, the highest token that it has seen. An attempt that wants token t must
-//! raise that number **strictly** to t on a quorum of the nodes that granted. The tokens are unique, because
-//! two attempts with the same token would both have raised one common node strictly to it. The tokens are in
-//! order, because an attempt that starts after another one returned finds the other's token on a common node
-//! and must exceed it.
+//! For each resource, each node stores a *score*: the highest token that it has seen. To get token
+//! t, an attempt must raise the score **strictly** to t on a quorum of the granting nodes.
+//!
+//! - Tokens are unique, because two attempts with the same token would both have had to raise the
+//!   score of a common node strictly to that token.
+//! - Tokens are ordered, because an attempt that starts after another has returned finds the
+//!   earlier token on a common node, and must exceed it.
 
-/// The largest token. Nodes keep scores as doubles, which are exact up to 2^53. Half of that is reached in
-/// the year 2112, in microseconds.
+/// The largest fencing token. Nodes store scores as doubles, which are exact up to 2^53. A wall
+/// clock in microseconds reaches half of that in the year 2112.
 pub(crate) const TOKEN_MAX: u64 = 1 << 52;
 
-/// What became of a fencing token t that was sent along with an acquire.
+/// The effect on a node's score of the fencing token t that was sent with an acquire request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Raise {
-    /// The node's score was lower and is t now.
+    /// The score was lower, and is now t.
     Raised,
-    /// The score was t already, or more.
+    /// The score was already t or higher.
     Stale,
     /// No token was sent.
     Off,
 }
 
-/// A stored score that no token can exceed.
+/// The error for a stored score so high that no valid fencing token can exceed it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct ScoreTooHigh(pub(crate) f64);
 
-/// Returns the token to propose: the wall clock in microseconds, or one more than the highest token that this
-/// client has seen, whichever is larger. If the clocks are equal, all nodes accept in one round trip; a clock
-/// that lags only costs a second one.
+/// Returns the fencing token to propose: the wall clock in microseconds, or one more than `seen`,
+/// the highest token that this client has seen, whichever is larger. If the clients' clocks agree,
+/// all nodes accept the token in one round trip. A lagging clock only costs a second round.
 pub(crate) fn proposal(wall_micros: u64, seen: u64) -> Result<u64, ScoreTooHigh> {
     above(seen, wall_micros, 0)
 }
 
-/// Returns the token to raise to after `scores` were read on a quorum of the nodes that granted. A caller
-/// whose previous round lost against a faster attempt passes a `margin` that is added.
+/// Returns a fencing token above `scores`, which were read from a quorum of the granting nodes.
+/// `margin` is added to the token; a caller passes one after losing a round to a faster attempt.
 pub(crate) fn next_token(
     scores: &[f64],
     wall_micros: u64,
@@ -43,7 +46,7 @@ pub(crate) fn next_token(
     #[expect(clippy::cast_precision_loss, reason = "TOKEN_MAX is exact in a double")]
     let limit = TOKEN_MAX as f64;
     let highest = scores.iter().copied().fold(0.0, f64::max);
-    // NaN cannot be stored as a score, and is not below the limit either.
+    // This also rejects NaN, although Redis cannot store it as a score.
     if !scores.iter().all(|score| *score < limit) {
         return Err(ScoreTooHigh(highest));
     }

@@ -1,4 +1,5 @@
-//! What `hold.rs` goes by: the drift of clocks, fencing tokens, and the times of renewals.
+//! The lease protocol, without IO: the state machine in `state.rs`, and the rules for clock drift,
+//! fencing tokens, renewal timing and wall clock checks.
 
 pub(crate) mod drift;
 pub(crate) mod fencing;

@@ -1,38 +1,40 @@
-//! Renewals: when a lease that is kept alive is renewed, and by which nodes. Renewals go in cycles, each of
-//! which ends when a quorum has renewed.
+//! Renewal timing: when a lease is renewed automatically, and on which nodes. Renewals run in
+//! cycles, and a cycle ends when a quorum has renewed.
 
 use std::time::Duration;
 
 use crate::protocol::{NodeSet, ORDINARY_TTL, Quorum, Vote};
 use crate::types::{Moment, NodeId, Ttl};
 
-/// The part of the TTL after which a lease is renewed. A third leaves two more chances before the deadline.
+/// The renewal period is the TTL divided by this number. Renewing after a third of the TTL leaves
+/// two more chances before the deadline.
 const PERIOD_PART: u32 = 3;
-/// The pause before nodes that have not renewed are asked again, as a part of the TTL and with an upper
-/// bound. A node that is back is then found soon, and a node that is still unreachable costs only the check.
+/// The retry interval for nodes that have not renewed is the TTL divided by this number, and at
+/// most `PAUSE_MAX`. A short interval finds a recovered node quickly, and a node that is still
+/// unreachable costs only the local check.
 const PAUSE_PART: u32 = 20;
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// Renewals are due at multiples of this time, or of an eighth of the period if that is less. Renewals that
-/// are due together are sent together, in one command for many locks. Renewing early by up to 16 ms does no
-/// harm.
+/// Renewal times are rounded down to a multiple of this duration, or of an eighth of the period if
+/// that is shorter. Renewals that fall due together are batched into one command. Renewing up to 16
+/// ms early does no harm.
 const GRID_MAX: Duration = Duration::from_millis(16);
 const GRID_PART: u32 = 8;
 
-/// The renewals of one lease.
+/// The renewal state of one lease.
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(PartialEq, Eq, Hash))]
 pub(crate) struct Renewal {
     ttl: Ttl,
     cycle: Cycle,
-    /// When the current cycle began. Answers to commands that were sent earlier do not count in this cycle.
+    /// When the current cycle began. Replies to earlier commands do not count towards this cycle.
     since: Moment,
-    /// When nodes were last asked in this cycle.
+    /// When renewals were last sent or retried in this cycle.
     asked: Moment,
-    /// The answers of the nodes in the current cycle.
+    /// The nodes that have renewed in the current cycle.
     renewed: NodeSet,
     denied: NodeSet,
-    /// Nodes that were asked, in this cycle or before, and have not answered. They are not asked again, so an
-    /// unresponsive node has at most one renewal of a lease to answer.
+    /// The nodes with an outstanding renewal from this or an earlier cycle. They get no further
+    /// renewal until they reply, so an unresponsive node has at most one in flight for each lease.
     in_flight: NodeSet,
 }
 
@@ -40,14 +42,14 @@ pub(crate) struct Renewal {
 #[cfg_attr(test, derive(Hash))]
 enum Cycle {
     Asking,
-    /// A quorum has renewed, or the lease is new. The next cycle begins then.
+    /// A quorum has renewed, or the lease is new. The next cycle begins at this time.
     RestingUntil(Moment),
 }
 
 impl Renewal {
-    /// The renewals of a lease of `ttl` that counts from `acquired`. `spread`, from 0 to 1, places the first
-    /// renewal within the second half of the first period, so that leases that are acquired together are not
-    /// renewed together.
+    /// Creates the renewal state for a lease of `ttl` that counts from `acquired`. `spread`, from 0
+    /// to 1, places the first renewal within the second half of the first period, so that leases
+    /// that are acquired together are not renewed together.
     pub(crate) fn new(ttl: Ttl, acquired: Moment, spread: f64) -> Self {
         let half = period(ttl) / 2;
         let mut this = Self {
@@ -63,13 +65,15 @@ impl Renewal {
         this
     }
 
-    /// When `node` was asked, if it has not answered yet. An unresponsive node may have been asked earlier
-    /// than that.
+    /// Returns the start of the current cycle if `node` has a renewal in flight. For an
+    /// unresponsive node, that renewal may have been sent earlier.
     pub(crate) fn unanswered_since(&self, node: NodeId) -> Option<Moment> {
         self.in_flight.contains(node).then_some(self.since)
     }
 
-    /// Returns those of the `live` nodes that the caller asks now. The others are asked when they are back.
+    /// Returns the subset of the `live` nodes to which the caller sends a renewal now, and marks
+    /// them as in flight. Starts a new cycle if one is due. Disconnected nodes are picked up by a
+    /// later call.
     pub(crate) fn ask(&mut self, live: NodeSet, now: Moment) -> NodeSet {
         match self.cycle {
             Cycle::RestingUntil(until) if now < until => return NodeSet::EMPTY,
@@ -90,8 +94,8 @@ impl Renewal {
         asked
     }
 
-    /// Returns those of the `live` nodes that the caller asks now over another connection, because they have not answered
-    /// over theirs.
+    /// Returns the subset of the `live` nodes to which the watchdog sends a renewal over its side
+    /// connections: all that have not voted in this cycle, even if a renewal is in flight.
     pub(crate) fn ask_again(&mut self, live: NodeSet, now: Moment) -> NodeSet {
         self.ask(NodeSet::EMPTY, now);
         match self.cycle {
@@ -100,9 +104,10 @@ impl Renewal {
         }
     }
 
-    /// Handles the answer of `node` to a renewal that was queued after `sent_at`. Returns the nodes that lack
-    /// our key and on which the key may be set again, because a quorum has just shown that the lease is
-    /// alive. Each node is returned once in a cycle.
+    /// Handles the reply of `node` to a renewal that was queued after `sent_at`.
+    ///
+    /// Returns the nodes on which to restore our key: nodes that lack it, once a quorum has
+    /// confirmed that the lease is alive. Each node is returned once per cycle.
     pub(crate) fn handle_answer(
         &mut self,
         node: NodeId,
@@ -131,7 +136,7 @@ impl Renewal {
         }
     }
 
-    /// When to check the lease again, as far as renewals are concerned.
+    /// Returns when the next cycle or the next retry is due.
     pub(crate) fn next_look(&self) -> Moment {
         match self.cycle {
             Cycle::RestingUntil(until) => until,
@@ -139,7 +144,8 @@ impl Renewal {
         }
     }
 
-    /// Whether half of the TTL has passed since the last renewal, although a third is the rule.
+    /// Whether the renewal is overdue by more than half a period. With the usual period of a third
+    /// of the TTL, that is half of the TTL after the last renewal.
     pub(crate) fn is_late(&self, now: Moment) -> bool {
         let due = match self.cycle {
             Cycle::RestingUntil(until) => until,
@@ -150,20 +156,21 @@ impl Renewal {
 
     fn rest(&mut self, until: Moment) {
         let grid = (period(self.ttl) / GRID_PART).min(GRID_MAX);
-        // At least one grid step lies between two cycles, so that a lease is not due again as soon as it is
-        // renewed.
+        // Keep cycles at least one grid step apart, so that a lease is not due again right after
+        // its renewal.
         self.cycle = Cycle::RestingUntil(until.align_down(grid).max(self.since + grid));
     }
 }
 
-/// The time between two renewals. A node that lost its data has the key of a connected holder again before it
-/// votes for others, however long the lease is.
+/// Returns the time between two renewals. The period is capped, however long the TTL is, so that a
+/// connected holder restores its key on a node that has lost its data before that node's quarantine
+/// ends.
 fn period(ttl: Ttl) -> Duration {
     ttl.as_duration().min(ORDINARY_TTL) / PERIOD_PART
 }
 
-/// A fraction from 0 to 1 for a lease number. Multiples of the golden ratio modulo 1 are spread evenly for
-/// any number of leases, so renewals do not crowd.
+/// Maps a lease number to a fraction from 0 to 1 that staggers the lease's first renewal. Multiples
+/// of the golden ratio modulo 1 are evenly distributed for any number of leases.
 pub(crate) fn spread(number: u64) -> f64 {
     const GOLDEN: u64 = 0x9E37_79B9_7F4A_7C15;
     #[expect(

@@ -1,16 +1,18 @@
-//! One lock, from the first question to the last release: when it is won, which fencing token it gets, until
-//! when it is valid, when it is renewed, set again, lost or over, and which nodes get a release.
+//! The state machine of one lease, from the acquire request to the last release. It decides when
+//! the lock is won, which fencing token it gets, until when it is valid, when it is renewed,
+//! restored, lost or over, and which nodes get a release.
 //!
-//! Answers, time and the holder's wishes go in; what to do next comes out. `lease/` asks the nodes, sleeps, and
-//! sends. `VoteFilter` has decided before whose answers count, and names the nodes in quarantine.
+//! The inputs are node replies, the time and the holder's calls. The outputs are the next actions,
+//! which `src/lease/` performs. `VoteFilter` has already decided which replies count, and which
+//! nodes are in quarantine.
 //!
 //! ```text
 //! Asking ──► Raising ──► Raised ──► Held ──► Lost ──► Over
 //!   └─────────────────────────────────┘ └── released ──┘
 //! ```
 //!
-//! An attempt that is not won is over when its keys are released. An answer counts whenever it comes, but never for a lock
-//! whose deadline has passed: see [`Hold::end_if_lost`].
+//! A failed attempt is over once its keys are released. A reply counts however late it arrives, but
+//! never revives a lease whose deadline has passed: see [`Hold::end_if_lost`].
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -22,134 +24,145 @@ use crate::protocol::{
 };
 use crate::types::{Epoch, Moment, NodeId, Ttl, micros};
 
-/// A lock, or an attempt at one.
+/// The protocol state of one lease, or of an attempt to acquire one.
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(PartialEq, Eq, Hash))]
 pub(crate) struct Hold {
     quorum: Quorum,
     drift: Drift,
-    /// By how much the nodes' clocks have gained on ours, which ends their keys earlier.
+    /// The forward clock jumps of each node. A jump makes the node's keys expire early.
     gains: Arc<Gains>,
     terms: LeaseTerms,
-    /// The longest TTL that any of our commands asked for.
+    /// The longest TTL that any command of this lease has requested.
     longest: Ttl,
     stage: Stage,
-    /// From before the first command was queued.
+    /// The start of the attempt, sampled before its first command was queued.
     sent_at: Moment,
     nodes: Box<[OnNode]>,
     fence: Fence,
-    /// The nodes that have raised their highest token to ours when they granted.
+    /// The nodes that raised their score to our fencing token when they granted the lock.
     raised: NodeSet,
-    /// Added to our next token, after others were faster in an earlier try.
+    /// A random amount added to the next fencing token, after a try to raise the scores has failed.
     margin: u64,
-    /// `None` if the lock is not renewed.
+    /// The renewal state; `None` if the lease is not renewed automatically.
     renewal: Option<Renewal>,
     /// When the lock was won.
     held_since: Moment,
-    /// When `max_hold` ends the lock.
+    /// When the lease reaches `max_hold` and ends.
     hold_until: Moment,
 }
 
-/// What a lock is asked for: its TTL, and the validity that must be left when the lock is won.
+/// The terms of a lock request: the TTL, and the validity that must remain when the lock is won.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct LeaseTerms {
     pub(crate) ttl: Ttl,
     pub(crate) min_validity: Duration,
 }
 
-/// The fencing token that goes out with the question.
+/// The fencing token, if any, that is sent with the acquire request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Fence {
     Off,
     Token(u64),
-    /// The term of a leader. It stands in the value of the key as well, so that no other token can replace it.
+    /// A leader's term. The term is also part of the key's value, so the attempt cannot switch to a
+    /// higher fencing token later.
     Term(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stage {
-    /// The nodes are asked to set our keys, and to take our fencing token.
+    /// The acquire round is in progress: the nodes are to set our keys and accept our fencing
+    /// token.
     Asking,
-    /// Too few nodes took the token, because they had seen a higher one. Since `began`, they are asked for
-    /// theirs, and to raise it to one that is above all of them by our margin.
+    /// Too few nodes accepted the fencing token, because their scores were already as high. Since
+    /// `began`, we have been reading their scores and raising them to a new token, which exceeds
+    /// all of them by `margin`.
     Raising { began: Moment },
-    /// A quorum has raised its tokens to that one.
+    /// A quorum has raised its scores to the new fencing token.
     Raised,
-    /// Won. Whether the lock is still ours, [`Hold::deadline`] says.
+    /// The lock was won. [`Hold::deadline`] says whether the lease is still valid.
     Held,
-    /// Lost, and [`Hold::poll_end`] has yet to say so.
+    /// The lease is lost, and [`Hold::poll_end`] has not reported the loss yet.
     Lost(End),
-    /// Released, lost or not won.
+    /// The final stage: the lease was released or lost, or the attempt failed.
     Over,
 }
 
-/// What is left to do before a lock is held that a quorum has granted.
+/// The next step of an attempt after a quorum has granted the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Wait until then, because too few grants count yet: a lease of another client may have outlasted its keys.
+    /// Wait until this time, because too few grants count yet. After a clock jump, another client's
+    /// lease may still be valid although its keys have expired.
     Wait(Moment),
-    /// Read the highest fencing tokens of these nodes, and have them raise them.
+    /// Read the scores of these nodes, and raise them to a higher fencing token.
     Raise(NodeSet),
-    /// The term is not new. Ask again with a higher one.
+    /// The proposed leader term is not higher than all earlier ones. Retry with a higher term.
     AskAgain,
-    /// No more than `min_validity` is left of the lease.
+    /// The attempt took too long: no more than `min_validity` of the lease remains.
     TooLate { left: Duration },
-    /// The lock is ours.
+    /// The lock is acquired.
     Held,
 }
 
-/// How a lock that was won has ended. In all cases but the first it is lost.
+/// The reason why a lease ended. Every variant except `Released` means that the lease was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum End {
-    /// Its holder has ended it in time.
+    /// The holder ended the lease before its deadline.
     Released,
     MaxHold,
-    /// Too few nodes have renewed it in time.
+    /// The deadline passed, because too few nodes renewed the lease in time.
     Expired,
-    /// Too many nodes lack our keys.
+    /// Too few nodes still have our keys to form a quorum.
     Denied,
-    /// The client is shut down.
+    /// The client was shut down.
     ShutDown,
-    /// The runtime has ended in which it was to be renewed.
+    /// The runtime that was to renew the lease has ended.
     RuntimeEnded,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct OnNode {
-    /// `None` if there is nothing of ours to remove: no command that sets the key was ever queued, or the
-    /// node denied.
+    /// The status of the command that sets our keys on this node. `None` if there is nothing to
+    /// release: no such command was ever queued, or the node denied it.
     set: Option<SetStatus>,
     holding: Holding,
 }
 
-/// The fate of the command that may have set our key on a node, as far as it is known.
+/// What is known about the command that may have set our key on a node. Determines whether a
+/// release has to be repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum SetStatus {
-    /// The node has answered the command, so a release that is sent now comes after it.
+    /// The node has replied to the command, so a release that is sent now runs after it.
     Answered,
-    /// The command was queued on this connection and not answered. A release on the same connection certainly
-    /// comes after it. On another connection the release is repeated, as for `Stray`.
+    /// The command was queued on the connection with this epoch, and has no reply yet. A release on
+    /// the same connection is guaranteed to run after it. A release on another connection is
+    /// repeated, as for `Stray`.
     Unanswered(Epoch),
-    /// The command may still be pending in an abandoned connection, and may run at any time, whatever the
-    /// node has answered since. The release is repeated for as long as the key could live.
+    /// The command may still be pending on an abandoned connection, and may run at any time,
+    /// regardless of later replies from the node. The release is repeated for as long as the key
+    /// could live.
     Stray,
 }
 
-/// A node's last known answer about our keys, as far as it counts.
+/// A node's latest counted vote on this lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Holding {
-    /// The node's vote on the attempt is awaited.
+    /// The node has not voted on the attempt yet.
     Open,
     Unknown,
     Granted(Grant),
-    /// The node has forgotten our keys, and is in quarantine for longer than this grant lasts.
+    /// The node has lost our keys, but its quarantine outlasts this earlier grant, so the grant
+    /// still counts.
     Forgotten(Grant),
-    /// The node does not hold our keys, by its answer to a command that was queued after this time.
+    /// The node does not have our keys, according to its reply to a command that was queued after
+    /// this time.
     Denied(Moment),
 }
 
-/// By its answer to a command that was queued after `sent_at`, a node holds our keys until this time, if its clock
-/// gains nothing. Nobody else's lease counts on it after `from`.
+/// A node's grant, given in reply to a command that was queued after `sent_at`.
+///
+/// The node keeps our keys until `until`, unless its clock jumps. The grant counts from `from`:
+/// after that time, no other client's lease relies on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Grant {
     sent_at: Moment,
@@ -158,7 +171,7 @@ struct Grant {
 }
 
 impl Hold {
-    /// Nodes are about to be asked for a lock; `now` is before the first command is queued.
+    /// Creates the state of an attempt. `now` must be sampled before the first command is queued.
     pub(crate) fn new(
         quorum: Quorum,
         drift: Drift,
@@ -189,16 +202,17 @@ impl Hold {
         }
     }
 
-    // Winning the lock
+    // Acquiring the lock
 
-    /// `node` has no vote on the attempt: it cannot be asked, or is in quarantine. A node in quarantine is asked all the
-    /// same, so that it learns again who holds the lock. A later renewal by the node counts, because by then a quorum of
-    /// others has granted.
+    /// Records that `node` has no vote on the attempt, because it is unreachable or in quarantine.
+    ///
+    /// A node in quarantine still gets the request, so that it relearns who holds the lock. A later
+    /// renewal by that node does count, because a quorum of other nodes has granted by then.
     pub(crate) fn handle_no_vote(&mut self, node: NodeId) {
         self.nodes[node.0].holding = Holding::Unknown;
     }
 
-    /// A command that sets our keys was queued for `node` on the connection of this epoch.
+    /// Records that a command that sets our keys was queued for `node`, on connection `epoch`.
     pub(crate) fn handle_queued(&mut self, node: NodeId, epoch: Epoch) {
         let set = &mut self.nodes[node.0].set;
         *set = Some(match *set {
@@ -210,21 +224,22 @@ impl Hold {
         });
     }
 
-    /// The question that was queued for `node` was withdrawn before it was sent.
+    /// Records that the acquire request for `node` was withdrawn before it was sent.
     pub(crate) fn handle_withdrawn(&mut self, node: NodeId) {
         let set = &mut self.nodes[node.0].set;
         set.take_if(|set| matches!(set, SetStatus::Unanswered(_)));
     }
 
-    /// Handles the answer of `node` to the question, whenever it comes. A grant counts when no lease is left
-    /// that may have outlasted its keys.
+    /// Handles the reply of `node` to the acquire request, however late it arrives. After a clock
+    /// jump on the node, a grant counts only once every lease whose keys expired early has ended.
     pub(crate) fn handle_acquired(&mut self, node: NodeId, vote: Vote, raise: Raise, now: Moment) {
         match vote {
             Vote::Granted => self.nodes[node.0].set = Some(SetStatus::Answered),
             Vote::Denied => self.nodes[node.0].set = None,
             Vote::Unknown => {}
         }
-        // A node that may have forgotten locks may also have forgotten fencing tokens.
+        // Ignore the vote of a node in quarantine: if it has lost locks, it may also have lost
+        // fencing tokens.
         if self.nodes[node.0].holding != Holding::Open {
             return;
         }
@@ -245,7 +260,7 @@ impl Hold {
         }
     }
 
-    /// The votes on the attempt so far.
+    /// Returns the current tally of the nodes' votes.
     pub(crate) fn round(&self) -> Round {
         let mut round = Round::new(self.quorum);
         for (i, node) in self.nodes.iter().enumerate() {
@@ -260,7 +275,8 @@ impl Hold {
         round
     }
 
-    /// What is left to do after a quorum has granted. The lock is held once there is nothing.
+    /// Returns the next step after a quorum has granted. If no step remains, marks the lock as
+    /// held.
     pub(crate) fn next(&mut self, now: Moment) -> Next {
         if let Some(begins) = self.begins_after(now) {
             return Next::Wait(begins);
@@ -273,7 +289,7 @@ impl Hold {
             Fence::Term(_) if !self.is_fenced() => return Next::AskAgain,
             Fence::Off | Fence::Token(_) | Fence::Term(_) => {}
         }
-        // Checked last, so that enough of the lease is left however long the steps before took.
+        // Checked last, so that `min_validity` remains however long the earlier steps took.
         if self.spare(now).is_zero() {
             return Next::TooLate {
                 left: self.left(now),
@@ -283,14 +299,15 @@ impl Hold {
         Next::Held
     }
 
-    /// Whether a quorum of the nodes that granted has raised its highest token to ours. A node that had seen the
-    /// same token or a higher one does not count, because another attempt may have got it.
+    /// Whether a quorum of the granting nodes has raised its scores to our fencing token. A node
+    /// whose score was already equal or higher does not count, because another attempt may own that
+    /// token.
     fn is_fenced(&self) -> bool {
         self.stage == Stage::Raised || self.quorum.is_met_by(self.raised)
     }
 
-    /// Handles the highest tokens of a quorum of the nodes that granted. Returns the token to which they are to
-    /// raise theirs: above all of them, and not below our clock.
+    /// Chooses a new fencing token from `tokens`, the scores of a quorum of the granting nodes. The
+    /// returned token is above all scores, and not below our wall clock.
     pub(crate) fn handle_tokens(
         &mut self,
         tokens: &[f64],
@@ -301,21 +318,22 @@ impl Hold {
         Ok(token)
     }
 
-    /// A quorum has raised its highest tokens to that one.
+    /// Records that a quorum has raised its scores to the new fencing token.
     pub(crate) fn handle_raised(&mut self) {
         self.stage = Stage::Raised;
     }
 
-    /// Too few nodes have raised their tokens. Returns whether another try may help: others were faster, and
-    /// enough of the lease is left.
+    /// Handles a round in which too few nodes raised their scores. Returns whether to retry, which
+    /// is the case if other attempts were faster and enough of the lease remains.
     pub(crate) fn handle_not_raised(
         &mut self,
         why: RoundFailure,
         random: u64,
         now: Moment,
     ) -> bool {
-        // Others raise the same tokens at this moment. Whoever draws the largest margin wins, and all draw anew
-        // in the next try. In proportion to the time that a try takes, the tokens stay near the clock.
+        // Other attempts are raising the same scores right now. Each draws a new random margin for
+        // every try, and the largest margin wins. The margin is proportional to the duration of a
+        // try, which keeps the tokens close to the wall clock.
         if let Stage::Raising { began } = self.stage {
             let took = began.until(now).max(Duration::from_millis(1));
             self.margin = random % micros(took).saturating_mul(4);
@@ -323,7 +341,8 @@ impl Hold {
         why == RoundFailure::Contended && !self.spare(now).is_zero()
     }
 
-    /// How long the steps before the lock is held may still take.
+    /// Returns the time budget of the attempt's remaining steps: the validity beyond
+    /// `min_validity`.
     pub(crate) fn spare(&self, now: Moment) -> Duration {
         self.left(now).saturating_sub(self.terms.min_validity)
     }
@@ -333,9 +352,10 @@ impl Hold {
             .map_or(Duration::ZERO, |deadline| now.until(deadline))
     }
 
-    // Keeping the lock
+    // Holding the lock
 
-    /// The lock is kept from `now` on: with these renewals, and for `max_hold` at most.
+    /// Starts the holding phase at `now`, with optional automatic renewal and an optional limit on
+    /// its duration.
     pub(crate) fn keep(
         &mut self,
         renewal: Option<Renewal>,
@@ -347,7 +367,8 @@ impl Hold {
         self.hold_until = max_hold.map_or(Moment::NEVER, |max_hold| now + max_hold);
     }
 
-    /// Until when the lock is exclusively ours; `None` after that time, or if too many nodes have lost our keys.
+    /// Returns the time until which the lock is exclusively ours. `None` if that time has passed,
+    /// or if too many nodes have lost our keys.
     pub(crate) fn deadline(&self, now: Moment) -> Option<Moment> {
         if let Stage::Lost(_) | Stage::Over = self.stage {
             return None;
@@ -356,7 +377,8 @@ impl Hold {
         (now < deadline).then_some(deadline)
     }
 
-    /// When to look at the lock again: [`renew`](Self::renew) may ask nodes then, or the lock is over.
+    /// Returns when to check the lease next: when [`renew`](Self::renew) may have work, or at the
+    /// deadline if that is earlier.
     pub(crate) fn next_look(&self, now: Moment) -> Moment {
         let renewal = self
             .renewal
@@ -365,7 +387,7 @@ impl Hold {
         self.deadline(now).unwrap_or(now).min(renewal)
     }
 
-    /// Whether the lock should have been renewed long ago.
+    /// Whether the lease is still valid, but its renewal is long overdue.
     pub(crate) fn is_late(&self, now: Moment) -> bool {
         let is_late = self
             .renewal
@@ -374,12 +396,13 @@ impl Hold {
         is_late && self.deadline(now).is_some()
     }
 
-    /// Of what a command asks for, as much as `max_hold` allows: the keys end with the lock also where its process hangs.
+    /// Caps `ttl` at the time that `max_hold` still allows, so that the keys expire with the lease
+    /// even if this process hangs.
     pub(crate) fn allowed(&self, ttl: Ttl, now: Moment) -> Ttl {
         ttl.min(self.drift.ttl_for(now.until(self.hold_until)))
     }
 
-    /// Returns those of the `live` nodes that are asked to renew the lock now.
+    /// Returns the subset of the `live` nodes to which the caller sends a renewal now.
     pub(crate) fn renew(&mut self, live: NodeSet, now: Moment) -> NodeSet {
         match &mut self.renewal {
             Some(renewal) => renewal.ask(live, now),
@@ -387,7 +410,8 @@ impl Hold {
         }
     }
 
-    /// See [`Renewal::ask_again`].
+    /// Returns the subset of the `live` nodes to which the watchdog sends a renewal now. See
+    /// [`Renewal::ask_again`].
     pub(crate) fn renew_again(&mut self, live: NodeSet, now: Moment) -> NodeSet {
         match &mut self.renewal {
             Some(renewal) => renewal.ask_again(live, now),
@@ -395,8 +419,8 @@ impl Hold {
         }
     }
 
-    /// Handles the answer of `node`, known at `now`, to a renewal that was queued after `sent_at`. Returns the
-    /// nodes on which our keys are set again, because they lack them and a quorum has renewed.
+    /// Handles the reply of `node` to a renewal that was queued after `sent_at`. Returns the nodes
+    /// on which to restore our keys: nodes that lack them, once a quorum has renewed.
     pub(crate) fn handle_renewed(
         &mut self,
         node: NodeId,
@@ -411,7 +435,8 @@ impl Hold {
         }
     }
 
-    /// Our keys are about to be set again on a node. Returns whether they may be: never once the lock is over.
+    /// Returns whether our keys may be restored on `node`, and if so, records the command as
+    /// queued. A lease that has ended is never restored.
     pub(crate) fn restore(&mut self, node: NodeId, epoch: Epoch, now: Moment) -> bool {
         let is_ours = self.deadline(now).is_some();
         if is_ours {
@@ -420,8 +445,8 @@ impl Hold {
         is_ours
     }
 
-    /// Handles the answer of `node`, known at `now`, to a command that sets our keys again and was queued after
-    /// `sent_at`. A grant counts as a renewal.
+    /// Handles the reply of `node` to a restore that was queued after `sent_at`. A grant counts as
+    /// a renewal.
     pub(crate) fn handle_restored(
         &mut self,
         node: NodeId,
@@ -431,7 +456,8 @@ impl Hold {
     ) {
         match vote {
             Vote::Granted => self.handle_extended(node, sent_at, self.terms.ttl, vote, now),
-            // Of several keys, the node may have kept those that nobody else has taken.
+            // With several resources, the node may still have those of our keys that no other
+            // client has taken.
             Vote::Denied => {}
             Vote::Unknown => return,
         }
@@ -441,16 +467,19 @@ impl Hold {
         }
     }
 
-    /// All nodes are about to be asked to keep our keys for `ttl` from now on. Returns the deadline; `None` if
-    /// the lock is over.
+    /// Records that all nodes are about to get an extension to `ttl`. Returns the current deadline;
+    /// `None` if the lease has ended.
     pub(crate) fn extend(&mut self, ttl: Ttl, now: Moment) -> Option<Moment> {
         self.longest = self.longest.max(ttl);
         self.deadline(now)
     }
 
-    /// `node` is in quarantine, because it has forgotten what was set before `forgot`. Called before its denial counts.
-    /// Nobody gets a lock by its vote as long as a grant from before may last, so the old deadline stands. No quarantine
-    /// covers more than [`ORDINARY_TTL`].
+    /// Records that `node` is in quarantine, because it has lost the keys that were set before
+    /// `forgot`. Call this before counting the node's denial.
+    ///
+    /// The node's vote counts for no client while an earlier grant may still be valid, so our
+    /// earlier grant keeps its deadline. That deadline is capped at [`ORDINARY_TTL`], because no
+    /// quarantine covers more.
     pub(crate) fn handle_forgotten(&mut self, node: NodeId, forgot: Moment) {
         let holding = &mut self.nodes[node.0].holding;
         if let Holding::Granted(grant) = *holding
@@ -464,8 +493,9 @@ impl Hold {
         }
     }
 
-    /// Handles the answer of `node`, known at `now`, to an extension or a renewal that was queued after `sent_at`. A
-    /// denial says that the node does not have our keys any more. An unknown answer changes nothing: the old deadline stands.
+    /// Handles the reply of `node` to an extension or renewal that was queued after `sent_at`. A
+    /// denial means that the node has lost our keys. An unknown vote leaves the node's deadline
+    /// unchanged.
     pub(crate) fn handle_extended(
         &mut self,
         node: NodeId,
@@ -487,10 +517,11 @@ impl Hold {
         }
     }
 
-    // The end of the lock
+    // Ending the lease
 
-    /// A lock without a deadline is over for good: another client may have held it since. Called before an answer
-    /// counts that could give it one again.
+    /// Marks the lease as lost if it has no deadline left. The loss is final, because another
+    /// client may have held the lock since. Call this before counting any reply that could yield a
+    /// new deadline.
     fn end_if_lost(&mut self, now: Moment) {
         if self.stage == Stage::Held && self.deadline(now).is_none() {
             self.stage = Stage::Lost(self.why_lost(now));
@@ -498,7 +529,7 @@ impl Hold {
     }
 
     fn why_lost(&self, now: Moment) -> End {
-        // The lease may have ended first, while this process stood still.
+        // If this process was paused, the lease may have expired before it reached `max_hold`.
         if self.hold_until <= now && Some(self.hold_until) <= self.guaranteed(now) {
             End::MaxHold
         } else if self.quorum.is_met_by(self.round().granted) {
@@ -508,8 +539,8 @@ impl Hold {
         }
     }
 
-    /// Returns why the lock is lost, if it is. Only one caller learns of an end, here or from [`end`](Self::end), and
-    /// that caller sends the releases.
+    /// Returns the reason if the lease is lost. The end of a lease is reported only once, either
+    /// here or by [`end`](Self::end), and the caller that receives it must send the releases.
     pub(crate) fn poll_end(&mut self, now: Moment) -> Option<End> {
         self.end_if_lost(now);
         let Stage::Lost(end) = self.stage else {
@@ -519,8 +550,8 @@ impl Hold {
         Some(end)
     }
 
-    /// Ends a lock that was won: as wished, or by its loss if that came first. Returns how; `None` if it had ended
-    /// before.
+    /// Ends a lease that was won. Returns the reason: `wish`, or the loss if the lease was lost
+    /// first. `None` if the end has already been reported.
     pub(crate) fn end(&mut self, wish: End, now: Moment) -> Option<End> {
         let lost = self.poll_end(now);
         if self.stage != Stage::Held {
@@ -530,17 +561,20 @@ impl Hold {
         Some(wish)
     }
 
-    /// Returns whether `node` gets a release, and only once. All get one that may have our keys: all but those that refused
-    /// to set them or were never asked. A node whose answer was lost is among them, as the Redlock specification demands.
-    /// No command that sets a key is queued from now on.
+    /// Returns `Some` if `node` needs a release, at most once for each node. After this call, no
+    /// command that sets a key is queued.
+    ///
+    /// Every node that may have our keys needs a release, which excludes only nodes that denied the
+    /// request or never got it. Nodes whose reply was lost are included, as the Redlock
+    /// specification requires.
     pub(crate) fn release(&mut self, node: NodeId) -> Option<SetStatus> {
         self.stage = Stage::Over;
         self.nodes[node.0].set.take()
     }
 
-    // What is known of the lock
+    // Accessors
 
-    /// Whether the lock is still to be won.
+    /// Whether the attempt is still in progress.
     pub(crate) fn is_attempt(&self) -> bool {
         matches!(
             self.stage,
@@ -548,12 +582,12 @@ impl Hold {
         )
     }
 
-    /// Whether the lock was won, and its end has not been noticed.
+    /// Whether the lock was won and no end has been detected yet. Does not check the deadline.
     pub(crate) fn is_held(&self) -> bool {
         self.stage == Stage::Held
     }
 
-    /// Whether `node` has been sent its [release](Self::release).
+    /// Whether the lease is over and `node` needs no further [release](Self::release).
     pub(crate) fn is_released(&self, node: NodeId) -> bool {
         self.stage == Stage::Over && self.nodes[node.0].set.is_none()
     }
@@ -566,12 +600,12 @@ impl Hold {
         }
     }
 
-    /// When the nodes were asked.
+    /// The start of the attempt, sampled before its first command was queued.
     pub(crate) fn sent_at(&self) -> Moment {
         self.sent_at
     }
 
-    /// The TTL that renewals ask for.
+    /// The TTL that renewals request.
     pub(crate) fn ttl(&self) -> Ttl {
         self.terms.ttl
     }
@@ -580,7 +614,7 @@ impl Hold {
         self.held_since
     }
 
-    /// For how long the lock may be held.
+    /// The longest time for which the lock may be held.
     pub(crate) fn max_hold(&self) -> Duration {
         self.held_since.until(self.hold_until)
     }
@@ -589,17 +623,18 @@ impl Hold {
         self.renewal.is_some()
     }
 
-    /// How long our keys live at most after a command that set them.
+    /// The longest time for which our keys can live after a command has set them.
     pub(crate) fn longest_ttl(&self) -> Ttl {
         self.longest
     }
 
-    /// When `node` was asked for a renewal that it has not answered.
+    /// Returns since when a renewal on `node` has been awaiting its reply; `None` if none is in
+    /// flight.
     pub(crate) fn unanswered_since(&self, node: NodeId) -> Option<Moment> {
         self.renewal.as_ref()?.unanswered_since(node)
     }
 
-    /// The last known answer about our keys on `node`.
+    /// Returns the last known state of our keys on `node`, as a vote. An expired grant is unknown.
     pub(crate) fn known_of(&self, node: NodeId, now: Moment) -> Vote {
         match self.nodes[node.0].holding {
             Holding::Granted(grant) if now < self.ends_at(node, grant) => Vote::Granted,
@@ -608,17 +643,17 @@ impl Hold {
         }
     }
 
-    // Each node's part
+    // Grants of individual nodes
 
-    /// `node` has our keys, which count after `from`. Never shortens the node's deadline, and never undoes a
-    /// denial of a later command, because answers may be handled out of order.
+    /// Records a grant by `node` that counts from `from`. Replies may be handled out of order, so
+    /// this never shortens the node's deadline, and never overrides the denial of a later command.
     fn count_grant(&mut self, node: NodeId, sent_at: Moment, from: Moment, ttl: Ttl) {
         let known = self.grant(node);
         let grant = Grant {
             sent_at,
-            // A grant that does not count yet may be renewed.
+            // Renewing a grant that does not count yet must not make it count earlier.
             from: known.map_or(from, |known| from.max(known.from)),
-            // No command asks for more than is `allowed`.
+            // `allowed` caps the TTL of every command at `hold_until`.
             until: self.hold_until.min(sent_at + self.drift.validity(ttl)),
         };
         let is_news = match (self.nodes[node.0].holding, known) {
@@ -631,7 +666,8 @@ impl Hold {
         }
     }
 
-    /// The node's grant, as long as nobody else can have its vote.
+    /// Returns the grant of `node`. Includes a grant that the node has lost, while its quarantine
+    /// keeps other clients from getting its vote.
     fn grant(&self, node: NodeId) -> Option<Grant> {
         match self.nodes[node.0].holding {
             Holding::Granted(grant) | Holding::Forgotten(grant) => Some(grant),
@@ -639,13 +675,14 @@ impl Hold {
         }
     }
 
-    /// Until when a grant lasts for certain.
+    /// Returns until when `grant` is guaranteed to last, allowing for the node's clock jumps since
+    /// the request was sent.
     fn ends_at(&self, node: NodeId, grant: Grant) -> Moment {
         grant.until.ago(self.gains.since(node, grant.sent_at))
     }
 
-    /// When the lock begins to count, if that is later than `now`: the q-th earliest of the moments from which the
-    /// nodes' grants count.
+    /// Returns when the lease starts to count, if that is after `now`. With a quorum of q, this is
+    /// the q-th earliest of the times from which the nodes' grants count.
     fn begins_after(&self, now: Moment) -> Option<Moment> {
         let Reverse(from) = self
             .quorum
@@ -653,8 +690,9 @@ impl Hold {
         Some(from).filter(|from| now < *from)
     }
 
-    /// The q-th largest of the nodes' deadlines, because until then at least q nodes have our keys. With two
-    /// lists, the earlier of their two. `None` if too few nodes have the keys, or count yet.
+    /// Returns the time until which a quorum of q nodes is guaranteed to have our keys: the q-th
+    /// latest of the nodes' deadlines. With two voter sets, the earlier of their two results
+    /// applies. `None` if too few nodes have a grant that counts at `now`.
     fn guaranteed(&self, now: Moment) -> Option<Moment> {
         self.quorum.highest_of_enough(|node| {
             let grant = self.grant(node).filter(|grant| grant.from <= now)?;

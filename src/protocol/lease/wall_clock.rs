@@ -1,23 +1,25 @@
-//! When our wall clock counts as right. The nodes' clocks are the standard, because ours is one machine's and
-//! theirs are several.
+//! Checks of the client's wall clock against the nodes' clocks. The nodes are the reference,
+//! because they are several machines and the client is only one.
 //!
-//! Two questions have two rules:
+//! The clock has two uses, each with its own rule:
 //!
-//! - A wrong clock that *proposes* a token uses up numbers, and a refused proposal is a lock that nobody
-//!   gets. [`skew`] therefore refuses only a clock that is certainly far off.
-//! - A wrong clock that *removes* old tokens lets the next lock have a lower token, and a token that is kept
-//!   costs 100 bytes for a while. [`is_confirmed`] therefore accepts only a clock that is certainly right.
+//! - *Proposing* a fencing token from a wrong clock uses up token numbers, but refusing to propose
+//!   fails the lock. [`skew`] therefore rejects only a clock that is certainly far off.
+//! - *Removing* old scores by a wrong clock lets the next holder get a lower token, whereas keeping
+//!   a score only costs 100 bytes for a while. [`is_confirmed`] therefore accepts only a clock that
+//!   is certainly right.
 
 use std::time::Duration;
 
 use crate::protocol::Quorum;
 use crate::types::NodeId;
 
-/// How far `ours` is, at least, from the median of the clocks of each list of nodes, for proposing a token.
-/// With an even number of clocks, the distance is that from the nearer of the two in the middle.
+/// Returns a lower bound on the distance between `ours` and the median of the nodes' clocks.
+/// Checked before a fencing token is proposed. With two voter sets, the larger distance applies.
+/// With an even number of clocks, the nearer of the two middle clocks is used.
 ///
-/// A clock that is not known counts as equal to ours. Without it, a minority of wrong clocks could be the
-/// majority of those that are known, and would turn an outage, which passes, into an error that stays.
+/// An unknown clock counts as equal to ours. Otherwise a minority of wrong clocks could be the
+/// majority of the known clocks, and would turn a temporary outage into a permanent error.
 pub(crate) fn skew(quorum: Quorum, clocks: &[(NodeId, u64)], ours: u64) -> Duration {
     let of_lists = quorum.lists().map(|list| {
         let known = clocks
@@ -33,9 +35,12 @@ pub(crate) fn skew(quorum: Quorum, clocks: &[(NodeId, u64)], ours: u64) -> Durat
     of_lists.max().unwrap_or_default()
 }
 
-/// Whether a quorum of the nodes' clocks is within `max` of `ours`, for removing tokens. If so, the median of
-/// all nodes of a list is within `max` as well, whatever the clocks of the unmet nodes are. The median of the
-/// met nodes is not enough: if one right and one wrong clock are known, both are the middle.
+/// Whether a quorum of the nodes' clocks is within `max` of `ours`. Checked before old scores are
+/// removed.
+///
+/// If so, the median over all nodes of a voter set is within `max` as well, whatever the unknown
+/// clocks say. The median of the known clocks would not be enough: with one right and one wrong
+/// clock, both are in the middle.
 pub(crate) fn is_confirmed(
     quorum: Quorum,
     clocks: impl IntoIterator<Item = (NodeId, u64)>,
