@@ -205,8 +205,9 @@ pub(crate) fn to_wait_for(claim: &Claim, error: &LockError) -> Option<usize> {
 /// denied than the one it waits for, or that come later in the claim.
 pub(super) fn to_notify(claim: &Claim, failure: &AttemptFailure) -> KeySet {
     let goes_elsewhere = matches!(failure.again, Again::WithSlot(_));
-    // Other waiters may reach more nodes, and our keys may have denied their attempts. Two clients do not
-    // notify each other in a loop, because we pause before the next attempt.
+    // Other waiters may reach more nodes than we do, and our keys may have blocked their attempts.
+    // Two clients cannot notify each other in a tight loop, because we back off before the next
+    // attempt.
     let may_help_others = !matches!(failure.error, LockError::Contended { .. });
     if goes_elsewhere || may_help_others {
         return claim.all();

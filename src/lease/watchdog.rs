@@ -28,8 +28,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// The longest interval after which the renewer retries an incomplete renewal.
 const RETRY_MAX: Duration = Duration::from_millis(500);
 
-/// How long a takeover continues after the runtime has recovered. Longer than [`RETRY_MAX`], so that
-/// an outage of the nodes causes one takeover, and not one for each retry.
+/// How long a takeover continues after the runtime has recovered. Longer than [`RETRY_MAX`], so
+/// that an outage of the nodes causes one takeover instead of one per retry.
 const LINGER: Duration = Duration::from_secs(2);
 
 /// A runtime that has run no task for this long is considered deadlocked. Its leases are left to
@@ -142,7 +142,8 @@ fn give_up(coordinator: &Coordinator, dead_for: Duration) {
     });
 }
 
-/// An empty task on the client's runtime. It wakes an idle worker, and shows whether any worker runs.
+/// An empty task that the watchdog spawns on the client's runtime. It wakes an idle worker, and
+/// shows whether any worker is running.
 #[derive(Default)]
 struct Heartbeat {
     is_pending: Arc<AtomicBool>,

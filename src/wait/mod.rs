@@ -1,5 +1,5 @@
-//! Who waits in this process, and whom a release notifies. `protocol/waiting/wait.rs` decides what a waiter does; this room
-//! chooses the nodes that keep queues, sends to them, and wakes the waiters.
+//! The IO side of waiting: chooses the queue nodes, sends them messages, receives their
+//! notifications, and wakes local waiters. `protocol/wait/state.rs` decides what each waiter does.
 
 mod waiter;
 
@@ -21,17 +21,18 @@ use crate::types::{
 
 pub(crate) use waiter::Waiter;
 
-/// A node whose answers take this much longer than those of a quorum keeps no queue.
+/// A node is late if its round trip exceeds that of a quorum by more than this. A late node is not
+/// used as a queue node.
 const LATE_BY: Duration = Duration::from_millis(30);
 
 /// All wait queues of a client.
 pub(crate) struct Queues {
     pub(crate) nodes: Arc<Nodes>,
     local: Mutex<Local>,
-    /// With its number, makes the token of a wait that keeps readers out.
+    /// Combined with an intent's number to form the token of that intent.
     random: u128,
-    /// For each node, until when it is not used as a queue node: nanoseconds of our clock, 0 for a node that
-    /// always answered.
+    /// For each node, the time until which it is not used as a queue node, in nanoseconds of our
+    /// clock. Zero if the node has never been avoided.
     avoided: Box<[AtomicU64]>,
 }
 
@@ -48,7 +49,8 @@ impl Queues {
         }
     }
 
-    /// Changes the wait queues, and does what follows from it.
+    /// Runs `change` on the wait queues under their mutex, then sends the resulting messages and
+    /// wakes the affected waiters.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Local) -> T) -> T {
         let mut local = self.local.lock();
         let changed = change(&mut local);
@@ -56,7 +58,7 @@ impl Queues {
             self.send(&resource, message);
         }
         let woken = std::mem::take(&mut local.woken);
-        // Unlocked first, because wakers run other code.
+        // Unlock first, because wakers run foreign code.
         drop(local);
         woken.iter().for_each(|waiter| waiter.notify_one());
         changed
@@ -97,7 +99,7 @@ impl Queues {
         }
     }
 
-    /// The nodes on which the releases of a claim notify the next waiters of these keys.
+    /// Returns on which nodes the release of `claim` notifies the next waiters of `keys`.
     pub(crate) fn notifying(&self, claim: &Claim, keys: KeySet) -> Notifying {
         let mut notifying = Notifying::NOBODY;
         for key in keys.iter() {
@@ -109,7 +111,8 @@ impl Queues {
     }
 
     fn nodes_to_notify(&self, resource: &Resource) -> NodeSet {
-        // Between near nodes no client finds one late that is prompt here.
+        // If all nodes are this close, no other client considers a node late that is responsive for
+        // us.
         let are_near = self
             .nodes
             .ids()
@@ -119,7 +122,7 @@ impl Queues {
         } else {
             Health::Partial
         };
-        // While the node list changes, clients may wait on nodes of either list.
+        // During a membership change, clients may be waiting on nodes of either voter set.
         let mut nodes = NodeSet::EMPTY;
         for list in self.nodes.settings.quorum.lists() {
             let listed = list.nodes().iter();
@@ -135,8 +138,8 @@ impl Queues {
         self.nodes.roster.with_id(node, |id| queue_rank(key, id))
     }
 
-    /// Lets the next waiters continue, because the releases of a lock were queued: those of this process to
-    /// whom keys are handed over, and those whom further nodes notify.
+    /// Wakes the next waiters after the releases of a lock were queued: local waiters for the keys
+    /// in `handed_over`, and other clients through the nodes in `notifying`.
     pub(crate) fn handle_released(
         &self,
         claim: &Claim,
@@ -156,13 +159,14 @@ impl Queues {
         }
     }
 
-    /// The node that keeps the queue of a lock now: one that can notify us, if there is one. `None` if none can
-    /// be used.
+    /// Returns the current queue node for `resource`, preferring nodes that can notify us. `None`
+    /// if no node is usable.
     fn queue_node(&self, resource: &Resource) -> Option<(NodeId, Arc<Link>)> {
         let nodes = self.nodes.roster.waiting_nodes();
         let prompt = nodes.iter().filter(|id| self.is_prompt(*id));
         let links = prompt.filter_map(|id| Some((id, self.nodes.node(id).link().ok()?)));
-        // Elsewhere a release would find nobody listening, and take us out of the queue.
+        // Skip links that cannot subscribe. A release on such a node would find no subscriber, and
+        // would remove us from the queue.
         let links = links.filter(|(_, link)| link.can_subscribe);
         links.max_by_key(|(node, link)| {
             let can_notify = link.subscription() == Subscription::Active;
@@ -170,7 +174,7 @@ impl Queues {
         })
     }
 
-    /// Whether every node can notify us, as far as is known.
+    /// Whether every node is connected, responsive and able to notify us, as far as we know.
     pub(crate) fn is_notified_by_all(&self) -> bool {
         self.nodes.ids().all(|node| {
             let subscription = self.nodes.node(node).of_live(Link::subscription);
@@ -178,20 +182,20 @@ impl Queues {
         })
     }
 
-    /// Whether a node answers in time, as far as is known: it is not avoided, and does not take much longer than a
-    /// quorum does. Each hand-over of a lock would wait for a late one.
+    /// Whether `node` is responsive enough to host a queue: it is not being avoided, and is not
+    /// much slower than a quorum. A late queue node would delay every change of holder.
     fn is_prompt(&self, node: NodeId) -> bool {
         let avoided_until = self.avoided[node.0].load(Ordering::Relaxed);
-        // 0 is the common case, and saves reading the clock.
+        // Zero is the common case, and avoids reading the clock.
         if avoided_until != 0 && self.nodes.now() < Moment::from_nanos(avoided_until) {
             return false;
         }
         let round_trip = self.nodes.counts.node(node).round_trip();
-        // Mostly no node is late, and the quorum need not be computed.
+        // Usually no node is late, and the first test avoids computing the quorum's round trip.
         round_trip <= LATE_BY || round_trip <= self.late_after()
     }
 
-    /// An answer that takes longer than this is late.
+    /// Returns the time after which a reply is late: the round trip of a quorum, plus [`LATE_BY`].
     pub(crate) fn late_after(&self) -> Duration {
         let nodes = self.nodes.settings.quorum;
         let of_quorum = nodes
@@ -199,8 +203,8 @@ impl Queues {
         of_quorum.unwrap_or_default().0 + LATE_BY
     }
 
-    /// Does not use `node` as a queue node for a while, because the node did not answer in time. If the node
-    /// hangs, its connection is closed before that time has passed.
+    /// Stops using `node` as a queue node for a while, because a registration on it failed or timed
+    /// out. The period is long enough for the connection of a hung node to be closed.
     fn avoid(&self, node: NodeId) {
         let until =
             self.nodes.now() + self.nodes.settings.node_timeout() * HUNG_AFTER_NODE_TIMEOUTS * 2;
@@ -209,8 +213,8 @@ impl Queues {
 }
 
 impl Listener for Queues {
-    /// A node has notified us: one of its waiters may have the lock now. Or it says, with a newline before the
-    /// key, that we are the first in line.
+    /// Handles a notification from `node`. The message is the key of a lock that we may now
+    /// acquire. A newline before the key means instead that we are now first in line.
     fn handle_notified(&self, node: NodeId, message: &str) {
         let Nodes { settings, .. } = &*self.nodes;
         let told = message.strip_prefix('\n');
@@ -247,7 +251,7 @@ impl Notifying {
         self.0[node.0]
     }
 
-    /// The same without these nodes.
+    /// Returns a copy in which `nodes` notify no waiter.
     pub(crate) fn without(mut self, nodes: NodeSet) -> Self {
         nodes.iter().for_each(|node| self.0[node.0] = KeySet::EMPTY);
         self

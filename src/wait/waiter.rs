@@ -1,4 +1,5 @@
-//! One waiter: hands answers and time to its [`Wait`], asks the queue node, and sleeps.
+//! The driver of one waiter: feeds replies and the time to its [`Wait`] state machine, registers on
+//! the queue node, and sleeps.
 
 use std::sync::Arc;
 
@@ -11,8 +12,8 @@ use crate::protocol::{Attempt, Failure, QueueAnswer, Registration, Step, Wait, W
 use crate::types::sync::Notify;
 use crate::types::{Claim, ForWhom, FoundValue, Moment, Resource};
 
-/// A waiter that is dropped leaves its wait queue at once: the next waiter becomes head, or, if none is left, other
-/// clients are notified.
+/// One call that waits for a lock. Dropping it leaves the wait queue at once: the next waiter
+/// becomes head, or other clients are notified if no local waiter remains.
 pub(crate) struct Waiter<'a> {
     queues: &'a Queues,
     claim: &'a Claim,
@@ -41,7 +42,7 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// See [`Wait::handle_failed`].
+    /// Handles a failed attempt. See [`Wait::handle_failed`].
     pub(crate) fn handle_failed(
         &mut self,
         attempt: Attempt,
@@ -63,7 +64,7 @@ impl<'a> Waiter<'a> {
             .change(|local| self.wait.handle_answer(local, answer, now, random));
     }
 
-    /// See [`Wait::reason`].
+    /// Returns why the waiter did not get the lock. See [`Wait::reason`].
     pub(crate) fn reason(&self) -> (Option<LockError>, Option<FoundValue>) {
         self.queues.change(|local| self.wait.reason(local))
     }
@@ -72,7 +73,7 @@ impl<'a> Waiter<'a> {
         self.wait.resource()
     }
 
-    /// Does a [`Step::Sleep`]. Cancel safe.
+    /// Executes a [`Step::Sleep`]. Cancel safe.
     pub(crate) async fn sleep(&mut self, until: Moment, watch: Watch) {
         let began = self.queues.nodes.now();
         let answer = tokio::select! {
@@ -86,7 +87,8 @@ impl<'a> Waiter<'a> {
         tracing::trace!(elapsed = ?began.until(self.queues.nodes.now()), "woken");
     }
 
-    /// Sleeps, and returns what has become of the queue node meanwhile.
+    /// Sleeps until `until`. Returns [`QueueAnswer::Lost`] if the connection to the watched queue
+    /// node closes, or if the queue has moved to another node by the end of the sleep.
     async fn watch(&self, began: Moment, until: Moment, watch: Watch) -> Option<QueueAnswer> {
         let nodes = &self.queues.nodes;
         let timer = sleep(began.until(until));
@@ -98,7 +100,8 @@ impl<'a> Waiter<'a> {
             Watch::QueueNode(node, epoch) => tokio::select! {
                 biased;
                 () = timer => {
-                    // Releases notify on the node that is the best by now.
+                    // Check whether the queue has moved: releases notify on the node that ranks
+                    // highest now.
                     let (best, _) = self.queues.queue_node(self.resource())?;
                     (best != node).then_some(QueueAnswer::Lost)
                 }
@@ -107,11 +110,11 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Does a [`Step::Register`].
+    /// Executes a [`Step::Register`].
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe. Dropping the future has the same effect as a lost answer.
+    /// Cancel safe. Dropping the future has the same effect as a lost reply.
     pub(crate) async fn register(&mut self, registration: Registration) {
         let answer = self.ask(registration).await;
         self.handle_answer(answer);
@@ -149,7 +152,7 @@ impl<'a> Waiter<'a> {
         let answer = tokio::select! {
             biased;
             answer = timeout(limit, link.wire.send(command)) => answer,
-            // A lock that was released for us must not wait for the answer.
+            // If the lock is released to us meanwhile, attempt without waiting for the reply.
             () = self.notified() => return QueueAnswer::Missing,
         };
         let name = queues.nodes.node(node).name();
@@ -170,7 +173,7 @@ impl<'a> Waiter<'a> {
         QueueAnswer::Lost
     }
 
-    /// Returns when a release has notified the head. Cancel safe.
+    /// Waits until a release has notified the head. Cancel safe.
     async fn notified(&self) {
         while !self.queues.change(|local| self.wait.is_notified(local)) {
             self.woken.notified().await;

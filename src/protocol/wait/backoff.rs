@@ -1,13 +1,14 @@
-//! Retry strategies: when to try again.
+//! Retry strategies: the public [`Retry`] type and its backoff computation.
 
 use std::time::Duration;
 
 use crate::types::nanos;
 
-/// The first in line [looks](super::looks) again after this time at the latest.
+/// The longest [poll interval](super::polling) of the first client in line.
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// How `lock` waits for a lock that it did not get at once. `max_wait` bounds the wait with every strategy.
+/// The strategy with which `lock` waits for a lock that it did not get at once. `max_wait` limits
+/// the wait under every strategy.
 ///
 /// # Defaults
 ///
@@ -15,12 +16,13 @@ pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retry {
     pub(crate) strategy: Strategy,
-    /// Of the exponential strategy, and of FIFO during outages and where nodes cannot notify the client.
+    /// The initial limit of the backoff pause. Used by the exponential strategy, and by FIFO during
+    /// outages.
     pub(crate) first: Duration,
     pub(crate) longest: Duration,
-    /// After how long a waiter checks again that is not notified. Only tests choose another time.
+    /// The minimum poll interval of a waiter that can be notified. Only tests change it.
     pub(crate) look_again: Duration,
-    /// Of the fixed strategy.
+    /// The total number of attempts under the fixed strategy.
     pub(crate) attempts: u32,
     pub(crate) delay: Duration,
 }
@@ -42,21 +44,24 @@ pub(crate) enum Pause {
 }
 
 impl Retry {
-    /// First come, first served, as far as possible. The waiters of a process form a wait queue. The head of
-    /// each wait queue registers in a queue that one of the nodes keeps for the lock. A release notifies the
-    /// first client in that queue, so that a lock changes hands in about two round trips between
-    /// processes, and in one within a process.
+    /// Waits in a queue: first come, first served, as far as possible.
     ///
-    /// The order is not guaranteed: a client that tries for the first time may be faster than the waiters,
-    /// and a failure may lose the order.
+    /// The waiters of a process form a wait queue. The head of each wait queue registers in a queue
+    /// that one of the nodes hosts for the lock. A release notifies the first client in that queue,
+    /// so a lock changes hands in about two round trips between processes, and in one round trip
+    /// within a process.
     ///
-    /// In any case the first in line polls once a second, and when the holder's TTL has passed. The
-    /// others poll less often the further back they are, and at least every 15 s. Where no node
-    /// permits the client to subscribe and publish on channels that begin with
-    /// `redlock-quorum:wake:`, the first in the queue polls every few milliseconds, and the others in
-    /// turn.
-    /// While there is no quorum, a waiter retries as with [`Retry::exponential`], with pauses from 5 ms to
-    /// 200 ms.
+    /// The order is not guaranteed: a client's first attempt may overtake the waiters, and a
+    /// failure may lose the order.
+    ///
+    /// In addition to notifications, the first client in line polls once a second, and when the
+    /// holder's TTL expires. The others poll less often the further back they are, but at least
+    /// every 15 s. If no node permits the client to subscribe and publish on channels that begin
+    /// with `redlock-quorum:wake:`, the first client polls every few milliseconds, and the others
+    /// at intervals that grow with their position.
+    ///
+    /// While there is no quorum, a waiter retries as with [`Retry::exponential`], with pauses from
+    /// 5 ms to 200 ms.
     #[must_use]
     pub const fn fifo() -> Self {
         Self {
@@ -69,9 +74,9 @@ impl Retry {
         }
     }
 
-    /// As [`fifo`](Self::fifo), but a waiter that is not notified sleeps for at least half of `look_again`.
-    /// For tests of notifications, in which a waiter that was forgotten has to differ from a machine that
-    /// stood still for a while.
+    /// Like [`fifo`](Self::fifo), but a waiter that is not notified sleeps for at least half of
+    /// `look_again`. Intended for tests of notifications, which must distinguish a missed
+    /// notification from a briefly paused machine.
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     #[must_use]
@@ -82,11 +87,11 @@ impl Retry {
         }
     }
 
-    /// Makes `attempts` attempts in all, at least one, with the same delay between any two:
+    /// Makes `attempts` attempts in total, at least one, with a constant `delay` between them.
     /// `Retry::fixed(5, Duration::from_millis(200))` is the classic "5 tries, 200 ms apart".
     ///
-    /// Clients with equal delays that start together collide together; prefer [`Retry::exponential`] when
-    /// many contend.
+    /// Clients that start together with equal delays keep colliding. Prefer [`Retry::exponential`]
+    /// when many clients contend.
     #[must_use]
     pub const fn fixed(attempts: u32, delay: Duration) -> Self {
         Self {
@@ -97,13 +102,15 @@ impl Retry {
         }
     }
 
-    /// Retries as often as fits into `max_wait`. Each pause is random, between zero and a limit that starts
-    /// at `first` and doubles up to `longest`, so that clients that collided once are unlikely to collide
-    /// again. The Redlock specification asks for a random delay that is long compared with the time it takes
-    /// to lock a majority.
+    /// Retries with exponential backoff and jitter until `max_wait` has passed.
     ///
-    /// A client with this strategy or [`Retry::fixed`] is not in the queue: while others want the lock all the
-    /// time, it may never get it.
+    /// Each pause is random, between zero and a limit that starts at `first` and doubles up to
+    /// `longest`, so clients that collided once are unlikely to collide again. The Redlock
+    /// specification recommends a random delay that is long compared with the time it takes to lock
+    /// a majority.
+    ///
+    /// A client that uses this strategy or [`Retry::fixed`] does not join the queue, so it may
+    /// never get a lock that is constantly contended.
     #[must_use]
     pub const fn exponential(first: Duration, longest: Duration) -> Self {
         Self {
@@ -120,7 +127,7 @@ impl Retry {
         match self.strategy {
             Strategy::Fixed if attempt >= self.attempts => Pause::GiveUp,
             Strategy::Fixed => Pause::For(self.delay),
-            // With FIFO, waiters are notified, so pauses are only for outages.
+            // FIFO waiters are notified, so they rarely pause except during outages.
             Strategy::Fifo | Strategy::Exponential => {
                 let doublings = attempt.saturating_sub(1).min(31);
                 let limit = self.first.saturating_mul(1 << doublings).min(self.longest);
@@ -136,8 +143,8 @@ impl Default for Retry {
     }
 }
 
-/// A duration uniform between zero and `limit`. A limit of zero is valid; rslock panics on an empty range. A
-/// limit beyond 584 years counts as 584 years.
+/// Returns a duration that is uniformly distributed between zero and `limit`. A limit of zero is
+/// valid, unlike in rslock, which panics on an empty range. `limit` is capped at 584 years.
 fn scale(limit: Duration, random: u64) -> Duration {
     let share = (u128::from(nanos(limit)) * u128::from(random)) >> 64;
     Duration::from_nanos(u64::try_from(share).unwrap_or(u64::MAX))

@@ -1,87 +1,93 @@
-//! The contender: decides what the head of a wait queue does next. The head attempts on all nodes, registers
-//! on the queue node, or sleeps.
+//! The state machine of a wait queue's head. It decides whether the head attempts on all nodes,
+//! registers on the queue node, or sleeps.
 //!
-//! If a host has died or stands still, and the node still takes its connections for alive, a release may notify
-//! one of its clients in vain. The next client that [looks](super::looks) then takes the lock.
+//! If a host has died or is paused while the node still considers its connections alive, a release
+//! may waste its notification on a client of that host. The next client that
+//! [polls](super::polling) then takes the lock.
 
 use std::time::Duration;
 
 use crate::protocol::{LOOK_AGAIN, Pause, Retry};
 use crate::types::{Moment, Notifies, QueueReply, Ticket};
 
-/// After the holder's TTL has passed on one node, the keys on other nodes need a moment to expire as well.
+/// Extra wait after the holder's TTL has expired on the queue node, so that the keys on the other
+/// nodes expire too.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(2);
-/// Clients that wait for the end of one TTL wake up spread over this time, not all at once.
+/// The jitter for clients that wait for the same TTL to expire, so that they do not all wake at
+/// once.
 const EXPIRY_JITTER: Duration = Duration::from_millis(8);
 
-/// About how long a waiter sleeps at most while nodes are in quarantine, which may end early.
+/// The approximate limit on a waiter's sleep while nodes are in quarantine, because a quarantine
+/// may end early.
 const QUARANTINED_MAX: Duration = Duration::from_secs(1);
 
-/// How many clients look as soon as the holder's TTL has passed. Of a thousand, the others need not; the first may
-/// be gone.
+/// How many clients at the front of the queue poll as soon as the holder's TTL expires. More than
+/// one, because the first may be gone, but not all, because there may be a thousand.
 const LOOK_FIRST: usize = 3;
 
-/// When the queue moves to another node, this many clients register there at once. The others, who
-/// may be thousands, do so within a second.
+/// How many clients at the front of the queue register at once when the queue moves to another
+/// node. The others, possibly thousands, spread their registrations over a second.
 const REGISTER_FIRST: usize = 10;
 
-/// How soon a client looks again that no node can notify, for itself and for each client before it. The lock
-/// has then mostly moved on by one of them.
+/// The poll interval of a client that no node can notify, per position in the queue. Within this
+/// time, the lock has usually advanced by one client.
 const LOOK_ALONE: Duration = Duration::from_millis(5);
-/// The longest pause of the first in line: others wait a node timeout for it, 250 ms by default.
+/// The longest poll interval of the first client in line if no node can notify it. Other clients
+/// wait for that client for one node timeout, 250 ms by default.
 const LOOK_FIRST_AGAIN: Duration = Duration::from_millis(200);
-/// A lock that is held for long is looked at more rarely, so that it is free for at most this part of the time
-/// for which it was held.
+/// Without notifications, the poll interval grows to the time for which the queue has not moved,
+/// divided by this number. A long-held lock is thus polled less often, and stays free for at most
+/// that fraction of the time it was held.
 const FREE_PART: u32 = 8;
 
-/// What the head does next.
+/// The next action of the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Plan {
     /// Attempt the lock on all nodes.
     Attempt,
-    /// Ask only the queue node: join its queue, and learn whether the lock is free.
+    /// Contact only the queue node: join its queue, and learn whether the lock is free.
     Register(Notifies),
     /// Sleep until this time, unless notified.
     Sleep(Moment),
 }
 
-/// Who has said that the lock is free.
+/// The source of the information that the lock is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Prompt {
     Nobody,
-    /// The queue node, when it was asked.
+    /// The queue node's reply to a registration.
     QueueNode,
-    /// A release: the node notified us, or a holder of this process handed the lock over.
+    /// A release: either the node notified us, or a holder in this process handed the lock over.
     Release,
 }
 
-/// The wait of one process for a lock. The contender belongs to the wait queue: when the head leaves, the
-/// next waiter becomes head and inherits its progress.
+/// The progress of one process's wait for a lock. The wait queue owns this state, so that when the
+/// head leaves, the next head continues from it.
 #[derive(Clone, Debug)]
 pub(super) struct Contender {
-    /// The action after the sleep: an attempt, or to register.
+    /// The action after the sleep: attempt or register.
     next: Plan,
-    /// Until when the head sleeps; the beginning of time if it does not.
+    /// When the head's sleep ends; `Moment::default()` if no sleep is set.
     sleeps_until: Moment,
     ticket: Option<Ticket>,
     /// Whether a notification has arrived since the last attempt began.
     is_notified: bool,
     /// What prompted the last attempt.
     prompt: Prompt,
-    /// How many attempts in a row have failed without a look that found the lock held.
+    /// The number of consecutive failed attempts. Reset when a poll finds the lock held.
     failures: u32,
-    /// How many clients were before this one when it last looked at a lock that was held; `None` if it has not
-    /// since its last attempt.
+    /// Our rank on the queue node at the last poll that found the lock held; `None` if there was no
+    /// such poll since our last attempt.
     ahead: Option<usize>,
-    /// Since when there have been as many.
+    /// When `ahead` last changed.
     ahead_since: Moment,
-    /// Whether we were told that we are the first, and have not looked since.
+    /// Whether the queue node has notified us that we are first in line since our last poll.
     is_told_first: bool,
 }
 
 impl Contender {
-    /// `is_wanted` says whether other clients are known to want the lock. An attempt outside the queue would
-    /// then fail, or be unfair.
+    /// Creates the state of a new head. If `is_wanted`, other clients are known to want the lock,
+    /// and the head registers first: an attempt from outside the queue would fail or be unfair.
     pub(super) fn new(is_wanted: bool) -> Self {
         let next = if is_wanted {
             Plan::Register(Notifies::Next)
@@ -101,7 +107,8 @@ impl Contender {
         }
     }
 
-    /// Returns the next action. Without an input in between, calls at the same time return the same action.
+    /// Returns the next action. Has no side effects: the result changes only with an input or with
+    /// `now`.
     pub(super) fn plan(&self, now: Moment) -> Plan {
         if self.is_notified {
             Plan::Attempt
@@ -120,40 +127,43 @@ impl Contender {
         self.ticket.as_ref()
     }
 
-    /// Takes an earlier place in the queue, unless there is one already.
+    /// Restores an earlier position on the queue node by adopting `ticket`, unless the head already
+    /// has a ticket.
     pub(super) fn come_back(&mut self, ticket: Option<Ticket>) {
         self.ticket = self.ticket.take().or(ticket);
     }
 
-    /// Whether an attempt is under way, or is the next action.
+    /// Whether an attempt is in progress, or is the next action.
     pub(super) fn is_attempting(&self) -> bool {
         self.is_notified || (self.next == Plan::Attempt && self.sleeps_until == Moment::default())
     }
 
-    /// Whether the queue node is being asked, or is about to be.
+    /// Whether a registration is in progress, or is the next action.
     pub(super) fn is_registering(&self) -> bool {
         !self.is_notified
             && matches!(self.next, Plan::Register(_))
             && self.sleeps_until == Moment::default()
     }
 
-    /// Whether the lock was released for us, and the attempt has not begun.
+    /// Whether a release has notified us, and the resulting attempt has not begun yet.
     pub(super) fn is_notified(&self) -> bool {
         self.is_notified
     }
 
-    /// Whether somebody has said that it is our turn: the queue node, or a waiter of this process before us.
+    /// Whether the attempt was prompted by the queue node or by a release, which means that it is
+    /// our turn.
     pub(super) fn is_prompted(&self) -> bool {
         self.prompt != Prompt::Nobody
     }
 
-    /// Whether the last attempt was for a lock that a release had left to us.
+    /// Whether the last attempt was prompted by a release.
     pub(super) fn is_for_a_release(&self) -> bool {
         self.prompt == Prompt::Release
     }
 
-    /// The next attempt begins. Until its outcome is handled, the next action is an attempt: when the head is
-    /// dropped midway, the next waiter repeats the attempt, so that the notification is not wasted.
+    /// Records the start of an attempt. The next action stays an attempt until the outcome is
+    /// handled. So if the head is dropped midway, the next head repeats the attempt, and the
+    /// notification is not wasted.
     pub(super) fn handle_attempt(&mut self) {
         if self.is_notified {
             self.prompt = Prompt::Release;
@@ -163,7 +173,7 @@ impl Contender {
         self.set_next(Plan::Attempt, Moment::default());
     }
 
-    /// The attempt failed because others hold the lock.
+    /// Handles an attempt that failed because others hold the lock. The head registers next.
     pub(super) fn handle_lost(&mut self) {
         self.failures = self.failures.saturating_add(1);
         let notifies = if self.is_prompted() {
@@ -175,15 +185,17 @@ impl Contender {
         self.set_next(Plan::Register(notifies), Moment::default());
     }
 
-    /// The notification was for a slot that this client has no use for, and was passed on.
+    /// Handles a notification for a slot that this client cannot use and has passed on. The head
+    /// registers again.
     pub(super) fn handle_passed_on(&mut self) {
         self.is_notified = false;
         self.set_next(Plan::Register(Notifies::Next), Moment::default());
     }
 
-    /// The attempt failed for another reason, or there is no node to register on. `quarantined` is how long a
-    /// quarantine will keep a quorum away: thousands may wait for its end, and wake up spread out. It may end
-    /// earlier.
+    /// Backs off after an attempt failed for lack of a quorum, or when no node can host the queue.
+    ///
+    /// `quarantined` is how long a quarantine will prevent a quorum. The sleep is jittered, because
+    /// thousands may wait for that time, and capped, because the quarantine may end early.
     pub(super) fn handle_outage(
         &mut self,
         retry: Retry,
@@ -199,7 +211,8 @@ impl Contender {
         self.set_next(Plan::Attempt, now + pause);
     }
 
-    /// The queue node has said how many clients wait before us for a lock that others hold.
+    /// Records the rank that the queue node reported: how many clients are ahead of us for a held
+    /// lock.
     pub(super) fn handle_place(&mut self, ahead: usize, now: Moment) {
         if self.ahead != Some(ahead) {
             self.ahead = Some(ahead);
@@ -207,9 +220,10 @@ impl Contender {
         }
     }
 
-    /// The queue node says that nobody waits before us any more. From now on it is us who look often.
+    /// Handles the queue node's notification that we are now first in line. From now on we poll at
+    /// the shortest interval.
     pub(super) fn handle_first(&mut self, now: Moment, random: u64) {
-        // An answer that is under way may say otherwise.
+        // Remember this, because a reply that is still in flight may report an older rank.
         self.is_told_first = true;
         self.sleeps_until = self.sleeps_until.min(now + within(LOOK_AGAIN, random));
     }
@@ -218,7 +232,7 @@ impl Contender {
         self.ahead.is_some_and(|ahead| ahead > 0)
     }
 
-    /// How soon we look again if no node can notify us.
+    /// Returns the poll interval for a client that no node can notify.
     pub(super) fn look_alone(&self, now: Moment) -> Duration {
         let Some(ahead) = self.ahead else {
             return LOOK_ALONE;
@@ -233,7 +247,8 @@ impl Contender {
         by_place.max(by_time).min(longest)
     }
 
-    /// The queue node has added us to the queue. `look_again` is how long we sleep at most.
+    /// Handles the queue node's reply to a registration. `look_again` is the poll interval, which
+    /// limits the following sleep.
     pub(super) fn handle_registered(
         &mut self,
         reply: QueueReply,
@@ -254,8 +269,8 @@ impl Contender {
                 return self.set_next(Plan::Attempt, Moment::default());
             }
             QueueReply::Free => {
-                // Another client was faster and will notify us. Or this node alone lacks the key of the lock,
-                // and would say so again at once.
+                // Back off. Either another client was faster and will notify us, or only this node
+                // lacks the lock's key and would report it free again at once.
                 let pause = pause(Retry::fifo(), self.failures, random);
                 return self.set_next(Plan::Register(Notifies::Next), now + pause);
             }
@@ -271,8 +286,8 @@ impl Contender {
         } else {
             within(look_again, random)
         };
-        // The first in line also attempts now and then, because the queue node alone may have a key of somebody who has
-        // gone: a client that ended while that node hung could not release it there.
+        // The first in line also attempts periodically, because the queue node alone may have a
+        // stale key: a client that exited while that node was hung could not release its key there.
         let next = if is_next && self.ahead_since.until(now) >= LOOK_AGAIN {
             Plan::Attempt
         } else {
@@ -281,10 +296,11 @@ impl Contender {
         self.set_next(next, now + sleep);
     }
 
-    /// The queue node could not be asked, the connection is gone on which it would have notified us, or another node
-    /// keeps the queue now.
+    /// Handles the loss of the queue node: the registration failed, the connection for
+    /// notifications closed, or the queue has moved to another node.
     pub(super) fn handle_queue_lost(&mut self, now: Moment, random: u64) {
-        // After a while, the first in line attempts next, and waits there all the same.
+        // Also check `ahead`: the first in line may plan an attempt next, but is still registered
+        // on the lost node.
         if matches!(self.next, Plan::Register(_)) || self.ahead.is_some() {
             let sleeps_until = if self.ahead.is_some_and(|ahead| ahead >= REGISTER_FIRST) {
                 now + share(LOOK_AGAIN, random)
@@ -295,25 +311,26 @@ impl Contender {
         }
     }
 
-    /// The head has given up, and the next one looks for itself.
+    /// Handles a change of head: cancels the inherited sleep, so that the new head polls at once.
     pub(super) fn handle_new_head(&mut self) {
         if self.sleeps_until != Moment::default() {
             self.set_next(Plan::Register(Notifies::Next), Moment::default());
         }
     }
 
-    /// The lock was released, by this process or another, and it is our turn.
+    /// Records that the lock was released, by this process or another, and that it is our turn.
     pub(super) fn handle_notified(&mut self) {
         self.is_notified = true;
     }
 }
 
-/// A duration between half of the longest and the longest.
+/// Returns a random duration between half of `longest` and `longest`.
 fn within(longest: Duration, random: u64) -> Duration {
     longest / 2 + share(longest / 2, random)
 }
 
-/// When to look after a time that a node has told.
+/// Returns the delay until a poll just after `wait`, a time that a node reported. Adds a margin and
+/// jitter.
 fn just_after(wait: Duration, random: u64) -> Duration {
     wait + EXPIRY_MARGIN + share(EXPIRY_JITTER, random)
 }
@@ -326,7 +343,7 @@ fn pause(retry: Retry, attempt: u32, random: u64) -> Duration {
     }
 }
 
-/// A duration between zero and `whole`.
+/// Returns a random duration between zero and `whole`.
 fn share(whole: Duration, random: u64) -> Duration {
     pause(Retry::exponential(whole, whole), 1, random)
 }

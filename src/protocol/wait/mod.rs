@@ -1,4 +1,5 @@
-//! Who waits for a lock, who is next, and when to try again.
+//! The wait protocol, without IO: the wait queues of a process, the choice of queue nodes, and when
+//! a waiter polls or retries.
 
 pub(crate) mod backoff;
 mod head;

@@ -1,15 +1,15 @@
-//! The wait queue: the waiters of one lock in one process. The queue decides which waiter is the head, and
-//! when the lock is handed over within the process without going through the queue on a node.
+//! The wait queue: the waiters for one lock in one process. The queue determines which waiter is
+//! the head, and when a released lock is handed over within the process, bypassing the queue node.
 //!
-//! When a process gets the lock, its turn begins: the lock goes to each waiter that is there already. Whoever
-//! comes later waits for the next turn, behind the processes that wait. So nobody waits for more than two
-//! locks of any other task.
+//! When a process acquires the lock, its *turn* begins: the lock is handed over to every waiter
+//! that is already queued. Later arrivals wait for the next turn, behind the other waiting
+//! processes. So no waiter waits for more than two acquisitions by any other task.
 //!
-//! Where others may have the lock as well, readers and the owners of permits, those whose turn it is attempt
-//! at the same time, beside the head.
+//! For read locks and semaphores, followers that belong to the current turn attempt concurrently
+//! with the head.
 //!
 //! A caller may keep its future without polling it. A head that is not polled within a node timeout
-//! after it was woken is stalled, and the waiters behind it remove it from the queue.
+//! of being woken is *stalled*, and its followers remove it from the queue.
 
 use std::collections::BTreeMap;
 
@@ -17,34 +17,36 @@ use super::head::Contender;
 use super::polling::RANK_MAX;
 use crate::types::{Claim, Epoch, FoundValue, Moment, NodeId, Notifies};
 
-/// How many waiters follow one that has found a permit free: more may be, and are found within a few round
-/// trips.
+/// How many further waiters attempt after one has found a free semaphore permit. If more permits
+/// are free, they are found within a few round trips.
 const FOLLOWERS: usize = 2;
 
-/// The waiters, first come, first served. `W` is the means to wake a waiter up, and `E` the error of an attempt.
+/// The local FIFO queue of waiters for one lock. `W` is the handle that wakes a waiter, and `E` the
+/// error of an attempt.
 #[derive(Debug)]
 pub(super) struct WaitQueue<W, E> {
-    /// The waiters by number; the number grows with each waiter that joins.
+    /// The waiters, keyed by a number that increases in order of arrival.
     waiters: BTreeMap<u64, Waiting<W>>,
-    /// The contender of the head. The next head inherits it.
+    /// The state of the head, which the next head inherits.
     pub(super) contender: Contender,
-    /// The queue node, and the connection, where a head has registered. The client may stay registered there
-    /// until the wait queue is empty or a head registers elsewhere.
+    /// The queue node and the connection on which a head has registered. The client may stay
+    /// registered there until the wait queue is empty or a head registers elsewhere.
     pub(super) queue_node: Option<(NodeId, Epoch)>,
-    /// How the last attempt of a head failed, and at what.
+    /// The claim and the error of the last failed attempt.
     pub(super) last: Option<(Claim, E)>,
-    /// Who held the lock when a head last registered.
+    /// The holder that the queue node reported at the last registration.
     pub(super) holder: Option<FoundValue>,
-    /// The slot of a semaphore that was last said to be free, for the next attempt of the head.
+    /// The semaphore slot that was last reported free, for the head's next attempt.
     pub(super) free_slot: Option<usize>,
-    /// Whether readers had the lock when the head last looked.
+    /// Whether readers held the lock at the head's last poll.
     pub(super) is_read: bool,
-    /// The lock may be handed over to waiters with a lower number. A new queue has no turn, whoever was in it
-    /// before.
+    /// Waiters with a number below this belong to the current turn, and may get a hand-over. A new
+    /// queue starts without a turn, even if this process has just had one.
     turn_until: u64,
-    /// Whether no other client waits before this one, so that the next release is for the head.
+    /// Whether this client is first on the queue node, so that the next release is for our head.
     is_next: bool,
-    /// How many releases are being queued for waiters of this process.
+    /// The number of hand-overs that were promised to local waiters, and whose releases are still
+    /// being queued.
     promised: usize,
 }
 
@@ -53,38 +55,39 @@ struct Waiting<W> {
     waker: W,
     company: Company,
     beside: Beside,
-    /// When its present step ends, so that a timer or a reply wakes it.
+    /// The latest time at which a timer or a reply ends the waiter's current step.
     due: Moment,
-    /// Whether it was woken as head since that step began.
+    /// Whether the waiter was woken as head since its current step began.
     is_woken: bool,
 }
 
-/// What the other waiters know of the head's progress.
+/// The head's progress, from which followers determine whether the head is stalled.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
     pub(super) number: u64,
-    /// When it was woken, or will be at the latest.
+    /// When the head was woken, or the latest time at which it will be.
     pub(super) due: Moment,
     pub(super) is_woken: bool,
 }
 
-/// Who else may have the lock at the same time as a waiter.
+/// Whether a waiter can share the lock with other holders, as readers and semaphore callers can.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Company {
     Nobody,
     Others,
 }
 
-/// What a waiter does beside the head.
+/// Whether a follower may attempt concurrently with the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Beside {
     Waits,
-    /// It may attempt once: at the slot of a semaphore that was released, or at any.
+    /// The follower may attempt once: for the given semaphore slot, which was just released, or
+    /// otherwise for any slot.
     MayAttempt(Option<usize>),
     Attempts(Option<usize>),
 }
 
-/// The effect of a waiter's leaving on the others.
+/// How a waiter's departure affects the rest of the queue.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AfterLeaving<W> {
     /// The waiter was not the head, so nothing changes.
@@ -96,7 +99,7 @@ pub(super) enum AfterLeaving<W> {
 }
 
 impl<W: Clone, E> WaitQueue<W, E> {
-    /// `is_wanted` as for [`Contender::new`].
+    /// Creates an empty queue. See [`Contender::new`] for `is_wanted`.
     pub(super) fn new(is_wanted: bool) -> Self {
         Self {
             waiters: BTreeMap::new(),
@@ -131,12 +134,12 @@ impl<W: Clone, E> WaitQueue<W, E> {
         self.waiters.contains_key(&number)
     }
 
-    /// How many waiters come before this one, up to [`RANK_MAX`].
+    /// Returns how many local waiters are ahead of waiter `number`, up to [`RANK_MAX`].
     pub(super) fn rank(&self, number: u64) -> usize {
         self.waiters.range(..number).take(RANK_MAX).count()
     }
 
-    /// A waiter was polled, and begins a step that ends at `due` at the latest.
+    /// Records that a waiter's future was polled, and began a step that ends by `due`.
     pub(super) fn handle_step(&mut self, number: u64, due: Moment) {
         if let Some(waiting) = self.waiters.get_mut(&number) {
             waiting.due = due;
@@ -144,22 +147,22 @@ impl<W: Clone, E> WaitQueue<W, E> {
         }
     }
 
-    /// The head is woken before its step has ended. Returns the second waiter, which has to be woken
-    /// too, so that it checks the head.
+    /// Records that the head is being woken before its step has ended. Returns the first follower,
+    /// which must be woken too, so that it checks whether the head stalls.
     pub(super) fn handle_head_woken(&mut self) -> Option<W> {
         self.waiters.values_mut().next()?.is_woken = true;
         self.wakers().nth(1).cloned()
     }
 
-    /// The head's time to be polled begins again.
+    /// Restarts the timeout after which the head counts as stalled.
     pub(super) fn restart_head(&mut self, now: Moment) {
         if let Some(head) = self.waiters.values_mut().next() {
             head.due = now;
         }
     }
 
-    /// Returns the progress of the head, if that is another waiter than `checker`. The first check
-    /// after a wake-up records the time of it.
+    /// Returns the head's progress; `None` if `checker` is the head itself. The first check after
+    /// the head was woken records `now` as the time of that wake-up.
     pub(super) fn check_head(&mut self, checker: u64, now: Moment) -> Option<Head> {
         let (number, head) = self.waiters.range_mut(..checker).next()?;
         if head.is_woken {
@@ -172,7 +175,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
         })
     }
 
-    /// The means to wake the head; `None` if nobody waits.
+    /// Returns the head's waker; `None` if the queue is empty.
     pub(super) fn head(&self) -> Option<W> {
         self.wakers().next().cloned()
     }
@@ -181,7 +184,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
         self.waiters.values().map(|waiting| &waiting.waker)
     }
 
-    /// A waiter leaves. If it was the head, the next waiter becomes head and inherits its progress.
+    /// Removes a waiter. If it was the head, the next waiter becomes head and inherits its state.
     pub(super) fn handle_left(&mut self, number: u64) -> AfterLeaving<W> {
         let was_head = self.is_head(number);
         self.waiters.remove(&number);
@@ -191,15 +194,17 @@ impl<W: Clone, E> WaitQueue<W, E> {
         if !was_head {
             return AfterLeaving::SameHead;
         }
-        // It may go in with the readers, or has to keep new ones out itself.
+        // Readers hold the lock, so the new head polls at once: a reader may join them, and a
+        // writer has to set its own intent.
         if self.is_read {
             self.contender.handle_new_head();
         }
         AfterLeaving::NewHead(head.waker.clone())
     }
 
-    /// A waiter has acquired the lock. After the head, the next one begins anew, behind waiters of other
-    /// processes that came in the meantime.
+    /// Removes a waiter that has acquired the lock, and starts a new turn unless that waiter
+    /// belonged to the current one. A new head starts with fresh state, behind the clients that
+    /// have queued in the meantime.
     pub(super) fn handle_acquired(&mut self, number: u64) -> AfterLeaving<W> {
         if number >= self.turn_until {
             let last = self.waiters.last_key_value();
@@ -213,8 +218,9 @@ impl<W: Clone, E> WaitQueue<W, E> {
         gone
     }
 
-    /// How many may follow a waiter that has acquired a permit, and is about to leave. A permit that a release
-    /// had left to it says nothing about others.
+    /// Returns how many waiters may attempt after waiter `number` has acquired a semaphore permit.
+    /// Zero if the permit came from a release, because that is no sign of further free permits.
+    /// Call this before removing the waiter.
     pub(super) fn followers(&self, number: u64) -> usize {
         let waiting = self.waiters.get(&number);
         let was_released = match waiting.map(|waiting| waiting.beside) {
@@ -224,14 +230,15 @@ impl<W: Clone, E> WaitQueue<W, E> {
         if was_released { 0 } else { FOLLOWERS }
     }
 
-    /// Others have the lock, and do not keep these waiters from it: at most so many whose turn it is, up to
-    /// the first that wants the lock alone. Returns those who attempt now.
+    /// Lets up to `most` waiters attempt a lock that they can share with its current holders.
+    /// Admits only waiters whose turn it is, and stops at the first exclusive waiter. Returns their
+    /// wakers.
     pub(super) fn let_in(&mut self, most: usize) -> Vec<W> {
         let head = self.waiters.values().next();
         if head.is_none_or(|head| head.company == Company::Nobody) {
             return Vec::new();
         }
-        // In one go, because thousands of readers may wait.
+        // Collect in one pass, because thousands of readers may be waiting.
         let ready: Vec<u64> = self.ready().take(most).collect();
         let woken = ready
             .into_iter()
@@ -239,10 +246,10 @@ impl<W: Clone, E> WaitQueue<W, E> {
         woken.collect()
     }
 
-    /// Those whose turn it is, and that do not attempt yet.
+    /// Returns the waiters whose turn it is and that are not attempting yet.
     fn ready(&self) -> impl Iterator<Item = u64> {
         let head = self.ready_head();
-        // A head that asks the queue node may find another permit there.
+        // A head that is registering goes last, because the queue node may give it another permit.
         let (first, last) = if self.contender.is_registering() {
             (None, head)
         } else {
@@ -262,14 +269,15 @@ impl<W: Clone, E> WaitQueue<W, E> {
         Some(waiting.waker.clone())
     }
 
-    /// The head, if it is its turn and it does not attempt.
+    /// Returns the head if it is its turn and it is not attempting yet.
     fn ready_head(&self) -> Option<u64> {
         let is_ready = (self.is_in_turn() || self.is_next) && !self.contender.is_attempting();
         let head = self.waiters.keys().next().copied();
         head.filter(|_| is_ready)
     }
 
-    /// The others whose turn it is, who may have the lock beside the head, and do not attempt.
+    /// Returns the followers whose turn it is, that can share the lock with the head, and that are
+    /// not attempting yet.
     fn ready_beside(&self) -> impl Iterator<Item = u64> {
         self.waiters
             .range(..self.turn_until)
@@ -279,8 +287,9 @@ impl<W: Clone, E> WaitQueue<W, E> {
             .map(|(number, _)| *number)
     }
 
-    /// Whether a waiter may attempt beside the head now. It does so once, at the slot that is returned, or at
-    /// any.
+    /// Consumes a follower's permission to attempt concurrently with the head. Returns `None` if it
+    /// has no permission, and otherwise the semaphore slot to try, where an inner `None` means any
+    /// slot.
     pub(super) fn take_attempt(&mut self, number: u64) -> Option<Option<usize>> {
         let waiting = self.waiters.get_mut(&number)?;
         let Beside::MayAttempt(slot) = waiting.beside else {
@@ -290,14 +299,14 @@ impl<W: Clone, E> WaitQueue<W, E> {
         Some(slot)
     }
 
-    /// The attempt beside the head has failed.
+    /// Records that a follower's concurrent attempt has failed, so that it waits again.
     pub(super) fn handle_lost_beside(&mut self, number: u64) {
         if let Some(waiting) = self.waiters.get_mut(&number) {
             waiting.beside = Beside::Waits;
         }
     }
 
-    /// Whether the head was there when the turn of this process began.
+    /// Whether the head was already queued when this process's turn began.
     fn is_in_turn(&self) -> bool {
         self.waiters
             .keys()
@@ -305,16 +314,16 @@ impl<W: Clone, E> WaitQueue<W, E> {
             .is_some_and(|head| *head < self.turn_until)
     }
 
-    /// No other client waits before this one.
+    /// Records that this client is first on the queue node.
     pub(super) fn handle_next(&mut self) {
         self.is_next = true;
     }
 
-    /// The lock is about to be released in this process. Returns whether the release notifies the next
-    /// client. `Nobody` promises the lock to a waiter here, and `handle_handed_over` redeems that.
+    /// Decides whether a release by this process notifies the next client. `Nobody` promises a
+    /// hand-over to a local waiter, which `handle_handed_over` must then complete.
     ///
-    /// A waiter that attempts already gets nothing: a semaphore may have several releases at once, and whoever
-    /// wins one slot would leave the other one free beside the waiters of other processes.
+    /// A waiter that is already attempting gets no hand-over. A semaphore may have several releases
+    /// at once, and a waiter that got two slots would leave one unused while other processes wait.
     pub(super) fn notifies(&mut self) -> Notifies {
         if self.ready().count() <= self.promised {
             return Notifies::Next;
@@ -323,8 +332,8 @@ impl<W: Clone, E> WaitQueue<W, E> {
         Notifies::Nobody
     }
 
-    /// The release was queued and notified nobody, so a waiter may queue its attempt behind it: the one that
-    /// is returned. `None` if nobody waits.
+    /// Completes a hand-over. The release was queued and notified no client, so a local waiter can
+    /// queue its attempt right behind it. Returns that waiter; `None` if the queue is empty.
     pub(super) fn handle_handed_over(&mut self, slot: Option<usize>) -> Option<W> {
         self.promised = self.promised.saturating_sub(1);
         let next = self.ready().next();

@@ -1,22 +1,26 @@
-//! The queue node: the node that keeps the queue of a lock.
+//! Choice of the queue node: the node that hosts a lock's queue between clients.
 //!
-//! A release notifies on few nodes, because each asks with one `EXISTS` whether somebody waits, which takes
-//! about 1 us of the server. On every node that would be a tenth of what a lock and its release take.
+//! A release notifies on as few nodes as possible. Each notifying node runs an `EXISTS` to check
+//! for waiters, which takes about 1 us of server time. On all nodes, that would be a tenth of the
+//! cost of a lock and its release.
 
 use crate::protocol::{ListQuorum, NodeSet};
 use crate::types::NodeId;
 
-/// The rank of a node for one lock, computed from the lock's key and the node's id (rendezvous hashing). The queue
-/// is on the node with the highest rank that a client can use. The ranks are the same for all clients, whatever
-/// names they give to the nodes. When a node fails, its locks spread over the others.
+/// Returns a node's rendezvous hash for one lock, computed from the lock's key and the node's id.
+/// The queue is on the usable node with the highest value.
 ///
-/// FNV-1a of both texts, finished by SplitMix64, because FNV alone does not mix the last bytes well.
+/// All clients compute the same values, whatever addresses they use for the nodes. When a node
+/// fails, its queues spread over the other nodes.
+///
+/// The hash is FNV-1a over both strings with a SplitMix64 finalizer, because FNV alone mixes the
+/// last bytes poorly.
 pub(crate) fn queue_rank(key: &str, node_id: &str) -> u64 {
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0000_0100_0000_01b3;
     let mut hash = OFFSET;
     for text in [key, node_id] {
-        // The byte 255 occurs in no text, so it marks the end of one.
+        // The byte 0xff never occurs in UTF-8, so it can terminate each string.
         for byte in text.bytes().chain([0xff]) {
             hash = (hash ^ u64::from(byte)).wrapping_mul(PRIME);
         }
@@ -26,26 +30,27 @@ pub(crate) fn queue_rank(key: &str, node_id: &str) -> u64 {
     hash ^ (hash >> 31)
 }
 
-/// Whether a client can use all nodes to wait on.
+/// Whether all nodes are usable as queue nodes for this client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
     All,
-    /// Some nodes are unreachable, do not answer, or cannot notify the client.
+    /// Some nodes are unreachable, slow or unresponsive, or cannot notify the client.
     Partial,
 }
 
-/// Returns the nodes on which a release notifies, out of the nodes that it reaches. They come with their
-/// [ranks](queue_rank), and the highest rank is the first in the order.
+/// Returns the nodes on which a release notifies the next waiter. `reached` yields the nodes that
+/// the release reaches, each with its [`queue_rank`]. Nodes are ordered by descending rank.
 ///
-/// While the client can use all nodes, that is the first node in the order, where clients normally wait.
-/// Otherwise other clients may see other failures and wait elsewhere, and the release notifies on the first
-/// nodes that it reaches, until the other nodes are not enough for a quorum: n - q + 1 nodes of one list. A
-/// waiter that can still win lacks fewer nodes, so its queue is on one of them.
+/// If the client can use all nodes, the result is the first node, where clients normally wait.
+/// Otherwise other clients may see different failures and wait elsewhere. The release then notifies
+/// on the first n - q + 1 reachable nodes of a voter set, so that the remaining nodes are too few
+/// for a quorum. A waiter that can still win a quorum lacks at most n - q nodes, so its queue is on
+/// a notifying node.
 ///
-/// An example with n = 5, q = 3 and the order C A E B D: a waiter that cannot use C and A waits on E. A
-/// release that reaches all nodes notifies on C, A and E.
+/// Example with n = 5, q = 3 and the order C A E B D: a waiter that cannot use C and A waits on E.
+/// A release that reaches all nodes notifies on C, A and E.
 ///
-/// Failures that only the waiter sees are found by the waiter's own checks.
+/// If only the waiter sees a failure, the waiter's own polls find the free lock.
 pub(crate) fn nodes_to_notify(
     list: ListQuorum,
     health: Health,

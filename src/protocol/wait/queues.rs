@@ -1,5 +1,6 @@
-//! What the waits of one process share: a wait queue for each lock, and which locks other clients want. Releases and
-//! notifications come in here; [`Wait`](super::state::Wait) is what one caller does about them.
+//! The state that all waiters of a client share: one wait queue per lock, and the set of locks that
+//! other clients want. Releases and notifications are handled here. [`Wait`](super::state::Wait) is
+//! the state of a single waiter.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -7,40 +8,45 @@ use std::time::Duration;
 use super::queue::{AfterLeaving, Company, WaitQueue};
 use crate::types::{Claim, ForWhom, KeySet, Moment, NodeId, Notifies, Resource, Ticket};
 
-/// How many wanted locks are remembered. Forgetting one costs one failed attempt.
+/// The maximum size of the set of wanted locks. Evicting an entry costs one failed attempt.
 const WANTED_MAX: usize = 1024;
 
-/// `W` is the means to wake a waiter up, and `E` the error of an attempt.
+/// The wait queues of one client, by resource. `W` is the handle that wakes a waiter, and `E` the
+/// error of an attempt.
 pub(crate) struct WaitQueues<W, E> {
     queues: HashMap<Resource, WaitQueue<W, E>>,
-    /// The locks that other clients want, as far as is known. An attempt at such a lock registers first:
-    /// otherwise it could overtake the clients that wait. A lock is wanted until the queue node says that it is
-    /// free, and nobody comes before us. That costs a free lock one more round trip, once.
+    /// The locks that other clients are known to want. A waiter for such a lock registers before it
+    /// attempts, so that it does not overtake waiting clients. A lock stays in this set until the
+    /// queue node reports it free with no client ahead of us. That costs a free lock one extra
+    /// round trip, once.
     pub(super) wanted: HashSet<Resource>,
-    /// Whether the client is shut down: nobody waits any more.
+    /// Whether the client is shut down, so that no waiter can join.
     is_closed: bool,
-    /// How many waiters have come.
+    /// The last number that was assigned to a waiter or an intent.
     numbers: u64,
-    /// What nodes are to be told, in this order and before the next input. Otherwise the next waiter of this process
-    /// could register first, and would then be taken out of the queue.
+    /// Outgoing messages for the nodes. They must be sent in order and before the next input.
+    /// Otherwise the next local waiter could register first, and a delayed leave message would then
+    /// remove it from the queue.
     pub(crate) messages: Vec<(Resource, Message)>,
-    /// The waiters whose next step may have changed.
+    /// The waiters to wake, because their next step may have changed.
     pub(crate) woken: Vec<W>,
 }
 
-/// What nodes are told about a lock. Nobody awaits the answer.
+/// A fire-and-forget message to nodes about a lock's queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Message {
-    /// We leave the queue on this node, which notifies its next waiter if the lock is free.
+    /// Leave the queue on this node. The node notifies its next waiter if the lock is free.
     Leave(NodeId, ForWhom),
-    /// The same on all nodes, because no waiter is left here: a notification for us, or an attempt that was dropped half
-    /// way, must not leave the others asleep. The last waiter may have kept readers out.
+    /// Leave the queue on all nodes, because no local waiter remains. The nodes notify their next
+    /// waiters, which must not keep sleeping because we consumed a notification or abandoned an
+    /// attempt. That includes readers, which our last waiter may have kept out.
     LeaveAll,
-    /// The next waiter is notified if the lock is free.
+    /// Notify the next waiter if the lock is free.
     NotifyNext(ForWhom),
-    /// The clients behind our ticket are notified of this slot.
+    /// Offer this semaphore slot to the clients behind our ticket.
     PassOn(usize, Option<Ticket>),
-    /// The wait with this number keeps new readers out for so long, or no more.
+    /// Set the intent with this number, which keeps new readers out for the given time. `None`
+    /// removes the intent.
     Intend(u64, Option<Duration>),
 }
 
@@ -58,10 +64,11 @@ impl<W: Clone, E> WaitQueues<W, E> {
 
     // Releases and notifications
 
-    /// Promises keys of a claim to waiters of this process, and returns them. Called just before the release;
-    /// [`handle_released`](Self::handle_released) redeems the promise.
+    /// Returns the keys of `claim` that will be handed over to local waiters. Call this just before
+    /// the release, and [`handle_released`](Self::handle_released) afterwards to complete each
+    /// hand-over.
     pub(crate) fn promise(&mut self, claim: &Claim) -> KeySet {
-        // Other readers may go on reading.
+        // A reader hands nothing over, because other readers may still hold the lock.
         if claim.is_shared() {
             return KeySet::EMPTY;
         }
@@ -73,8 +80,8 @@ impl<W: Clone, E> WaitQueues<W, E> {
         for_us.map(|(i, _)| i).collect()
     }
 
-    /// Redeems a promise. The holder may have blocked the runtime until now, so a head that was due
-    /// before is not stalled.
+    /// Completes a promised hand-over. Also restarts the head's stall timeout, because the holder
+    /// may have blocked the runtime until now.
     pub(crate) fn handle_released(
         &mut self,
         resource: &Resource,
@@ -89,8 +96,8 @@ impl<W: Clone, E> WaitQueues<W, E> {
         }
     }
 
-    /// Hands a released lock over to a waiter of this process, which attempts at once. If nobody waits, other
-    /// clients are notified. The queued release itself notified nobody.
+    /// Hands a released lock over to a local waiter, which attempts at once. If no local waiter
+    /// remains, notifies other clients, because the release itself did not.
     pub(super) fn hand_over(&mut self, resource: &Resource, slot: Option<usize>) {
         let Some(queue) = self.queues.get_mut(resource) else {
             return self.tell(resource, Message::NotifyNext(ForWhom::Owner));
@@ -101,7 +108,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
         }
     }
 
-    /// Lets waiting readers continue, because a writer has become a reader.
+    /// Lets waiting readers proceed, because a write lock was downgraded to a read lock.
     pub(crate) fn handle_readable(&mut self, resource: &Resource) {
         if let Some(queue) = self.queues.get_mut(resource) {
             self.woken.extend(queue.let_in(usize::MAX));
@@ -109,7 +116,8 @@ impl<W: Clone, E> WaitQueues<W, E> {
         self.tell(resource, Message::NotifyNext(ForWhom::Reader));
     }
 
-    /// `node` says that it is our turn for the lock, or for this slot of it.
+    /// Handles a notification from `node` that it is our turn for the lock, or for `slot` of a
+    /// semaphore.
     pub(crate) fn handle_notified(
         &mut self,
         resource: &Resource,
@@ -124,7 +132,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
         }
     }
 
-    /// `node` says that we are the first in line.
+    /// Handles a notification from `node` that we are now first in line.
     pub(crate) fn handle_first(
         &mut self,
         resource: &Resource,
@@ -137,7 +145,8 @@ impl<W: Clone, E> WaitQueues<W, E> {
         }
     }
 
-    /// If the waiters have left, the node notifies its next one.
+    /// Wakes the head after a notification from `node`, and returns its queue. If no local waiter
+    /// remains, leaves the queue on `node`, which then notifies its next waiter.
     fn wake_head(&mut self, resource: &Resource, node: NodeId) -> Option<&mut WaitQueue<W, E>> {
         if !self.queues.contains_key(resource) {
             self.tell(resource, Message::Leave(node, ForWhom::Owner));
@@ -147,7 +156,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
         Some(queue)
     }
 
-    /// Other clients hold the lock, or wait for it.
+    /// Records that other clients hold `resource` or wait for it.
     pub(crate) fn handle_wanted(&mut self, resource: &Resource) {
         if self.wanted.len() >= WANTED_MAX && !self.wanted.contains(resource) {
             self.wanted.clear();
@@ -158,7 +167,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
     /// Ends all waits.
     pub(crate) fn close(&mut self) {
         self.is_closed = true;
-        // In an order that is the same in every run; that of a hash map is not.
+        // Sort for a deterministic order, which a hash map does not provide.
         let mut queues: Vec<_> = self.queues.drain().collect();
         queues.sort_unstable_by(|(a, _), (b, _)| a.key().cmp(b.key()));
         for (resource, queue) in queues {
@@ -173,12 +182,12 @@ impl<W: Clone, E> WaitQueues<W, E> {
         self.messages.push((resource.clone(), message));
     }
 
-    /// Whether somebody waits for a resource in this process.
+    /// Whether a local waiter is queued for `resource`.
     pub(crate) fn is_waited_for(&self, resource: &Resource) -> bool {
         self.queues.contains_key(resource)
     }
 
-    /// A number that is higher than all before.
+    /// Allocates a number that is higher than all earlier ones.
     pub(super) fn next_number(&mut self) -> u64 {
         self.numbers += 1;
         self.numbers
@@ -203,17 +212,19 @@ impl<W: Clone, E> WaitQueues<W, E> {
         number
     }
 
-    /// The wait queue of a waiter; `None` after the shutdown.
+    /// Returns the wait queue of `resource`. For a queued waiter, this is `None` only after
+    /// shutdown.
     pub(super) fn of(&mut self, resource: &Resource) -> Option<&mut WaitQueue<W, E>> {
         self.queues.get_mut(resource)
     }
 
-    /// A waiter leaves without the lock. The next one becomes head, or other clients are notified.
+    /// Removes a waiter that leaves without the lock. If it was the head, the next waiter takes
+    /// over. If it was the last waiter, other clients are notified.
     pub(super) fn leave(&mut self, resource: &Resource, number: u64) {
         let Some(queue) = self.queues.get_mut(resource) else {
             return;
         };
-        // A slot that was released for this waiter alone.
+        // A slot that was handed over to this waiter, but never tried, must go to another waiter.
         let unused = queue.take_attempt(number).flatten();
         match queue.handle_left(number) {
             AfterLeaving::SameHead => {}
@@ -231,8 +242,9 @@ impl<W: Clone, E> WaitQueues<W, E> {
         }
     }
 
-    /// Removes the heads before this waiter that were not polled within `node_timeout` after they
-    /// were woken. Each is woken again, and joins at the end if it is ever polled.
+    /// Removes the stalled heads ahead of waiter `number`: heads whose future was not polled within
+    /// `node_timeout` of being woken. Each is woken again, and rejoins at the end if it is ever
+    /// polled.
     pub(super) fn remove_stalled(
         &mut self,
         resource: &Resource,
@@ -249,7 +261,8 @@ impl<W: Clone, E> WaitQueues<W, E> {
         }
     }
 
-    /// A waiter leaves with the lock. Those follow who may have it at the same time.
+    /// Removes a waiter that has acquired the lock, and wakes the waiters that can share the lock
+    /// with it.
     pub(super) fn handle_acquired(&mut self, claim: &Claim, resource: &Resource, number: u64) {
         let Some(queue) = self.queues.get_mut(resource) else {
             return;
@@ -264,15 +277,17 @@ impl<W: Clone, E> WaitQueues<W, E> {
         self.woken.extend(queue.let_in(followers));
         let left = match after {
             AfterLeaving::SameHead => None,
-            // The next head takes over the client's entry on the queue node, with a new ticket. But readers of other
+            // The next head inherits the client's entry on the queue node, with a new ticket. After
+            // a reader has acquired, we leave that queue instead, so that readers in other
             // processes need not wait for ours.
             AfterLeaving::NewHead(head) => {
                 self.woken.push(head);
                 self.woken.extend(queue.handle_head_woken());
                 queue.queue_node.take_if(|_| claim.is_shared())
             }
-            // Our release takes a client out of the queue only if it was notified, and only where it finds the key. The
-            // queue node may lack the key if its answer was not needed, and the command had not left this process by then.
+            // Leave the queue explicitly. Our release dequeues a client only if it was notified,
+            // and only on a node that has the key. The queue node may lack the key, if the attempt
+            // was won before its command had left this process.
             AfterLeaving::Empty => self
                 .queues
                 .remove(resource)

@@ -1,20 +1,25 @@
-//! One wait for a lock, from the call to the lock or the error. Answers and time go in, and the next [`Step`] comes out.
-//! `lease/wait.rs` attempts, asks and sleeps; `queues/` sends the [messages](Message) and wakes.
+//! The state machine of one waiter, from the call until it gets the lock or an error.
 //!
-//! | the caller | next step | how soon, and who |
+//! The inputs are replies and the time, and the output is the next [`Step`]. `src/lease/acquire.rs`
+//! executes the steps. `src/wait/` sends the [messages](Message) and wakes waiters.
+//!
+//! The *head* is the first waiter for a lock in this process, and the others are *followers*. The
+//! *queue node* hosts the lock's queue between clients.
+//!
+//! | the waiter | next step | details in |
 //! |---|---|---|
 //! | has no time left | gives up | |
-//! | does not wait in a queue, or is a reader or a single attempt that nobody is known to be before | attempts | `backoff.rs` |
-//! | is behind the head of its process | sleeps | `wait_queue.rs`: whose turn it is |
-//! | ... and the head was woken, and not polled within a node timeout | removes the head, which joins at the end when it is polled | |
-//! | ... and it is its turn, for a lock that several may have | attempts once beside the head | |
-//! | is head, and others want the lock or have refused an attempt | asks the queue node | |
-//! | is head, and the queue node says that others come first | sleeps, and asks again | `looks.rs`: how often; `contender.rs` |
-//! | is head, and is notified, gets the lock handed over, or knows of nobody else | attempts | |
-//! | ... at a slot beyond its permits | passes the slot on, and asks again | |
-//! | ... at several resources, of which others want one more | has its turn in that queue too, and comes back | |
-//! | has allowed the nodes too little time | pauses, and goes to the end of the queue | |
-//! | has met readers, and wants the lock alone | keeps new readers out meanwhile | |
+//! | uses no queue, or is a reader or a single attempt with no known waiter ahead | attempts | `backoff.rs` |
+//! | is a follower | sleeps | `queue.rs` |
+//! | ... and the head was woken, but its future was not polled within a node timeout | removes the head, which rejoins at the end when it is polled | |
+//! | ... and it is its turn for a read lock or a semaphore | attempts once, concurrently with the head | |
+//! | is the head, and other clients want the lock or an attempt was denied | registers on the queue node | |
+//! | is the head, and the queue node reports other clients ahead | sleeps, then polls | `polling.rs`, `head.rs` |
+//! | is the head, and is notified, gets a hand-over, or knows of no other client | attempts | |
+//! | ... but the free slot is beyond its number of permits | passes the slot on, and registers again | |
+//! | ... but other clients want another of its resources | waits for its turn in that queue too, then returns | |
+//! | gave the nodes too little time to reply | backs off, and rejoins at the end of the queue | |
+//! | is a writer that readers block | sets an intent, which keeps new readers out | |
 //! | makes a single attempt, and would have to sleep | gives up | |
 
 use std::time::Duration;
@@ -29,39 +34,44 @@ use crate::types::{
     Registered, Resource, Subscription, Ticket,
 };
 
-/// For how long a writer keeps new readers out beyond the time when it looks again. One that has died keeps them out until
-/// then.
+/// How long a writer's intent outlasts the writer's next poll. If the writer dies, new readers stay
+/// blocked until the intent expires.
 const INTENT_MARGIN: Duration = Duration::from_secs(1);
 
-/// One wait. With several resources, it waits for one of them at a time, in the order of the claim, and holds nothing
-/// meanwhile. `W` is the means to wake the caller up, and `E` the error of an attempt.
+/// The state of one waiter. `W` is the handle that wakes the caller, and `E` the error of an
+/// attempt.
+///
+/// A waiter for several resources waits for one at a time, in the order of the claim, and holds
+/// none of them meanwhile.
 pub(crate) struct Wait<'a, W, E> {
     claim: &'a Claim,
     terms: WaitTerms,
     waker: W,
-    /// The resource that is waited for, by its position in the claim.
+    /// The index in the claim of the resource that we currently wait for.
     at: usize,
-    /// Our number in its wait queue; `None` while we are in none.
+    /// Our number in that resource's wait queue; `None` while we are not queued.
     number: Option<u64>,
-    /// How many attempts have failed that were due.
+    /// The number of failed attempts that we made as head or under a backoff strategy.
     failures: u32,
-    /// What comes before the next step.
+    /// A backoff pause to take before the next step.
     pause: Option<Duration>,
-    /// Why the last attempt failed, if our wait queue does not know it.
+    /// The error of the last attempt, unless it is stored in our wait queue.
     error: Option<E>,
-    /// The keys whose new readers we keep out, and under which number.
+    /// Our intent: its number, and the keys from which it keeps new readers out.
     intent: Option<(u64, KeySet)>,
-    /// The resources in whose queues it has been our turn.
+    /// The resources in whose queues we have already had our turn.
     had_turn: KeySet,
-    /// The first of them, and our place on its queue node. We come back to it when it has been our turn in all.
+    /// The first resource in `had_turn`, and our ticket on its queue node. We return to that queue
+    /// once we have had our turn in all the others.
     place: Option<(usize, Option<Ticket>)>,
     kept: Option<Kept>,
-    /// When our last step was to end.
+    /// When our last step was due to end.
     due: Moment,
 }
 
-/// We stay in the queue of the last of several resources while we come back to the first. It stays free for us, because
-/// nobody else is notified while a client is expected.
+/// A reservation: a waiter for several resources stays in the queue of the last one while it
+/// returns to the first. The last resource stays free meanwhile, because its queue node notifies no
+/// other client while it expects this one.
 struct Kept {
     at: usize,
     number: u64,
@@ -73,104 +83,109 @@ struct Kept {
 pub(crate) struct WaitTerms {
     pub(crate) manner: Manner,
     pub(crate) retry: Retry,
-    /// When the wait ends, and an attempt with it.
+    /// The deadline of the wait, which also cuts short an attempt in progress.
     pub(crate) give_up: Moment,
     pub(crate) node_timeout: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Manner {
-    /// First come, first served.
+    /// Wait in a queue: first come, first served.
     InQueue,
-    /// Attempts and pauses, without a queue.
+    /// Retry with backoff pauses, without a queue.
     Pauses,
-    /// A single attempt. Others who wait come first: the lock is then taken.
+    /// Make a single attempt. If others are waiting, the lock is reported as taken.
     Once,
 }
 
-/// What the caller does next.
+/// The next action of a waiter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Then [`Wait::handle_acquired`] or [`Wait::handle_failed`].
+    /// Make an attempt, then call [`Wait::handle_acquired`] or [`Wait::handle_failed`].
     Attempt(Attempt),
-    /// Ask the queue node: [`Wait::handle_queue_node`], and then [`Wait::handle_answer`].
+    /// Register on the queue node. Call [`Wait::handle_queue_node`] before sending the request, and
+    /// [`Wait::handle_answer`] with its outcome.
     Register(Registration),
-    /// Sleep until then, unless woken.
+    /// Sleep until this time, or until woken.
     Sleep(Moment, Watch),
-    /// Sleep, whatever happens.
+    /// Sleep for this long, ignoring wake-ups.
     Pause(Duration),
-    /// [`Wait::reason`] says why.
+    /// Give up. [`Wait::reason`] provides the error.
     GiveUp,
     /// The client is shut down.
     Closed,
 }
 
-/// What a waiter watches while it sleeps.
+/// What a waiter monitors while it sleeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Watch {
     Nothing,
-    /// The head's connection to its queue node: [`QueueAnswer::Lost`] if it ends.
+    /// The head's connection to its queue node. If it closes, report [`QueueAnswer::Lost`].
     QueueNode(NodeId, Epoch),
 }
 
-/// An attempt on all nodes.
+/// The parameters of one attempt on all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Attempt {
-    /// From 1.
+    /// The number of the attempt, starting at 1.
     pub(crate) number: u32,
-    /// How long the nodes have.
+    /// The timeout for the nodes' replies.
     pub(crate) limit: Duration,
-    /// The slot of a semaphore that is said to be free.
+    /// The semaphore slot that was reported free, if any.
     pub(crate) slot: Option<usize>,
     pub(crate) precedence: Precedence,
-    /// Whether the nodes that deny say who holds the lock. Who waits in a queue learns that there.
+    /// Whether denying nodes should report the holder. A queued waiter learns the holder from the
+    /// queue node instead.
     pub(crate) names_holder: bool,
-    /// Whom a failure notifies. A head notifies nobody: it tries again, and notifies others if it leaves the queue.
+    /// Whom the rollback of a failed attempt notifies. A head's rollback notifies nobody, because
+    /// the head retries, and notifies the next waiter if it leaves the queue.
     pub(crate) rollback: Notifies,
 }
 
-/// A question to the queue node.
+/// The parameters of a request to register on the queue node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Registration {
     pub(crate) ticket: Option<Ticket>,
     pub(crate) notifies: Notifies,
-    /// How long the node has.
+    /// The timeout for the node's reply.
     pub(crate) limit: Duration,
-    /// Whether an attempt follows as soon as the node is late: others may have wanted the lock a moment ago, and the node
-    /// may hang since.
+    /// Whether this is the waiter's first registration, before any attempt. If the reply is late,
+    /// the waiter attempts at once: the other clients' interest may be outdated, and the node may
+    /// have hung since.
     pub(crate) is_first: bool,
 }
 
-/// What is known of the queue node after a question to it, or a sleep.
+/// The outcome of a registration, or a change of the queue node that was noticed during a sleep.
 #[derive(Debug)]
 pub(crate) enum QueueAnswer {
     Registered(Registered, Subscription),
-    /// The answer is not awaited any longer, which says nothing about the node.
+    /// We stopped waiting for the reply. This says nothing about the node's health.
     Missing,
-    /// The node has failed, its connection is gone, or another one keeps the queue by now.
+    /// The node has failed, its connection has closed, or the queue has moved to another node.
     Lost,
-    /// No node can keep the queue.
+    /// No node can host the queue.
     NoNode,
 }
 
-/// Why an attempt has failed after which another one may succeed.
+/// The cause of a failed attempt that may be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// Others hold the lock.
     Contended {
-        /// Which of the resources, if the nodes name one.
+        /// The index of the resource that is taken, if the nodes reported one.
         taken: Option<usize>,
-        /// Whether there are nodes that did not deny.
+        /// Whether at least one node did not deny the attempt.
         is_split: bool,
     },
-    /// Too few nodes answered. A quarantine keeps a quorum away for this long.
+    /// Too few nodes replied. The duration is how long a quarantine will prevent a quorum, or zero.
     Outage(Duration),
-    /// Our TTL, `min_validity` or the rest of the wait allowed the nodes less than a node timeout. They may be healthy.
+    /// The TTL, `min_validity` or the remaining wait time gave the nodes less than a node timeout
+    /// to reply. The nodes may be healthy.
     CutShort,
 }
 
 impl Attempt {
-    /// The attempt of a caller that is in no queue.
+    /// Returns the attempt of a caller that is not in a queue.
     pub(crate) fn single(limit: Duration) -> Self {
         Self {
             number: 1,
@@ -182,9 +197,11 @@ impl Attempt {
         }
     }
 
-    /// Whether the attempt fails when a quorum has answered and the others are late. Two heads that each have the keys of
-    /// some nodes are in each other's way until then. Every other attempt waits for all, because a key that nobody releases
-    /// may need a late vote.
+    /// Whether the attempt fails early, once a quorum has replied and the remaining nodes are late.
+    ///
+    /// Two heads that have split the nodes between them block each other for as long as they wait,
+    /// so a head's odd-numbered attempts fail early. Its even-numbered attempts wait for all nodes,
+    /// because a late vote may be needed to outvote a stale key.
     pub(crate) fn is_hasty(&self) -> bool {
         self.rollback == Notifies::Nobody && self.number % 2 == 1
     }
@@ -209,7 +226,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         }
     }
 
-    /// The resource that is waited for.
+    /// Returns the resource that the waiter currently waits for.
     pub(crate) fn resource(&self) -> &'a Resource {
         &self.claim.resources()[self.at]
     }
@@ -234,7 +251,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         step
     }
 
-    /// Forgets our number if others have removed us from the wait queue as a stalled head.
+    /// Clears our number if a follower has removed us from the wait queue as a stalled head.
     fn check_place(&mut self, queues: &mut WaitQueues<W, E>) {
         let queue = queues.of(self.resource());
         self.number = self
@@ -261,8 +278,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         let Some(number) = self.number.or_else(|| self.begin(queues)) else {
             return Step::Attempt(attempt);
         };
-        // If we are late or new, the whole runtime may have been blocked, and the head gets another
-        // node timeout, unless our wait ends before that.
+        // If we are late ourselves, or new, the whole runtime may have been blocked. The head then
+        // gets another node timeout before it is removed, unless our wait ends sooner.
         let node_timeout = self.terms.node_timeout;
         if now < self.due + node_timeout || left <= node_timeout {
             queues.remove_stalled(self.resource(), number, node_timeout, now);
@@ -280,13 +297,14 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         }
         if let Some(head) = queue.check_head(number, now) {
             let until = self.next_check(head, queue.rank(number), now);
-            // The head may be a reader, and would wait for us.
+            // Drop our intent: the head may be a reader, and the intent would block it.
             self.intend_no_more(queues);
             return self.sleep(until, Watch::Nothing);
         }
         match queue.contender.plan(now) {
             Plan::Sleep(until) => match queue.queue_node {
-                // The queue may move to another node, which nobody tells us.
+                // Wake periodically, because the queue may move to another node without a
+                // notification.
                 Some((node, epoch)) => {
                     self.sleep(until.min(now + LOOK_AGAIN), Watch::QueueNode(node, epoch))
                 }
@@ -305,11 +323,13 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         }
     }
 
-    /// Joins a wait queue, and returns our number there; `None` for a caller that attempts without.
+    /// Joins a wait queue and returns our number in it; `None` if the caller attempts without
+    /// queueing.
     fn begin(&mut self, queues: &mut WaitQueues<W, E>) -> Option<u64> {
         let is_once = match self.terms.manner {
             Manner::Pauses => return None,
-            // Readers need not wait for each other. Those who come after somebody who waits go behind them.
+            // Readers do not block each other, so a reader queues only after a failed attempt or
+            // behind an existing waiter.
             Manner::InQueue
                 if self.claim.is_shared()
                     && self.failures == 0
@@ -318,7 +338,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
                 return None;
             }
             Manner::InQueue => false,
-            // Otherwise a client that tries again and again would get past all who wait.
+            // A single attempt queues if anyone is known to wait. Otherwise a client that repeats
+            // single attempts would overtake all waiters.
             Manner::Once => {
                 let mut keys = self.claim.resources().iter();
                 self.at =
@@ -330,8 +351,9 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         self.number
     }
 
-    /// When a waiter behind the head checks it again. The second waiter does so as soon as the head
-    /// could be stalled. The others check as well, because the second may not be polled either.
+    /// Returns when a follower next checks whether the head is stalled. The first follower checks
+    /// as soon as the head could be stalled. Later followers check too, because the first
+    /// follower's future may not be polled either.
     fn next_check(&self, head: Head, rank: usize, now: Moment) -> Moment {
         let by_rank = now + poll_interval(rank).max(self.terms.retry.look_again);
         let stalled_at = head.due + self.terms.node_timeout;
@@ -352,7 +374,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         Step::Sleep(until.min(kept_until).min(self.terms.give_up), watch)
     }
 
-    /// It is the head's turn. Returns its attempt; `None` if something else comes first.
+    /// Starts the head's turn, and returns its attempt. `None` if the head has to pass on a slot or
+    /// switch queues first.
     fn take_turn(
         &mut self,
         queues: &mut WaitQueues<W, E>,
@@ -376,7 +399,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         Some(attempt)
     }
 
-    /// Passes on a slot beyond those of the claim: another client has more permits. Returns whether it did.
+    /// Passes the free slot on to the next clients if it is beyond our number of permits, which
+    /// happens when another client uses more permits. Returns whether the slot was passed on.
     fn passes_on(&self, queues: &mut WaitQueues<W, E>) -> bool {
         if let Some(slot) = self.claim.as_slot()
             && let Some(queue) = queues.of(&slot.of)
@@ -392,9 +416,12 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         false
     }
 
-    /// A waiter for several resources has its turn in the queue of each that others want, and then comes back to the first.
-    /// From one queue it would take all of them, each time before those who wait for another one alone. Returns whether it
-    /// has gone to another queue.
+    /// Moves a waiter for several resources to its next queue, if necessary. Returns whether it
+    /// moved.
+    ///
+    /// Such a waiter takes its turn in the queue of every resource that other clients want, and
+    /// then returns to the first. If it waited in one queue only, it would always overtake the
+    /// waiters for its other resources.
     fn changes_queue(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> bool {
         let at = self.at;
         self.had_turn.insert(at);
@@ -402,7 +429,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             let queue = queues.of(self.resource());
             let ticket = queue.and_then(|queue| queue.contender.ticket().cloned());
             self.place.get_or_insert((at, ticket));
-            // Others use this resource meanwhile.
+            // Leave this queue, so that others can use the resource meanwhile.
             self.join(queues, wanted, true);
             return true;
         }
@@ -419,7 +446,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         true
     }
 
-    /// The first resource that others want, and in whose queue it has not been our turn.
+    /// Returns the first resource that other clients want, and in whose queue we have not had our
+    /// turn.
     fn first_wanted(&self, queues: &WaitQueues<W, E>) -> Option<usize> {
         let mut rest = self.claim.all().without(self.had_turn).iter();
         rest.find(|at| queues.wanted.contains(&self.claim.resources()[*at]))
@@ -427,8 +455,9 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
 
     // The queue node
 
-    /// This node is about to be asked, over the connection of this epoch. Returns whether it may be: not after the shutdown,
-    /// which has left all queues.
+    /// Records that we are about to register on `node`, over connection `epoch`, and leaves the
+    /// previous queue node if it differs. Returns `false` after shutdown, which has left all
+    /// queues: the registration must not be sent then.
     pub(crate) fn handle_queue_node(
         &self,
         queues: &mut WaitQueues<W, E>,
@@ -446,7 +475,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         true
     }
 
-    /// Whether the lock was released for us meanwhile, so that the answer is not awaited.
+    /// Whether a release has notified the head, so that it need not wait for the reply to its
+    /// registration.
     pub(crate) fn is_notified(&self, queues: &mut WaitQueues<W, E>) -> bool {
         queues
             .of(self.resource())
@@ -508,7 +538,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         }
         queue.free_slot = registered.slot;
         queue.is_read = is_read;
-        // Readers do not keep each other out: a writer waits.
+        // A reader does not block another reader, so do not report it as the holder: a waiting
+        // writer is the cause.
         queue.holder = registered
             .holder
             .filter(|_| !(is_read && self.claim.is_shared()));
@@ -523,7 +554,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         };
         contender.handle_registered(reply, registered.ticket, look_again, now, random);
         let is_once = self.terms.manner == Manner::Once;
-        // The key alone says little: its owner may be gone, and may have left it on that node alone.
+        // A key on the queue node alone proves little: it may be a stale key of a former holder.
         if is_once && !matches!(reply, QueueReply::Expected(_)) && !contender.is_behind_others() {
             contender.handle_attempt();
         }
@@ -536,13 +567,15 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             QueueReply::Others(_) | QueueReply::Endless if is_read && !is_once => {
                 self.intend(queues, [self.at].into_iter().collect(), soonest);
             }
-            // An owner may keep the lock for long, and what we have met readers of is free for others meanwhile.
+            // An exclusive holder may keep the lock for a long time. Drop our intent, so that
+            // readers can use our other resources meanwhile.
             QueueReply::Others(_) | QueueReply::Endless => self.intend_no_more(queues),
             QueueReply::Ours | QueueReply::Free | QueueReply::Expected(_) => {}
         }
     }
 
-    /// A node that hangs may still register us; the message comes after that.
+    /// Leaves the queue on the queue node. A hung node may still execute our registration, but it
+    /// executes this message afterwards.
     fn leave_queue_node(&self, queues: &mut WaitQueues<W, E>) {
         if let Some(queue) = queues.of(self.resource())
             && let Some((node, _)) = queue.queue_node.take()
@@ -553,7 +586,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
 
     // Attempts
 
-    /// The attempt has acquired the lock, and the wait is over.
+    /// Handles a successful attempt, which ends the wait.
     pub(crate) fn handle_acquired(&mut self, queues: &mut WaitQueues<W, E>) {
         self.intend_no_more(queues);
         if let Some(Kept { at, number, .. }) = self.kept.take() {
@@ -564,9 +597,11 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         }
     }
 
+    /// Handles a failed attempt, and prepares the next step.
+    ///
     /// # Errors
     ///
-    /// The wait is over, because it allows no further attempt.
+    /// The error of the attempt, if the wait mode or retry strategy allows no further attempt.
     pub(crate) fn handle_failed(
         &mut self,
         queues: &mut WaitQueues<W, E>,
@@ -580,7 +615,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             Failure::Contended { taken, .. } => Some(taken.unwrap_or(self.at)),
             Failure::Outage(_) | Failure::CutShort => None,
         };
-        // That nodes did not answer says nothing about them if the end of the wait cut the attempt short.
+        // If the deadline of the wait cut the attempt short, missing replies say nothing about the
+        // nodes. Report the previous error instead.
         let is_last = attempt.limit < self.terms.node_timeout && self.terms.manner != Manner::Once;
         if is_last && taken.is_none() {
             error = self.reason(queues).0.unwrap_or(error);
@@ -625,7 +661,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             return Ok(());
         };
         match failure {
-            // Other waiters may allow the nodes enough time.
+            // Make way for other waiters, whose attempts may give the nodes enough time.
             Failure::CutShort => {
                 self.leave_queues(queues);
                 return self.pause(error, random).map(drop);
@@ -635,7 +671,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
                     .contender
                     .handle_outage(self.terms.retry, quarantined, now, random);
                 self.intend_no_more(queues);
-                // A notification may have caused the attempt, and other clients may reach more nodes.
+                // Leave the queue node, so that it notifies the next client. We may have used up a
+                // notification, and other clients may reach more nodes.
                 self.leave_queue_node(queues);
                 self.tell_queue(queues, error);
             }
@@ -644,7 +681,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
                 is_split,
             } if taken != self.at => {
                 let resource = &self.claim.resources()[taken];
-                // Whoever waits there may have met our keys, and would sleep beside a free lock.
+                // Our keys may have blocked the waiters for the taken resource, which would then
+                // keep sleeping although the lock is free.
                 if is_split {
                     queues.hand_over(resource, None);
                 }
@@ -652,8 +690,9 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
                 self.keep_none(queues);
                 self.place = None;
                 self.had_turn = KeySet::EMPTY;
-                // All in the same order, so that nobody keeps what another one waits for. The next head of the queue that
-                // we leave repeats the attempt, because this resource may be free.
+                // All waiters visit the queues in the same order, so that none reserves a resource
+                // that another is waiting for. The next head of the queue that we leave repeats the
+                // attempt, because that resource may be free.
                 self.join(queues, self.first_wanted(queues).unwrap_or(taken), true);
                 self.error = Some(error);
             }
@@ -666,7 +705,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         Ok(())
     }
 
-    /// Returns the pause after an attempt that has failed.
+    /// Schedules and returns the backoff pause after a failed attempt. Returns `error` if the retry
+    /// strategy has no attempts left.
     fn pause(&mut self, error: E, random: u64) -> Result<Duration, E> {
         self.failures = self.failures.saturating_add(1);
         let Pause::For(pause) = self.terms.retry.pause(self.failures, random) else {
@@ -676,7 +716,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         Ok(*self.pause.insert(pause))
     }
 
-    /// Keeps the error of an attempt for the waiters that make none.
+    /// Stores the error of an attempt in the wait queue, so that followers can report it too.
     fn tell_queue(&mut self, queues: &mut WaitQueues<W, E>, error: E) {
         self.error = None;
         if let Some(queue) = queues.of(self.resource()) {
@@ -684,8 +724,9 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         }
     }
 
-    /// Why the caller has no lock: the error of the last attempt at the same names, and who held the lock when the queue
-    /// node was asked. Without an error the lock is contended.
+    /// Returns why the caller did not get the lock: the error of the last attempt at the same
+    /// resources, and the holder that the queue node last reported. No error means that the lock is
+    /// contended.
     pub(crate) fn reason(&self, queues: &mut WaitQueues<W, E>) -> (Option<E>, Option<FoundValue>) {
         let Some(queue) = self.number.and_then(|_| queues.of(self.resource())) else {
             return (self.error.clone(), None);
@@ -698,21 +739,22 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         (error.cloned(), queue.holder.clone())
     }
 
-    // Places and intents
+    // Queue membership and intents
 
-    /// Whether [`leave`](Self::leave) has anything to do.
+    /// Whether the waiter is queued or has an intent, so that [`leave`](Self::leave) has work to
+    /// do.
     pub(crate) fn is_waiting(&self) -> bool {
         self.number.is_some() || self.intent.is_some()
     }
 
-    /// The caller goes without the lock.
+    /// Ends the wait without the lock: drops the intent and leaves all queues.
     pub(crate) fn leave(&mut self, queues: &mut WaitQueues<W, E>) {
-        // First, because the next head may be a reader.
+        // Drop the intent first, because the next head may be a reader.
         self.intend_no_more(queues);
         self.leave_queues(queues);
     }
 
-    /// Waits at the end of the queue of this resource from now on, and then leaves the queue from before.
+    /// Joins the end of the wait queue of resource `at`, and then leaves the previous queue.
     fn join(&mut self, queues: &mut WaitQueues<W, E>, at: usize, is_wanted: bool) {
         let company = match self.claim {
             Claim::Shared { .. } | Claim::Slot(_) => Company::Others,
@@ -743,7 +785,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         }
     }
 
-    /// Keeps new readers of these keys out until we look again, and of those that we kept them out of before.
+    /// Sets or refreshes our intent, which keeps new readers out until shortly after our next poll.
+    /// The intent covers `keys` and all keys that it covered before.
     fn intend(&mut self, queues: &mut WaitQueues<W, E>, keys: KeySet, look_again: Duration) {
         if let Claim::Shared { .. } | Claim::Slot(_) = self.claim {
             return;
