@@ -36,9 +36,9 @@ pub(super) fn loss(
         End::Expired => {
             // A long overdue check means that the process or runtime was paused. Otherwise the
             // renewer would have checked the lease and sent renewals.
-            let stood_still = check_at.until(now);
-            let is_cause = hold.is_renewed() && hold.ttl().as_duration() / 3 < stood_still;
-            let votes = votes.after_standstill(is_cause.then_some(stood_still));
+            let paused_for = check_at.until(now);
+            let is_cause = hold.is_renewed() && hold.ttl().as_duration() / 3 < paused_for;
+            let votes = votes.after_standstill(is_cause.then_some(paused_for));
             Loss::Expired { resource, votes }
         }
         End::Denied => {

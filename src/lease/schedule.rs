@@ -113,8 +113,8 @@ impl<L: Clone> Schedule<L> {
 
     /// Whether any scheduled lease matches the predicate. Leases being checked right now are
     /// missed.
-    pub(super) fn has(&self, is_it: impl Fn(&L) -> bool) -> bool {
-        self.timers.lock().leases.values().any(is_it)
+    pub(super) fn has(&self, predicate: impl Fn(&L) -> bool) -> bool {
+        self.timers.lock().leases.values().any(predicate)
     }
 
     /// Removes lease `number`, which has ended and was scheduled for `check_at`.

@@ -314,10 +314,10 @@ impl HeldLease {
         }
     }
 
-    /// Ends the lease for the reason `wish`, and releases its keys in the background. Never blocks.
+    /// Ends the lease for the given `reason`, and releases its keys in the background. Never blocks.
     /// Does nothing if the lease has already ended.
-    pub(crate) fn end(&self, wish: End) {
-        if let Some(end) = self.close(wish) {
+    pub(crate) fn end(&self, reason: End) {
+        if let Some(end) = self.close(reason) {
             self.pass_on(end);
         }
     }
@@ -334,9 +334,9 @@ impl HeldLease {
 
     /// Ends the lease locally, without releasing its keys. Returns the actual reason; `None` if the
     /// lease had already ended.
-    fn close(&self, wish: End) -> Option<End> {
+    fn close(&self, reason: End) -> Option<End> {
         let mut state = self.lock();
-        let end = state.hold.end(wish, self.coordinator.nodes.now())?;
+        let end = state.hold.end(reason, self.coordinator.nodes.now())?;
         self.handle_end(state, end);
         Some(end)
     }

@@ -550,15 +550,15 @@ impl Hold {
         Some(end)
     }
 
-    /// Ends a lease that was won. Returns the reason: `wish`, or the loss if the lease was lost
+    /// Ends a lease that was won. Returns `reason`, or the loss if the lease was lost
     /// first. `None` if the end has already been reported.
-    pub(crate) fn end(&mut self, wish: End, now: Moment) -> Option<End> {
+    pub(crate) fn end(&mut self, reason: End, now: Moment) -> Option<End> {
         let lost = self.poll_end(now);
         if self.stage != Stage::Held {
             return lost;
         }
         self.stage = Stage::Over;
-        Some(wish)
+        Some(reason)
     }
 
     /// Returns `Some` if `node` needs a release, at most once for each node. After this call, no

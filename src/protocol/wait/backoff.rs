@@ -121,8 +121,8 @@ impl Retry {
         }
     }
 
-    /// Returns the pause after attempt number `attempt` (the first is 1) has failed. `random` must be uniform
-    /// over all of `u64`.
+    /// Returns the pause after attempt number `attempt` has failed, counting from 1. `random` must
+    /// be uniformly distributed over all of `u64`.
     pub(crate) fn pause(self, attempt: u32, random: u64) -> Pause {
         match self.strategy {
             Strategy::Fixed if attempt >= self.attempts => Pause::GiveUp,

@@ -247,21 +247,21 @@ impl Contender {
         by_place.max(by_time).min(longest)
     }
 
-    /// Handles the queue node's reply to a registration. `look_again` is the poll interval, which
+    /// Handles the queue node's reply to a registration. `interval` is the poll interval, which
     /// limits the following sleep.
     pub(super) fn handle_registered(
         &mut self,
         reply: QueueReply,
         ticket: Ticket,
-        look_again: Duration,
+        interval: Duration,
         now: Moment,
         random: u64,
     ) {
         self.ticket = Some(ticket);
-        let look_again = if std::mem::take(&mut self.is_told_first) {
-            look_again.min(LOOK_AGAIN)
+        let interval = if std::mem::take(&mut self.is_told_first) {
+            interval.min(LOOK_AGAIN)
         } else {
-            look_again
+            interval
         };
         let wait = match reply {
             QueueReply::Ours => {
@@ -279,12 +279,12 @@ impl Contender {
         };
         self.failures = 0;
         let is_next = self.ahead == Some(0);
-        let looks_first = self.ahead.is_some_and(|ahead| ahead < LOOK_FIRST);
-        let is_exact = looks_first || matches!(reply, QueueReply::Expected(_));
-        let sleep = if is_exact && wait <= look_again {
+        let is_near_front = self.ahead.is_some_and(|ahead| ahead < LOOK_FIRST);
+        let is_exact = is_near_front || matches!(reply, QueueReply::Expected(_));
+        let sleep = if is_exact && wait <= interval {
             wait
         } else {
-            within(look_again, random)
+            within(interval, random)
         };
         // The first in line also attempts periodically, because the queue node alone may have a
         // stale key: a client that exited while that node was hung could not release its key there.

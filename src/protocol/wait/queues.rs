@@ -193,8 +193,8 @@ impl<W: Clone, E> WaitQueues<W, E> {
         self.numbers
     }
 
-    /// Appends a waiter to the wait queue of a resource, and returns its number. `is_wanted` says whether other clients
-    /// were seen to want the resource.
+    /// Appends a waiter to the wait queue of `resource`, and returns its number. `is_wanted` says
+    /// whether other clients are known to want the resource.
     pub(super) fn join(
         &mut self,
         resource: &Resource,

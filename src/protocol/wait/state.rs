@@ -548,11 +548,11 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             contender.handle_place(ahead, now);
         }
         let soonest = self.terms.retry.look_again;
-        let look_again = match subscription {
+        let interval = match subscription {
             Subscription::Active => poll_interval(ahead.unwrap_or(0)).max(soonest),
             Subscription::Absent => contender.look_alone(now),
         };
-        contender.handle_registered(reply, registered.ticket, look_again, now, random);
+        contender.handle_registered(reply, registered.ticket, interval, now, random);
         let is_once = self.terms.manner == Manner::Once;
         // A key on the queue node alone proves little: it may be a stale key of a former holder.
         if is_once && !matches!(reply, QueueReply::Expected(_)) && !contender.is_behind_others() {
@@ -787,7 +787,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
 
     /// Sets or refreshes our intent, which keeps new readers out until shortly after our next poll.
     /// The intent covers `keys` and all keys that it covered before.
-    fn intend(&mut self, queues: &mut WaitQueues<W, E>, keys: KeySet, look_again: Duration) {
+    fn intend(&mut self, queues: &mut WaitQueues<W, E>, keys: KeySet, interval: Duration) {
         if let Claim::Shared { .. } | Claim::Slot(_) = self.claim {
             return;
         }
@@ -798,7 +798,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         for resource in self.claim.of(*intended) {
             queues.tell(
                 resource,
-                Message::Intend(*number, Some(look_again + INTENT_MARGIN)),
+                Message::Intend(*number, Some(interval + INTENT_MARGIN)),
             );
         }
     }
