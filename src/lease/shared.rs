@@ -314,8 +314,8 @@ impl HeldLease {
         }
     }
 
-    /// Ends the lease for the given `reason`, and releases its keys in the background. Never blocks.
-    /// Does nothing if the lease has already ended.
+    /// Ends the lease for the given `reason`, and releases its keys in the background. Never
+    /// blocks. Does nothing if the lease has already ended.
     pub(crate) fn end(&self, reason: End) {
         if let Some(end) = self.close(reason) {
             self.pass_on(end);

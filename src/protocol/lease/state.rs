@@ -550,7 +550,7 @@ impl Hold {
         Some(end)
     }
 
-    /// Ends a lease that was won. Returns `reason`, or the loss if the lease was lost
+    /// Ends a lease that was won. Returns `reason`, or the cause of the loss if the lease was lost
     /// first. `None` if the end has already been reported.
     pub(crate) fn end(&mut self, reason: End, now: Moment) -> Option<End> {
         let lost = self.poll_end(now);
