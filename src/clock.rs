@@ -1,4 +1,5 @@
-//! The machine's time, randomness and timers. Nothing else in the library reads time or randomness.
+//! The system's clocks, randomness and timers. No other part of the library reads time or
+//! randomness directly.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,16 +12,17 @@ use tokio::time::Sleep;
 
 use crate::types::{Ambient, Moment, Timer, micros};
 
-/// The moment at which the machine's clock starts, in nanoseconds: a hundred years. What nodes remember began long before a
-/// machine that has just booted, and has to be a moment as well.
+/// The offset that is added to the system's monotonic clock: a hundred years, in nanoseconds.
+/// Events in a node's record may be much older than this machine's last boot, and must still be
+/// representable as a [`Moment`].
 pub(crate) const START: u64 = 100 * 365 * 24 * 60 * 60 * 1_000_000_000;
 
-/// The machine's clocks, randomness and timers.
+/// The environment of a real process: the system's clocks, randomness and timers.
 #[derive(Clone, Copy)]
 pub(crate) struct Machine;
 
 impl Ambient for Machine {
-    /// CLOCK_BOOTTIME, which is monotonic and counts suspend.
+    /// Reads `CLOCK_BOOTTIME`, which is monotonic and keeps running during suspend.
     #[cfg(any(target_os = "linux", target_os = "android"))]
     fn now(&self) -> Moment {
         let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
@@ -28,7 +30,7 @@ impl Ambient for Machine {
         Moment::from_nanos(START + time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)
     }
 
-    /// The standard library's monotonic clock, which may stand still during suspend.
+    /// Reads the standard library's monotonic clock, which may stop during suspend.
     #[cfg(not(any(target_os = "linux", target_os = "android")))]
     #[expect(
         clippy::disallowed_methods,
@@ -46,14 +48,15 @@ impl Ambient for Machine {
     )]
     fn wall_micros(&self) -> u64 {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        // A time before 1970 means that the clock was never set. The check against the nodes' clocks refuses
-        // it.
+        // A time before 1970 means that the clock was never set. The comparison with the nodes'
+        // clocks then rejects the result.
         since.map_or(0, micros)
     }
 
     /// # Panics
     ///
-    /// When the operating system gives no random bytes: without them no token is unique, and no lock is safe.
+    /// If the operating system provides no random bytes. Without them tokens are not unique, and no
+    /// lock is safe.
     fn random(&self) -> u128 {
         let mut bytes = [0; 16];
         SysRng
@@ -74,14 +77,18 @@ impl Ambient for Machine {
     }
 }
 
-/// Tokio's timer, which stands still while the machine is suspended, and rounds up to whole milliseconds.
+/// A [`Timer`] based on tokio's timer, which stops while the machine is suspended and rounds up to
+/// whole milliseconds.
 ///
-/// Each task that watches a lease has one, because there may be more of them than file descriptors. It runs in the runtime in
-/// which it is polled, because the client's may be blocked or have ended; outside of a runtime it never fires. After a resume,
-/// the keeper ends an expired lease and so wakes the watchers.
+/// Each task that watches a lease uses this timer, because there may be more such tasks than file
+/// descriptors. After a resume, the renewer ends an expired lease and thereby wakes these tasks.
+///
+/// The timer runs on the runtime that polls it, because the client's runtime may be blocked or have
+/// ended. Outside a runtime it never fires.
 pub(crate) struct Sleeper {
     ambient: Arc<dyn Ambient>,
-    /// For which moment and in which runtime it is set. To poll that of a runtime that has ended would panic.
+    /// The current sleep, with its deadline and its runtime. Polling the sleep of a runtime that
+    /// has ended would panic.
     armed: Option<(Moment, runtime::Id, Pin<Box<Sleep>>)>,
 }
 
@@ -133,8 +140,8 @@ mod boottime {
 
     const NANOS: u64 = 1_000_000_000;
 
-    /// A timerfd of CLOCK_BOOTTIME. The timer counts suspend: one that expires during a suspend fires right
-    /// after the resume.
+    /// A timer based on a timerfd with `CLOCK_BOOTTIME`. If its deadline passes during a suspend,
+    /// it fires right after the resume.
     pub(super) struct BootTimer {
         fd: AsyncFd<OwnedFd>,
         armed: Option<Moment>,
@@ -147,8 +154,8 @@ mod boottime {
         pub(super) fn new() -> io::Result<Self> {
             let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
             let fd = timerfd_create(TimerfdClockId::Boottime, flags)?;
-            // Newer versions of tokio require `unsafe` here, because the descriptor of some types may change.
-            // The descriptor of an OwnedFd does not.
+            // Newer versions of tokio require `unsafe` here, because the descriptor of some types
+            // may change. The descriptor of an OwnedFd does not.
             #[allow(
                 deprecated,
                 reason = "the replacement is unsafe, and not in the oldest tokio that will do"
@@ -158,8 +165,8 @@ mod boottime {
         }
 
         fn arm(&mut self, at: Moment) -> io::Result<()> {
-            // The seconds of a u64 of nanoseconds fit into an i64. Zero would disarm the timer, but `at` is
-            // in the future.
+            // The seconds of a u64 of nanoseconds fit into an i64. Zero would disarm the timer, but
+            // `at` is in the future.
             let nanos = at.as_nanos().saturating_sub(START);
             let it_value = Timespec {
                 tv_sec: (nanos / NANOS) as i64,
@@ -193,8 +200,9 @@ mod boottime {
                     // The runtime is shutting down, and this task ends with it.
                     return Poll::Pending;
                 };
-                // The read clears the readiness; the number of expirations does not matter. The loop checks
-                // the clock again, because the timer may have been armed for another moment.
+                // The read clears the readiness; the number of expirations does not matter. The
+                // loop checks the clock again, because the timer may have been armed for another
+                // moment.
                 let _ = ready.try_io(|fd| Ok(rustix::io::read(fd.get_ref(), &mut [0; 8])?));
                 self.armed = None;
             }

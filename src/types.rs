@@ -1,4 +1,4 @@
-//! The domain's types: names, tokens, times.
+//! The basic types that all modules share: names, tokens and times.
 
 mod bit_set;
 mod claim;
@@ -38,24 +38,25 @@ pub(crate) use wait_messages::{
     Channel, ForWhom, Notifies, Precedence, QueueReply, Registered, Subscription, Ticket,
 };
 
-/// Longest prefix of keys in bytes: it is part of every command.
+/// The maximum length of the key prefix in bytes. The prefix is part of every command.
 const PREFIX_BYTES_MAX: usize = 64;
-/// Beginning of the library's internal keys and channels on every node. Not `redlock:`, which RedLock.net and
-/// pottery put before the names of their locks.
+/// The prefix of the library's internal keys and channels. It is not `redlock:`, because
+/// RedLock.net and pottery use that prefix for their locks.
 pub(crate) const INTERNAL_PREFIX: &str = "redlock-quorum:";
-/// Longest owner label in bytes: it is part of every token, and so of every command.
+/// The maximum length of the owner label in bytes. The label is part of every token, and so of
+/// every command.
 pub(crate) const OWNER_BYTES_MAX: usize = 128;
 
-/// The beginning of the keys of a client's locks; empty by default.
+/// The prefix of a client's lock keys; empty by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyPrefix(Arc<str>);
 
 impl KeyPrefix {
-    /// The bounds that [`parse`](Self::parse) checks, for error messages.
+    /// A description of the rules that [`parse`](Self::parse) checks, for error messages.
     pub(crate) const BOUND: &'static str =
         "at most 64 bytes without control characters, not beginning with `redlock-quorum:`";
 
-    /// Returns `None` when `text` is out of bounds.
+    /// Validates a prefix. Returns `None` if `text` breaks the rules in [`BOUND`](Self::BOUND).
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let taken = text.len() <= PREFIX_BYTES_MAX
             && !text.chars().any(char::is_control)
@@ -69,19 +70,22 @@ impl KeyPrefix {
     }
 }
 
-/// The internal key or channel called `name`, the same for all clients, whatever their prefix. The lock `x`
-/// of a client with the prefix `app:` is the lock `app:x` of a client without a prefix, and one lock has one
-/// sequence of fencing tokens and one wait queue. A node's record is about all locks of the node.
+/// The full name of the internal key or channel `name`.
+///
+/// Internal names do not depend on the client's key prefix. The lock `x` of a client with the
+/// prefix `app:` is the lock `app:x` of a client without a prefix, and must have one sequence of
+/// fencing tokens and one wait queue. Likewise, a node's record covers all locks on the node.
 pub(crate) fn internal_key(name: &str) -> String {
-    // Not by `format!`, which would grow the text three times.
+    // Avoid `format!`, which would grow the string three times.
     [INTERNAL_PREFIX, name].concat()
 }
 
-/// The owner value of one attempt: an owner label and a random UUID, as 32 hexadecimal digits. The UUID of a
-/// lock begins with the time of the attempt, for people who look at the key.
+/// The value under a lock's key, which identifies one attempt: an owner label and a random UUID in
+/// 32 hexadecimal digits. The UUID of a lock begins with the time of the attempt, for people who
+/// inspect the key.
 ///
-/// A new token is drawn for **every attempt**, so that a late command of an earlier attempt can never act on
-/// a later one.
+/// A new token is drawn for **every attempt**, so that a delayed command of an earlier attempt can
+/// never affect a later one.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Token(Arc<str>);
 
@@ -93,28 +97,29 @@ impl Token {
         )
     }
 
-    /// A token with the time of the attempt. Of the random number 74 bits remain.
+    /// Creates a token whose UUID contains the time of the attempt and 74 random bits.
     pub(crate) fn dated(owner: &str, wall_micros: u64, random: u128) -> Self {
         Self::of(owner, dated_id(wall_micros, random).into_uuid())
     }
 
-    /// A token with a value of the caller's in the place of the owner label. The version of its UUID says so.
+    /// Creates a token with a caller-supplied value instead of the owner label. The version of the
+    /// UUID marks it as such.
     pub(crate) fn valued(value: &str, wall_micros: u64, random: u128) -> Self {
         let id = dated_id(wall_micros, random);
         Self::of(value, id.with_version(uuid::Version::Custom).into_uuid())
     }
 
-    /// What all tokens of a [value](Self::valued) begin with.
+    /// The common prefix of all tokens that [`valued`](Self::valued) creates for `value`.
     pub(crate) fn any_of(value: &str) -> Self {
         Self([value, ":"].concat().into())
     }
 
-    /// A token that was stored.
+    /// Recreates a token from its stored text.
     pub(crate) fn stored(text: &str) -> Self {
         Self(text.into())
     }
 
-    /// The same random part behind another label.
+    /// Returns a token with the same UUID and another label.
     pub(crate) fn relabelled(&self, owner: &str) -> Self {
         let random = self.0.rsplit_once(':').map_or("", |(_, random)| random);
         Self([owner, ":", random].concat().into())
@@ -122,7 +127,7 @@ impl Token {
 
     fn of(owner: &str, id: uuid::Uuid) -> Self {
         let mut digits = [0; uuid::fmt::Simple::LENGTH];
-        // Not by `format!`, which would grow the text step by step.
+        // Avoid `format!`, which would grow the string repeatedly.
         Self(
             [owner, ":", id.simple().encode_lower(&mut digits)]
                 .concat()
@@ -155,10 +160,10 @@ impl fmt::Debug for Token {
 pub(crate) struct Ttl(u64);
 
 impl Ttl {
-    /// The smallest TTL. Below it, the drift and a round trip leave no useful validity.
+    /// The smallest TTL. With less, the drift and a round trip would leave no useful validity.
     pub(crate) const MIN: Duration = Duration::from_millis(10);
 
-    /// Rounds down to whole milliseconds, because a shorter lease is the safe side.
+    /// Converts a duration, rounding down to whole milliseconds because a shorter lease is safer.
     pub(crate) fn from_duration(ttl: Duration) -> Self {
         Self(millis(ttl))
     }
@@ -176,7 +181,7 @@ impl Ttl {
     }
 }
 
-/// Position of a node in the configured list.
+/// The index of a node in the configured node list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct NodeId(pub(crate) usize);
 
@@ -192,8 +197,8 @@ impl From<NodeId> for usize {
     }
 }
 
-/// The number of a connection to one node. It tells whether a release followed its SET on the same
-/// connection.
+/// The sequence number of a connection to one node. Comparing epochs shows whether a release
+/// follows its `SET` on the same connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Epoch(u64);
 
@@ -204,17 +209,18 @@ impl Epoch {
         Self(self.0.wrapping_add(1))
     }
 
-    /// The start of another series of connections to the same node. A random start keeps the series
-    /// apart without shared state.
+    /// The first epoch of a separate series of connections to the same node. A random start keeps
+    /// the series apart without shared state.
     pub(crate) fn first_of_series(random: u128) -> Self {
         Self(random as u64)
     }
 }
 
-/// An instant of a clock that never steps and, on Linux, counts suspend: nanoseconds since its own origin.
+/// An instant on a monotonic clock that, on Linux, keeps running during suspend. Stored as
+/// nanoseconds since the clock's origin.
 ///
-/// `std::time::Instant` does not advance while the machine is suspended (rust-lang/rust#87906): after a
-/// resume, a laptop or a virtual machine would take a lock of an hour ago for valid.
+/// `std::time::Instant` does not advance while the machine is suspended (rust-lang/rust#87906):
+/// after a resume, a laptop or a virtual machine would consider an hour-old lock valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Moment(u64);
 
@@ -230,7 +236,7 @@ impl Moment {
     /// A moment later than any deadline.
     pub(crate) const NEVER: Self = Self(u64::MAX);
 
-    /// The last multiple of `grid` that is not after `self`; `self` when `grid` is zero.
+    /// Rounds down to a multiple of `grid`. Returns `self` if `grid` is zero.
     pub(crate) fn align_down(self, grid: Duration) -> Self {
         let grid = nanos(grid).max(1);
         Self(self.0 - self.0 % grid)
@@ -241,7 +247,7 @@ impl Moment {
         Self(self.0.saturating_sub(nanos(duration)))
     }
 
-    /// Time from `self` until `later`; zero when `later` has passed.
+    /// The time from `self` until `later`; zero if `later` is not after `self`.
     pub(crate) fn until(self, later: Self) -> Duration {
         Duration::from_nanos(later.0.saturating_sub(self.0))
     }
@@ -255,7 +261,7 @@ impl Add<Duration> for Moment {
     }
 }
 
-/// As many as there are, or the largest number: 584 years.
+/// Converts a duration to nanoseconds, saturating at `u64::MAX` (584 years).
 pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -268,15 +274,17 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The source of time and randomness. One implementation reads the machine; a simulation passes its own.
+/// The environment: the source of time and randomness. One implementation uses the operating
+/// system; the simulation supplies its own.
 pub(crate) trait Ambient: Send + Sync + 'static {
-    /// The clock of every deadline.
+    /// Reads the monotonic clock on which all deadlines are based.
     fn now(&self) -> Moment;
-    /// Wall clock in microseconds since 1970, read for fencing tokens only.
+    /// Reads the wall clock, in microseconds since 1970. Used for fencing tokens and timestamps,
+    /// never for deadlines.
     fn wall_micros(&self) -> u64;
-    /// 128 bits that nobody can guess, for tokens.
+    /// Returns 128 unpredictable bits, suitable for tokens.
     fn random(&self) -> u128;
-    /// A timer on the clock of every deadline. Must be called within a tokio runtime.
+    /// Creates a timer on the clock of [`now`](Self::now). Must be called within a tokio runtime.
     fn timer(&self) -> Box<dyn Timer>;
     /// Wraps a task that is about to be spawned on the client's runtime. The simulation suspends
     /// these tasks to imitate a blocked runtime.
@@ -285,22 +293,25 @@ pub(crate) trait Ambient: Send + Sync + 'static {
     }
 }
 
-/// A timer for one moment at a time.
+/// A reusable timer with one deadline at a time.
 pub(crate) trait Timer: Send {
-    /// Ready once `at` has come, and not before. A call with another moment replaces the previous one.
+    /// Returns `Ready` once `at` is reached, and never earlier. A call with another `at` replaces
+    /// the previous deadline.
     fn poll_reached(&mut self, at: Moment, cx: &mut Context<'_>) -> Poll<()>;
 }
 
-/// A number that grows with every grant of a resource. The protected resource checks the token: a resource
-/// that refuses every token lower than the highest it has seen is safe from holders that write late.
+/// A number that grows with every grant of a resource. The protected resource checks the token: if
+/// it rejects every token lower than the highest it has seen, it is safe from late writes of
+/// earlier holders.
 ///
 /// A token is unique among all grants of its resource, and larger than the token of every grant that had
 /// ended before the attempt for this token began. Tokens have gaps, and tokens of different resources cannot
 /// be compared. A token is at most 2^52.
 ///
-/// **In a database** the token is a `BIGINT`: [`guard.fence()`](crate::Guard::fence), or `i64::from(token)`.
-/// The statement that writes also checks the token, so that nothing comes in between. The column must not be `NULL`.
-/// If no row changes, a later holder has written already, or there is no such row:
+/// **In a database** the token is a `BIGINT`: [`guard.fence()`](crate::Guard::fence), or
+/// `i64::from(token)`. Check the token in the statement that writes, so that the check and the
+/// write are atomic. The column must not be `NULL`. If no row changes, either a later holder has
+/// already written, or the row does not exist:
 ///
 /// ```no_run
 /// # async fn execute(_: &str, _: i64) -> Result<u64, std::io::Error> { Ok(1) }
@@ -319,8 +330,8 @@ impl FencingToken {
         Self(token)
     }
 
-    /// The number of the token. 0 is never issued: a lock taken without fencing has the token 0, which a
-    /// resource that checks tokens refuses as soon as it has seen any other.
+    /// The token as a number. 0 is never issued: a lock acquired without fencing has the token 0,
+    /// which a resource that checks tokens rejects as soon as it has seen any other.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
@@ -339,7 +350,8 @@ impl From<FencingToken> for u64 {
     }
 }
 
-/// For databases, whose integers have a sign. A token is at most 2^52.
+/// Converts the token for databases with signed integers. Lossless, because a token is at most
+/// 2^52.
 impl From<FencingToken> for i64 {
     fn from(token: FencingToken) -> Self {
         token.0.cast_signed()
@@ -349,15 +361,16 @@ impl From<FencingToken> for i64 {
 /// Whether a node's acknowledged writes survive a crash of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Persistence {
-    /// All of them: append-only file, with `appendfsync always` also while the file is rewritten.
+    /// All writes survive: the node has an append-only file with `appendfsync always`, which also
+    /// applies while the file is rewritten.
     Durable,
-    /// Not all of them.
+    /// Some acknowledged writes may be lost.
     Weak,
-    /// Unknown, because the client may not use `CONFIG GET` on the node.
+    /// The persistence is unknown, because the client may not use `CONFIG GET` on the node.
     NotTold,
 }
 
-/// A secret text, which `Debug` does not print.
+/// A secret string, which `Debug` redacts.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Secret(String);
 

@@ -1,12 +1,13 @@
-//! Counters and durations on the `metrics` facade. Without the feature, all functions are empty.
+//! Metrics on the `metrics` facade. Without the `metrics` feature, all functions do nothing.
 //!
-//! No label contains a resource name: there may be millions, and each would be a time series of its own.
+//! No label contains a resource name: there may be millions of names, and each would create its own
+//! time series.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Every metric with its kind and description. Tests compare `docs/operations.md` and the dashboard with
-/// this table.
+/// Every metric with its kind and description. Tests compare `docs/operations.md` and the dashboard
+/// with this table.
 #[cfg(any(feature = "metrics", test))]
 pub(super) const METRICS: [(&str, Kind, &str); 14] = [
     (
@@ -81,7 +82,8 @@ pub(super) const METRICS: [(&str, Kind, &str); 14] = [
     ),
 ];
 
-/// The deprecated name of `redlock_restored_total`, for dashboards that use it. Both count the same.
+/// The deprecated name of `redlock_restored_total`, for dashboards that use it. Both count the
+/// same.
 pub(super) const HEALED: (&str, Kind, &str) = (
     "redlock_healed_total",
     Kind::Counter,
@@ -99,23 +101,24 @@ pub(super) enum Kind {
     Histogram,
 }
 
-/// A change of a metric.
+/// An update of a metric.
 #[derive(Clone, Copy)]
 #[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "nobody reads it"))]
 pub(super) enum Update {
-    /// Of a counter.
+    /// Increments a counter.
     Count(usize),
-    /// Of a gauge.
+    /// Adds a positive or negative amount to a gauge.
     Level(f64),
-    /// Of a histogram.
+    /// Records a duration in a histogram.
     Took(Duration),
 }
 
-/// The labels of a metric, beside its node.
+/// The labels of a metric, other than `node`.
 pub(super) type Labels<'a> = &'a [(&'static str, &'static str)];
 
-/// Changes a metric. Each metric is looked up whenever it changes, because a recorder may drop an idle metric, and a
-/// stored handle would not notice. A gauge must not be dropped: it has the sum of its changes.
+/// Updates a metric. The metric is looked up on each update, because a recorder may drop an idle
+/// metric, and a cached handle would not notice. A recorder must not drop a gauge, whose value is
+/// the sum of all its updates.
 #[cfg_attr(
     not(feature = "metrics"),
     expect(unused_variables, reason = "nobody is told")
@@ -126,8 +129,8 @@ pub(super) fn change(
     labels: Labels<'_>,
     change: Update,
 ) {
-    // A program has a recorder for one of the versions of the facade, and a change that is told to the other alone would
-    // be lost without a word.
+    // Update both versions of the facade. A program installs a recorder for only one of them, and
+    // an update sent only to the other would be lost silently.
     #[cfg(feature = "metrics")]
     macro_rules! tell {
         ($($facade:ident)+) => {$({
@@ -147,8 +150,8 @@ pub(super) fn change(
     }
 }
 
-/// Describes all metrics to the recorder. Repeated for each client, because the recorder may have been installed since
-/// the previous one connected.
+/// Describes all metrics to the recorder. Repeated for each client, because the recorder may have
+/// been installed since the previous one connected.
 pub(super) fn describe() {
     #[cfg(feature = "metrics")]
     macro_rules! tell {

@@ -1,5 +1,5 @@
-//! All counting of a client in one place, for [`Stats`] and for the `metrics` feature. Counting takes no lock
-//! and never waits.
+//! The counters of a client, which feed both [`Stats`] and the `metrics` feature. Counting takes no
+//! lock and never waits.
 
 mod metrics;
 mod node;
@@ -17,7 +17,7 @@ use metrics::{Update, change};
 pub(crate) use node::NodeCounts;
 pub use stats::{Attempts, Losses, NodeStats, Renewals, Stats, VoteCounts};
 
-/// How an attempt or a wait ended, in the order of the fields of [`Attempts`].
+/// The outcome of an attempt or a wait, in the order of the fields of [`Attempts`].
 #[derive(Clone, Copy, Debug)]
 enum Outcome {
     Won,
@@ -76,12 +76,13 @@ pub(crate) struct Counts {
     nodes: Box<[NodeCounts]>,
 }
 
-/// The counters that concern all nodes.
+/// The counters that are not specific to one node.
 #[derive(Default)]
 struct Totals {
     attempts: [AtomicU64; Outcome::ALL.len()],
     waiting: AtomicI64,
-    /// Signed, because the end of a lease may be counted before its beginning.
+    /// The number of leases held. Signed, because the end of a lease may be counted before its
+    /// start.
     held: AtomicI64,
     released: AtomicU64,
     expired: AtomicU64,
@@ -95,7 +96,8 @@ struct Totals {
 impl Counts {
     pub(crate) fn new(names: &[Arc<str>], ambient: Arc<dyn Ambient>) -> Self {
         metrics::describe();
-        // First values, so that an alert on an increase sees the first loss of the process.
+        // Initialize the series with zero, so that an alert on an increase sees the first loss in
+        // the process.
         for reason in Loss::KINDS {
             let labels = [("reason", reason)];
             change("redlock_losses_total", None, &labels, Update::Count(0));
@@ -115,7 +117,7 @@ impl Counts {
         &self.nodes[node.0]
     }
 
-    /// Runs an attempt and counts how it ends. An attempt that is dropped counts as cancelled.
+    /// Runs an attempt and counts its outcome. An attempt that is dropped counts as cancelled.
     pub(crate) async fn attempt<T, E: Borrow<LockError>>(
         &self,
         attempt: impl Future<Output = Result<T, E>>,
@@ -158,7 +160,8 @@ impl Counts {
         }
     }
 
-    /// The counters so far. `failures` are those of the nodes, in their order.
+    /// Returns a snapshot of the counters. `failures` yields each node's current failure, in node
+    /// order.
     pub(crate) fn stats(&self, failures: impl Iterator<Item = Option<NodeFailure>>) -> Stats {
         let totals = &self.totals;
         let [won, contended, no_quorum, too_late, refused, cancelled] =
@@ -192,7 +195,7 @@ impl Counts {
         }
     }
 
-    /// How many attempts have ended.
+    /// The number of attempts that have ended.
     #[cfg(test)]
     pub(crate) fn ended_attempts(&self) -> u64 {
         self.totals.attempts.iter().map(get).sum()
@@ -203,7 +206,7 @@ impl Counts {
         change("redlock_leases_held", None, &[], Update::Level(1.0));
     }
 
-    /// Counts the end of a lock, which was released unless there is a loss.
+    /// Counts the end of a lease: as lost if `loss` is given, otherwise as released.
     pub(crate) fn observe_end(&self, loss: Option<&Loss>, held: Duration) {
         let totals = &self.totals;
         totals.held.fetch_sub(1, Ordering::Relaxed);
@@ -215,7 +218,8 @@ impl Counts {
         }
     }
 
-    /// A lease that counted as released had been lost before.
+    /// Corrects the counters for a lease that was counted as released, but turns out to have been
+    /// lost before.
     pub(crate) fn observe_lost_before_release(&self, loss: &Loss) {
         self.totals.released.fetch_sub(1, Ordering::Relaxed);
         self.observe_loss(loss);
@@ -244,8 +248,8 @@ impl Counts {
     }
 }
 
-/// A running attempt or wait. If `Counting` is dropped before [`handle_ended`](Self::handle_ended), the
-/// attempt or wait was cancelled.
+/// A guard that times a running attempt or wait, and counts it when dropped. Without a call of
+/// [`handle_ended`](Self::handle_ended), the outcome is counted as cancelled.
 pub(crate) struct Counting<'a> {
     counts: &'a Counts,
     observe: fn(&Counts, Outcome, Duration),

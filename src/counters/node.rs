@@ -10,10 +10,11 @@ use crate::error::{NodeFailure, NodeVote};
 use crate::protocol::Vote;
 use crate::types::Moment;
 
-/// The last round trip has a weight of 1/8 in the mean, as in TCP's estimate (RFC 6298).
+/// The smoothing factor of the mean round trip: the latest sample has a weight of 1/8, as in TCP's
+/// estimate (RFC 6298).
 const ROUND_TRIPS: u64 = 8;
-/// What was slow for this long before is forgotten with the first answer that is faster than the mean. A node
-/// that stood still is not late.
+/// If two samples begin at least this far apart, the mean round trip is capped at the newer sample.
+/// A node that was paused once is thus not considered slow afterwards.
 const SLOW_LASTS: Duration = Duration::from_millis(250);
 
 /// The labels of votes, in the order of [`Vote`].
@@ -22,17 +23,18 @@ const VOTES: [&str; 3] = ["granted", "denied", "unknown"];
 #[derive(Default)]
 pub(crate) struct NodeCounts {
     name: Arc<str>,
-    /// By vote, as in [`VOTES`].
+    /// The number of votes in attempts, indexed like [`VOTES`].
     votes: [AtomicU64; VOTES.len()],
     renewals: [AtomicU64; VOTES.len()],
     restored: AtomicU64,
     connected: AtomicU64,
     releases_pending: AtomicU64,
-    /// When the first unanswered bytes were written: nanoseconds of our clock, 0 if everything is answered.
+    /// When the oldest unanswered bytes were written, in nanoseconds of our clock; 0 if no reply is
+    /// outstanding.
     asked_at: AtomicU64,
-    /// When the bytes were written that were answered last.
+    /// The value of `asked_at` for the previous round-trip sample.
     asked_before: AtomicU64,
-    /// The mean round trip in nanoseconds; 0 before the first.
+    /// The mean round trip in nanoseconds; 0 before the first sample.
     round_trip: AtomicU64,
 }
 
@@ -42,7 +44,7 @@ impl NodeCounts {
             name: Arc::clone(name),
             ..Self::default()
         };
-        // A first value, so that a node that was never reached has a time series too.
+        // Initialize the gauge, so that a node that was never reached also has a time series.
         this.change("redlock_node_connected", &[], Update::Level(0.0));
         this
     }
@@ -66,7 +68,7 @@ impl NodeCounts {
         );
     }
 
-    /// Counts the answers to one command that was to renew leases.
+    /// Counts the votes in the reply to one renewal command, one vote per lease.
     pub(crate) fn observe_renewals(&self, votes: &[Vote]) {
         let mut renewals = [0; VOTES.len()];
         votes.iter().for_each(|vote| renewals[*vote as usize] += 1);
@@ -106,11 +108,11 @@ impl NodeCounts {
             &[("reason", failure.kind())],
             Update::Count(1),
         );
-        // Answers that were still expected will not arrive.
+        // The outstanding replies will never arrive.
         self.asked_at.store(0, Ordering::Relaxed);
     }
 
-    /// The client was dropped.
+    /// Records that the connection was closed because the client was dropped.
     pub(crate) fn observe_finished(&self) {
         self.change("redlock_node_connected", &[], Update::Level(-1.0));
     }
@@ -120,22 +122,22 @@ impl NodeCounts {
             .releases_pending
             .swap(releases as u64, Ordering::Relaxed);
         if before != releases as u64 {
-            // No node keeps 2^53 releases.
+            // The conversion is exact, because no node has 2^53 pending releases.
             let by = releases as f64 - before as f64;
             self.change("redlock_releases_pending", &[], Update::Level(by));
         }
     }
 
-    /// Bytes are about to be written to the node. Like [`observe_read`](Self::observe_read), only called by the
-    /// connection's one task.
+    /// Starts a round-trip sample when bytes are about to be written, unless one is running. Like
+    /// [`observe_read`](Self::observe_read), called only by the connection's driver.
     pub(crate) fn observe_written(&self, now: Moment) {
         if get(&self.asked_at) == 0 {
             self.asked_at.store(now.as_nanos(), Ordering::Relaxed);
         }
     }
 
-    /// Bytes were read from the node. The time since the first unanswered bytes counts as one round trip,
-    /// even if nobody awaits the answer. Measuring only the answers that decide attempts would leave out the
+    /// Ends the round-trip sample when bytes are read from the node. The sample counts even if no
+    /// caller awaits the reply: measuring only the replies that decide attempts would leave out the
     /// slowest node.
     pub(crate) fn observe_read(&self, now: Moment) {
         let asked_at = get(&self.asked_at);
@@ -159,12 +161,13 @@ impl NodeCounts {
         );
     }
 
-    /// How long the node takes for an answer, on average; zero before the first one.
+    /// The node's mean round trip; zero before the first reply.
     pub(crate) fn round_trip(&self) -> Duration {
         Duration::from_nanos(get(&self.round_trip))
     }
 
-    /// The counters of the node. `failure`: why the node's vote is lost now.
+    /// Returns a snapshot of the node's counters. `failure` is the reason why the node currently
+    /// has no vote.
     pub(crate) fn stats(&self, failure: Option<NodeFailure>) -> NodeStats {
         let round_trip = get(&self.round_trip);
         let restored = get(&self.restored);

@@ -1,58 +1,60 @@
-//! The counters of a client, as users see them.
+//! The public snapshot of a client's counters.
 
 use std::time::Duration;
 
 use crate::error::NodeFailure;
 
-/// The counters of a client since it was connected, returned by [`Redlock::stats`](crate::Redlock::stats).
-/// Counters wrap at 2^64. Each counter is exact, but they are read one after the other and may be from
-/// slightly different moments.
+/// The counters of a client since it was connected, returned by
+/// [`Redlock::stats`](crate::Redlock::stats). Counters wrap at 2^64. Each counter is exact, but
+/// they are read one after the other and may be from slightly different moments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Stats {
-    /// Attempts at locks. One call of `lock` may make several attempts; at a semaphore,
-    /// one at each slot that was tried.
+    /// The attempts to acquire locks, by outcome. One call of `lock` may make several attempts. For
+    /// a semaphore, each slot that is tried counts as one attempt.
     pub attempts: Attempts,
-    /// Running calls of `lock`.
+    /// The number of `lock` calls in progress.
     pub waiting: u64,
-    /// Locks that are held now.
+    /// The number of locks that are currently held.
     pub leases_held: u64,
-    /// Locks that their holders released.
+    /// The number of locks that their holders have released.
     pub released: u64,
-    /// Locks that were lost while they were held.
+    /// The locks that were lost while they were held, by reason.
     pub lost: Losses,
     /// The counters of each node, in the order of the configuration.
     pub nodes: Vec<NodeStats>,
 }
 
-/// How attempts ended.
+/// The number of attempts with each outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Attempts {
     /// The lock was acquired.
     pub won: u64,
-    /// Another owner held it.
+    /// Another owner held the lock.
     pub contended: u64,
-    /// Too few nodes answered.
+    /// Too few nodes replied.
     pub no_quorum: u64,
-    /// Too little of the lease was left.
+    /// Too little of the lease was left when the attempt was decided.
     pub too_late: u64,
-    /// The client refused: it is shut down, its runtime has ended, or there is no valid fencing token.
+    /// The client refused: it is shut down, its runtime has ended, or there is no valid fencing
+    /// token.
     pub refused: u64,
     /// The attempt was dropped before it ended.
     pub cancelled: u64,
 }
 
-/// Why locks were lost while they were held; see [`Loss`](crate::Loss).
+/// The number of locks that were lost while they were held, by reason; see [`Loss`](crate::Loss).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Losses {
     /// Too few nodes renewed the lease in time.
     pub expired: u64,
-    /// Those of `expired` that this process did not renew, because it did nothing for too long.
+    /// The subset of `expired` that this process failed to renew because it was paused for too
+    /// long.
     pub stood_still: u64,
     /// Too many nodes no longer had the key.
     pub denied: u64,
@@ -71,7 +73,7 @@ pub struct Losses {
 pub struct NodeStats {
     /// The node's name.
     pub name: String,
-    /// Why the node's vote is lost now; `None` while the vote counts.
+    /// The reason why the node's vote currently does not count; `None` while it counts.
     #[cfg_attr(
         feature = "serde",
         serde(serialize_with = "crate::types::serialize::text")
@@ -79,20 +81,20 @@ pub struct NodeStats {
     pub failure: Option<NodeFailure>,
     /// The node's votes in attempts.
     pub votes: VoteCounts,
-    /// The node's answers to renewals: one for each lease, each time that the node was asked.
+    /// The node's replies to renewals, counted once per lease in each renewal request.
     pub renewals: Renewals,
-    /// Keys that the node had lost and that were set again.
+    /// The number of keys that the node had lost and that were set again.
     pub restored: u64,
-    /// [`restored`](Self::restored).
+    /// The deprecated name of [`restored`](Self::restored).
     #[cfg_attr(feature = "serde", serde(skip))]
     #[deprecated(note = "is `restored`")]
     pub healed: u64,
-    /// How often a connection to the node became usable.
+    /// The number of times that a connection to the node became usable.
     pub connected: u64,
-    /// Releases that the node has not answered yet.
+    /// The number of releases to which the node has not replied yet.
     pub releases_pending: u64,
-    /// The mean round trip, in which the last round trip has a weight of one eighth. `None` before the first
-    /// round trip.
+    /// The moving average of the round-trip time, in which the latest sample has a weight of one
+    /// eighth. `None` before the first round trip.
     #[cfg_attr(
         feature = "serde",
         serde(
@@ -103,8 +105,8 @@ pub struct NodeStats {
     pub round_trip: Option<Duration>,
 }
 
-/// The votes of one node in attempts, counted when each attempt was decided. A vote that arrived after the
-/// decision is not counted.
+/// The votes of one node in attempts, counted when each attempt was decided. A vote that arrived
+/// after the decision is not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -113,11 +115,11 @@ pub struct VoteCounts {
     pub granted: u64,
     /// The node refused: it holds another owner's key, or a key of another type.
     pub denied: u64,
-    /// The vote was lost: the node could not be asked, did not answer in time, or is in quarantine.
+    /// The vote is unknown: the node was unreachable, did not reply in time, or is in quarantine.
     pub unknown: u64,
 }
 
-/// The answers of one node to renewals.
+/// The replies of one node to renewals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -126,17 +128,17 @@ pub struct Renewals {
     pub granted: u64,
     /// The node no longer had the key.
     pub denied: u64,
-    /// The node did not answer.
+    /// The node did not reply.
     pub unknown: u64,
 }
 
 impl Losses {
-    /// The number of all losses.
+    /// The total number of losses.
     #[must_use]
     pub fn total(&self) -> u64 {
         let Self {
             expired,
-            // Among those of `expired`.
+            // Already included in `expired`.
             stood_still: _,
             denied,
             max_hold,

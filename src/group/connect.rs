@@ -1,4 +1,4 @@
-//! Builds a node's connector and login from its configuration.
+//! Construction of a node's connector and credentials source from its configuration.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -15,12 +15,13 @@ use crate::error::NodeFailure;
 use crate::node::{self, Ask, AtAddress, Connector, Majority, Sentinels, Server, Tcp};
 use crate::types::Login;
 
-/// What connects to the nodes. A simulation puts its own nodes behind it.
+/// A factory of connectors to the nodes. The simulation implements it with simulated nodes.
 pub(crate) trait Network {
-    /// `limit` is for a connection to become usable.
+    /// Creates the connector for `node`. `limit` is the time within which a connection must become
+    /// usable.
     fn connector(&self, node: &NodeUrl, limit: Duration) -> Arc<dyn Connector>;
 
-    /// Where the watchdog runs; `None` if the nodes stop together with the client's runtime.
+    /// The runtime for the watchdog; `None` if the nodes stop together with the client's runtime.
     fn side_runtime(&self) -> Option<Arc<dyn SideRuntime>> {
         None
     }
@@ -34,14 +35,15 @@ pub(crate) trait SideRuntime: Network + Send + Sync {
     fn takeovers(&self) -> &Semaphore;
 }
 
-/// A process that is overloaded by thousands of clients is late for all of them, and new connections
-/// for all of them at once would keep it overloaded.
+/// How many watchdogs of a process may start a takeover at the same time. A process that is
+/// overloaded by thousands of clients is late for all of them, and opening side connections for all
+/// at once would keep it overloaded.
 pub(crate) const TAKEOVERS_MAX: usize = 8;
 
-/// The real one.
+/// The real network, with the watchdog on its own thread.
 pub(crate) struct Internet;
 
-/// The real one, for clients whose locks a test renews itself.
+/// The real network without a watchdog, for tests that renew their locks themselves.
 #[cfg(test)]
 pub(crate) struct Unwatched;
 
@@ -104,7 +106,8 @@ impl Network for Internet {
     }
 }
 
-/// Where the credentials for `node` come from. `limit` as for [`Network::connector`].
+/// Builds the function that fetches the credentials for `node`. `limit` is the connect timeout, as
+/// in [`Network::connector`].
 pub(super) fn login(node: &Arc<str>, credentials: &Credentials, limit: Duration) -> Ask<Login> {
     let username = credentials.username.clone();
     let password = match &credentials.password {
@@ -127,7 +130,8 @@ pub(super) fn login(node: &Arc<str>, credentials: &Credentials, limit: Duration)
         Some(Password::Provided(provider)) => {
             let node = Arc::clone(node);
             let provider = provider.clone();
-            // A provider has no limit of its own: the limit of the whole connection attempt applies.
+            // A provider has no timeout of its own: the timeout of the whole connection attempt
+            // applies.
             let _ = limit;
             return Arc::new(move || {
                 let node = Arc::clone(&node);
@@ -140,8 +144,8 @@ pub(super) fn login(node: &Arc<str>, credentials: &Credentials, limit: Duration)
     Arc::new(move || std::future::ready(Ok(login.clone())).boxed())
 }
 
-/// Asks a provider for credentials. A panic of the provider becomes an error, because a panic would end the
-/// node's task.
+/// Calls a credentials provider. A panic in the provider becomes an error, because it would
+/// otherwise end the node's supervisor.
 async fn ask(
     username: Option<String>,
     provider: impl FnOnce() -> BoxFuture<'static, Result<Login, String>>,
@@ -173,7 +177,7 @@ fn transport(transport: &config::Transport, limit: Duration) -> node::Transport 
             let files = Arc::clone(files);
             let config: Ask<_> = match files.first() {
                 None => {
-                    // Without files there is nothing to read again, so the configuration is built once.
+                    // Without files there is nothing to reload, so the configuration is built once.
                     let config = files.read().map_err(|mistake| NodeFailure::Refused {
                         detail: mistake.to_string(),
                     });
@@ -192,7 +196,7 @@ fn transport(transport: &config::Transport, limit: Duration) -> node::Transport 
             node::Transport::Tls(node::TlsClient {
                 config,
                 server_name: server_name.clone(),
-                // In this order, because `connect_timeout` may be the longest time that there is.
+                // Divide first to avoid an overflow: `connect_timeout` may be `Duration::MAX`.
                 limit: limit / 4 * 3,
             })
         }

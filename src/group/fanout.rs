@@ -1,4 +1,4 @@
-//! One question to all nodes at once, decided as early as possible.
+//! The fan-out: one command sent to all nodes at once, and decided as early as their replies allow.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -13,9 +13,10 @@ use crate::node::{Acquired, DeleteReply, KeyReply, Score};
 use crate::protocol::{NodeSet, Quorum, Round, RoundFailure, Vote};
 use crate::types::{NodeId, Token};
 
-/// An answer that is a vote in a round.
+/// A reply that counts as a vote in a round.
 pub(crate) trait Ballot: Send + 'static {
-    /// Any answer counts as granted where there is nothing to grant.
+    /// The vote that this reply represents. By default every reply is a grant, which suits commands
+    /// that only read.
     fn vote(&self) -> Vote {
         Vote::Granted
     }
@@ -39,14 +40,14 @@ impl Ballot for Acquired {
     }
 }
 
-/// Whether the key was there.
+/// A delete is granted if the key was there.
 impl Ballot for DeleteReply {
     fn vote(&self) -> Vote {
         self.key.vote()
     }
 }
 
-/// The token of the key that was removed.
+/// The reply is the token of the deleted key, or `None` if no key was deleted.
 impl Ballot for Option<Token> {
     fn vote(&self) -> Vote {
         match self {
@@ -56,23 +57,22 @@ impl Ballot for Option<Token> {
     }
 }
 
-/// A score that was read.
+/// Any reply to the read of a score counts as granted.
 impl Ballot for Score {}
 
-/// A clock that was read.
+/// Any reply to the read of a clock counts as granted.
 impl Ballot for u64 {}
 
-/// A node's answer, or why there is none.
+/// A node's reply, or the reason why there is none.
 pub(crate) type Reply<A> = Result<A, NodeFailure>;
 
 pub(crate) fn vote_of<A: Ballot>(reply: &Reply<A>) -> Vote {
     reply.as_ref().map_or(Vote::Unknown, Ballot::vote)
 }
 
-/// Takes an answer that has arrived.
+/// Polls the pending replies, and removes and returns the first that is ready.
 ///
-/// The list is polled as a whole, because it is short: `FuturesUnordered` would take an allocation for each
-/// answer.
+/// The whole list is polled because it is short: `FuturesUnordered` would allocate for each reply.
 fn take_answer<F: Future + Unpin>(
     answers: &mut Vec<(NodeId, F)>,
     cx: &mut Context<'_>,
@@ -85,22 +85,24 @@ fn take_answer<F: Future + Unpin>(
     None
 }
 
-/// The same without waiting: later answers wake nobody.
+/// Removes and returns a reply that has already arrived. Later replies do not wake the calling
+/// task.
 pub(crate) fn arrived_answer<F: Future + Unpin>(
     answers: &mut Vec<(NodeId, F)>,
 ) -> Option<(NodeId, F::Output)> {
     take_answer(answers, &mut Context::from_waker(Waker::noop()))
 }
 
-/// One question to several nodes. It counts nothing: the votes go to the `Hold` of a lock, or to a [`Round`].
+/// One command in flight to several nodes. A fan-out only collects the replies: the votes are
+/// counted by the `Hold` of a lock, or by a [`Round`].
 pub(crate) struct Fanout<F> {
     quorum: Quorum,
-    /// The nodes that the question concerns, whether they can be reached or not.
+    /// The nodes that take part in the round, whether or not they are reachable.
     pub(crate) asked: NodeSet,
-    /// The answers that have not arrived. Dropping one withdraws a command that has not left the process, unless that is a
-    /// release.
+    /// The pending replies. Dropping a reply cancels its command if that has not been written yet,
+    /// unless the command is a release.
     pub(crate) answers: Vec<(NodeId, F)>,
-    /// What people are told of each node. The first thing that is known of a node stands.
+    /// Each node's vote as it is reported to users. The first result for a node is final.
     pub(crate) votes: Vec<NodeVote>,
 }
 
@@ -114,7 +116,8 @@ impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
         }
     }
 
-    /// Awaits votes until they decide the question, for `limit` at most. Calls `record` with each answer.
+    /// Awaits votes until they decide the round, for at most `limit`. Calls `record` with each
+    /// reply.
     pub(crate) async fn decide(
         &mut self,
         limit: Duration,
@@ -123,8 +126,8 @@ impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
         self.count(limit, Round::is_pending, record).await.outcome()
     }
 
-    /// As [`decide`](Self::decide), for the question whether the nodes have our keys. Goes on until a quorum has them, or
-    /// the lock is [denied](Round::is_denied).
+    /// Like [`decide`](Self::decide), for a round that checks whether the nodes have our keys.
+    /// Continues until a quorum has them, or until the lock is [denied](Round::is_denied).
     pub(crate) async fn confirm(
         &mut self,
         limit: Duration,
@@ -133,7 +136,8 @@ impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
         self.count(limit, Round::is_in_doubt, record).await
     }
 
-    /// Awaits votes while the question is open, and then counts those that have arrived.
+    /// Awaits votes while `is_open` holds, for at most `limit`, and then counts any further votes
+    /// that have already arrived.
     async fn count(
         &mut self,
         limit: Duration,
@@ -158,8 +162,8 @@ impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
         round
     }
 
-    /// Returns the next answer; `None` if none is awaited, or none has arrived before the timer goes off. Without a timer,
-    /// does not wait.
+    /// Returns the next reply; `None` if no reply is pending, or if the timer fires first. Without
+    /// a timer, returns only a reply that has already arrived.
     pub(crate) async fn next(
         &mut self,
         timer: Option<Pin<&mut Sleep>>,
@@ -186,7 +190,7 @@ impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
         Some((node, reply))
     }
 
-    /// The time for answers is over.
+    /// Marks the nodes whose replies are still pending as timed out.
     pub(crate) fn handle_timeout(&mut self, after: Duration) {
         for (node, _) in &self.answers {
             if let unknown @ NodeVote::NotAwaited = &mut self.votes[node.0] {

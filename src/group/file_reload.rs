@@ -1,4 +1,4 @@
-//! Files that are read again for every connection, without blocking a task.
+//! Reloading of password and TLS files for every connection, without blocking a task.
 
 use std::thread;
 use std::time::Duration;
@@ -7,12 +7,12 @@ use tokio::sync::{Mutex, oneshot};
 
 use crate::error::{NodeFailure, SettingsError};
 
-/// Reads a file in a thread that ends with the read, one read at a time. A file system that hangs blocks one
-/// thread only, however many connection attempts need the file.
+/// Reads a file on a short-lived thread, one read at a time. A hung file system therefore blocks
+/// only one thread, however many connection attempts need the file.
 pub(super) struct Reread<T> {
     read: Box<dyn Fn() -> FileRead<T> + Send + Sync>,
     running: Mutex<Option<FileRead<T>>>,
-    /// For errors: the name of the setting, and the path as given.
+    /// The name of the setting and the path as configured, for error messages.
     name: (&'static str, String),
     limit: Duration,
 }
@@ -34,11 +34,11 @@ impl<T: Send + 'static> Reread<T> {
         }
     }
 
-    /// Reads the file now.
+    /// Reads the file's current content.
     ///
     /// # Errors
     ///
-    /// What is wrong with the file, or that the file could not be read within the limit.
+    /// The file is unreadable or invalid, or the read has timed out.
     pub(super) async fn read(&self) -> Result<T, NodeFailure> {
         tokio::time::timeout(self.limit, self.read_once())
             .await
@@ -47,7 +47,8 @@ impl<T: Send + 'static> Reread<T> {
 
     async fn read_once(&self) -> Result<T, NodeFailure> {
         let mut running = self.running.lock().await;
-        // A read that nobody awaited to its end and that has finished is outdated: read again.
+        // Resume an abandoned read that is still running. If it has finished, its result is stale,
+        // so read again.
         let reading = match running.take() {
             Some(reading) if reading.is_empty() => reading,
             Some(_) | None => (self.read)(),
@@ -81,14 +82,14 @@ impl<T: Send + 'static> Reread<T> {
     }
 }
 
-/// Begins to read. Where the operating system allows no further thread, for which tokio would panic, the file
-/// is read here.
+/// Starts a read on a new thread. If the operating system refuses another thread, in which case
+/// tokio would panic, reads the file on the current thread.
 fn start<T: Send + 'static>(
     read: impl Fn() -> Result<T, SettingsError> + Clone + Send + 'static,
 ) -> FileRead<T> {
     let (tell, told) = oneshot::channel();
     let there = read.clone();
-    // The answer may be outdated before it is there.
+    // A failed send is ignored: the receiver may be gone before the read finishes.
     let started = thread::Builder::new()
         .name("read-file".to_owned())
         .spawn(move || tell.send(there()).is_ok());

@@ -1,4 +1,5 @@
-//! All nodes of one client: their connections, whose votes count, and questions to all of them.
+//! The node group: all nodes of one client, with their connections, the filter that decides whose
+//! votes count, and the fan-out of commands to them.
 
 mod connect;
 mod fanout;
@@ -33,20 +34,21 @@ pub(crate) use connect::{TAKEOVERS_MAX, Unwatched};
 pub(crate) use fanout::{Ballot, Fanout, Reply, arrived_answer, vote_of};
 pub(crate) use vote_filter::{Acquiring, VoteFilter};
 
-/// For each node, in the order of the configuration, its live connection or why there is none.
+/// The live connection to each node, or the reason why there is none, in configuration order.
 pub(crate) type Links = Vec<Result<Arc<Link>, NodeFailure>>;
 
-/// A node that answers nothing for this many node timeouts counts as hung: its connection is closed and made
-/// again. The number is above one because another client's slow command is no failure of the node.
+/// The stall timeout, as a multiple of the node timeout. A connection without a reply for that long
+/// is closed and reopened. The factor is above one because another client's slow command is not a
+/// failure of the node.
 pub(crate) const HUNG_AFTER_NODE_TIMEOUTS: u32 = 4;
 
-/// The first [pause](Nodes::pause); each further one is twice as long.
+/// The initial backoff of [`Nodes::pause`], which doubles with each attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 
-/// The pause between two looks at whether nodes have their votes again.
+/// The interval at which the client polls whether its nodes are eligible to vote again.
 const VOTES_PAUSE: Duration = Duration::from_millis(2);
 
-/// The nodes of one client, with its settings, its clock, and what it knows of the nodes.
+/// The nodes of one client, together with the client's settings, clock and eligibility tracker.
 pub(crate) struct Nodes {
     pub(crate) settings: Settings,
     pub(crate) ambient: Arc<dyn Ambient>,
@@ -54,14 +56,14 @@ pub(crate) struct Nodes {
     pub(crate) filter: Arc<VoteFilter>,
     pub(crate) counts: Arc<Counts>,
     pub(crate) notifications: Arc<Notifications>,
-    /// The runtime of the nodes' tasks. The keeper runs there too, because a lock may be acquired on another runtime, which
-    /// may end before the lease does.
+    /// The runtime of the nodes' tasks. The renewer runs here too, because a lock may be acquired
+    /// on another runtime that ends before the lease does.
     pub(crate) runtime: Handle,
     is_tried: AtomicBool,
     nodes: Vec<Node>,
 }
 
-/// The roster of a client that has not met its nodes.
+/// Creates the eligibility tracker of a client that has not observed any node yet.
 fn roster(
     settings: &Settings,
     names: Vec<Arc<str>>,
@@ -94,8 +96,8 @@ fn roster(
 }
 
 impl Nodes {
-    /// Starts connecting to every node; must be called within a tokio runtime. `check_leases` has all leases
-    /// checked, when their deadlines may have moved.
+    /// Starts connecting to every node. Must be called within a tokio runtime. `check_leases` is
+    /// called to have all leases checked when their deadlines may have moved.
     pub(crate) fn start(
         settings: Settings,
         ambient: Arc<dyn Ambient>,
@@ -123,7 +125,8 @@ impl Nodes {
                 grace: values.node_timeout,
                 connect_timeout: values.connect_timeout,
                 hung_after: values.node_timeout * HUNG_AFTER_NODE_TIMEOUTS,
-                // Clients without fencing remove old tokens as well: those with it may have gone.
+                // Clients without fencing also collect old tokens, because the clients that wrote
+                // them may be gone.
                 trimming: (!values.only_looks)
                     .then(|| Trimming::new(values.fence_retention(), values.max_clock_skew)),
                 node: NodeId(i),
@@ -146,31 +149,35 @@ impl Nodes {
         }
     }
 
-    /// As [`tried`](Self::tried), until one caller has seen it through.
+    /// Waits for the initial connection attempts, like [`tried`](Self::tried). Returns immediately
+    /// once any caller has completed that wait.
     pub(crate) async fn connected(&self) {
         if !self.is_tried.load(Ordering::Relaxed) {
-            // Each caller for itself, because the future of another one may not be polled any more. In a box, because
-            // every lock awaits this, and hardly any has to wait.
+            // Each caller waits separately, because another caller's future may no longer be
+            // polled. The future is boxed because every lock awaits this function, and hardly any
+            // has to wait.
             Box::pin(self.with_timers(self.tried())).await;
             self.is_tried.store(true, Ordering::Relaxed);
         }
     }
 
-    /// As [`connected`](Self::connected). Then as [`refresh`](Self::refresh).
+    /// Prepares the nodes for a round: awaits [`connected`](Self::connected), and then
+    /// [`refresh`](Self::refresh).
     pub(crate) async fn observed(&self) {
         self.connected().await;
         self.refresh().await;
     }
 
-    /// Observes all nodes again if the last observations have expired because the process was paused.
+    /// Observes all nodes again if the last observations have expired because the process was
+    /// paused.
     pub(crate) async fn refresh(&self) {
         if self.roster.is_outdated(self.now()) {
             Box::pin(self.with_timers(self.observe_again())).await;
         }
     }
 
-    /// Awaits a future that needs timers. On a thread without a tokio runtime they run in the client's, so
-    /// that a lock can be released from everywhere.
+    /// Awaits a future that needs tokio's timers. On a thread without a runtime, the timers use the
+    /// client's runtime, so that a lock can be released from any thread.
     pub(crate) async fn with_timers<F: Future>(&self, future: F) -> F::Output {
         match Handle::try_current() {
             Ok(_) => future.await,
@@ -178,14 +185,17 @@ impl Nodes {
         }
     }
 
-    /// Returns when the client has tried to connect to every node, or a node timeout after a quorum is
-    /// connected. Then waits until the client has announced its nodes: at most a node timeout for all
-    /// connected nodes, and where a quorum is connected, at most `connect_timeout` for a quorum. Cancel safe.
+    /// Waits for the initial connection attempts and announcements. Cancel safe.
+    ///
+    /// The first phase ends when the client has tried to connect to every node, or one node timeout
+    /// after a quorum is connected. The second phase waits until the client has announced its node
+    /// list: at most one node timeout for all connected nodes, and then, if a quorum is connected,
+    /// at most `connect_timeout` for a quorum.
     async fn tried(&self) {
         let quorum = self.settings.quorum;
         let timeout = self.settings.values.connect_timeout;
         self.all_tried().await;
-        // Before that announcement the nodes' votes do not count.
+        // The nodes' votes do not count until the node list is announced.
         let all = self.settings.node_timeout();
         let _ = tokio::time::timeout(all, self.roster.introduced(|_| false)).await;
         if quorum.is_met_by(self.live()) {
@@ -208,8 +218,8 @@ impl Nodes {
         .await;
     }
 
-    /// Looks at all nodes, and waits until enough have a vote again, for at most a node timeout. Some connections may have to
-    /// be made again.
+    /// Triggers an observation of all nodes, and waits for at most a node timeout until a quorum is
+    /// eligible again. Some nodes may have to reconnect first.
     async fn observe_again(&self) {
         self.roster.clocks.jumps.set(());
         let enough = async {
@@ -224,11 +234,12 @@ impl Nodes {
         let _ = tokio::time::timeout(self.settings.node_timeout(), enough).await;
     }
 
-    /// Waits for the reconnects that are under way after round number `round` has lost its
-    /// connections. Returns whether a quorum votes again. Returns `false` as soon as the remaining
-    /// reconnects cannot make a quorum. Cancel safe.
+    /// Waits for the reconnects in progress after round number `round` has lost its connections.
+    /// Returns `true` once a quorum can vote again, and `false` as soon as the remaining reconnects
+    /// cannot complete a quorum. Cancel safe.
     pub(crate) async fn reconnected(&self, round: u32) -> bool {
-        // A command fails before the supervisor has noticed the end of its connection.
+        // Back off first, because a command fails before the supervisor notices that its connection
+        // has ended.
         self.pause(round).await;
         loop {
             let mut changes: FuturesUnordered<_> = self.nodes.iter().map(Node::changed).collect();
@@ -256,8 +267,8 @@ impl Nodes {
             .collect()
     }
 
-    /// Awaits the answers to all releases. Nothing may be held any more. The wait for a node ends when the node
-    /// answers nothing for `limit`.
+    /// Awaits the replies to all releases, and then retires the client from the eligibility
+    /// tracker. No lock may be held any more. Gives up on a node that sends no reply for `limit`.
     pub(crate) async fn leave(&self, limit: Duration) {
         join_all(self.nodes.iter().map(|node| node.flush(limit))).await;
         self.roster.leave();
@@ -267,13 +278,13 @@ impl Nodes {
         self.ambient.now()
     }
 
-    /// Any 64 of the 128 random bits do.
+    /// Returns 64 random bits.
     pub(crate) fn random(&self) -> u64 {
         self.ambient.random() as u64
     }
 
-    /// Sleeps after attempt number `attempt`, from 0, before one that is made because others were in the way. The
-    /// attempts have to come at different times, so that the pause is random.
+    /// Sleeps before the retry of a contended attempt. `attempt` counts from 0. The backoff is
+    /// exponential, with jitter so that competing clients retry at different times.
     pub(crate) async fn pause(&self, attempt: u32) {
         let longest = self.settings.node_timeout() / 4;
         let pause = FIRST_PAUSE
@@ -291,7 +302,7 @@ impl Nodes {
         (0..self.nodes.len()).map(NodeId)
     }
 
-    /// The live connection to each node, or why there is none.
+    /// Returns the live connection to each node, or the reason why there is none.
     pub(crate) fn links(&self) -> Links {
         self.nodes.iter().map(Node::link).collect()
     }
@@ -302,8 +313,8 @@ impl Nodes {
         let counts = Arc::new(Counts::new(&names, Arc::clone(&self.ambient)));
         let timeout = self.settings.values.connect_timeout;
         let nodes = self.nodes.iter().zip(&self.settings.nodes);
-        // A connector of its own, because the main one has to notice by itself when its address comes
-        // to lead to another server.
+        // Use a separate connector, because the main connector has to detect by itself when its
+        // address starts to lead to another server.
         nodes
             .map(|(node, url)| {
                 node.start_side(network.connector(url, timeout), Arc::clone(&counts))
@@ -316,7 +327,7 @@ impl Nodes {
         spawn_on(&self.runtime, self.ambient.task(task.boxed()));
     }
 
-    /// Whether the runtime has ended in which the client was connected.
+    /// Whether the runtime on which the client connected has ended.
     pub(crate) fn have_ended(&self) -> bool {
         self.nodes
             .iter()
@@ -330,8 +341,9 @@ impl Nodes {
             .collect()
     }
 
-    /// Why the grant of a connected node does not count at `now`. While too few nodes are connected for a quorum,
-    /// `NotObserved` is left out: the error is to blame the nodes that are down.
+    /// The reason why a grant of `node` does not count at `now`; `None` if it counts, or if the
+    /// node is not connected. While too few nodes are connected for a quorum, `NotObserved` is
+    /// suppressed, so that the error blames the nodes that are down.
     pub(crate) fn refusal(
         &self,
         node: NodeId,
@@ -351,8 +363,11 @@ impl Nodes {
         self.node(node).link().is_ok() && matches!(refusal, Some(NodeFailure::Quarantined { .. }))
     }
 
-    /// By when the grants for a lease of these terms have to count. Those of nodes whose clocks have gained count
-    /// later, and the lock waits for them, unless the others are a quorum: then this is `now`.
+    /// The latest time at which a lease with these terms may start.
+    ///
+    /// The grant of a node whose clock has jumped counts only after a delay, and the attempt may
+    /// wait for it until this time. If the other nodes form a quorum without any delay, the result
+    /// is `now`.
     pub(crate) fn latest_start(&self, links: &Links, terms: LeaseTerms, now: Moment) -> Moment {
         let validity = self.settings.values.drift.validity(terms.ttl);
         let latest = now + validity.saturating_sub(terms.min_validity);
@@ -369,7 +384,7 @@ impl Nodes {
         }
     }
 
-    /// Sends a command to these nodes only; the other nodes are left out of the round.
+    /// Sends a command to the given nodes. The other nodes take no part in the round.
     pub(crate) fn ask<R: Ballot>(
         &self,
         nodes: NodeSet,
@@ -378,7 +393,8 @@ impl Nodes {
         self.fan_out(nodes, |_, link| link.wire.send(command.clone()))
     }
 
-    /// Asks these nodes to extend keys, by a command that is queued after `sent_at`. `handle` gets each vote that is awaited.
+    /// Sends a command that extends keys to the given nodes. `sent_at` must have been sampled
+    /// before this call. `handle` is called with the vote of each reply that is awaited.
     pub(crate) fn extend<H: Fn(NodeId, Vote) + Clone>(
         &self,
         nodes: NodeSet,
@@ -397,7 +413,8 @@ impl Nodes {
         })
     }
 
-    /// Has `send` ask those of these nodes that are connected.
+    /// Starts a round by calling `send` for each of the given nodes that is connected. The vote of
+    /// a disconnected node is unknown.
     pub(crate) fn fan_out<A: Ballot, F: Future<Output = Reply<A>> + Unpin>(
         &self,
         nodes: NodeSet,
@@ -414,7 +431,8 @@ impl Nodes {
         fanout
     }
 
-    /// Awaits these answers in the background. A command whose answer is dropped may never leave the process.
+    /// Hands pending replies to the supervisors, which await and discard them. Simply dropping a
+    /// reply could cancel its command before it is written.
     pub(crate) fn see_through<A>(
         &self,
         answers: Vec<(NodeId, impl Future<Output = Reply<A>> + Send + 'static)>,
@@ -424,13 +442,13 @@ impl Nodes {
         }
     }
 
-    /// The votes with the names of their nodes.
+    /// Pairs the votes with the names of their nodes.
     pub(crate) fn votes(&self, votes: Vec<NodeVote>) -> Votes {
         let names = self.nodes.iter().map(|node| Arc::clone(node.name()));
         Votes::new(self.settings.quorum, names.zip(votes))
     }
 
-    /// The error of a round that did not win.
+    /// Builds the error for a failed round.
     pub(crate) fn failed(
         &self,
         claim: &Claim,

@@ -1,5 +1,5 @@
-//! Whether a node's vote counts: [`VoteFilter::refusal`] for new locks, [`VoteFilter::counts_renewal`] for
-//! others.
+//! The vote filter, which decides whether a node's vote counts: [`VoteFilter::refusal`] for grants
+//! of new locks, and [`VoteFilter::counts_renewal`] for renewals.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::types::{Moment, NodeId, QuarantineCause};
 pub(crate) struct VoteFilter {
     roster: Arc<Roster>,
     node_timeout: Duration,
-    /// How much later a lease with the default settings may begin.
+    /// How long the start of a lease with the default settings may be delayed.
     usual_delay: Duration,
 }
 
@@ -30,8 +30,8 @@ impl VoteFilter {
         }
     }
 
-    /// Why a node's grant does not count at `now`, for a lease that has to begin before `latest_start`;
-    /// `None` if it counts.
+    /// The reason why a node's grant does not count at `now`, for a lease that has to start before
+    /// `latest_start`; `None` if the grant counts.
     pub(crate) fn refusal(
         &self,
         node: NodeId,
@@ -43,18 +43,18 @@ impl VoteFilter {
             .or_else(|| self.clock_refusal(node, now, latest_start))
     }
 
-    /// When a lease with the default settings has to begin that is asked for now.
+    /// The latest start of a lease with the default settings that is requested at `now`.
     pub(crate) fn usual_start(&self, now: Moment) -> Moment {
         now + self.usual_delay
     }
 
-    /// As [`refusal`](Self::refusal), for a lease with the default settings.
+    /// Like [`refusal`](Self::refusal), for a lease with the default settings.
     pub(crate) fn usual_refusal(&self, node: NodeId, now: Moment) -> Option<NodeFailure> {
         self.refusal(node, now, self.usual_start(now))
     }
 
-    /// Why a grant of the node at `now` does not count because of its clock, for a lease that has to begin before
-    /// `latest_start`.
+    /// The reason why the clock guard rejects a grant of the node at `now`: a clock jump delays the
+    /// grant until `latest_start` or later. `None` if the grant counts in time.
     fn clock_refusal(
         &self,
         node: NodeId,
@@ -68,7 +68,8 @@ impl VoteFilter {
         })
     }
 
-    /// As [`refusal`](Self::refusal), for a grant that is requested over `link`.
+    /// Like [`refusal`](Self::refusal), for a grant that is requested on `link`. The grant counts
+    /// only if `link` leads to the server process that was observed.
     pub(crate) fn refusal_over(
         &self,
         node: NodeId,
@@ -83,20 +84,22 @@ impl VoteFilter {
         Some(refusal.unwrap_or(NodeFailure::NotObserved))
     }
 
-    /// Whether a renewal counts that was sent over `link` at `sent_at`.
+    /// Whether the node's vote counts for a renewal that was sent on `link` at `sent_at`.
     pub(crate) fn counts_renewal(&self, node: NodeId, link: &Link, sent_at: Moment) -> bool {
         self.roster
             .counts(node, link.run_id(), Purpose::Renewal, sent_at)
     }
 
-    /// Before when the node has forgotten what was set, if it is or was in quarantine for that.
+    /// The time of the node's state loss, if it is or was in quarantine for one. Keys that were set
+    /// before that time may be missing.
     pub(crate) fn forgot(&self, node: NodeId) -> Option<Moment> {
         self.roster.with_standing(node, Purpose::Grant, |standing| {
             standing.quarantine.map(|quarantine| quarantine.forgot)
         })
     }
 
-    /// The answer to an extension or a restore that was sent over `link` at `sent_at`, or why it does not count.
+    /// Filters the reply to an extension or a restore that was sent on `link` at `sent_at`. A grant
+    /// that does not count is replaced by the reason why.
     pub(crate) fn renewed<A: Ballot>(
         &self,
         node: NodeId,
@@ -113,13 +116,13 @@ impl VoteFilter {
     }
 }
 
-/// The pending answer of a node to an acquire. A grant counts only if the node's clock, read right after,
-/// shows no gain that endangers leases.
+/// A node's pending reply to an acquire command. A grant counts only if the node's clock, read
+/// right after the grant, shows no jump that endangers leases.
 pub(crate) struct Acquiring {
     pub(crate) answer: Pending<AcquireReply>,
     pub(crate) filter: Arc<VoteFilter>,
     pub(crate) node: NodeId,
-    /// When the lease has to begin.
+    /// The latest time at which the lease may start.
     pub(crate) latest_start: Moment,
 }
 
@@ -133,7 +136,8 @@ impl Future for Acquiring {
 }
 
 impl Acquiring {
-    /// A reading of the clock that took longer than the node timeout could hide a gain.
+    /// Applies the clock guard to a grant. A clock reading that took longer than the node timeout
+    /// is rejected, because it could hide a jump.
     fn handle_answer(&self, AcquireReply { acquired, clock }: AcquireReply) -> Reply<Acquired> {
         let Some(reading) = clock else {
             return Ok(acquired);
@@ -153,7 +157,7 @@ impl Acquiring {
     }
 }
 
-/// Why a grant at `now` does not count by what the nodes remember.
+/// The reason why a node with this eligibility cannot grant at `now`; `None` if it can.
 fn forgets(standing: &Standing, now: Moment) -> Option<NodeFailure> {
     if standing.counts.contains(&now) {
         return None;

@@ -1,5 +1,5 @@
-//! The watchdog thread: one thread for the whole process, with a tokio runtime of its own. It starts
-//! with its first task, and ends after a minute without tasks.
+//! The watchdog thread: one thread for the whole process, with a tokio runtime of its own. It
+//! starts with its first task, and ends after a minute without tasks.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -22,17 +22,18 @@ static WAKE: Notify = Notify::const_new();
 struct Inbox {
     /// The tasks that the thread has not spawned yet.
     tasks: Vec<BoxFuture<'static, ()>>,
-    /// The process in which the thread runs; `None` if it does not run. The child of a fork has no
-    /// such thread, and must not renew its parent's locks.
+    /// The id of the process in which the thread runs; `None` if it is not running. The child of a
+    /// fork has no such thread, and must not renew its parent's locks.
     process: Option<u32>,
 }
 
-/// Runs a task on the thread.
+/// Runs a task on the watchdog thread, and starts the thread if necessary.
 pub(super) fn spawn(task: BoxFuture<'static, ()>) {
     let mut inbox = INBOX.lock();
     let process = Some(std::process::id());
     if inbox.process != process {
-        // Without a process, the tasks are waiting for a thread that could not be started.
+        // Discard tasks inherited through a fork. If no process is recorded, the tasks are our own,
+        // and are waiting for a thread that could not be started.
         if inbox.process.take().is_some() {
             inbox.tasks.clear();
         }

@@ -25,16 +25,18 @@ use crate::types::{Login, Moment, internal_key};
 const PROBE_CONNECTIONS: usize = 8;
 /// The round trips of a probe connection: TCP, two for TLS, the login and the request.
 const ROUND_TRIPS: usize = 5;
-/// After a probe has found a second master, this many probes in a row must find none. A single probe
-/// can miss the second master by chance, and the client reconnects every few seconds.
+/// After a probe has found a second master, this many consecutive probes must find none before the
+/// node is used. A single probe can miss the second master by chance, and the client reconnects
+/// every few seconds.
 pub(super) const CLEAN_PROBES_MIN: u32 = 3;
 
-/// The key that makes every client of the server run a probe of its own.
+/// The key that marks a server as suspect. While it exists, every client of the server runs its own
+/// probe.
 const SUSPICION_KEY: &str = "several";
 /// The value of a [`result_key`] after a probe has found one master. While a probe is running, the
 /// value is empty.
 const ONE_MASTER: &str = "1";
-/// The TTL of a suspicion and of a stored result.
+/// The TTL of [`SUSPICION_KEY`] and of a stored probe result.
 const RESULT_TTL_MS: u32 = 10 * 60 * 1000;
 /// How long other clients wait for a running probe before one of them starts the next.
 const RUNNING_TTL_MS: u32 = 2000;
@@ -42,8 +44,8 @@ const RUNNING_TTL_MS: u32 = 2000;
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// By how much a restarted server may seem older than the loss of our connection. A server rounds
-/// its uptime to whole seconds, and a busy client notices the loss late.
+/// The tolerance when a server's uptime is compared with the time since our connection was lost. A
+/// server rounds its uptime to whole seconds, and a busy client notices the loss late.
 const RESTART_MARGIN: Duration = Duration::from_secs(3);
 
 /// The server to which an address led until the connection was lost.
@@ -69,11 +71,12 @@ impl LastServer {
 }
 
 impl Dialer {
-    /// Whether the address also leads to another master than the one behind `connection`. A server
-    /// whose record has the same id is not another master: it is a replica, or the successor.
+    /// Whether the node's address also leads to a master other than the one behind `connection`. A
+    /// server whose record has the same id does not count: it is a replica or the successor.
     ///
     /// Probe connections may be refused or hang, so they have a timeout. The timeout grows with the
-    /// time since `began`, when `connection` was opened, because a busy server is as slow for each.
+    /// time since `began`, when `connection` was opened, because a busy server is equally slow for
+    /// every connection.
     pub(super) async fn has_several_masters(
         &self,
         login: &Login,
@@ -109,7 +112,7 @@ impl Dialer {
         }
         let id = roster.id(*node);
         let probes = (0..PROBE_CONNECTIONS).map(|_| self.reaches_another_master(login, &id));
-        // In the order of completion, because one connection may lead to a master that hangs.
+        // Take the results in order of completion, because a connection may lead to a hung master.
         let mut probes: FuturesUnordered<_> = probes.collect();
         let mut has_connected = false;
         let probing = async {
@@ -121,7 +124,7 @@ impl Dialer {
             }
             false
         };
-        // A connection that hangs may have reached another one of several masters.
+        // A timeout is inconclusive: the connection that hangs may have reached another master.
         let found = tokio::select! {
             biased;
             found = probing => Some(found),
@@ -136,15 +139,16 @@ impl Dialer {
         } else if has_connected {
             store(connection, &key, ONE_MASTER, RESULT_TTL_MS).await;
         } else if found.is_some() {
-            // The server refuses further connections. The suspicion makes the waiting clients try at
-            // once, and not one after the other.
+            // The server refuses further connections. Marking it as suspect makes all waiting
+            // clients probe at once, instead of one after the other.
             store(connection, SUSPICION_KEY, "", RUNNING_TTL_MS).await;
         }
         has_several
     }
 
-    /// Whether this client can rely on another client's probe of the address. A new client waits for
-    /// the result. A client whose server has restarted does not, because its locks need the node.
+    /// Whether this client can rely on another client's probe of the address. A new client waits
+    /// for the result. A client whose server has restarted does not, because its locks need the
+    /// node.
     async fn is_probed_by_another_client(
         &self,
         connection: &Wire,
@@ -169,7 +173,8 @@ impl Dialer {
         }
     }
 
-    /// Whether a new connection reaches a master with another id than `id`; `None` if it fails.
+    /// Opens a new connection, and returns whether it reaches a master whose record id differs from
+    /// `id`; `None` if the connection or the request fails.
     async fn reaches_another_master(&self, login: &Login, id: &str) -> Option<bool> {
         let dialed = self.dial(login).await.ok()?;
         let ask = Question::new("HMGET", Shape::ListOf(1)).arg(internal_key(RECORD));
@@ -191,9 +196,9 @@ fn result_key(address: &str) -> String {
     format!("probed:{address}")
 }
 
-/// Waits for `limit`, and then for as many round trips as a probe takes. A fixed time is too short
-/// when many clients start at once: the first client connects quickly, and its probe connections
-/// queue up behind all other clients.
+/// Waits for `limit`, and then for as many round trips as a probe takes. A fixed timeout is too
+/// short when many clients start at once: the first client connects quickly, but its probe
+/// connections queue up behind all other clients.
 async fn probe_timeout(connection: &Wire, limit: Duration) {
     tokio::time::sleep(limit).await;
     for _ in 0..ROUND_TRIPS {
@@ -211,7 +216,7 @@ async fn store(connection: &Wire, key: &str, value: &str, ttl_ms: u32) {
 /// The state of the probe of one address, as stored on one server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ProbeState {
-    /// This client has to probe: no other client does, or the server is under suspicion.
+    /// This client has to probe: no other client is probing, or the server is marked as suspect.
     Ours,
     /// Another client is probing.
     Running,

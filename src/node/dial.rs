@@ -1,4 +1,4 @@
-//! Opens a connection to a node, and logs in.
+//! The dialer, which opens a connection to a node and logs in.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -16,26 +16,27 @@ use crate::error::{FailureCause, NodeFailure};
 use crate::types::sync::Mutex;
 use crate::types::{Login, Moment};
 
-/// Why a time limit was over at once: nothing else makes tokio's time faster than the machine's.
+/// The error detail for a timeout that fired long before that much time had passed on the system
+/// clock. Only tokio's paused time has that effect.
 const PAUSED: &str = "tokio's time is paused, and that of a server goes on: test with nodes of InProcessCluster, \
                       or without start_paused";
 
-/// Connects to one node, again and again.
+/// Opens the successive connections to one node, and keeps state between the attempts.
 pub(super) struct Dialer {
     pub(super) config: Arc<NodeConfig>,
-    /// How far the last attempt has got.
+    /// The step that the latest connection attempt has reached.
     pub(super) step: Mutex<Step>,
-    /// How many probes in a row still have to find one master, after a probe has found several.
+    /// How many more consecutive probes must find a single master, after a probe has found several.
     pub(super) clean_probes_needed: AtomicU32,
 }
 
-/// What an attempt to connect waits for.
+/// The step of a connection attempt: what the attempt is currently waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Credentials,
     Connection,
     Greeting,
-    /// The answers to all that makes the connection usable.
+    /// The replies to the rest of the handshake, beginning with the first observation.
     Observation,
 }
 
@@ -57,7 +58,7 @@ impl Dialer {
         }
     }
 
-    /// Whether anything answers the last attempt.
+    /// Whether a server has responded to the latest connection attempt.
     pub(super) fn peer(&self) -> Peer {
         match *self.step.lock() {
             Step::Credentials | Step::Connection => Peer::Silent,
@@ -65,7 +66,8 @@ impl Dialer {
         }
     }
 
-    /// What the last attempt, which began at `began`, waits for beyond the connect timeout.
+    /// The failure to report when the attempt that started at `began` exceeds the connect timeout.
+    /// The failure names the step at which the attempt is stuck.
     pub(super) fn lateness(&self, began: Moment) -> NodeFailure {
         let limit = self.config.connect_timeout;
         if began.until(self.config.ambient.now()) < limit / 2 {
@@ -83,7 +85,8 @@ impl Dialer {
         failure::unreachable(detail)
     }
 
-    /// Awaits a step that a server may never end which hangs while others elect another one.
+    /// Awaits a handshake step, but fails as soon as discovery names another master. A hung server
+    /// may never complete the step while its successor is elected.
     pub(super) async fn unless_superseded<T, E: From<NodeFailure>>(
         &self,
         step: impl Future<Output = Result<T, E>>,
@@ -95,7 +98,8 @@ impl Dialer {
         }
     }
 
-    /// Notes the step of a connection that is to be the node's, not of one that only looks where it leads.
+    /// Records the step of the connection attempt. Probe connections, which are dialed during
+    /// [`Step::Observation`], do not change it.
     fn enter(&self, step: Step) {
         let mut present = self.step.lock();
         if *present != Step::Observation {
@@ -103,12 +107,13 @@ impl Dialer {
         }
     }
 
-    /// Connects to the node, over another member where the node is a cluster.
+    /// Connects to the node and logs in. If the node is a Redis Cluster and the first member does
+    /// not serve our keys, connects to the member that does.
     pub(super) async fn dial(&self, login: &Login) -> Result<Dialed, NodeFailure> {
         loop {
             let dialed = match self.dial_by(ProtocolVersion::RESP3, login).await {
-                // Without `HELLO`, which the server may not know. An unreachable server or a wrong password is
-                // not solved by that.
+                // Retry without `HELLO`, which the server may not know. That would not help with an
+                // unreachable server or a wrong password.
                 Err(
                     NodeFailure::Refused { .. }
                     | NodeFailure::Permission { .. }
@@ -134,7 +139,7 @@ impl Dialer {
     ) -> Result<Dialed, NodeFailure> {
         self.enter(Step::Connection);
         let opened = self.config.connector.connect().await;
-        // A server with which TLS fails has answered as well.
+        // A TLS failure also shows that a server has responded.
         if let Ok(_) | Err(NodeFailure::Tls { .. }) = opened {
             self.enter(Step::Greeting);
         }
@@ -145,11 +150,11 @@ impl Dialer {
         let mut stream = WatchedStream::new(stream);
         let greeting = log_in(&mut stream, protocol, login, self.config.db);
         let is_member = self.unless_superseded(greeting).await;
-        // The stream's own fault is more precise.
+        // Prefer the fault that the stream has recorded, which is more precise.
         let is_member =
             is_member.map_err(|failure| stream.activity().fault().unwrap_or(failure))?;
-        // Before the first name of ours goes out: a script that meets keys of two slots may spoil all scripts
-        // of the server.
+        // Add hash tags before the first key is sent: a script that accesses keys of two slots may
+        // break all scripts on the server.
         if is_member {
             stream.wrap(TaggedStream::new);
         }

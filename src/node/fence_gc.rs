@@ -1,4 +1,5 @@
-//! Removes the fencing tokens of resources that have not been locked for long, in steps so small that they delay nobody.
+//! Garbage collection of fencing tokens. Removes the scores of resources that have not been locked
+//! for a long time, in steps that are small enough not to delay other commands.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,19 +18,20 @@ use super::connection::{Question, Shape};
 use super::multiplexer::Wire;
 use crate::types::{internal_key, micros};
 
-/// The longest pause between two steps.
+/// The maximum pause between two garbage collection steps.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The pause after a step that has removed tokens, for each other connection of the server. Many clients together then
-/// remove some 100,000 tokens a second, however many they are.
+/// The pause after a step that has removed tokens, per other connection to the server. All clients
+/// together then remove about 100,000 tokens per second, regardless of their number.
 const PAUSE_UNIT: Duration = Duration::from_millis(1);
 
-/// Which fencing tokens a client removes from a node.
+/// The settings and state of the garbage collection of fencing tokens on one node.
 pub(crate) struct Trimming {
-    /// How long a token is kept.
+    /// How long the fencing token of an unused resource is kept.
     retention: Duration,
-    /// The largest difference between clocks at which tokens are removed.
+    /// The maximum skew between the client's and the node's clock at which tokens are still
+    /// removed.
     max_clock_skew: Duration,
-    /// Whether the last step has found enough old tokens.
+    /// Whether the last step found a full batch of old tokens, so that more may be left.
     is_behind: AtomicBool,
 }
 
@@ -42,7 +44,7 @@ impl Trimming {
         })
     }
 
-    /// One step, by a wall clock that a quorum of nodes has confirmed.
+    /// Builds the script call for one step. A quorum of nodes must have confirmed `wall_micros`.
     fn step(&self, wall_micros: u64) -> Part {
         Part::new(&TRIM, 256)
             .key(&internal_key(FENCES))
@@ -54,7 +56,8 @@ impl Trimming {
             .arg(&internal_key(FLOOR))
     }
 
-    /// A step that goes out along with new tokens, if the node has old ones.
+    /// Returns a step to send along with new fencing tokens, if the node has a backlog of old
+    /// tokens and a quorum confirms our wall clock.
     pub(super) fn step_along(&self, config: &NodeConfig) -> Option<Part> {
         if !self.is_behind.load(Ordering::Relaxed) {
             return None;
@@ -67,16 +70,17 @@ impl Trimming {
     }
 }
 
-/// Runs one step when the client connects, so that short-lived clients do their share, and then one every ten
-/// seconds, or more often while tokens become old.
+/// Runs the garbage collection on one connection. The first step runs right after connecting, so
+/// that short-lived clients do their share. Further steps follow every ten seconds, or more often
+/// while there are old tokens.
 pub(super) async fn keep_trimming(wire: &Wire, config: &NodeConfig) -> Infallible {
     let Some(trimming) = &config.trimming else {
         return std::future::pending().await;
     };
     let mut pause = PAUSE_MAX;
     loop {
-        // A single node's clock is not enough: on a host with a wrong clock, a node and a client are wrong
-        // together, and agree.
+        // Confirmation by a single node is not enough: a node and a client on the same host agree
+        // even if that host's clock is wrong.
         let ours = config
             .roster
             .confirmed_wall_clock(trimming.max_clock_skew, &*config.ambient)
@@ -88,7 +92,7 @@ pub(super) async fn keep_trimming(wire: &Wire, config: &NodeConfig) -> Infallibl
         });
         trimming.is_behind.store(connections > 0, Ordering::Relaxed);
         if connections > 0 {
-            // Without it, the server only needs more memory.
+            // Ignore a failure: the server then only uses more memory.
             let _ = wire.send(shrink_table()).await;
         }
         pause = next_pause(pause, connections);
@@ -98,8 +102,9 @@ pub(super) async fn keep_trimming(wire: &Wire, config: &NodeConfig) -> Infallibl
     }
 }
 
-/// The pause after a step that has answered `connections`. It grows slowly when old tokens run out, because the next ones
-/// become old as fast as they came.
+/// The pause before the next step. `connections` is the result of the last step: the server's
+/// number of connections, or 0 if nothing was removed. When old tokens run out, the pause grows
+/// only gradually, because further tokens become old at the rate at which they were created.
 fn next_pause(last: Duration, connections: u32) -> Duration {
     match connections.checked_sub(1) {
         Some(others) => PAUSE_UNIT * others,
@@ -107,8 +112,11 @@ fn next_pause(last: Duration, connections: u32) -> Duration {
     }
 }
 
-/// Changes nothing, because no lock has an empty name. A server moves a sorted set into a smaller hash table bit by bit,
-/// whenever it looks for a member. Removal alone ends before the move does: Redis 7.0 kept 9 MB of a million names.
+/// A no-op `ZREM` that makes the server shrink the hash table of the fencing tokens' sorted set. It
+/// removes nothing, because no lock has an empty name.
+///
+/// A server rehashes incrementally, on each lookup of a member. The removal of old tokens ends
+/// before the rehashing does: Redis 7.0 kept 9 MB after a million names were removed.
 fn shrink_table() -> Command<()> {
     let remove = Question::new("ZREM", Shape::Number(0, 1)).arg(internal_key(FENCES));
     let remove = (0..STEP).fold(remove, |remove, _| remove.arg(""));

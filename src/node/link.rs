@@ -1,4 +1,4 @@
-//! A live connection to a node, and what is known of the server at its other end.
+//! A link: a connection to a node after its handshake, with what is known about the server.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -14,31 +14,34 @@ use crate::error::NodeFailure;
 use crate::protocol::Record;
 use crate::types::{Epoch, Subscription};
 
-/// The first pause before a client tries again to subscribe.
+/// The initial backoff before a failed subscription is retried.
 const SUBSCRIBE_FIRST: Duration = Duration::from_secs(2);
-/// The longest one. A server counts each refusal, and operators may forbid notifications for good.
+/// The maximum backoff between subscription retries. A server counts each refusal, and operators
+/// may forbid notifications permanently.
 const SUBSCRIBE_LAST: Duration = Duration::from_secs(60);
 
-/// A live connection. The server executes commands of one link in the order in which they were sent.
+/// A live connection to a node. The server executes the commands of one link in the order in which
+/// they were sent.
 pub(crate) struct Link {
     pub(crate) wire: Wire,
     pub(crate) epoch: Epoch,
     pub(super) facts: Arc<NodeFacts>,
-    /// Host and port of the server, where sentinels have chosen it.
+    /// The host and port of the server, if it was found by discovery.
     pub(crate) chosen: Option<String>,
     pub(crate) certificates: Vec<Certificate>,
-    /// Whether the node could notify us, if it permitted that.
+    /// Whether this connection supports notifications, provided that the server permits the
+    /// subscription.
     pub(crate) can_subscribe: bool,
     pub(super) is_subscribed: AtomicBool,
 }
 
 impl Link {
-    /// The id of the server process at the other end.
+    /// The `run_id` of the server process behind this connection.
     pub(crate) fn run_id(&self) -> &str {
         self.facts.run_id()
     }
 
-    /// Whether the node can notify us.
+    /// Whether this connection is currently subscribed to notifications.
     pub(crate) fn subscription(&self) -> Subscription {
         if self.is_subscribed.load(Ordering::Relaxed) {
             Subscription::Active
@@ -47,8 +50,8 @@ impl Link {
         }
     }
 
-    /// Subscribes again and again where that failed: a permission may be given, and memory that was full may have
-    /// room again.
+    /// Retries a failed subscription with backoff: a missing permission may be granted later, and
+    /// full memory may be freed. Never returns.
     pub(super) async fn keep_subscribing(&self, config: &NodeConfig) -> Infallible {
         let mut pause = SUBSCRIBE_FIRST;
         while self.can_subscribe && self.subscription() == Subscription::Absent {
@@ -61,7 +64,7 @@ impl Link {
         pending().await
     }
 
-    /// Removes what clients have announced to the node.
+    /// Removes the clients' announcements from the node's record.
     pub(crate) async fn forget_clients(self: Arc<Self>) -> Result<(), NodeFailure> {
         record_codec::change(&self.wire, Record::without_clients).await
     }

@@ -1,4 +1,4 @@
-//! Notifications from a node: a lock that this client waits for is free.
+//! Pub/sub notifications, by which a node tells a waiting client that a lock is free.
 
 use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,15 +11,15 @@ use super::connection::{Question, Shape, failure};
 use super::multiplexer::Wire;
 use crate::types::{Channel, Claim, KeySet, NodeId, Subscription};
 
-/// Who is told what nodes say about those who wait.
+/// The receiver of the nodes' events about waiters.
 pub(crate) trait Listener: Send + Sync {
-    /// The node has sent this client a message.
+    /// Handles a notification that `node` has sent to this client.
     fn handle_notified(&self, node: NodeId, message: &str);
-    /// A release of ours notified a waiter, so the lock is contended.
+    /// Handles the news that one of our releases has notified a waiter, so the lock is contended.
     fn handle_wanted(&self, claim: &Claim, keys: KeySet);
 }
 
-/// How the nodes notify this client.
+/// The client's notification channel, and the listener that receives its messages.
 pub(crate) struct Notifications {
     pub(crate) channel: Channel,
     pub(super) listener: Weak<dyn Listener>,
@@ -35,7 +35,8 @@ impl Notifications {
         }
     }
 
-    /// Warns that notifications do not work. A client does so once, because the cause is the same on all nodes.
+    /// Warns that notifications do not work. Logs only once per client, because the cause is
+    /// usually the same on all nodes.
     pub(crate) fn warn_once(&self, node: &str, reason: &str) {
         if !self.has_warned.swap(true, Ordering::Relaxed) {
             warn!(
@@ -46,15 +47,16 @@ impl Notifications {
         }
     }
 
-    /// Publishes on our channel, as a test, and subscribes to it. Logs a warning once per client if that
-    /// fails.
+    /// Subscribes to our channel, after a test message has checked that we may publish on it. Logs
+    /// a warning once per client if either command fails.
     pub(super) async fn listen(&self, connection: &Wire, node: &str) -> Subscription {
         let channel = self.channel.as_str();
         let subscribe = Question::new("SUBSCRIBE", Shape::Subscribed).arg(channel);
         let publish = Question::new("PUBLISH", Shape::Number(0, i64::MAX))
             .arg(channel)
             .arg("");
-        // The server receives the two commands in this order, and so sends us no message.
+        // The server receives `PUBLISH` before `SUBSCRIBE`, so the test message is not delivered to
+        // us.
         let (published, subscribed) =
             join(connection.ask(&publish), connection.ask(&subscribe)).await;
         match subscribed.and(published) {
@@ -67,7 +69,7 @@ impl Notifications {
         }
     }
 
-    /// Hands a message on our channel to the listener.
+    /// Forwards a message on our channel to the listener.
     pub(super) fn handle_push(&self, node: NodeId, push: &PushInfo) {
         if push.kind == PushKind::Message
             && let [_, Value::BulkString(message)] = push.data.as_slice()

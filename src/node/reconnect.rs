@@ -1,28 +1,29 @@
-//! What a node that comes and goes costs: pauses between connections to it, and a limit of the log lines
-//! about it.
+//! The reconnect policy: the backoff between connection attempts, the handshake timeout, and a rate
+//! limit for log lines about a flapping node.
 
 use std::time::Duration;
 
 use crate::error::NodeFailure;
 use crate::types::Moment;
 
-/// A connection that has lived for this long is steady: when it is lost, the next attempt is made at once.
+/// The age at which a connection counts as steady. After the loss of a steady connection, the
+/// client reconnects without backoff.
 pub(super) const STEADY_AFTER: Duration = Duration::from_secs(5);
 
-/// The first pause. Each further attempt doubles the pause until a connection is steady.
+/// The initial backoff. Each further attempt doubles the backoff, until a connection is steady.
 const FIRST: Duration = Duration::from_millis(50);
-/// The longest pause while nobody answers at the address. A node that comes back is used again within about
-/// this time.
+/// The maximum backoff while no server responds at the address. A node that comes back is used
+/// again within about this time.
 const LONGEST: Duration = Duration::from_secs(1);
-/// The longest pause while a server answers but cannot be used or closes the connection again. Such a server
-/// has work with every connection, and all clients of a service connect to it at once.
+/// The maximum backoff while a server responds, but is unusable or closes the connection again.
+/// Each connection costs such a server work, and all clients of a service reconnect at once.
 const LONGEST_WHEN_ANSWERED: Duration = Duration::from_secs(3);
 
-/// The first and the longest [`HandshakeTimeout`], in connect timeouts.
+/// The initial and the maximum [`HandshakeTimeout`], as multiples of the connect timeout.
 const HANDSHAKE_FACTOR_MIN: u32 = 2;
 const HANDSHAKE_FACTOR_MAX: u32 = 4;
-/// For how many connect timeouts a handshake may last as a whole, while the server keeps replying.
-/// A server to which thousands of clients connect at once is slow in every step.
+/// The limit for a whole handshake while the server keeps replying, as a multiple of the connect
+/// timeout. A server to which thousands of clients connect at once is slow in every step.
 pub(super) const WHOLE_HANDSHAKE_FACTOR: u32 = 30;
 
 /// How long a server that has accepted a connection may be silent during the handshake. A hung
@@ -51,14 +52,14 @@ impl HandshakeTimeout {
     }
 }
 
-/// Whether anything answered at the address.
+/// Whether a server responded to a connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Peer {
     Silent,
     Answered,
 }
 
-/// The pauses between connections to one node.
+/// The exponential backoff between connection attempts to one node.
 #[derive(Debug)]
 pub(super) struct Pauses {
     next: Duration,
@@ -75,12 +76,12 @@ impl Default for Pauses {
 }
 
 impl Pauses {
-    /// A usable connection has been made.
+    /// Records that a usable connection has been established.
     pub(super) fn handle_up(&mut self, now: Moment) {
         self.up_since = Some(now);
     }
 
-    /// The connection is lost. Returns the pause before the next attempt.
+    /// Records the loss of the connection, and returns the backoff before the next attempt.
     pub(super) fn handle_lost(&mut self, now: Moment, random: u128) -> Duration {
         match self.up_since.take() {
             Some(since) if since.until(now) >= STEADY_AFTER => {
@@ -91,7 +92,7 @@ impl Pauses {
         }
     }
 
-    /// An attempt has failed. Returns the pause before the next attempt.
+    /// Records a failed connection attempt, and returns the backoff before the next one.
     pub(super) fn handle_failed(&mut self, peer: Peer, random: u128) -> Duration {
         let longest = match peer {
             Peer::Silent => LONGEST,
@@ -99,38 +100,40 @@ impl Pauses {
         };
         let pause = self.next.min(longest);
         self.next = (self.next * 2).min(LONGEST_WHEN_ANSWERED);
-        // A quarter of the pause is random, so that clients that lost a node together do not reconnect
-        // together.
+        // A quarter of the backoff is jitter, so that clients that lost a node together do not
+        // reconnect together.
         let jitter = u32::try_from(random >> 118).unwrap_or(0);
         pause * 3 / 4 + pause / 4 * jitter / 1024
     }
 }
 
-/// The number of reasons that are remembered as logged. Further reasons of a node are treated as repetitions.
+/// How many distinct failures are remembered as logged per node. Further failures are treated as
+/// repetitions.
 const REASONS_MAX: usize = 8;
-/// The time after which a repetition is logged, with the number of those that were not. The time doubles
-/// after each such line, up to `REPEATED_AFTER_MAX`.
+/// The interval after which a repeated failure is logged again, with the number of suppressed
+/// lines. The interval doubles after each such line, up to `REPEATED_AFTER_MAX`.
 const REPEATED_AFTER: Duration = Duration::from_secs(10);
 const REPEATED_AFTER_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// Limits the log lines about a node's connection: each new event is logged at once, repetitions once with
-/// their number. Has the lines that were logged since the node was last steadily up.
+/// The rate limiter for log lines about a node's connection. A new event is logged immediately;
+/// repetitions are summarized with their count. The state is reset when a connection becomes
+/// steady.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionLog {
     logged: Vec<NodeFailure>,
     is_up_logged: bool,
-    /// Whether the last line says that the node is down.
+    /// Whether the last logged line says that the node is down.
     is_down_logged: bool,
     /// The number of failures that were not logged.
     skipped: u64,
-    /// When the next repetition is logged, and how long after the previous one.
+    /// When the next repetition may be logged, and the current interval.
     next: Option<(Moment, Duration)>,
 }
 
-/// Whether to write a log line.
+/// The decision whether to write a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LogLine {
-    /// `repeated` is the number of failures since the last line that were not logged, if any.
+    /// Write the line. `repeated` is the number of failures suppressed since the last line, if any.
     Write {
         repeated: Option<u64>,
     },
@@ -138,7 +141,7 @@ pub(super) enum LogLine {
 }
 
 impl ConnectionLog {
-    /// The node cannot be used, or its connection is lost.
+    /// Decides whether to log that the node is unusable or its connection is lost.
     pub(super) fn handle_failure(&mut self, failure: &NodeFailure, now: Moment) -> LogLine {
         let is_news = !self.logged.contains(failure) && self.logged.len() < REASONS_MAX;
         let is_time = self.next.is_some_and(|(at, _)| at <= now);
@@ -159,7 +162,7 @@ impl ConnectionLog {
         LogLine::Skip
     }
 
-    /// The node can be used.
+    /// Decides whether to log that the node has become usable.
     pub(super) fn handle_up(&mut self) -> LogLine {
         if self.is_up_logged {
             return LogLine::Skip;
@@ -168,7 +171,8 @@ impl ConnectionLog {
         self.line()
     }
 
-    /// The connection has lasted long enough to count as steady.
+    /// Resets the limiter because the connection has become steady, and decides whether to log that
+    /// the node is up.
     pub(super) fn handle_steady(&mut self) -> LogLine {
         let is_news = self.skipped > 0 || self.is_down_logged;
         let line = if is_news { self.line() } else { LogLine::Skip };

@@ -1,5 +1,6 @@
-//! The node's record as Redis keeps it: a hash, which only a client that has read the latest version may
-//! change. An operator declares in it that the node is new, by `redlock init`.
+//! The storage format of a node's record: a Redis hash that is updated by compare-and-set, so that
+//! only a client that has read the latest version can change it. Also contains the command by which
+//! `redlock init` declares a node new.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -20,8 +21,9 @@ use crate::protocol::{
 };
 use crate::types::internal_key;
 
-/// How often a change is tried again because another client was faster. Each failed try means that some other
-/// client has written, so of many clients that connect at once all but a few soon find nothing left to write.
+/// How many times an update of the record is tried when other clients write first. Each failed try
+/// means that another client has succeeded, so when many clients connect at once, most of them soon
+/// find nothing left to write.
 pub(super) const TRIES: usize = 32;
 
 const TTL: &str = "ttl:";
@@ -29,19 +31,20 @@ const LIST: &str = "list:";
 const MET: &str = "met:";
 const CLOCK: &str = "clock:";
 
-/// The names of fields that a record may lack.
+/// The names of a record's optional fields.
 const OPTIONAL: [&str; 5] = ["durable", "declared", "unused", "evicted", "retention"];
 
-/// A record as it was read.
+/// A record as it was read from a node, with the version that a compare-and-set needs.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stored {
-    /// The id and the sequence; empty strings where the hash has none.
+    /// The record's `id` and `sequence` fields; empty strings if the hash lacks them.
     version: [String; 2],
-    /// `None` where there is no record or an incomplete one, which proves nothing.
+    /// The parsed record; `None` if it is absent or incomplete. An incomplete record proves
+    /// nothing.
     pub(super) record: Option<Record>,
-    /// Whether an operator declared the node new; true even before there is a record.
+    /// Whether an operator has declared the node new. Can be true before a record exists.
     pub(super) is_declared: bool,
-    /// The fields of an incomplete record, which the next one replaces.
+    /// The leftover fields of an incomplete record, which the next write replaces.
     remains: Texts,
 }
 
@@ -74,11 +77,12 @@ impl Stored {
     }
 }
 
-/// The fields of the hash, in any order. Nearly all records are so small that searching costs less than a
-/// map.
+/// The fields of the hash as name-value pairs, in any order. Nearly all records are so small that a
+/// linear search is cheaper than a map.
 type Fields<'a> = [(&'a str, &'a str)];
 
-/// The fields in a reply. They are borrowed, because each client reads each record every few seconds.
+/// Extracts the fields from an `HGETALL` reply. They are borrowed, because each client reads each
+/// record every few seconds.
 fn fields(reply: &Value) -> Option<Vec<(&str, &str)>> {
     fn text(value: &Value) -> Option<&str> {
         let Value::BulkString(bytes) = value else {
@@ -91,7 +95,7 @@ fn fields(reply: &Value) -> Option<Vec<(&str, &str)>> {
     fields.collect()
 }
 
-/// Returns `None` for an empty field as well.
+/// Returns the value of the field `name`; `None` if the field is absent or empty.
 fn get<'a>(fields: &Fields<'a>, name: &str) -> Option<&'a str> {
     let (_, text) = fields.iter().find(|(field, _)| *field == name)?;
     Some(*text).filter(|text| !text.is_empty())
@@ -101,7 +105,7 @@ fn one<T: Text>(fields: &Fields<'_>, name: &str) -> Option<T> {
     T::from_text(get(fields, name)?)
 }
 
-/// The fields whose names begin with `kind`, by the rest of their names.
+/// Parses all fields whose names have the prefix `kind`, into a map keyed by the rest of the name.
 fn all<N: Text + Ord, T: Text>(fields: &Fields<'_>, kind: &str) -> BTreeMap<N, T> {
     let all = fields.iter().filter_map(|(name, text)| {
         let name = name.strip_prefix(kind)?;
@@ -138,7 +142,7 @@ fn record(fields: &Fields<'_>) -> Option<Record> {
 
 type Texts = BTreeMap<String, String>;
 
-/// The fields of a record, with their texts.
+/// Encodes a record as the fields of its hash.
 fn texts(record: &Record) -> Texts {
     let past: Vec<_> = record.past.iter().map(Text::to_text).collect();
     let always = [
@@ -148,7 +152,7 @@ fn texts(record: &Record) -> Texts {
         ("past", past.join(" ")),
         ("replication_id", record.replication_id.clone()),
         ("made", record.made.to_text()),
-        // The name of format 1.
+        // The field keeps the name that it has in storage format 1.
         ("whole", record.memory_since.to_text()),
         ("broken_by", record.broken_by.to_text()),
         ("evicted_keys", record.evicted_keys.to_text()),
@@ -157,7 +161,8 @@ fn texts(record: &Record) -> Texts {
     let optional = [
         ("durable", record.is_durable.then(|| "1".to_owned())),
         ("declared", record.is_declared.then(|| "1".to_owned())),
-        // With the time of the memory that it belongs to: clients of 0.1.0 and 0.1.1 change that alone.
+        // Stored together with the `memory_since` to which it applies, because clients of 0.1.0 and
+        // 0.1.1 update `memory_since` without updating this field.
         (
             "unused",
             record.unused_since.map(|first| {
@@ -186,14 +191,14 @@ fn add_all<N: Text, T: Text>(texts: &mut Texts, kind: &str, values: &BTreeMap<N,
     }
 }
 
-/// A value as it stands in a field, or in the name of one.
+/// The text encoding of a value in a record's field or field name.
 trait Text: Sized {
-    /// Returns `None` for a text that cannot be read.
+    /// Decodes a value; `None` if the text is malformed.
     fn from_text(text: &str) -> Option<Self>;
     fn to_text(&self) -> String;
 }
 
-/// Numbers and texts.
+/// Numbers and strings use their standard text form.
 impl<T: FromStr + ToString> Text for T {
     fn from_text(text: &str) -> Option<Self> {
         text.parse().ok()
@@ -204,7 +209,7 @@ impl<T: FromStr + ToString> Text for T {
     }
 }
 
-/// `FIRST LAST`
+/// Encoded as `FIRST LAST`.
 impl Text for Span {
     fn from_text(text: &str) -> Option<Self> {
         let mut numbers = text.split(' ');
@@ -219,7 +224,7 @@ impl Text for Span {
     }
 }
 
-/// `AT LEAST MOST`
+/// Encoded as `AT LEAST MOST`: the values of the fields `at`, `least` and `most`.
 impl Text for PeerClock {
     fn from_text(text: &str) -> Option<Self> {
         let mut numbers = text.split(' ');
@@ -235,7 +240,7 @@ impl Text for PeerClock {
     }
 }
 
-/// `RUN:SEQUENCE`
+/// Encoded as `RUN:SEQUENCE`.
 impl Text for RecordChange {
     fn from_text(text: &str) -> Option<Self> {
         let (run, sequence) = text.split_once(':')?;
@@ -250,7 +255,7 @@ impl Text for RecordChange {
     }
 }
 
-/// `FIRST RUN:SEQUENCE`
+/// Encoded as `FIRST RUN:SEQUENCE`.
 impl Text for MetNode {
     fn from_text(text: &str) -> Option<Self> {
         let (first, change) = text.split_once(' ')?;
@@ -265,7 +270,7 @@ impl Text for MetNode {
     }
 }
 
-/// `FIRST LAST`, and behind that `left`, and `closed` or `done`, where they apply.
+/// Encoded as `FIRST LAST`, optionally followed by `left`, and by `closed` or `done`.
 impl Text for ListUse {
     fn from_text(text: &str) -> Option<Self> {
         let Span { first, last } = Span::from_text(text)?;
@@ -328,15 +333,16 @@ impl Text for MemoryBreak {
     }
 }
 
-/// The names of the fields that are gone, and the fields that are new or have another text.
+/// Compares two encoded records. Returns the names of the removed fields, and the fields that are
+/// new or changed.
 fn changes(old: &Texts, mut new: Texts) -> (Vec<&String>, Texts) {
     let gone = old.keys().filter(|name| !new.contains_key(*name)).collect();
     new.retain(|name, text| old.get(name) != Some(text));
     (gone, new)
 }
 
-/// Whether this version writes such a field beside those that every record has. Fields of other versions
-/// stay.
+/// Whether `name` is an optional or prefixed field that this version of the library writes. Fields
+/// that only other versions know must be preserved.
 fn is_ours(name: &str) -> bool {
     [TTL, LIST, MET, CLOCK]
         .iter()
@@ -344,16 +350,17 @@ fn is_ours(name: &str) -> bool {
         || OPTIONAL.contains(&name)
 }
 
-/// Whether the record was written.
+/// The result of a compare-and-set of the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RecordWrite {
     Written,
-    /// Another client was faster, so nothing was written.
+    /// Another client has changed the record since it was read, so nothing was written.
     Outdated,
 }
 
 impl Stored {
-    /// Writes a record that differs, unless the stored one has changed since it was read.
+    /// Writes `record`, unless the stored record has changed since it was read. Sends nothing if
+    /// the two are equal.
     pub(super) async fn write(
         &self,
         record: &Record,
@@ -380,7 +387,8 @@ impl Stored {
     }
 }
 
-/// Changes the record of a node, if it has one.
+/// Applies `change` to the node's record, retrying on conflicts. Does nothing if the node has no
+/// record.
 pub(super) async fn change(
     connection: &Wire,
     change: impl Fn(&Record) -> Record,
@@ -403,31 +411,32 @@ pub(super) fn changes_all_the_time() -> NodeFailure {
     failure::unexpected("its record changes all the time")
 }
 
-/// The number of keys that a node may have to be declared new. Inspecting them takes the server some
-/// milliseconds.
+/// The maximum number of keys on a node that is to be declared new. Inspecting that many keys takes
+/// the server some milliseconds.
 const DECLARED_KEYS_MAX: u32 = 10_000;
 
 /// The result of declaring a node new.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Declared {
-    /// The node is declared new, so a possible loss of locks does not quarantine it. Its votes count at once
-    /// unless there is another reason against them, and until it restarts without being
+    /// The node is now declared new, so a possible loss of locks does not quarantine it. Its votes
+    /// count immediately, unless another reason excludes them, until it restarts without being
     /// [durable](crate::Persistence::Durable).
     Now,
-    /// The node had been declared new before.
+    /// The node had already been declared new.
     Before,
-    /// Refused: the node's memory has been broken since clients first met it, so the node is not new. Its
+    /// Refused: the node may have lost state since clients first used it, so it is not new. Its
     /// quarantine ends by itself.
     Older,
-    /// Refused: the node holds a key that may be a lock, because the key expires and is not one of this
-    /// library's internal keys.
+    /// Refused: the node holds a key that may be a lock, because the key expires and is not one of
+    /// this library's internal keys.
     HoldsLocks,
     /// Refused: the node holds too many keys to be new.
     TooManyKeys,
 }
 
-/// Declares that a node is new and that nobody holds a lock on it, because an operator says so.
+/// The command by which an operator declares that a node is new and that no client holds a lock on
+/// it.
 pub(crate) fn declare() -> Command<Declared> {
     let part = Part::new(&DECLARE, 256)
         .key(&internal_key(RECORD))

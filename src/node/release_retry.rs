@@ -1,6 +1,6 @@
-//! Releases until nothing is left to do about them: each is repeated until the node has answered, or until
-//! the TTL has made it needless. The connection keeps those that were sent; those that have to be sent, or
-//! sent again, are in the backlog.
+//! Retries of releases. Each release is retried until the node has replied, or until the key's TTL
+//! makes it unnecessary. The connection tracks the releases in flight; releases that still have to
+//! be sent or resent wait in the backlog.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::protocol::SetStatus;
 use crate::types::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex, Notify};
 use crate::types::{Claim, Epoch, KeySet, Moment, Token, Ttl};
 
-/// Removes the keys of a claim that still have this token.
+/// A request to delete those keys of a claim that still hold `token`.
 #[derive(Clone, Debug)]
 pub(crate) struct Release {
     pub(crate) claim: Claim,
@@ -24,16 +24,18 @@ pub(crate) struct Release {
     pub(crate) set_status: SetStatus,
     /// The keys for which the next waiter is notified.
     pub(crate) notify: KeySet,
-    /// How long the key lives at most after it was set.
+    /// The maximum lifetime of the key after it is set.
     pub(crate) ttl: Ttl,
-    /// When the key has expired, if it exists now.
+    /// The time by which the key will have expired, if it exists now.
     pub(crate) expires: Moment,
 }
 
 impl Release {
-    /// Updates the release before it is sent on the connection of `epoch`. A command of an older connection,
-    /// which a stopped node has not read yet, may run now that the node is back. Its key then lives for a TTL
-    /// from now.
+    /// Updates the release before it is sent on the connection of `epoch`.
+    ///
+    /// If the `SET` went unanswered on an older connection, a stopped node may not have read it
+    /// yet, and may execute it now that the node is back. The key then lives for a full TTL from
+    /// now.
     pub(crate) fn prepare(&mut self, epoch: Epoch, now: Moment) {
         match self.set_status {
             SetStatus::Unanswered(asked) if asked != epoch => {
@@ -44,12 +46,13 @@ impl Release {
         }
     }
 
-    /// The command that removes the keys.
+    /// Builds the command that deletes the keys.
     pub(crate) fn command(&self, grace: Duration) -> Command<DeleteReply> {
         delete_key(&self.claim, self.token.as_bytes(), self.notify, grace)
     }
 
-    /// Whether an answer on the connection for which the release was prepared settles the release.
+    /// Whether a reply completes the release, on the connection for which it was prepared. A stray
+    /// `SET` may still run after the reply, so its release has to be repeated.
     pub(crate) fn is_settled_by_an_answer(&self) -> bool {
         match self.set_status {
             SetStatus::Answered | SetStatus::Unanswered(_) => true,
@@ -57,9 +60,9 @@ impl Release {
         }
     }
 
-    /// Updates the release after the node has refused it on the connection for which it was prepared. The
-    /// command that may have set the key has been executed by then as well, so the key expires within a TTL
-    /// from now.
+    /// Updates the release after an error reply on the connection for which it was prepared. By
+    /// then the node has also executed the command that may have set the key, so the key expires
+    /// within one TTL from now.
     pub(super) fn handle_refusal(&mut self, now: Moment) {
         match self.set_status {
             SetStatus::Unanswered(_) => {
@@ -78,17 +81,17 @@ impl Release {
     }
 }
 
-/// The releases of one node. Its handle, its connections and its supervisor share them.
+/// The outstanding releases of one node, shared by its handle, its connections and its supervisor.
 pub(super) struct Releases {
-    /// Those that have to be sent, or sent again.
+    /// The releases that have to be sent or resent.
     pub(super) backlog: Mutex<Backlog>,
-    /// How many the connections keep.
+    /// The number of releases in flight.
     sent: AtomicUsize,
-    /// Whether the supervisor waits until the connections keep none.
+    /// Whether the supervisor wants to be woken when no release is in flight any more.
     is_awaited: AtomicBool,
-    /// Notifies the supervisor.
+    /// Wakes the supervisor.
     changed: Notify,
-    /// A count that grows with each answer.
+    /// The number of replies so far, by which a flush detects progress.
     pub(super) answers: AtomicU64,
     config: Arc<NodeConfig>,
 }
@@ -105,7 +108,7 @@ impl Releases {
         }
     }
 
-    /// Adds a release that cannot be sent now.
+    /// Adds a release that cannot be sent now to the backlog.
     pub(super) fn postpone(&self, release: Release) {
         self.backlog
             .lock()
@@ -113,8 +116,9 @@ impl Releases {
         self.changed.notify_one();
     }
 
-    /// A release is about to be sent on the connection of `epoch`, for the first time at `level` 0. It is sent again until
-    /// the node has answered, whether or not the caller awaits the answer.
+    /// Registers a release that is about to be sent on the connection of `epoch`. `level` is its
+    /// backoff level, 0 for the first transmission. The release is retried until the node has
+    /// replied, whether or not the caller awaits the reply.
     pub(super) fn handle_sending(
         self: &Arc<Self>,
         mut release: Release,
@@ -130,18 +134,19 @@ impl Releases {
         }
     }
 
-    /// Returns when the backlog has changed; while the supervisor awaits all answers, also when the connections
-    /// keep no release any more. Cancel safe.
+    /// Waits until a release is added to the backlog. If [`await_all`](Self::await_all) is set,
+    /// also returns when the last release in flight completes. Cancel safe.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// Says whether [`changed`](Self::changed) returns with the last answer.
+    /// Sets whether [`changed`](Self::changed) also returns when the last release in flight
+    /// completes.
     pub(super) fn await_all(&self, is_awaited: bool) {
         self.is_awaited.store(is_awaited, Ordering::SeqCst);
     }
 
-    /// Returns when the connections keep no release any more.
+    /// Waits until no release is in flight.
     pub(super) async fn answered(&self) {
         self.await_all(true);
         while self.are_sent() {
@@ -149,27 +154,28 @@ impl Releases {
         }
     }
 
-    /// How many releases the node has not answered yet.
+    /// The number of outstanding releases: in flight or in the backlog.
     pub(super) fn len(&self) -> usize {
         self.sent.load(Ordering::SeqCst) + self.backlog.lock().len()
     }
 
-    /// Whether the connections keep a release.
+    /// Whether any release is in flight.
     pub(super) fn are_sent(&self) -> bool {
         self.sent.load(Ordering::SeqCst) > 0
     }
 }
 
-/// A release that was sent. The connection keeps it until the node has answered.
+/// A release in flight. The connection owns it until the node has replied.
 pub(super) struct SentRelease {
     release: Release,
-    /// As in [`PendingRelease`].
+    /// The backoff level, as in [`PendingRelease`].
     level: usize,
     releases: Arc<Releases>,
 }
 
 impl SentRelease {
-    /// Handles the node's answer, or the end of the connection.
+    /// Handles the node's reply or the loss of the connection, and returns the release to the
+    /// backlog if it has to be retried.
     pub(super) fn handle_answer(self, answer: &Result<DeleteReply, NodeFailure>) {
         let Self {
             mut release,
@@ -204,16 +210,18 @@ impl SentRelease {
     }
 }
 
-/// The most releases in the backlog of a node. Above the limit the oldest release is dropped, and
-/// its key expires with its TTL. The limit is about 20 MB at 150 bytes each; a client reaches it by dropping
-/// more than 100,000 locks while a node is unreachable.
+/// The capacity of a node's backlog. When the backlog is full, the oldest release is dropped, and
+/// its key expires with its TTL. A full backlog takes about 20 MB, at 150 bytes per release. A
+/// client fills it by dropping more than 100,000 locks while a node is unreachable.
 const RELEASES_MAX: usize = 131_072;
-/// The least time between two writes of the backlog, because a server to which many clients have just
-/// reconnected has other work to do. The pace still allows 6,400 releases a second.
+/// The minimum interval between two batches from the backlog, because a server to which many
+/// clients have just reconnected has other work to do. This still allows 6,400 releases per second.
 const PACE: Duration = Duration::from_millis(20);
-/// How long a release waits before it is sent for the second time, the third time, and so on. A `SET` from an
-/// abandoned connection runs soon after the node resumes, if at all, and its key then lasts at most one pause
-/// longer. The last pause is for a release that the node refuses: it will do so until an operator acts.
+/// The backoff before a release is sent for the second time, the third time, and so on.
+///
+/// A `SET` from an abandoned connection runs soon after the node resumes, if at all, and its key
+/// then survives for at most one backoff. The last entry is for a release that the node refuses,
+/// which it will keep doing until an operator acts.
 const PAUSES: [Duration; LEVELS - 1] = [
     Duration::from_secs(1),
     Duration::from_secs(2),
@@ -222,17 +230,18 @@ const PAUSES: [Duration; LEVELS - 1] = [
     Duration::from_secs(60),
 ];
 const LEVELS: usize = 6;
-/// The highest level of a release that is only repeated, and of one that is refused.
+/// The highest backoff level of a release that is repeated because of a stray `SET`, and (below) of
+/// a release that the node refuses.
 const REPEATED: usize = LEVELS - 2;
 const REFUSED: usize = LEVELS - 1;
 
-/// The backlog of one node.
+/// The releases of one node that are waiting to be sent or resent.
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// The releases by the number of times that they were sent. The pause is the same within a level, so the
-    /// first of a level is due first.
+    /// One queue per backoff level, with the time at which each release is due. All releases of a
+    /// level have the same backoff, so the front of a queue is due first.
     levels: [VecDeque<(Moment, Release)>; LEVELS],
-    /// When the next release may be sent.
+    /// The earliest time at which the next batch may be sent.
     next: Option<Moment>,
 }
 
@@ -241,7 +250,7 @@ impl Backlog {
         self.levels.iter().map(VecDeque::len).sum()
     }
 
-    /// Adds a release. One that has not reached the node is of level 0.
+    /// Adds a release at a backoff level. A release that has not reached the node has level 0.
     fn push(&mut self, level: usize, release: Release, now: Moment) {
         if self.len() == RELEASES_MAX {
             // The oldest release is in the highest level, because it was sent most often.
@@ -253,14 +262,14 @@ impl Backlog {
         self.levels[level].push_back((due, release));
     }
 
-    /// Makes all releases due on a new connection, because the commands of the old connection run now, if
-    /// ever.
+    /// Makes all releases due after a reconnect, because commands left over from the old connection
+    /// run now, if ever.
     pub(super) fn handle_connected(&mut self, now: Moment) {
         let all: Vec<_> = self.levels.iter_mut().flat_map(std::mem::take).collect();
         self.levels[0] = all.into_iter().map(|(_, release)| (now, release)).collect();
     }
 
-    /// Returns the time until the next write; `None` when there is nothing to send.
+    /// Returns the time until the next batch is due; `None` if the backlog is empty.
     pub(super) fn wait(&self, now: Moment) -> Option<Duration> {
         let due = self
             .levels
@@ -271,7 +280,7 @@ impl Backlog {
         Some(now.until(self.next.map_or(due, |next| due.max(next))))
     }
 
-    /// Whether a release is due, regardless of the pace.
+    /// Whether any release is due, ignoring the minimum interval between batches.
     pub(super) fn is_due(&self, now: Moment) -> bool {
         self.levels
             .iter()
@@ -279,8 +288,8 @@ impl Backlog {
             .any(|(due, _)| *due <= now)
     }
 
-    /// Takes the releases for the next write, as many as fit into one command; empty when nothing is due.
-    /// Drops releases that are not needed any more.
+    /// Takes the next batch of due releases, as many as fit into one command; empty if none is due.
+    /// Discards releases that have become unnecessary.
     pub(super) fn take(&mut self, now: Moment) -> Vec<PendingRelease> {
         let mut taken = Vec::new();
         let mut keys = 0;
@@ -305,8 +314,8 @@ impl Backlog {
         taken
     }
 
-    /// Drops releases whose keys would have expired by now if the node had been reachable all along. Used
-    /// when the client is gone.
+    /// Discards the releases whose keys would have expired by now if the node had been reachable
+    /// all along. Used after the client has been dropped.
     pub(super) fn drop_expired(&mut self, now: Moment) {
         for level in &mut self.levels {
             level.retain(|(_, release)| now < release.expires);
@@ -314,11 +323,11 @@ impl Backlog {
     }
 }
 
-/// A release of the backlog that is due.
+/// A due release that has been taken from the backlog.
 #[derive(Debug)]
 pub(super) struct PendingRelease {
     pub(super) release: Release,
-    /// How often the release was sent before, as far as the pauses differ.
+    /// The backoff level: how many times the release was sent before, up to a cap.
     pub(super) level: usize,
 }
 

@@ -1,14 +1,14 @@
-//! A set of positions in a list, such as nodes or keys: one bit each.
+//! A bit set of indices into a short list, such as the nodes of a client or the keys of a claim.
 
 use std::marker::PhantomData;
 
 use super::NodeId;
 
-/// Positions of the type `T`, below 64.
+/// A set of indices of type `T`, each below 64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Set<T>(u64, PhantomData<T>);
 
-/// Some of the nodes of one client.
+/// A subset of the nodes of one client.
 pub(crate) type NodeSet = Set<NodeId>;
 
 impl<T: Copy + From<usize> + Into<usize>> Set<T> {

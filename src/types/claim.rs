@@ -1,16 +1,19 @@
-//! What a lock is to hold: the one value that an attempt, its lease, its renewals and its releases carry.
+//! The claim: what an attempt asks for. The attempt, its lease, its renewals and its releases all
+//! carry the same claim.
 
 use std::slice;
 use std::sync::Arc;
 
 use super::{Resource, Set};
 
-/// What a lock is to hold. `node/` chooses the commands by it; the rules of the protocol do not know it.
+/// The resources that an attempt asks for, and the mode in which it locks them. `node/` chooses its
+/// commands by the claim; the protocol rules are independent of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Claim {
     /// One resource, for one owner.
     Exclusive { key: Resource },
-    /// Several resources, for one owner. The keys are sorted and differ, and there are at most [`KEYS_MAX`].
+    /// Several resources, for one owner. The keys are sorted and distinct, and there are at most
+    /// [`KEYS_MAX`].
     Many {
         keys: Arc<[Resource]>,
         name: Arc<str>,
@@ -24,21 +27,22 @@ pub(crate) enum Claim {
 /// A slot of a semaphore.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Slot {
-    /// The semaphore: clients wait for it, and the fencing tokens are its tokens.
+    /// The semaphore to which the slot belongs. The wait queue and the fencing tokens are those of
+    /// the semaphore.
     pub(crate) of: Resource,
     pub(crate) number: usize,
     pub(crate) key: Resource,
 }
 
-/// The most keys that one claim has: one bit for each in a [`KeySet`].
+/// The maximum number of keys in a claim: a [`KeySet`] has one bit for each.
 pub(crate) const KEYS_MAX: usize = u64::BITS as usize;
 
 impl Claim {
-    /// Several resources, in any order.
+    /// Creates a claim on several resources, given in any order.
     ///
     /// # Errors
     ///
-    /// A resource that occurs twice.
+    /// Returns a resource that occurs twice.
     pub(crate) fn many(mut keys: Vec<Resource>) -> Result<Self, Resource> {
         keys.sort_unstable_by(|one, other| one.key().cmp(other.key()));
         if let Some(twice) = keys.windows(2).find(|pair| pair[0] == pair[1]) {
@@ -52,8 +56,8 @@ impl Claim {
         })
     }
 
-    /// The same claim, of which a denial names the holder; `SET` names nobody. Used by those who do not ask
-    /// again and again.
+    /// Returns an equivalent claim whose denial reports the current holder, which a plain `SET`
+    /// does not. Used by callers that do not retry repeatedly.
     pub(crate) fn naming_the_holder(&self) -> Self {
         match self {
             Self::Exclusive { key } => Self::Many {
@@ -64,7 +68,7 @@ impl Claim {
         }
     }
 
-    /// A slot of a semaphore.
+    /// Creates a claim on slot `number` of the semaphore `of`.
     pub(crate) fn slot(of: &Resource, number: usize) -> Self {
         Self::Slot(Arc::new(Slot {
             of: of.clone(),
@@ -73,7 +77,7 @@ impl Claim {
         }))
     }
 
-    /// The name in errors and logs.
+    /// The claim's name in errors and logs.
     pub(crate) fn name(&self) -> &str {
         match self {
             Self::Exclusive { key } | Self::Shared { key } => key.name(),
@@ -82,7 +86,7 @@ impl Claim {
         }
     }
 
-    /// The keys that a node sets, all of them or none.
+    /// The keys that a node sets for this claim, either all or none.
     pub(crate) fn keys(&self) -> &[Resource] {
         match self {
             Self::Exclusive { key } | Self::Shared { key } => slice::from_ref(key),
@@ -91,7 +95,8 @@ impl Claim {
         }
     }
 
-    /// For each key the resource that clients wait for, and that has the fencing tokens.
+    /// For each key, the resource that has the wait queue and the fencing tokens. This is the key
+    /// itself, except for a slot, where it is the semaphore.
     pub(crate) fn resources(&self) -> &[Resource] {
         match self {
             Self::Exclusive { .. } | Self::Shared { .. } | Self::Many { .. } => self.keys(),
@@ -99,7 +104,7 @@ impl Claim {
         }
     }
 
-    /// The slot of a semaphore; `None` for other claims.
+    /// The semaphore slot that is claimed; `None` for other kinds of claim.
     pub(crate) fn as_slot(&self) -> Option<&Slot> {
         match self {
             Self::Exclusive { .. } | Self::Shared { .. } | Self::Many { .. } => None,
@@ -107,12 +112,12 @@ impl Claim {
         }
     }
 
-    /// The first resource.
+    /// The claim's first resource.
     pub(crate) fn first(&self) -> &Resource {
         &self.resources()[0]
     }
 
-    /// Whether others may hold it at the same time.
+    /// Whether other owners may hold the same claim at the same time.
     pub(crate) fn is_shared(&self) -> bool {
         match self {
             Self::Shared { .. } => true,
@@ -120,18 +125,18 @@ impl Claim {
         }
     }
 
-    /// The set of all keys.
+    /// The set of all keys of this claim.
     pub(crate) fn all(&self) -> KeySet {
         KeySet::first(self.keys().len())
     }
 
-    /// The resources of a set, in the order of the claim.
+    /// The resources that `keys` selects, in the order of the claim.
     pub(crate) fn of(&self, keys: KeySet) -> impl Iterator<Item = &Resource> {
         keys.iter().filter_map(|key| self.resources().get(key))
     }
 }
 
-/// Some of the keys of one claim, by their position.
+/// A subset of the keys of one claim, by index.
 pub(crate) type KeySet = Set<usize>;
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! How the work ended under a lock that was left taken: a part of its token, and so on a node exactly as long as the
-//! token is.
+//! The token label that records how the work under a lock ended, when the holder leaves the lock's
+//! keys to expire. As part of the token, the label stays on a node exactly as long as the key does.
 
 use std::fmt;
 
-/// What the label of such a token says.
+/// The parsed token label of a lock whose work has ended, and whose keys were left to expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EndedLabel<'a> {
     /// When the work ended by the holder's clock, in milliseconds since 1970.
@@ -17,7 +17,7 @@ pub(crate) struct EndedLabel<'a> {
 const PREFIX: &str = "ended:";
 
 impl<'a> EndedLabel<'a> {
-    /// Parses the label of a token; `None` if its lock was not left taken.
+    /// Parses the label of a token; `None` if it is not an `ended:` label.
     pub(crate) fn parse(label: &'a str) -> Option<Self> {
         let mut parts = label.strip_prefix(PREFIX)?.splitn(3, ':');
         let at_ms = parts.next()?.parse().ok()?;
@@ -33,7 +33,8 @@ impl<'a> EndedLabel<'a> {
     }
 }
 
-/// The label, in the place of the owner label, which earlier clients show as the owner.
+/// Formats the label that replaces the owner label in the token. Older clients display it as the
+/// owner.
 impl fmt::Display for EndedLabel<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

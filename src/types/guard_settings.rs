@@ -1,69 +1,70 @@
-//! What the guards are, and why they keep a node from voting.
+//! The settings of the restart guard and the clock guard, and the causes of a quarantine.
 
 use std::fmt;
 
-/// Whether a guard keeps nodes in quarantine.
+/// Whether the restart guard or the clock guard is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Guarding {
     On,
     Off,
 }
 
-/// What is known of nodes that no client has used before, as far as the nodes remember.
+/// What a client may assume about nodes that show no sign of earlier use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NewNodes {
-    /// Nothing: they may have lost their data.
+    /// Assume nothing: the nodes may have been used and have lost their data.
     Unknown,
-    /// The user vouches for it that nobody has locks there.
+    /// The user guarantees that no client holds locks on these nodes.
     Free,
 }
 
-/// Whether a node that may evict locks when its memory is full has a vote.
+/// Whether a node may vote if it can evict locks when its memory is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Eviction {
     Refused,
     Allowed,
 }
 
-/// Why a node is in quarantine. The node may lack locks that clients hold, so its grants do not count until
-/// these locks have expired.
+/// Why a node is in quarantine. The node may lack locks that clients hold, so its grants do not
+/// count until these locks have expired.
 ///
 /// "Recently" means within the length of one quarantine: the longest lease with its drift, and 2 s.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum QuarantineCause {
-    /// The node keeps every write, but has no record of clients that used it before: the node is new, or has
+    /// The node persists every write, but has no record of earlier clients: the node is new, or has
     /// lost its data. For a new node, `redlock init` ends the quarantine.
     NewOrWiped,
-    /// The node is new or restarted recently, and its configuration does not keep every write;
-    /// `appendfsync always` does.
+    /// The node is new or restarted recently, and is not configured to persist every write, as it
+    /// would with `appendfsync always`.
     NotDurable,
-    /// The node is new or restarted recently, and the client may not use `CONFIG GET` to see whether every
-    /// write is kept.
+    /// The node is new or restarted recently, and the client may not use `CONFIG GET` to check
+    /// whether every write is persisted.
     DurabilityUnknown,
-    /// The node restarted recently. Every write is kept now, but was not known to be kept before the restart,
-    /// or the node has replicas.
+    /// The node restarted recently. It persists every write now, but was not known to do so before
+    /// the restart, or it has replicas.
     Restarted,
-    /// The node was a replica until recently. Replication is asynchronous, so the node may lack locks of the
-    /// old master.
+    /// The node was a replica until recently. Replication is asynchronous, so the node may lack
+    /// locks of the old master.
     Promoted,
-    /// Clients used another server in place of this node until recently, and may hold locks there: the node's
-    /// address now leads to another server, or the node list has changed.
+    /// Clients used another server in place of this node until recently, and may hold locks there:
+    /// the node's address now leads to another server, or the node list has changed.
     Replaced,
-    /// The node's data is older than what clients have seen on the node: a backup or an old file was loaded.
+    /// The node's data is older than what clients have seen on the node: a backup or an old file
+    /// was loaded.
     RolledBack,
     /// The node has evicted keys recently, and locks may have been among them.
     Evicted,
-    /// The node's clock ran ahead by more than the drift recently: it was stepped, or is too fast. The node
-    /// may have ended locks early.
+    /// The node's clock recently ran ahead by more than the drift: the clock was stepped, or is too
+    /// fast. The node may have expired locks early.
     Stepped,
-    /// Nothing tells yet whether the node's clock was stepped recently. Clients of this version wait for no
-    /// such proof.
+    /// It is not known yet whether the node's clock was stepped recently. Clients of this version
+    /// do not wait for such evidence.
     ClockUnknown,
 }
 
 impl QuarantineCause {
-    /// What an operator does about a node in quarantine for this cause.
+    /// Advice for the operator of a node that is in quarantine for this cause.
     #[must_use]
     pub fn advice(self) -> &'static str {
         match self {

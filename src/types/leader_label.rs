@@ -1,14 +1,15 @@
-//! What a leader says of itself: a part of its token, and so on a node exactly as long as the token is.
+//! The token label in which an elected leader describes itself. As part of the token, the label
+//! stays on a node exactly as long as the key does.
 
-/// The label of a leader's token, in the place of the owner label: the term, the time since when in
-/// milliseconds since 1970, and the leader's own value, which may contain anything.
+/// Formats the label that replaces the owner label in a leader's token: the term, the start of the
+/// leadership in milliseconds since 1970, and the leader's own value, which may contain anything.
 pub(crate) fn leader_label(term: u64, since_ms: u64, value: &str) -> String {
     format!("{PREFIX}{term}:{since_ms}:{value}")
 }
 
 const PREFIX: &str = "leader:";
 
-/// What the label of a leader's token says.
+/// The parsed label of a leader's token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LeaderLabel<'a> {
     pub(crate) term: u64,

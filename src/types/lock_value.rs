@@ -1,19 +1,20 @@
-//! The value found in the key of a lock: any bytes, written by any client.
+//! The value read from a lock's key, which may be any bytes written by any client.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
 
 use super::{EndedLabel, LeaderLabel};
 
-/// The versions of the UUIDs that begin with a time: of a lock with its client's owner label, and of one with
-/// a value of its own.
+/// The UUID versions that begin with a timestamp: `DATED` marks a token with an owner label, and
+/// `GIVEN` a token with a caller-supplied value.
 const DATED: usize = uuid::Version::SortRand as usize;
 const GIVEN: usize = uuid::Version::Custom as usize;
-/// In milliseconds since 1970.
+/// The start of the year 2200 in milliseconds since 1970: the bound for a plausible timestamp in a
+/// token.
 const YEAR_2200_MS: u128 = 7_258_118_400_000;
 
-/// The value of a lock's key. This library writes text; some implementations write random bytes, and two such
-/// values that look the same when they are printed need not have the same owner.
+/// The value of a lock's key. This library writes text, but some implementations write random
+/// bytes, so two values that print alike may still belong to different owners.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct FoundValue(Arc<[u8]>);
 
@@ -27,35 +28,37 @@ impl FoundValue {
         &self.0
     }
 
-    /// The label of one of our tokens; `None` for another value.
+    /// The label part of the value, if the value has the format of our tokens; otherwise `None`.
     pub(crate) fn label(&self) -> Option<&str> {
         let (label, random) = std::str::from_utf8(&self.0).ok()?.rsplit_once(':')?;
         (random.len() == 32).then_some(label)
     }
 
-    /// The value that the owner gave; `None` for a lock without one.
+    /// The custom value that the owner supplied; `None` for a lock without one.
     pub(crate) fn given(&self) -> Option<&str> {
         self.label()
             .filter(|_| self.id().is_some_and(|id| id.get_version_num() == GIVEN))
     }
 
-    /// How the work under the lock ended, if the lock was left taken; `None` while the work goes on.
+    /// How the work under the lock ended, if the holder has left the keys to expire; `None` while
+    /// the work continues.
     pub(crate) fn ended(&self) -> Option<EndedLabel<'_>> {
-        // A value that the owner gave may be any text.
+        // A custom value may be any text, even one that looks like an `ended:` label.
         let is_ours = self.given().is_none();
         self.label().filter(|_| is_ours).and_then(EndedLabel::parse)
     }
 
     fn id(&self) -> Option<uuid::Uuid> {
         let id = uuid::Uuid::try_parse_ascii(&self.0[self.label()?.len() + 1..]).ok()?;
-        // Clients of 0.1.0 write random digits.
+        // Clients of 0.1.0 write random digits instead of a UUID, so check that the UUID is
+        // plausible.
         let is_one =
             id.get_variant() == uuid::Variant::RFC4122 && id.as_u128() >> 80 < YEAR_2200_MS;
         is_one.then_some(id)
     }
 
-    /// When the owner asked for the lock, in milliseconds since 1970 by the owner's clock; `None` if the
-    /// value does not tell.
+    /// When the owner requested the lock, in milliseconds since 1970 by the owner's clock; `None`
+    /// if the value has no timestamp.
     pub(crate) fn since_ms(&self) -> Option<u64> {
         let id = self
             .id()
@@ -63,9 +66,11 @@ impl FoundValue {
         u64::try_from(id.as_u128() >> 80).ok()
     }
 
-    /// The owner, for people to read: the owner label of one of our tokens, a leader's own value, else the
-    /// whole value. Printable text stays as it is. In any other value, control characters are escaped as
-    /// `\u{1b}`, bytes that are not UTF-8 as `\xff`, and backslashes as `\\`, because text that another
+    /// The owner in readable form: the owner label of one of our tokens, a leader's own value, or
+    /// else the whole value.
+    ///
+    /// Printable text is returned unchanged. In any other value, control characters are escaped as
+    /// `\u{1b}`, invalid UTF-8 bytes as `\xff`, and backslashes as `\\`, because text that another
     /// client wrote must not control a terminal.
     pub(crate) fn owner(&self) -> String {
         match std::str::from_utf8(&self.0) {

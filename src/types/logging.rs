@@ -1,4 +1,4 @@
-//! Keeps the watchdog thread away from the program's logger and metrics recorder.
+//! Muting of logs and metrics on the watchdog thread.
 //!
 //! The thread renews locks while synchronous work blocks their runtime. That work may hold the lock
 //! of stdout or of the logger, and a log call would then block the renewals too.
@@ -12,7 +12,7 @@ thread_local! {
     static IS_MUTED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// From now on, the current thread must not call the logger or the metrics recorder.
+/// Stops the current thread from calling the logger and the metrics recorder from now on.
 pub(crate) fn mute_thread() {
     IS_MUTED.set(true);
 }
@@ -21,8 +21,8 @@ pub(crate) fn is_thread_muted() -> bool {
     IS_MUTED.get()
 }
 
-/// Calls the `tracing` macro of this level, unless the thread is muted. For all code that the
-/// watchdog thread can reach.
+/// Calls the `tracing` macro of the given level, unless the thread is muted. All code that the
+/// watchdog thread can reach must log through this macro.
 macro_rules! log {
     ($level:ident, $($event:tt)+) => {
         if !$crate::types::is_thread_muted() {

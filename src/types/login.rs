@@ -2,9 +2,10 @@
 
 use super::Secret;
 
-/// Credentials for a server: a password, and a user unless the user is Redis's `default`. A provider of
-/// credentials returns a `Login`; see [`RedlockBuilder::credentials`](crate::RedlockBuilder::credentials).
-/// `Debug` shows no password.
+/// Credentials for a server: a password, and a user name unless the user is Redis's `default`. A
+/// credentials provider returns a `Login`; see
+/// [`RedlockBuilder::credentials`](crate::RedlockBuilder::credentials). `Debug` redacts the
+/// password.
 ///
 /// ```
 /// use redlock_quorum::Login;
@@ -19,7 +20,7 @@ pub struct Login {
 }
 
 impl Login {
-    /// Credentials with this password, for the user that the settings name, else for `default`.
+    /// Creates credentials with this password, for the user in the settings, or else for `default`.
     #[must_use]
     pub fn new(password: impl Into<String>) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! A value that tasks read, and whose changes they wait for.
+//! A shared value that tasks can read and watch for changes.
 
 use std::fmt;
 use std::ops::DerefMut;
@@ -7,8 +7,9 @@ use std::sync::PoisonError;
 
 use super::sync::{Notify, RwLock, RwLockReadGuard};
 
-/// A value whose changes tasks wait for. Waiters are woken in the order in which they came; tokio's `watch`
-/// draws the order, and a simulation would not repeat itself.
+/// A shared value whose changes tasks can await, like tokio's `watch`. Tasks are woken in the order
+/// in which they began to wait; `watch` wakes them in random order, which would make the simulation
+/// nondeterministic.
 pub(crate) struct Published<T> {
     value: RwLock<Versioned<T>>,
     changed: Notify,
@@ -28,7 +29,8 @@ impl<T> Published<T> {
         }
     }
 
-    /// Calls `read` with the value. It must not call back into this value.
+    /// Calls `read` with the value under a read lock. `read` must not access this `Published`
+    /// again.
     pub(crate) fn with<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         read(&self.lock().value)
     }
@@ -37,7 +39,7 @@ impl<T> Published<T> {
         self.change(|current| *current = value);
     }
 
-    /// Changes the value and wakes whoever waits.
+    /// Changes the value and wakes all waiting tasks.
     pub(crate) fn change(&self, change: impl FnOnce(&mut T)) {
         self.change_if(|value| {
             change(value);
@@ -45,7 +47,8 @@ impl<T> Published<T> {
         });
     }
 
-    /// Changes the value, and wakes whoever waits if `change` returns true. Returns what `change` returns.
+    /// Calls `change` with the value, and wakes all waiting tasks if it returns `true`. Returns the
+    /// result of `change`.
     pub(crate) fn change_if(&self, change: impl FnOnce(&mut T) -> bool) -> bool {
         let is_changed = {
             let mut locked = self.write();
@@ -59,17 +62,17 @@ impl<T> Published<T> {
         is_changed
     }
 
-    /// Returns when `condition` holds; at once if it does already. Cancel safe.
+    /// Waits until `condition` holds for the value, which may be immediately. Cancel safe.
     pub(crate) async fn wait_for(&self, condition: impl Fn(&T) -> bool) {
         self.wait(|current| condition(&current.value)).await;
     }
 
-    /// The number of changes so far, to be given to [`changed_since`](Self::changed_since).
+    /// The number of changes so far, for use with [`changed_since`](Self::changed_since).
     pub(crate) fn version(&self) -> u64 {
         self.lock().version
     }
 
-    /// Returns when the version is another one than `version`. Cancel safe.
+    /// Waits until the version differs from `version`. Cancel safe.
     pub(crate) async fn changed_since(&self, version: u64) {
         self.wait(|current| current.version != version).await;
     }
@@ -77,7 +80,7 @@ impl<T> Published<T> {
     async fn wait(&self, condition: impl Fn(&Versioned<T>) -> bool) {
         let mut changed = pin!(self.changed.notified());
         loop {
-            // Before the value is read, so that no change is missed in between.
+            // Register before reading the value, so that no change is missed in between.
             changed.as_mut().enable();
             if condition(&self.lock()) {
                 return;

@@ -1,4 +1,4 @@
-//! The name of a lock, and the key that it makes.
+//! The resource: the name of a lock, and the Redis key that is derived from it.
 
 use std::fmt::Write as _;
 use std::hash::{Hash, Hasher};
@@ -6,26 +6,29 @@ use std::sync::Arc;
 
 use super::{INTERNAL_PREFIX, KeyPrefix};
 
-/// Longest resource name in bytes. Each name becomes a Redis key on every node and takes memory there.
+/// The maximum length of a resource name in bytes. Each name becomes a Redis key on every node and
+/// takes memory there.
 const RESOURCE_BYTES_MAX: usize = 512;
 
-/// What is locked: clients wait for it in one queue, and its fencing tokens grow. The Redis key of a lock is
-/// the client's prefix and the name, without further changes. Resources are equal if their keys are.
+/// A lockable resource, which has one wait queue and one sequence of fencing tokens. Its Redis key
+/// is the client's prefix followed by the unchanged name. Resources are equal if their keys are.
 #[derive(Clone, Debug)]
 pub(crate) struct Resource {
     key: Arc<str>,
     prefix_bytes: usize,
-    /// The keys of the slots of a semaphore.
+    /// The keys of the slots, if the resource is a semaphore.
     slots: Option<Arc<[Arc<str>]>>,
 }
 
-/// The key of a semaphore holds its number of permits while a permit is held, for people who look.
+/// The prefix of a semaphore's key. While a permit is held, that key stores the number of permits,
+/// for people who inspect the node.
 const SEMAPHORE: &str = "semaphore:";
-/// The key of a slot: this, its number, and the key that a mutex of the name has.
+/// The prefix of a slot's key. It is followed by the slot's number, and by the key that a mutex of
+/// the same name would have.
 const SLOT: &str = "slot:";
 
 impl Resource {
-    /// Checks the name and the key that it makes.
+    /// Validates a resource name and builds its key.
     ///
     /// # Errors
     ///
@@ -65,14 +68,14 @@ impl Resource {
         &self.key[self.prefix_bytes..]
     }
 
-    /// The Redis key of the lock. Internal keys name the resource by it, too.
+    /// The Redis key of the lock. Internal keys also use it to identify the resource.
     pub(crate) fn key(&self) -> &str {
         &self.key
     }
 
-    /// The semaphore of this name, with these slots.
+    /// Returns the semaphore with this resource's name and the given slot numbers.
     pub(crate) fn semaphore(&self, slots: impl Iterator<Item = usize>) -> Self {
-        // Each key is written into one buffer, because a permit makes them all anew.
+        // Reuse one buffer for all keys, because they are rebuilt for each permit.
         let mut slot = String::with_capacity(self.key.len() + 32);
         let slots = slots.map(|number| {
             slot.clear();
@@ -88,12 +91,12 @@ impl Resource {
         }
     }
 
-    /// The keys of the slots of a semaphore; none for another resource.
+    /// The keys of a semaphore's slots; empty for any other resource.
     pub(crate) fn slots(&self) -> &[Arc<str>] {
         self.slots.as_deref().unwrap_or(&[])
     }
 
-    /// The slot of this number, as a lock of its own.
+    /// Returns slot `number` of this semaphore as a resource of its own.
     pub(crate) fn slot(&self, number: usize) -> Self {
         let key = Arc::clone(&self.slots()[number]);
         let prefix_bytes = key.len() - self.name().len();
@@ -105,16 +108,16 @@ impl Resource {
     }
 }
 
-/// The name of the lock or semaphore of a key, without the prefix of its client; `None` for other keys of
-/// ours, and for keys of other prefixes.
+/// Extracts the name of a lock or semaphore from a key, without the client's prefix. Returns `None`
+/// for other internal keys, and for keys with another prefix.
 pub(crate) fn name_of<'a>(key: &'a str, prefix: &KeyPrefix) -> Option<&'a str> {
     let key = slot_of(key).map_or(key, |(_, key)| key);
     key.strip_prefix(prefix.as_str())
         .filter(|name| !name.is_empty() && !key.starts_with(INTERNAL_PREFIX))
 }
 
-/// The number of the slot of this key, and the key that a mutex of the semaphore's name has; `None` for other
-/// keys.
+/// Parses a slot's key into the slot number and the key that a mutex with the semaphore's name
+/// would have. Returns `None` for other keys.
 pub(crate) fn slot_of(key: &str) -> Option<(usize, &str)> {
     let (number, key) = key
         .strip_prefix(INTERNAL_PREFIX)?

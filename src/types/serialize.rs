@@ -1,4 +1,4 @@
-//! How serde writes values: as `--json` of the tool does.
+//! Serde helpers that serialize values in the format of the CLI's `--json` output.
 
 use std::fmt::Display;
 use std::time::Duration;

@@ -1,11 +1,11 @@
-//! Commands and replies between clients and nodes about the wait queue of a lock.
+//! The types in the requests and replies that concern a lock's wait queue on a node.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Claim, FoundValue, internal_key};
 
-/// Position of a client in the wait queue of a lock: the time at which the client registered, given by the
+/// A client's position in the wait queue of a lock: the time of its registration, assigned by the
 /// node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ticket(Arc<str>);
@@ -20,25 +20,27 @@ impl Ticket {
     }
 }
 
-/// Whether a reader gets past writers that wait. Other claims do not heed it.
+/// Whether a reader may bypass waiting writers. Other claims ignore this setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Precedence {
-    /// No: the reader is new.
+    /// The reader is new, and must not bypass waiting writers.
     New,
-    /// Yes: its turn has come, and the writers came later.
+    /// The reader's turn has come, and it bypasses the writers, which arrived later.
     Due,
-    /// Yes: the reader has the lock, and sets its key again on a node that has lost it.
+    /// The reader already holds the lock, and bypasses writers to restore its key on a node that
+    /// has lost it.
     Back,
 }
 
-/// A node's reply to a client that registers.
+/// The state of a lock, as a node reports it to a client that registers in the wait queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum QueueReply {
-    /// The lock is free on this node, and no waiter comes before the client.
+    /// The lock is free on this node, and no waiter is ahead of the client.
     Ours,
     /// The lock is free on this node, but the client registered as [`Notifies::Nobody`].
     Free,
-    /// The lock is free, and another client was notified. It is expected to take the lock within this time.
+    /// The lock is free, but another client was notified and is expected to acquire it within this
+    /// time.
     Expected(Duration),
     /// Another client holds the lock for this long, unless the lock is renewed or released.
     Others(Duration),
@@ -46,22 +48,24 @@ pub(crate) enum QueueReply {
     Endless,
 }
 
-/// Whom a node notifies when a client releases a lock, or registers for it, and the lock is free on that node.
+/// Whom a node notifies when a client releases a lock, or registers for it, and the lock is free on
+/// that node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notifies {
-    /// The first waiter that is subscribed, which may be the client that has just registered.
+    /// Notify the first subscribed waiter, which may be the client that has just registered.
     Next,
-    /// Nobody. After a release, because the client has a waiter of its own for the lock. After a registration, because
-    /// the lock was free on the node before, and the client's attempt failed all the same.
+    /// Notify no waiter. A release uses this when the client has a local waiter for the lock. A
+    /// registration uses it when the client's last attempt failed although the lock was free on
+    /// this node.
     Nobody,
 }
 
-/// For whom a lock counts as free.
+/// The access that a waiter wants, which determines when the lock counts as free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ForWhom {
-    /// Only if nobody has the lock.
+    /// Exclusive access: the lock is free only if it has no holder.
     Owner,
-    /// Also while others read.
+    /// Shared access: the lock is also free while other readers hold it.
     Reader,
 }
 
@@ -75,18 +79,19 @@ impl ForWhom {
     }
 }
 
-/// A node's answer to a client that has registered.
+/// A node's complete reply to a registration in the wait queue.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Registered {
     pub(crate) reply: QueueReply,
     pub(crate) ticket: Ticket,
-    /// Of a semaphore a slot that is free, or is the first to expire.
+    /// For a semaphore, a slot that is free or will be the first to expire.
     pub(crate) slot: Option<usize>,
-    /// The client's rank: how many clients wait before it, up to 30; `None` if the lock is free.
+    /// The client's rank: how many clients are ahead of it, up to 30; `None` if the lock is free.
     pub(crate) ahead: Option<usize>,
-    /// Who holds the lock; `None` if nobody does, and for a semaphore.
+    /// The value of the lock's key, which identifies the holder; `None` if the lock is free, and
+    /// for a semaphore.
     pub(crate) holder: Option<FoundValue>,
-    /// Whether that is a reader.
+    /// Whether the holder is a reader.
     pub(crate) is_read: bool,
 }
 
@@ -94,16 +99,16 @@ pub(crate) struct Registered {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subscription {
     Active,
-    /// The node speaks only RESP2, our user may not subscribe or publish, or the node's memory was full.
-    /// Waiters then go by timers.
+    /// The node speaks only RESP2, our user may not subscribe or publish, or the node's memory was
+    /// full. Waiters then rely on polling.
     Absent,
 }
 
-/// What the names of channels begin with.
+/// The prefix of the names of notification channels.
 const WAKE: &str = "wake:";
 
-/// The channel on which a client is notified, the same on all nodes. Its name ends with the owner label, for
-/// people who look at a queue.
+/// The pub/sub channel on which a client is notified, the same on all nodes. Its name ends with the
+/// owner label, for people who inspect a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Channel(Arc<str>);
 
@@ -115,7 +120,7 @@ impl Channel {
     /// The owner label in a channel's name; `None` if the name has none.
     pub(crate) fn owner_of(name: &str) -> Option<&str> {
         let (_, owner) = name.strip_prefix(&internal_key(WAKE))?.split_once(':')?;
-        // What another client wrote must not control a terminal.
+        // Text that another client wrote must not control a terminal.
         Some(owner).filter(|owner| !owner.chars().any(char::is_control))
     }
 
