@@ -1,4 +1,5 @@
-//! What proves the rest, and nothing of what a service runs: a reader may skip this room.
+//! Verification code: the models, the simulation and the Shuttle harness. None of it is shipped, so
+//! a reader of the library can skip this module.
 
 #[cfg(test)]
 mod models;

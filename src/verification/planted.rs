@@ -1,6 +1,6 @@
-//! The names of deliberate bugs, which show that `redlock chaos`, the simulation and the schedules find such.
-//! The bugs are in `tests/planted.patch`; `scripts/planted.sh` applies it to a copy of the sources. Two are
-//! settings of simulated clients.
+//! The names of the planted bugs, which show that `redlock chaos`, the simulation and the Shuttle
+//! tests can find real bugs. The bugs are in `tests/planted.patch`, which `scripts/planted.sh`
+//! applies to a copy of the sources. Two of them are settings of simulated clients instead.
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

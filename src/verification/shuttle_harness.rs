@@ -1,10 +1,10 @@
-//! Explores schedules: the orders in which threads take their steps. Shuttle runs all threads of a test on
-//! one, and chooses before each step on a primitive of `types/sync.rs` which of them takes it. A test fails
-//! when a thread panics, or when all threads wait, which is how a lost wake-up shows. `make schedules` runs
-//! these tests.
+//! The harness for Shuttle tests, which explore thread interleavings. Shuttle runs all threads of a
+//! test on one OS thread, and chooses which of them continues before each operation on a primitive
+//! of `types/sync.rs`. A test fails when a thread panics, or when all threads are blocked, which is
+//! how a lost wake-up shows. `make schedules` runs these tests.
 //!
-//! Every step is taken as if it were sequentially consistent, so that a weak ordering of an atomic goes
-//! unnoticed here.
+//! Shuttle treats every operation as sequentially consistent, so these tests cannot detect an
+//! atomic ordering that is too weak.
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 

@@ -1,4 +1,5 @@
-//! What tests with real servers share: commands as people type them, a subscriber, and a clock that is wrong.
+//! Shared helpers for tests with real servers: commands written as plain text, a subscriber, and a
+//! deliberately wrong clock.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};

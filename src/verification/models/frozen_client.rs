@@ -1,12 +1,13 @@
-//! A client whose machine its host has frozen: its clock stands still, and its lease ends meanwhile. It does
-//! not know, until the nodes' clocks tell.
+//! A model of a client whose virtual machine is frozen by its host. The client's clock stops while
+//! its lease expires, and only the nodes' clocks can reveal that.
 //!
-//! All orders of a second's steps are played: when the client is frozen, and for how long; which nodes answer
-//! afterwards; which of them renewed the lease just before, and whether their answers are read only then.
-//! Another client takes the lock as soon as it can.
+//! The search covers all orderings, in steps of one second: when the client is frozen, and for how
+//! long; which nodes reply afterwards; which nodes renewed the lease just before the freeze, and
+//! whether their replies are read only after it. Another client acquires the lock as soon as it
+//! can.
 //!
-//! The bug: a frozen client did not learn that its lease was over where the nodes' clocks differed by a
-//! thousandth, or one node did not answer.
+//! The model guards against this bug: a frozen client does not learn that its lease is over if the
+//! nodes' clock rates differ by a thousandth, or if one node does not reply.
 
 use std::sync::Arc;
 use std::time::Duration;

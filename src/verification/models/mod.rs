@@ -1,12 +1,13 @@
 //! Models that are searched exhaustively for a counterexample.
 //!
-//! The models live in the library, and not in `tests/`, because they use the shipped rules: `Hold` and
-//! `Round` decide in the model as they do in the library. Only nodes, network and
-//! time are the model's own. Each model also contains rules that are known to be wrong, and the same code
-//! must find a counterexample to each.
+//! The models are in the library, not in `tests/`, because they use the shipped rules: `Hold` and
+//! `Round` decide in a model as they do in the library. Only nodes, network and time are modelled.
+//! Each model also contains rules that are known to be wrong, and the same search must find a
+//! counterexample to each.
 //!
-//! `make model` searches the full bounds, in a release build, and prints the numbers of states. The tests of
-//! a debug build visit the first states of each model, and look for some of the counterexamples.
+//! `make model` searches the full bounds in a release build, and prints the numbers of states. In a
+//! debug build, the tests visit only the first states of each model, and search for some of the
+//! counterexamples.
 
 mod clock_guard;
 mod fencing;

@@ -1,4 +1,5 @@
-//! A load balancer whose one address leads to several masters: seeded runs, and a fixed story.
+//! Simulation of a load balancer whose single address leads to several masters: seeded runs and a
+//! fixed scenario.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

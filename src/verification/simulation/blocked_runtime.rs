@@ -1,5 +1,5 @@
-//! Clients whose runtime is blocked by synchronous work, so that the watchdog renews their leases:
-//! the faults for seeded runs, and fixed stories.
+//! Simulation of clients whose runtime is blocked by synchronous work, so that the watchdog renews
+//! their leases: faults for seeded runs, and fixed scenarios.
 
 use std::ops::Range;
 use std::sync::Arc;

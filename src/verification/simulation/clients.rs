@@ -1,4 +1,5 @@
-//! The clients of a run: one process after another, until one lives to the end.
+//! The simulated clients. Each client runs one process after another, until a process survives to
+//! the end of the run.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};

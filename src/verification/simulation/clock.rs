@@ -1,4 +1,4 @@
-//! True time, and the clocks of clients and nodes that differ from it.
+//! Simulated time: the true time, and the client and node clocks that deviate from it.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -1,4 +1,4 @@
-//! Connections that are closed, or hang in the handshake.
+//! Scenarios in which connections are closed, or hang during the handshake.
 
 use std::time::Duration;
 

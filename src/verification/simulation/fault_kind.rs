@@ -1,4 +1,4 @@
-//! The kinds of faults.
+//! The kinds of faults that the simulation injects.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! What goes wrong in a run, and when: drawn from the seed. Each seed switches whole classes of faults on and
-//! off, because faults of one kind alone find other things than all of them together. `play.rs` lets them
-//! happen.
+//! The fault schedule of a run, generated from the seed. Each seed enables or disables whole
+//! classes of faults, because one class alone finds different bugs than all classes together.
+//! `inject.rs` applies the faults.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Names that are used once, and which clients remove their fencing tokens.
+//! Scenarios for the garbage collection of fencing tokens: resource names that are used only once,
+//! and which clients remove their tokens.
 
 use std::time::Duration;
 

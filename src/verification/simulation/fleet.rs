@@ -1,4 +1,4 @@
-//! Many clients at once, at servers that need time for each of them.
+//! Scenarios with many simultaneous clients, against servers that need time to serve each of them.
 
 use std::sync::Arc;
 use std::time::Duration;

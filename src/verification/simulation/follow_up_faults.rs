@@ -1,6 +1,6 @@
-//! What often follows a fault where people or machines run the nodes: a node that lost data gets a replica,
-//! and a process that has started again with other settings meets nodes that are wiped. Such pairs are rare
-//! among independent faults.
+//! Follow-up faults, which often come after another fault in real operation: a node that has lost
+//! data gets a replica, or a process that has restarted with other settings finds wiped nodes.
+//! Independent random faults rarely produce such pairs.
 
 use std::ops::Range;
 use std::time::Duration;

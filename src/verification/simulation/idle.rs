@@ -1,4 +1,4 @@
-//! Clients that have used no lock for a long time behave like busy ones.
+//! Scenarios that check that long-idle clients behave like busy ones.
 
 use std::time::Duration;
 

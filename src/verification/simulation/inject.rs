@@ -1,4 +1,4 @@
-//! Lets faults happen, and heals them.
+//! Injection and healing of faults.
 
 use std::sync::Arc;
 use std::time::Duration;

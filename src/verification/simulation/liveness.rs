@@ -1,5 +1,5 @@
-//! The liveness oracle for waiters: with healthy nodes, a free lock that has a live waiter is taken
-//! at once, and within a bound if an obstacle is in the way.
+//! The liveness oracle for waiters. With healthy nodes, a free lock that has a live waiter must be
+//! acquired immediately, or within a bound if a stalled waiter is in the way.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

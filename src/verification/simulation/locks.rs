@@ -1,5 +1,5 @@
-//! The kinds of locks that clients take. A new primitive is a variant of [`Kind`], and what to do with it
-//! here; the oracle knows a kind by the number of its holders.
+//! The kinds of locks that simulated clients acquire. To add a primitive, add a variant of [`Kind`]
+//! and its operations here. The oracle distinguishes kinds only by how many holders they allow.
 
 use std::sync::LazyLock;
 use std::time::Duration;

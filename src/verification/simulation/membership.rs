@@ -1,5 +1,5 @@
-//! The node list changes: what clients name meanwhile, and the operator who restarts them one by one, as
-//! docs/nodes.md says.
+//! Simulated membership changes: the node lists that clients use during a change, and the operator
+//! who restarts the clients one by one, as docs/nodes.md describes.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! A client with a mistaken node list: only a part of the nodes, or more nodes than the others use.
-//! It takes no locks, because nothing promises that its locks exclude those of the other clients.
+//! A simulated client with a misconfigured node list: a subset of the nodes, or more nodes than the
+//! other clients use. This client acquires no locks, because mutual exclusion with the other
+//! clients is not guaranteed.
 
 use std::ops::Range;
 use std::time::Duration;

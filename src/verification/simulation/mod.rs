@@ -1,13 +1,19 @@
-//! Deterministic simulation: the library as it is shipped, redis-rs included, against simulated servers and a
-//! simulated network, on tokio's paused time in one thread. Every random number comes from the seed, so that
-//! a seed is the same run to the byte. That holds as long as nothing on the way draws numbers of its own:
-//! `select!` without `biased`, tokio's `watch` (see [`Published`](crate::types::Published)), or the order of
-//! a hash map.
+//! The deterministic simulation: the shipped library, including redis-rs, runs against simulated
+//! servers and a simulated network, in one thread on tokio's paused time.
 //!
-//! A run has two phases, and half of the runs have a third. First come faults. Then all is healed, and every
-//! client must get each lock. Then, while nothing is in the way, the clients contend for one lock, and a free
-//! lock must be taken at once; with an obstacle (`obstacles.rs`), within a bound. Times are true times; the clocks of clients and servers run at rates of their
-//! own, within the drift that the library allows.
+//! Every random number comes from the seed, so a seed reproduces its run byte for byte. That holds
+//! only while no code has randomness of its own, such as `select!` without `biased`, tokio's
+//! `watch` (see [`Published`](crate::types::Published)), or the iteration order of a hash map.
+//!
+//! A run has two phases, and half of the runs have a third:
+//!
+//! 1. Faults are injected.
+//! 2. All faults are healed, and every client must acquire each lock.
+//! 3. The clients contend for one lock without faults. A free lock must be acquired immediately, or
+//!    within a bound if a stalled waiter is in the way (`stalled_waiters.rs`).
+//!
+//! All times are true times. The clocks of clients and servers run at their own rates, within the
+//! drift that the library allows.
 
 mod balancer;
 mod blocked_runtime;

@@ -1,5 +1,5 @@
-//! Simulated nodes behind a simulated network: each client has a wire of its own to each address, with a
-//! delay, and with a state for each direction.
+//! The simulated network and the servers behind it. Each client has its own route to each address,
+//! with a delay and with a separate state for each direction.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

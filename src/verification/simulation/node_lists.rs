@@ -1,4 +1,4 @@
-//! Clients with default settings and different node lists, on five nodes.
+//! Scenarios on five nodes in which clients have default settings but different node lists.
 
 use std::sync::Arc;
 use std::time::Duration;

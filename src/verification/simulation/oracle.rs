@@ -1,4 +1,5 @@
-//! What must hold whatever happens: exclusion in true time, tokens in order, losses that are told.
+//! The safety oracle, whose checks must hold under all faults: mutual exclusion in true time,
+//! increasing fencing tokens, and notification of holders when a lease is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};

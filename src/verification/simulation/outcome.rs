@@ -1,4 +1,4 @@
-//! What a run came to.
+//! The result of one simulated run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Whether clients keep to a bounded number of connections and commands, whatever happens. A storm is a bug.
+//! The oracle that bounds the number of connections and commands of a client under all faults. A
+//! storm of either is a bug.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;

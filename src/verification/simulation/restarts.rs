@@ -1,5 +1,6 @@
-//! Nodes that keep nothing on a disk restart one after the other, some seconds apart. Then no lock is lost whose key a
-//! quorum has, and nobody else gets it.
+//! Simulation of rolling restarts: nodes without persistence restart one after the other, some
+//! seconds apart. A lock whose key is on a quorum must not be lost, and no other client may acquire
+//! it.
 //!
 //! 20,000 seeds: `SIM_SEEDS=20000 cargo test --profile sim --lib simulation::restarts -- --nocapture`
 

@@ -1,5 +1,5 @@
-//! Whether a key comes back to a server after its lease has ended and the server had it no more. Nobody could
-//! remove such a key before its TTL has passed.
+//! The oracle for revived keys: a key must not reappear on a server after its lease has ended and
+//! the key was gone. No client would remove such a key before its TTL has passed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

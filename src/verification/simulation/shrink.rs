@@ -1,4 +1,4 @@
-//! Shrinking: of the faults of a seed that goes wrong, finds few that are enough.
+//! Shrinking: reduces the faults of a failing seed to a small subset that still fails.
 
 use super::outcome::Outcome;
 use super::{Kept, Plan, run};

@@ -1,5 +1,5 @@
-//! The connections of one process: they can be reset, they end with the process, and what goes out is
-//! counted.
+//! The simulated connections of one process. They can be reset, they close when the process ends,
+//! and their outgoing traffic is counted.
 
 use std::io;
 use std::pin::Pin;

@@ -1,5 +1,5 @@
-//! Obstacles between a waiter and a free lock while all nodes are healthy: queue entries of clients
-//! that are gone, and lock futures that are kept but not polled.
+//! Stalled waiters, which stand between a live waiter and a free lock although all nodes are
+//! healthy: queue entries of dead clients, and lock futures that are kept but not polled.
 
 use std::pin::{Pin, pin};
 use std::time::Duration;

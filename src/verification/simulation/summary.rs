@@ -1,4 +1,4 @@
-//! Many seeds: their sum, how far the run is, and the first that goes wrong.
+//! The summary of a run over many seeds: the totals, the progress, and the first failing seed.
 
 use std::fmt;
 use std::sync::Mutex;

@@ -1,4 +1,5 @@
-//! Locks that nobody renews: those that belong to whoever has their token, and those that a guard has left taken.
+//! Simulation of locks that are not renewed: locks that are managed by their token alone, and locks
+//! whose guard has left the keys to expire.
 
 use std::time::Duration;
 

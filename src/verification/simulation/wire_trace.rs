@@ -1,4 +1,4 @@
-//! Bytes between clients and servers, for whoever plays a seed again.
+//! A trace of the bytes between clients and servers, for debugging the replay of a seed.
 
 use std::sync::LazyLock;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What the processes do: take locks, hold, extend, release or drop them, or give up half way.
+//! The workload of simulated processes: they acquire, hold, extend, release or drop locks, or
+//! cancel an operation halfway.
 
 use std::time::Duration;
 

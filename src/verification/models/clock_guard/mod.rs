@@ -1,10 +1,14 @@
-//! The clock guard: clients and three nodes whose clocks race and step, without restarts.
+//! A model of the clock guard: clients and three nodes whose clocks run fast and jump, without
+//! restarts.
 //!
-//! The shipped `ClockHistory`, `Gains`, `ahead`, `Record::after` and `Hold` decide. Time passes in
-//! steps of [`STEP`]. In each step a node's clock advances by the drift factor too much, or not. Each step of
-//! a clock on the menu happens at most once, at any time, between any two observations and commands of any
-//! client. Clients that are there observe all nodes whenever time has passed, but for the first one, which
-//! holds the lock and is cut off. One that comes later observes only the nodes that it asks for the lock.
+//! The shipped `ClockHistory`, `Gains`, `ahead`, `Record::after` and `Hold` make the decisions.
+//! Time passes in steps of [`STEP`]. In each step, a node's clock may or may not run ahead by the
+//! drift factor. Each clock jump of a scenario happens at most once, at any time, between any two
+//! observations or commands of any client.
+//!
+//! Running clients observe all nodes whenever time has passed, except for the first client, which
+//! holds the lock and is partitioned. A client that starts later observes only the nodes from which
+//! it requests the lock.
 
 mod tests;
 

@@ -1,11 +1,11 @@
-//! Fencing tokens: attempts on three nodes, without any assumption about time.
+//! A model of fencing tokens: attempts on three nodes, without any assumption about time.
 //!
-//! Nodes remove old scores. What is old depends on clocks, which may go back, so that a node may remove its score at any
-//! moment.
+//! Nodes garbage-collect old scores. Age depends on clocks, which may go back, so a node may remove
+//! its score at any moment.
 //!
-//! A message may be delayed for ever. An answer under way is therefore the same as a command that was not
-//! executed yet, and the client may decide on any part of the answers. Keys may vanish at any moment: by
-//! expiry, a release or a clock step.
+//! A message may be delayed forever. A reply in flight is therefore equivalent to a command that
+//! has not been executed yet, and the client may decide on any subset of the replies. Keys may
+//! vanish at any moment: by expiry, a release or a clock jump.
 
 mod rules;
 mod tests;

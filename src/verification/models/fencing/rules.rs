@@ -1,4 +1,5 @@
-//! The rules that nodes and attempts follow: the library's own, and the wrong ones that replace them.
+//! The rules that nodes and attempts follow in the fencing model: the library's own, and
+//! deliberately wrong alternatives.
 
 use super::{
     Acquire, Attempt, Fencing, NODES, Node, Nodes, Phase, Raised, Removal, Removed, Rule, Second,

@@ -1,15 +1,17 @@
-//! The change of node lists: clients of the nodes 0, 1, 2 alone, of both lists, and of the nodes 2, 3, 4
-//! alone, with exact clocks.
+//! A model of a membership change, with exact clocks. Clients use the old node list (0, 1, 2), both
+//! lists, or the new list (2, 3, 4).
 //!
-//! Nodes keep real records, which only the shipped `Record::after` changes. The shipped `Quorum` and
-//! `NodeView::bar` decide attempts. A client observes some nodes and later attempts on some nodes; in between
-//! anything may happen, also that time passes. Each client does so a limited number of times.
+//! Nodes store real records, which only the shipped `Record::after` changes. The shipped `Quorum`
+//! and `NodeView::bar` decide attempts. A client observes some nodes and later makes an attempt on
+//! some nodes; anything may happen in between, including the passing of time. Each client does so a
+//! limited number of times.
 //!
-//! Left out, so that the rules of the change alone have to keep holders apart: quarantines, by which a node
-//! without locks on the list in use has no vote, and the introduction of nodes to each other.
+//! Two mechanisms are left out, so that the membership rules alone must ensure mutual exclusion:
+//! quarantines, which deny the vote to a node that lacks the locks of the list in use, and the
+//! announcement of nodes to each other.
 //!
-//! Assumption: a client of both lists has observed a quorum of each before the first client of the next list
-//! comes. So the search begins later than that.
+//! Assumption: a client with both lists has observed a quorum of each before the first client with
+//! only the new list starts. The search begins after that point.
 
 mod tests;
 

@@ -1,4 +1,4 @@
-//! Attempts and leases.
+//! The transitions of attempts and leases in the restart guard model.
 
 use super::observing::{ask, at, ttl};
 use super::{

@@ -1,4 +1,4 @@
-//! The faults of nodes.
+//! The node faults in the restart guard model.
 
 use super::{Config, Data, Fault, Lost, Message, State};
 

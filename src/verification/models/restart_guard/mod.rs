@@ -1,18 +1,19 @@
-//! The restart guard: clients and three nodes that restart, forget, are promoted, rolled back or replaced,
-//! with exact clocks.
+//! A model of the restart guard, with exact clocks: clients and three nodes that restart, lose
+//! data, or are promoted, rolled back or replaced.
 //!
-//! Nodes keep real records, which only the shipped `Record::after` changes. The shipped `Round`, `Hold` and
-//! `RestartGuard::standing` decide attempts. Time passes in steps of [`STEP`](observing::STEP), which are
-//! longer than the margins and pauses of the library. Each scenario has a menu of faults. Each fault happens
-//! at most once, in any order and at any time, between any two observations and commands of any client.
+//! Nodes store real records, which only the shipped `Record::after` changes. The shipped `Round`,
+//! `Hold` and `RestartGuard::standing` decide attempts. Time passes in steps of
+//! [`STEP`](observing::STEP), which are longer than the library's margins and pauses. Each scenario
+//! has a set of faults. Each fault happens at most once, in any order and at any time, between any
+//! two observations or commands of any client.
 //!
-//! Assumptions, because clients cannot know better:
+//! The model assumes the following, because clients could not detect a violation:
 //!
-//! - A client observes all nodes that it can reach, and announces to each of them the others, just before it
-//!   starts an attempt. Steps are longer than the longest observation interval.
-//! - A holder has met all nodes, unless a scenario says otherwise.
-//! - A file that is loaded is older than the latest process that a client has met.
-//! - A replica that is promoted is observed before it restarts.
+//! - Just before an attempt, a client observes all nodes that it can reach, and announces the other
+//!   nodes to each of them. Steps are longer than the longest observation interval.
+//! - A holder has seen all nodes, unless a scenario says otherwise.
+//! - A data file that is loaded is older than the latest server process that a client has seen.
+//! - A promoted replica is observed before it restarts.
 
 mod attempts;
 mod faults;

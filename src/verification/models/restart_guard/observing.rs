@@ -1,5 +1,5 @@
-//! Observations: clients see, announce and conclude by the library's own rules, with one rule left out where
-//! the scenario says so.
+//! Observations in the restart guard model. Clients observe, announce and derive eligibility by the
+//! library's own rules; a scenario may disable one rule.
 
 use std::time::Duration;
 
