@@ -304,9 +304,9 @@ pub(crate) trait Timer: Send {
 /// it rejects every token lower than the highest it has seen, it is safe from late writes of
 /// earlier holders.
 ///
-/// A token is unique among all grants of its resource, and larger than the token of every grant that had
-/// ended before the attempt for this token began. Tokens have gaps, and tokens of different resources cannot
-/// be compared. A token is at most 2^52.
+/// A token is unique among all grants of its resource, and larger than the token of every grant
+/// that had ended before the attempt for this token began. Tokens have gaps, and tokens of
+/// different resources cannot be compared. A token is at most 2^52.
 ///
 /// **In a database** the token is a `BIGINT`: [`guard.fence()`](crate::Guard::fence), or
 /// `i64::from(token)`. Check the token in the statement that writes, so that the check and the
