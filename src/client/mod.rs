@@ -1,4 +1,4 @@
-//! The client, of which a service needs one.
+//! The client type [`Redlock`]: connecting, creating locks, monitoring, and shutdown.
 
 mod token_lock;
 
@@ -25,27 +25,35 @@ use crate::types::{Ambient, Claim, FoundValue};
 
 pub use token_lock::{Taking, TokenLock};
 
-/// How often [`Redlock::ready`] looks.
+/// The interval at which [`Redlock::ready`] polls the nodes.
 const READY_LOOK: Duration = Duration::from_millis(50);
 
 /// A client of N independent Redis masters. Cheap to clone; a service needs one.
 ///
-/// Each node has one connection and one background task; one more task renews all leases. The tasks end when
-/// the last clone and the last guard are dropped and all pending releases are finished. A guard may outlive
-/// its `Redlock`: the guard keeps working, and its lease is still renewed.
+/// A client runs two background tasks for each node: a supervisor, which connects and reconnects,
+/// and a driver, which writes and reads the connection. While the client holds leases, one more
+/// task, the renewer, renews all of them. If synchronous work blocks the client's runtime, a
+/// watchdog renews the leases instead. The watchdog runs on a separate thread, which all clients of
+/// the process share.
 ///
-/// **Connect once in each tokio runtime**, not in a static that several `#[tokio::test]`s share. The
-/// background tasks run in the runtime in which the client was connected. Locks may be acquired and held in
-/// other runtimes as long as the client's runtime runs. When the client's runtime ends, the client ends too:
-/// its locks are lost at once ([`Loss::RuntimeEnded`](crate::Loss::RuntimeEnded)), further attempts fail with
-/// [`LockError::RuntimeEnded`](crate::LockError::RuntimeEnded), and [`nodes`](Redlock::nodes) reports the
-/// reason.
+/// The client's tasks end when the last clone and the last guard are dropped and all pending
+/// releases are finished. A guard may outlive its `Redlock`: the guard keeps working, and its lease
+/// is still renewed.
+///
+/// **Connect once in each tokio runtime**, not in a static that several `#[tokio::test]`s share.
+/// The background tasks run in the runtime in which the client was connected. Locks may be acquired
+/// and held in other runtimes as long as the client's runtime runs. When the client's runtime ends,
+/// the client ends too: its locks are lost at once
+/// ([`Loss::RuntimeEnded`](crate::Loss::RuntimeEnded)), further attempts fail with
+/// [`LockError::RuntimeEnded`](crate::LockError::RuntimeEnded), and [`nodes`](Redlock::nodes)
+/// reports the reason.
 #[derive(Clone)]
 pub struct Redlock {
     pub(crate) coordinator: Arc<Coordinator>,
 }
 
-/// Nothing implements this. Its message is what the compiler says of a call that needs the feature.
+/// A marker trait without implementations. As a bound on a function, it makes the compiler report
+/// that the function needs the feature `config`.
 #[cfg(not(feature = "config"))]
 #[diagnostic::on_unimplemented(
     message = "this function needs the feature `config` of redlock-quorum",
@@ -53,7 +61,8 @@ pub struct Redlock {
 )]
 pub trait FeatureConfig {}
 
-/// Has a lifetime, because the compiler refuses other bounds that nothing fulfils where they are written.
+/// The type on which the [`FeatureConfig`] bound is placed. The type has a lifetime because the
+/// compiler rejects an unsatisfiable bound without one at the definition, instead of at the call.
 #[cfg(not(feature = "config"))]
 #[derive(Debug)]
 pub struct NoFeature<'a>(PhantomData<&'a ()>);
@@ -63,8 +72,9 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// A [`SettingsError`] when the list of nodes is invalid. A node that is down is no error: the vote of
-    /// the node is lost until it is back, and the client keeps trying to connect in the background.
+    /// A [`SettingsError`] when the list of nodes is invalid. A node that is down is not an error:
+    /// its vote is missing until it is back, and the client keeps trying to connect in the
+    /// background.
     ///
     /// # Cancel safety
     ///
@@ -91,8 +101,8 @@ impl Redlock {
         Self::builder().nodes(urls).connect().await
     }
 
-    /// Makes a client at once, with default settings, which connects in the background; see
-    /// [`RedlockBuilder::connect_lazy`]. For statics.
+    /// Returns a client with default settings immediately, and connects in the background. Suitable
+    /// for statics; see [`RedlockBuilder::connect_lazy`].
     ///
     /// # Errors
     ///
@@ -109,8 +119,8 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// The first mistake in the file, with its line and column; [`RedlockBuilder::settings`] returns all of
-    /// them.
+    /// The first error in the file, with its line and column; [`RedlockBuilder::settings`] returns
+    /// all errors.
     ///
     /// # Cancel safety
     ///
@@ -120,7 +130,8 @@ impl Redlock {
         Self::builder().file(path).connect().await
     }
 
-    /// Needs the feature `config`, which the compiler's message names.
+    /// A stub that cannot be called. The compiler's error message says that the feature `config` is
+    /// needed.
     #[cfg(not(feature = "config"))]
     #[expect(
         clippy::unused_async,
@@ -133,12 +144,12 @@ impl Redlock {
         unreachable!("nothing implements the trait")
     }
 
-    /// Connects with the settings of the environment: `REDLOCK_NODES` is a list with commas, and
-    /// [`RedlockBuilder::environment`] tells of the others.
+    /// Connects with settings from environment variables. `REDLOCK_NODES` is a comma-separated list
+    /// of URLs; [`RedlockBuilder::environment`] describes the other variables.
     ///
     /// # Errors
     ///
-    /// The first mistake, with the variable's name.
+    /// The first invalid setting, with the name of its variable.
     ///
     /// # Cancel safety
     ///
@@ -160,9 +171,9 @@ impl Redlock {
         RedlockBuilder::new()
     }
 
-    /// Waits its turn, for at most `max_wait` (30 s by default), and locks. The lease is renewed as long as
-    /// the guard lives. Settings come before the `.await`. The name follows the rules of
-    /// [`mutex`](Redlock::mutex).
+    /// Acquires the lock, waiting in the queue for at most `max_wait` (30 s by default). The lease
+    /// is renewed as long as the guard lives. Set options on the returned [`Lock`] before the
+    /// `.await`. The name follows the rules of [`mutex`](Redlock::mutex).
     ///
     /// # Examples
     ///
@@ -181,13 +192,14 @@ impl Redlock {
         Lock::new(self.mutex(name))
     }
 
-    /// Locks if nobody holds the lock, and gives `None` if somebody does. Does not wait, unless
-    /// [`max_wait`](Lock::max_wait) says how long. Whatever else is wrong, such as too few nodes that answer,
-    /// is an error.
+    /// Acquires the lock if it is free, and returns `None` if another owner holds it. Does not
+    /// wait, unless [`max_wait`](Lock::max_wait) is set on the returned future. Any other failure,
+    /// such as too few reachable nodes, is an error.
     ///
-    /// Keep the guard in a variable while you work: `is_some()` and `let Some(_) = ... else` drop it, and so
-    /// release the lock at once. And `if let Ok(guard)`, as with a mutex of the standard library, also matches the
-    /// `Ok(None)` of a lock that somebody else holds.
+    /// Keep the guard in a variable while you work: `is_some()` and `let Some(_) = ... else` drop
+    /// it, which releases the lock immediately. Also avoid `if let Ok(guard)`, as used with a mutex
+    /// of the standard library: the pattern matches the `Ok(None)` of a lock that another owner
+    /// holds.
     ///
     /// # Examples
     ///
@@ -205,14 +217,14 @@ impl Redlock {
         self.lock(name).if_free()
     }
 
-    /// Locks the name for a reader. Any number of readers can hold it at the same time. A writer takes it by
-    /// [`lock`](Redlock::lock), and excludes them all. See [`RwLock`].
+    /// Acquires the lock as a reader. Any number of readers can hold it at the same time. A writer
+    /// acquires it with [`lock`](Redlock::lock), and excludes all readers. See [`RwLock`].
     pub fn lock_shared(&self, name: impl AsRef<str>) -> Lock {
         Lock::new(self.rwlock(name).map(|lock| lock.for_reader()))
     }
 
-    /// As [`lock_shared`](Redlock::lock_shared), but does not wait, and gives `None` if a writer holds the
-    /// lock; see [`try_lock`](Redlock::try_lock).
+    /// Like [`lock_shared`](Redlock::lock_shared), but does not wait, and returns `None` if a
+    /// writer holds the lock; see [`try_lock`](Redlock::try_lock).
     pub fn try_lock_shared(&self, name: impl AsRef<str>) -> Lock<Option<Guard>> {
         self.lock_shared(name).if_free()
     }
@@ -226,8 +238,8 @@ impl Redlock {
         Lock::new(self.multi(names))
     }
 
-    /// As [`lock_all`](Redlock::lock_all), but does not wait, and gives `None` if somebody holds one of the
-    /// names; see [`try_lock`](Redlock::try_lock).
+    /// Like [`lock_all`](Redlock::lock_all), but does not wait, and returns `None` if another owner
+    /// holds any of the names; see [`try_lock`](Redlock::try_lock).
     pub fn try_lock_all<I>(&self, names: I) -> Lock<Option<Guard>>
     where
         I: IntoIterator,
@@ -236,23 +248,24 @@ impl Redlock {
         self.lock_all(names).if_free()
     }
 
-    /// Takes one of the permits of this name. At most `permits` clients hold one at the same time. See
-    /// [`Semaphore`], whose guard also knows the number of the permit.
+    /// Acquires a permit of the semaphore with this name. At most `permits` permits are held at the
+    /// same time. See [`Semaphore`], whose guard also provides the permit's slot number.
     pub fn permit(&self, name: impl AsRef<str>, permits: usize) -> Lock {
         Lock::new(self.semaphore(name, permits))
     }
 
-    /// As [`permit`](Redlock::permit), but does not wait, and gives `None` if no permit is free; see
-    /// [`try_lock`](Redlock::try_lock).
+    /// Like [`permit`](Redlock::permit), but does not wait, and returns `None` if no permit is
+    /// free; see [`try_lock`](Redlock::try_lock).
     pub fn try_permit(&self, name: impl AsRef<str>, permits: usize) -> Lock<Option<Guard>> {
         self.permit(name, permits).if_free()
     }
 
-    /// Makes a lock of this name: 1 to 512 bytes of UTF-8 without control characters. Neither the name nor
-    /// [`key_prefix`](RedlockBuilder::key_prefix) + name may begin with `redlock-quorum:`.
+    /// Creates a mutex with this name: 1 to 512 bytes of UTF-8 without control characters. The name
+    /// must not begin with `redlock-quorum:`, with or without the
+    /// [`key_prefix`](RedlockBuilder::key_prefix) in front of it.
     ///
-    /// The Redis key is the prefix followed by the name. Most other Redlock implementations use the same key,
-    /// so that their clients and ours exclude each other.
+    /// The Redis key is the prefix followed by the name. Most other Redlock implementations use the
+    /// same key, so their clients and ours respect each other's locks.
     ///
     /// # Errors
     ///
@@ -261,8 +274,9 @@ impl Redlock {
         Mutex::new(Arc::clone(&self.coordinator), name.as_ref())
     }
 
-    /// Makes a lock of several resources, which are acquired all or none: 1 to 64 names, in any order. Each
-    /// name follows the rules of [`mutex`](Redlock::mutex), and is the same lock as the mutex of this name.
+    /// Creates a lock on several resources, which are acquired all or none: 1 to 64 names, in any
+    /// order. Each name follows the rules of [`mutex`](Redlock::mutex), and is the same lock as the
+    /// mutex with that name.
     ///
     /// # Errors
     ///
@@ -287,8 +301,8 @@ impl Redlock {
         Multi::new(Arc::clone(&self.coordinator), names)
     }
 
-    /// Makes a lock of this name for readers and writers. The name follows the rules of
-    /// [`mutex`](Redlock::mutex), and the writer is the same lock as the mutex of this name.
+    /// Creates a reader-writer lock with this name. The name follows the rules of
+    /// [`mutex`](Redlock::mutex), and the write lock is the same lock as the mutex with this name.
     ///
     /// # Errors
     ///
@@ -297,13 +311,13 @@ impl Redlock {
         RwLock::new(Arc::clone(&self.coordinator), name.as_ref())
     }
 
-    /// Makes a semaphore of this name with 1 to 64 permits. The name follows the rules of
-    /// [`mutex`](Redlock::mutex), but is not the same lock as the mutex of this name.
+    /// Creates a semaphore with this name and 1 to 64 permits. The name follows the rules of
+    /// [`mutex`](Redlock::mutex), but the semaphore is independent of a mutex with the same name.
     ///
     /// # Errors
     ///
-    /// [`SettingsError::Resource`] when the name breaks these rules, and [`SettingsError::OutOfRange`] when
-    /// the number of permits does.
+    /// [`SettingsError::Resource`] when the name breaks these rules, and
+    /// [`SettingsError::OutOfRange`] when the number of permits does.
     pub fn semaphore(
         &self,
         name: impl AsRef<str>,
@@ -312,45 +326,47 @@ impl Redlock {
         Semaphore::new(Arc::clone(&self.coordinator), name.as_ref(), permits)
     }
 
-    /// Makes an election of this name. The name follows the rules of [`mutex`](Redlock::mutex), and a leader
-    /// holds the lock that the mutex of this name would.
+    /// Creates a leader election with this name. The name follows the rules of
+    /// [`mutex`](Redlock::mutex), and the leader holds the same lock as the mutex with this name.
     ///
     /// # Errors
     ///
-    /// [`SettingsError::Resource`] when the name breaks these rules, and [`SettingsError::OutOfRange`] when
-    /// fencing is [off](crate::Fencing::Off).
+    /// [`SettingsError::Resource`] when the name breaks these rules, and
+    /// [`SettingsError::OutOfRange`] when fencing is [off](crate::Fencing::Off).
     pub fn election(&self, name: impl AsRef<str>) -> Result<Election, SettingsError> {
         Election::new(Arc::clone(&self.coordinator), name.as_ref())
     }
 
-    /// The nodes as this client sees them now, in the order of the configuration. Sends nothing.
+    /// Returns the client's current view of each node, in configuration order. Sends no request.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeStatus> {
         self.coordinator.nodes.known()
     }
 
-    /// How many nodes make a quorum, at least.
+    /// The minimum number of nodes that form a quorum.
     #[must_use]
     pub fn quorum(&self) -> usize {
         self.coordinator.settings().quorum.needed()
     }
 
-    /// Whether enough votes count for a lock now, also while the node list changes. For health checks:
-    /// without a quorum, no lock can be taken. A node whose memory is full counts, but grants no new lock. Sends
-    /// nothing.
+    /// Whether enough nodes are currently eligible to vote for a lock, also during a change of the
+    /// node list. Intended for health checks: without a quorum, no lock can be acquired. A node
+    /// whose memory is full counts as eligible, but grants no new lock. Sends no request.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
         self.coordinator.nodes.present_votes().are_enough()
     }
 
-    /// Waits until there is a [quorum](Self::has_quorum) that answers, for `limit` and a `node_timeout` at most. A service
-    /// that calls this at its start fails with the reason, and not with its first lock.
+    /// Waits until a [quorum](Self::has_quorum) of nodes is eligible and replies, for at most
+    /// `limit` plus one `node_timeout`. A service that calls this at startup fails early and with
+    /// the reason, instead of at its first lock.
     ///
     /// New nodes have no vote for 22 s, unless they were declared new.
     ///
     /// # Errors
     ///
-    /// [`ReadyError`] says why each vote is lost, and what to do about it.
+    /// A [`ReadyError`], which says for each node why its vote does not count, and what to do about
+    /// it.
     ///
     /// # Cancel safety
     ///
@@ -382,7 +398,7 @@ impl Redlock {
         nodes.with_timers(ready).await
     }
 
-    /// Counters of this client since it was connected. Sends nothing and acquires no lock.
+    /// Returns the client's counters since it connected. Sends no request and acquires no lock.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let nodes = &self.coordinator.nodes;
@@ -396,24 +412,24 @@ impl Redlock {
         stats
     }
 
-    /// Measures every node, for people and monitoring: asks each node 50 times for its time, then for the
-    /// number of its clients, and writes five times to a key of its own. Then waits at most `node_timeout` to
-    /// learn which nodes the other clients use.
+    /// Measures every node, for operators and monitoring: reads each node's time 50 times, then the
+    /// number of its clients, and writes five times to a scratch key. Then waits at most
+    /// `node_timeout` to learn which nodes the other clients use.
     ///
-    /// The survey first waits until the first attempt to connect to each node has ended. To a distant node it
-    /// then takes half a second and some seven round trips. A node that does not answer one of these
-    /// questions within `connect_timeout` is not asked further.
+    /// The survey starts once the first connection attempt to each node has ended. For a distant
+    /// node it then takes half a second plus about seven round trips. A node that does not reply to
+    /// one of these requests within `connect_timeout` gets no further requests.
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe; the key that is written is no lock, and expires within a second.
+    /// Cancel safe; the scratch key is not a lock, and expires within a second.
     pub async fn survey(&self) -> Vec<NodeSurvey> {
         let nodes = &self.coordinator.nodes;
         nodes.with_timers(nodes.survey()).await
     }
 
-    /// Whether this machine's clock is near enough to those of the nodes for a lock with a fencing token.
-    /// `lock` fails with the same error.
+    /// Checks that this machine's clock is close enough to the nodes' clocks to acquire a lock with
+    /// a fencing token. If it is not, `lock` fails with the same error.
     ///
     /// # Errors
     ///
@@ -428,21 +444,21 @@ impl Redlock {
         nodes.with_timers(tokens.check_clock()).await
     }
 
-    /// The longest `max_ttl` of all clients, as far as this client knows, and 20 s at most. Only clients of an
-    /// earlier version can raise it further. A node that may have forgotten locks is in quarantine for this
-    /// time, its drift and 2 s.
+    /// The longest `max_ttl` of all clients known to this client, capped at 20 s. Only clients of
+    /// an earlier version can raise it above the cap. A node that may have lost locks is in
+    /// quarantine for this time, plus its drift, plus 2 s.
     #[must_use]
     pub fn longest_max_ttl(&self) -> Duration {
         self.coordinator.nodes.longest_max_ttl()
     }
 
-    /// Asks every node who holds a resource. For people and tests: the answer may be outdated when it
-    /// arrives.
+    /// Queries every node for the holder of a resource. Intended for operators and tests: the
+    /// result may be outdated by the time it is returned.
     ///
     /// # Errors
     ///
-    /// [`SettingsError::Resource`] when the name breaks the rules of [`mutex`](Redlock::mutex). A node that
-    /// does not answer is no error: the [`Inspection`] contains the reason.
+    /// [`SettingsError::Resource`] when the name breaks the rules of [`mutex`](Redlock::mutex). A
+    /// node that does not reply is not an error: the [`Inspection`] contains the reason.
     ///
     /// # Cancel safety
     ///
@@ -453,16 +469,18 @@ impl Redlock {
         Ok(self.coordinator.nodes.inspect(claim).await)
     }
 
-    /// Says who holds a lock, and `None` if nobody does. If several readers hold it, the answer is the one
-    /// whose lease lasts longest. For people and tests: the answer may be outdated when it arrives.
+    /// Returns the holder of a lock, or `None` if the lock is free. If several readers hold it,
+    /// returns the reader whose lease lasts longest. Intended for operators and tests: the result
+    /// may be outdated by the time it is returned.
     ///
-    /// Returns as soon as enough nodes have replied. The remaining time and the readers are those
-    /// that these nodes confirm; [`inspect`](Redlock::inspect) awaits all nodes, and says more.
+    /// Returns as soon as enough nodes have replied, so the remaining time and the readers are
+    /// based on these nodes only. [`inspect`](Redlock::inspect) waits for all nodes, and returns
+    /// more detail.
     ///
     /// # Errors
     ///
-    /// [`LockError::NoQuorum`] if too few nodes say who holds the lock, and [`LockError::Invalid`] when the
-    /// name breaks the rules of [`mutex`](Redlock::mutex).
+    /// [`LockError::NoQuorum`] if too few nodes reply to determine the holder, and
+    /// [`LockError::Invalid`] when the name breaks the rules of [`mutex`](Redlock::mutex).
     ///
     /// # Cancel safety
     ///
@@ -487,10 +505,11 @@ impl Redlock {
         }
     }
 
-    /// Searches every node for locks and semaphores whose names begin with `beginning`, which may be empty.
-    /// For operators: a search looks at every key of the nodes, a thousand at a time, and its user needs the
-    /// permission for `SCAN`. A node names about 10,000 keys at most, also keys that are no locks.
-    /// [`inspect`](Redlock::inspect) says who holds a lock.
+    /// Searches every node for locks and semaphores whose names begin with `beginning`, which may
+    /// be empty. Intended for operators: a search scans all keys of the nodes, a thousand at a
+    /// time, and the ACL user needs permission for `SCAN`. A node returns at most about 10,000
+    /// keys, which may include keys that are not locks. Use [`inspect`](Redlock::inspect) to find
+    /// the holder of a lock.
     ///
     /// # Cancel safety
     ///
@@ -499,9 +518,10 @@ impl Redlock {
         self.coordinator.nodes.names(beginning.as_ref()).await
     }
 
-    /// Asks every node which clients of this library are connected to it: program, process and host of each,
-    /// as `web, process 812, at 10.0.0.7`. A client that is connected to only some of the nodes uses another
-    /// list of nodes. The user needs the permission for `CLIENT LIST`.
+    /// Lists, for every node, the clients of this library that are connected to it, each with
+    /// program, process and host: `web, process 812, at 10.0.0.7`. A client that is connected to
+    /// only some of the nodes uses a different node list. The ACL user needs permission for `CLIENT
+    /// LIST`.
     ///
     /// # Cancel safety
     ///
@@ -510,9 +530,9 @@ impl Redlock {
         self.coordinator.nodes.clients().await
     }
 
-    /// Asks every node who holds the permits of a semaphore. Returns one [`Inspection`] for each slot, in the
-    /// order of the slots. They have no [fences](crate::NodeInspection::fence), because a semaphore has one for
-    /// all its slots.
+    /// Queries every node for the holders of a semaphore's permits. Returns one [`Inspection`] for
+    /// each slot, in slot order. The inspections have no [fences](crate::NodeInspection::fence),
+    /// because all slots of a semaphore share one.
     ///
     /// # Errors
     ///
@@ -536,10 +556,10 @@ impl Redlock {
         Ok(futures::future::join_all(inspected).await)
     }
 
-    /// Removes the key of a lock from every node that answers, whoever holds the lock. **The holder does not
-    /// notice before its next renewal or its deadline**, and until then a second client can hold the lock
-    /// too. For an operator who knows that the holder is gone and does not want to wait for the TTL. Readers
-    /// stay.
+    /// Removes the key of a lock from every reachable node, regardless of the holder. **The holder
+    /// does not notice before its next renewal or its deadline**, and until then a second client
+    /// can hold the lock too. Intended for an operator who knows that the holder is gone and does
+    /// not want to wait for the TTL. Readers are not removed.
     ///
     /// # Errors
     ///
@@ -556,8 +576,8 @@ impl Redlock {
         self.remove(&claim, |_| true).await
     }
 
-    /// As [`dangerous_break`](Redlock::dangerous_break), for the readers of a lock: on each node the 64 that
-    /// stay longest.
+    /// Like [`dangerous_break`](Redlock::dangerous_break), but removes the readers of a lock: on
+    /// each node, the 64 readers that expire last.
     ///
     /// # Errors
     ///
@@ -574,13 +594,13 @@ impl Redlock {
         self.remove(&Claim::Shared { key }, |_| true).await
     }
 
-    /// As [`dangerous_break`](Redlock::dangerous_break), for one permit of a semaphore: the one at `slot` in
-    /// the result of [`inspect_semaphore`](Redlock::inspect_semaphore).
+    /// Like [`dangerous_break`](Redlock::dangerous_break), but removes one permit of a semaphore.
+    /// `slot` is its index in the result of [`inspect_semaphore`](Redlock::inspect_semaphore).
     ///
     /// # Errors
     ///
-    /// As [`semaphore`](Redlock::semaphore), and [`SettingsError::OutOfRange`] when the semaphore has no such
-    /// slot.
+    /// As [`semaphore`](Redlock::semaphore), and [`SettingsError::OutOfRange`] when the semaphore
+    /// has no such slot.
     ///
     /// # Cancel safety
     ///
@@ -597,9 +617,10 @@ impl Redlock {
         self.remove(&Claim::slot(&semaphore, slot), |_| true).await
     }
 
-    /// As [`dangerous_break`](Redlock::dangerous_break), for the lock or the permit of an [`Inspection`], and
-    /// only if the owners that the inspection found still have it. For an operator who was shown the holder
-    /// before the decision: whoever has taken the lock since then keeps it.
+    /// Like [`dangerous_break`](Redlock::dangerous_break), but removes the lock or permit of an
+    /// [`Inspection`] only if it still belongs to an owner that the inspection found. Intended for
+    /// an operator who was shown the holder before deciding: a client that has acquired the lock
+    /// since then keeps it.
     ///
     /// # Errors
     ///
@@ -615,8 +636,8 @@ impl Redlock {
         self.remove(seen.claim(), |owner| seen.has(owner)).await
     }
 
-    /// As [`dangerous_break_seen`](Redlock::dangerous_break_seen), for the readers that an [`Inspection`]
-    /// found.
+    /// Like [`dangerous_break_seen`](Redlock::dangerous_break_seen), but removes the readers that
+    /// an [`Inspection`] found.
     ///
     /// # Errors
     ///
@@ -644,15 +665,16 @@ impl Redlock {
         Ok(self.coordinator.nodes.break_lock(claim, is_meant).await)
     }
 
-    /// Declares that all nodes are new and that nobody holds a lock on them. Their votes then count at once
-    /// instead of after a quarantine. `redlock init` calls this.
+    /// Declares that all nodes are new and that no client holds a lock on them. Their votes then
+    /// count immediately instead of after a quarantine. `redlock init` calls this.
     ///
-    /// **If a declared node has forgotten locks, two clients can hold the same lock at the same time.** A
-    /// node refuses the declaration if it has evidence that it is not new; [`Declared`] lists the reasons.
+    /// **If a declared node has forgotten locks, two clients can hold the same lock at the same
+    /// time.** A node refuses the declaration if it has evidence that it is not new; [`Declared`]
+    /// lists the reasons.
     ///
-    /// The declaration of a node is valid until the node may forget locks again: until its next restart, if
-    /// the node does not keep every write (`appendfsync always`) or has replicas. Connected clients notice
-    /// the declaration within seconds.
+    /// A node's declaration is valid until the node may lose locks again: until its next restart,
+    /// if the node does not persist every write (`appendfsync always`) or has replicas. Connected
+    /// clients notice the declaration within seconds.
     ///
     /// # Cancel safety
     ///
@@ -661,15 +683,16 @@ impl Redlock {
         self.coordinator.nodes.declare_new().await
     }
 
-    /// Deletes what clients have announced to the nodes: which nodes and quorum each client uses, and its
-    /// longest lease. Running clients announce again within seconds. `redlock nodes forget` calls this.
+    /// Deletes what clients have announced to the nodes: which nodes and quorum each client uses,
+    /// and its longest lease. Running clients announce again within seconds. `redlock nodes forget`
+    /// calls this.
     ///
-    /// For an operator who knows that **no running client uses other nodes or a longer `max_ttl`**: if such a
-    /// client still runs, two clients can hold the same lock at the same time. Without this call, a node
-    /// forgets a client by itself a little more than the client's `max_ttl` after its last announcement,
-    /// because all its leases must have expired by then.
+    /// Intended for an operator who knows that **no running client uses other nodes or a longer
+    /// `max_ttl`**: if such a client still runs, two clients can hold the same lock at the same
+    /// time. Without this call, a client's announcement expires a little more than its `max_ttl`
+    /// after it was last written, because all its leases must have expired by then.
     ///
-    /// [`NodeResult::result`] contains the reason if a node could not be asked or did not answer.
+    /// [`NodeResult::result`] contains the reason if a node was unreachable or did not reply.
     ///
     /// # Cancel safety
     ///
@@ -678,17 +701,18 @@ impl Redlock {
         self.coordinator.nodes.forget_clients().await
     }
 
-    /// Refuses further locks, ends all waits, releases all held locks, and waits until the nodes have
-    /// answered all releases. The wait for a node ends early when the node answers no release for
-    /// `connect_timeout`, and at once when there is no connection to it.
+    /// Refuses further locks, ends all waits, releases all held locks, and waits until the nodes
+    /// have confirmed all releases. The wait for a node ends early if the node confirms no release
+    /// for `connect_timeout`, and immediately if the node is not connected.
     ///
-    /// Call `shutdown` before the runtime ends. Without it, the locks are released as the runtime ends, but
-    /// nobody waits for the answers: on a node that misses a release, the lock lasts until its TTL has
-    /// passed.
+    /// Call `shutdown` before the runtime ends. Otherwise the locks are released as the runtime
+    /// ends, but without waiting for the replies: on a node that misses a release, the lock lasts
+    /// until its TTL has passed.
     ///
-    /// Guards that still exist see a loss, [`Loss::ShutDown`](crate::Loss::ShutDown). End the tasks that are about to
-    /// take a lock before: if the process exits at once, what they have just asked for lasts until its TTL. With another
-    /// [`Retry`](crate::Retry) than FIFO, waits end only after their current pause.
+    /// Guards that still exist report [`Loss::ShutDown`](crate::Loss::ShutDown). Stop tasks that
+    /// are about to acquire a lock before you call this: if the process exits immediately, keys
+    /// that they have just requested last until their TTL. With a [`Retry`](crate::Retry) strategy
+    /// other than FIFO, a wait ends only after its current backoff delay.
     ///
     /// # Cancel safety
     ///
@@ -717,14 +741,15 @@ impl fmt::Debug for Redlock {
 }
 
 impl RedlockBuilder {
-    /// Checks the settings and connects; see [`Redlock::connect`]. Returns when the client has tried to
-    /// connect to every node, or `node_timeout` after a quorum is connected. Then waits until the client has
-    /// announced its nodes: at most `node_timeout` for all connected nodes, and `connect_timeout` more for a quorum.
+    /// Validates the settings and connects; see [`Redlock::connect`]. First waits until the client
+    /// has tried to connect to every node, or until `node_timeout` after a quorum is connected.
+    /// Then waits until the client has announced its node list: at most `node_timeout` for all
+    /// connected nodes, and a further `connect_timeout` for a quorum.
     ///
     /// # Errors
     ///
-    /// The first setting that is out of its bounds, and [`SettingsError::Runtime`] outside of a tokio
-    /// runtime.
+    /// The first setting that is out of its bounds, and [`SettingsError::Runtime`] outside of a
+    /// tokio runtime.
     ///
     /// # Cancel safety
     ///
@@ -737,8 +762,9 @@ impl RedlockBuilder {
             .await)
     }
 
-    /// Makes a client at once, which connects in the background. Its first lock waits until it has tried to,
-    /// as `connect` does. For statics and constructors that are not `async`.
+    /// Returns a client immediately, and connects in the background. The client's first lock waits
+    /// for the initial connection attempts, as `connect` does. Suitable for statics and for
+    /// constructors that are not `async`.
     ///
     /// # Errors
     ///
@@ -762,7 +788,7 @@ impl RedlockBuilder {
         Ok(self.validate()?.start(Arc::new(Machine), &Internet))
     }
 
-    /// As [`connect`](Self::connect), with the caller's sources of time and randomness.
+    /// Like [`connect`](Self::connect), with the caller's sources of time and randomness.
     #[cfg(test)]
     pub(crate) async fn connect_with(
         self,
@@ -783,12 +809,12 @@ impl Settings {
     ///
     /// Cancel safe; dropping the future closes all connections.
     pub async fn connect(mut self) -> Redlock {
-        // They may have been checked before a fork.
+        // The settings may have been validated in the parent process, before a fork.
         self.process = std::process::id();
         self.connect_by(Arc::new(Machine), &Internet).await
     }
 
-    /// With time, randomness and network of the caller's.
+    /// Connects, using the given sources of time and randomness and the given network.
     pub(crate) async fn connect_by(
         self,
         ambient: Arc<dyn Ambient>,
@@ -799,7 +825,8 @@ impl Settings {
         redlock
     }
 
-    /// Starts connecting, in the background.
+    /// Creates the client, which starts connecting in the background. Logs warnings about
+    /// suspicious settings.
     fn start(self, ambient: Arc<dyn Ambient>, network: &dyn Network) -> Redlock {
         for list in self
             .quorum

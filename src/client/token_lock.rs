@@ -1,4 +1,4 @@
-//! Locks without a guard.
+//! Token locks: locks without a guard, which any process can extend or release with the token.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,23 +12,26 @@ use crate::monitoring::{Holder, LockState};
 use crate::node::{Command, KeyReply, extend, extend_exactly, extend_of_value};
 use crate::types::{Claim, FencingToken, Token, Ttl};
 
-/// Longest value in bytes: it is part of every command.
+/// Maximum length of a lock's value in bytes. The value is sent with every command for the lock.
 const VALUE_BYTES_MAX: usize = 512;
 
-/// How many node timeouts an answer may take.
+/// The time limit, in node timeouts, for retrying an acquisition and for querying the holder.
 const PATIENCE: u32 = 4;
 
-/// How many node timeouts attempts may be in each other's way while nobody has the lock. One of them wins long
-/// before.
+/// The time limit, in node timeouts, for retrying while competing attempts collide and the lock has
+/// no holder. One of the attempts normally wins much earlier.
 const COLLISIONS_PATIENCE: u32 = 40;
 
-/// A lock that belongs to whoever has its token, in any process. [`Redlock::token_lock`] makes one.
+/// A lock that is owned through its token, which any process may use. Created by
+/// [`Redlock::token_lock`].
 ///
-/// For work that goes on elsewhere: in the next step of a workflow, in another request, after a restart.
-/// Store the name of the lock and the token. Nothing renews the lock, and nothing releases it when a process
-/// ends: the lock stays taken for the time that was asked for, unless it is extended or released.
+/// Intended for work that continues elsewhere: in the next step of a workflow, in another request,
+/// or after a restart. Store the name of the lock and the token. The lock is not renewed, and is
+/// not released when a process ends: it stays taken for the requested time, unless it is extended
+/// or released.
 ///
-/// The lock is the same as the [mutex](Redlock::mutex) of this name, and excludes it.
+/// A token lock and the [mutex](Redlock::mutex) with the same name are the same lock, and exclude
+/// each other.
 ///
 /// # Examples
 ///
@@ -55,19 +58,19 @@ pub struct TokenLock {
     claim: Claim,
 }
 
-/// What is known of a lock that was taken, to be stored.
+/// The tokens that [`TokenLock::take`] returns. Store them for later use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Taking {
-    /// Extends and releases the lock. The value that was given, a colon and 32 hexadecimal digits, which
-    /// differ each time.
+    /// The token that extends and releases the lock. It consists of the given value, a colon, and
+    /// 32 hexadecimal digits that differ for each acquisition.
     pub token: String,
-    /// As [`Guard::fencing_token`](crate::Guard::fencing_token).
+    /// The lock's fencing token; see [`Guard::fencing_token`](crate::Guard::fencing_token).
     pub fencing_token: FencingToken,
 }
 
 impl Redlock {
-    /// Makes a lock of this name that belongs to whoever has its token. The name follows the rules of
+    /// Creates a [`TokenLock`] with this name. The name follows the rules of
     /// [`mutex`](Redlock::mutex).
     ///
     /// # Errors
@@ -83,21 +86,24 @@ impl Redlock {
 }
 
 impl TokenLock {
-    /// Takes the lock. A quorum of nodes keeps it for `ttl` **from the moment that this returns**: drift, and
-    /// the time that the nodes took, are added. `ttl` is at most the client's `max_ttl`, which is 20 s by default.
-    /// `value` may be any text of at most 512 bytes, which [`Holder::value`](crate::Holder::value) returns to others.
+    /// Acquires the lock. A quorum of nodes keeps it for `ttl` **from the moment that this
+    /// returns**: the drift and the nodes' latency are added. `ttl` is at most the client's
+    /// `max_ttl`, which is 20 s by default. `value` may be any text of at most 512 bytes; other
+    /// clients can read it with [`Holder::value`](crate::Holder::value).
     ///
-    /// Never waits for another holder. Attempts that are only in each other's way are repeated.
+    /// Never waits for another holder. An attempt that only collided with other attempts is
+    /// retried.
     ///
     /// # Errors
     ///
-    /// - [`LockError::Contended`]: somebody holds the lock.
-    /// - [`LockError::NoQuorum`], [`LockError::TooLate`]: too few nodes answered in time.
+    /// - [`LockError::Contended`]: another owner holds the lock.
+    /// - [`LockError::NoQuorum`], [`LockError::TooLate`]: too few nodes replied in time.
     /// - As [`Mutex::try_lock`](crate::Mutex::try_lock) otherwise.
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe. When the future is dropped, every node that may have set the key is asked to remove it.
+    /// Cancel safe. When the future is dropped, a release is sent to every node that may have set
+    /// the key.
     pub async fn take(&self, value: &str, ttl: Duration) -> Result<Taking, LockError> {
         let settings = self.coordinator.settings();
         settings.check_runtime()?;
@@ -162,27 +168,28 @@ impl TokenLock {
         })
     }
 
-    /// Has a quorum keep the lock for `ttl` from the moment that this returns, or longer. Never shortens the
-    /// time.
+    /// Extends the lock, so that a quorum keeps it for at least `ttl` from the moment that this
+    /// returns. Never shortens the lock.
     ///
     /// # Errors
     ///
-    /// - [`ExtendError::Lost`]: the token's time has passed, or the lock was released. Others may have held
+    /// - [`ExtendError::Lost`]: the lock has expired or was released. Other clients may have held
     ///   it since.
-    /// - [`ExtendError::NoQuorum`]: too few nodes answered in time; the former time stands.
+    /// - [`ExtendError::NoQuorum`]: too few nodes replied in time; the previous expiry still
+    ///   applies.
     /// - [`ExtendError::Invalid`]: `ttl` is out of its bounds.
     ///
     /// # Cancel safety
     ///
-    /// When the future is dropped, the former time stands. Nodes may have extended the key, which does no
-    /// harm.
+    /// When the future is dropped, the previous expiry still applies. Some nodes may have extended
+    /// the key, which is harmless.
     pub async fn extend(&self, token: &str, ttl: Duration) -> Result<(), ExtendError> {
         self.last(Token::stored(token), ttl, extend).await
     }
 
-    /// As [`extend`](Self::extend), but the lock ends when `ttl` is over, even if it would last longer. For
-    /// work that is to run at most once in a period. Do not extend the lock afterwards: a node that was late
-    /// may end it by this earlier time.
+    /// Like [`extend`](Self::extend), but the lock expires after `ttl` even if it would have lasted
+    /// longer. Intended for work that should run at most once per period. Do not extend the lock
+    /// afterwards: a node that executes this request late may still apply the earlier expiry.
     ///
     /// # Errors
     ///
@@ -190,14 +197,15 @@ impl TokenLock {
     ///
     /// # Cancel safety
     ///
-    /// When the future is dropped, the lock may end at either time.
+    /// When the future is dropped, either the old or the new expiry may apply.
     pub async fn shorten(&self, token: &str, ttl: Duration) -> Result<(), ExtendError> {
         self.last(Token::stored(token), ttl, extend_exactly).await
     }
 
-    /// As [`shorten`](Self::shorten), for whoever knows the value with which the lock was
-    /// [taken](Self::take) and not the token. Answers [`ExtendError::Lost`] as well if the lock would last
-    /// longer on most nodes: then ask for the [`holder`](Self::holder), and use its token.
+    /// Like [`shorten`](Self::shorten), but identifies the lock by the value with which it was
+    /// [taken](Self::take), instead of by its token. Also returns [`ExtendError::Lost`] if the lock
+    /// would last longer than `ttl` on most nodes: in that case query the [`holder`](Self::holder),
+    /// and use its token.
     ///
     /// # Errors
     ///
@@ -205,7 +213,7 @@ impl TokenLock {
     ///
     /// # Cancel safety
     ///
-    /// When the future is dropped, the lock may end at either time.
+    /// When the future is dropped, either the old or the new expiry may apply.
     pub async fn extend_of_value(&self, value: &str, ttl: Duration) -> Result<(), ExtendError> {
         self.last(Token::any_of(value), ttl, extend_of_value).await
     }
@@ -222,11 +230,12 @@ impl TokenLock {
         self.keys(token).extend(terms, how).await
     }
 
-    /// Releases the lock, if the token still has it: [`Released::InTime`].
+    /// Releases the lock. Returns [`Released::InTime`] if the token still held it.
     ///
     /// # Errors
     ///
-    /// [`ReleaseError::Unconfirmed`] when too few nodes answered. The release continues in the background.
+    /// [`ReleaseError::Unconfirmed`] when too few nodes replied. The release continues in the
+    /// background.
     ///
     /// # Cancel safety
     ///
@@ -237,13 +246,15 @@ impl TokenLock {
         self.coordinator.nodes.with_timers(keys.release()).await
     }
 
-    /// As [`release`](Self::release), for whoever knows the value with which the lock was
-    /// [taken](Self::take) and not the token. If another lock was taken with the same value, that is released.
+    /// Like [`release`](Self::release), but identifies the lock by the value with which it was
+    /// [taken](Self::take), instead of by its token. If the lock has since been taken again with
+    /// the same value, the new lock is released.
     ///
     /// # Errors
     ///
     /// - [`ReleaseError::Unconfirmed`]: as for [`release`](Self::release).
-    /// - [`ReleaseError::UnknownToken`]: no node that answered has such a lock, and too few answered. Release it again.
+    /// - [`ReleaseError::UnknownToken`]: too few nodes replied, and none of them has such a lock.
+    ///   Retry the release.
     ///
     /// # Cancel safety
     ///
@@ -263,8 +274,8 @@ impl TokenLock {
         }
     }
 
-    /// Who holds the lock, as soon as enough nodes have said so. [`Redlock::inspect`] asks all nodes, and for
-    /// more.
+    /// Returns the state of the lock with its holder, as soon as enough nodes have replied.
+    /// [`Redlock::inspect`] waits for all nodes, and returns more detail.
     ///
     /// # Cancel safety
     ///
@@ -276,8 +287,8 @@ impl TokenLock {
         self.coordinator.nodes.with_timers(holder).await
     }
 
-    /// For how long a holder may count on the lock: what is left on the nodes, less what [`take`](Self::take)
-    /// has added. `None` for a lock that does not expire.
+    /// Returns how long `holder` can still rely on the lock: the remaining time on the nodes, minus
+    /// the margin that [`take`](Self::take) added. `None` for a lock that does not expire.
     #[must_use]
     pub fn left_of(&self, holder: &Holder) -> Option<Duration> {
         let settings = self.coordinator.settings();
@@ -286,7 +297,8 @@ impl TokenLock {
         Some(certain.saturating_sub(settings.node_timeout()))
     }
 
-    /// The error of attempts that were denied although nobody is known to hold the lock.
+    /// Converts `Contended` into `NoQuorum`, for attempts that were denied although the lock has no
+    /// known holder. Other errors are returned unchanged.
     fn without_holder(&self, error: LockError) -> LockError {
         let LockError::Contended {
             resource, votes, ..
@@ -301,7 +313,7 @@ impl TokenLock {
         }
     }
 
-    /// The terms of a lease that lasts for `ttl` after the nodes have answered.
+    /// Computes the terms of a lease that is still valid for `ttl` after the nodes have replied.
     fn terms(&self, ttl: Duration) -> Result<LeaseTerms, SettingsError> {
         let settings = self.coordinator.settings();
         let asked = settings.lease_terms(ttl, Some(Duration::ZERO))?;

@@ -1,4 +1,4 @@
-//! Elections: one leader among many candidates, and everybody can ask who it is.
+//! Leader election: one leader among many candidates, which any client can query.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,21 +13,23 @@ use crate::error::{LockError, SettingsError};
 use crate::lease::Coordinator;
 use crate::types::FencingToken;
 
-/// Longest value of a leader in bytes: it is part of the leader's token, and so of each of its commands.
+/// Maximum length of a leader's value in bytes. The value is part of the leader's token, and so is
+/// sent with each of its commands.
 const VALUE_BYTES_MAX: usize = 256;
 
-/// The pause of a candidate after a failure that a mere waiter would report.
+/// The delay before a candidate retries after an error that an ordinary lock would return to its
+/// caller.
 const CAMPAIGN_AGAIN: Duration = Duration::from_secs(1);
 
-/// One leader among many candidates. [`Redlock::election`](crate::Redlock::election) makes one; cheap to make
-/// and to clone.
+/// An election of one leader among many candidates. Created by
+/// [`Redlock::election`](crate::Redlock::election); cheap to create and to clone.
 ///
-/// To others, the leadership is the lock of this name: a [`Mutex`](crate::Mutex) of the name excludes all
-/// leaders. The [fencing token](Guard::fencing_token) of a leader is its **term**, which is larger than every
-/// earlier term. The term and the leader's own [value](Election::value) are part of its key on the nodes, so
-/// both are there as long as the leader's lease, and no longer.
+/// The leadership is the ordinary lock with this name: a [`Mutex`](crate::Mutex) with the name
+/// excludes all leaders. The [fencing token](Guard::fencing_token) of a leader is its **term**,
+/// which is larger than every earlier term. The term and the leader's [value](Election::value) are
+/// stored in the lock's key on the nodes, so both exist exactly as long as the leader's lease.
 ///
-/// A candidate waits without a limit unless [`max_wait`](Election::max_wait) says otherwise.
+/// A candidate waits indefinitely unless [`max_wait`](Election::max_wait) is set.
 #[derive(Clone)]
 #[must_use = "an election does nothing until somebody campaigns"]
 pub struct Election {
@@ -50,20 +52,21 @@ impl Election {
         Ok(Self { locking })
     }
 
-    /// What the leader says of itself, such as its address: at most 256 bytes of any text. Without it, the
-    /// value is the client's [`owner`](crate::RedlockBuilder::owner) label. [`campaign`](Election::campaign)
-    /// returns [`LockError::Invalid`] for a longer value.
+    /// Sets the value that this candidate publishes as leader, such as its address: any text of at
+    /// most 256 bytes. The default is the client's [`owner`](crate::RedlockBuilder::owner) label.
+    /// [`campaign`](Election::campaign) returns [`LockError::Invalid`] for a longer value.
     pub fn value(mut self, value: impl AsRef<str>) -> Self {
         self.locking.leads_as = Some(value.as_ref().into());
         self
     }
 
-    /// Waits until this candidate leads.
+    /// Waits until this candidate becomes the leader.
     ///
     /// # Errors
     ///
-    /// As [`Mutex::lock`](crate::Mutex::lock). But until `max_wait` is over, a candidate goes on while too few nodes
-    /// vote, and while this machine's clock is wrong, which is logged once.
+    /// As [`Mutex::lock`](crate::Mutex::lock), except that until `max_wait` has passed, a candidate
+    /// keeps retrying while too few nodes vote, and while this machine's clock is wrong. A wrong
+    /// clock is logged once.
     ///
     /// # Cancel safety
     ///
@@ -76,8 +79,8 @@ impl Election {
         let mut is_warned = false;
         loop {
             match locking.lock().await {
-                // The retry strategy gives up after some attempts, or a clock was stepped: a candidate goes
-                // on.
+                // The retry strategy ran out of attempts, or a clock was stepped. A candidate keeps
+                // trying in both cases.
                 Err(
                     error @ (LockError::Contended { .. }
                     | LockError::NoQuorum { .. }
@@ -102,7 +105,7 @@ impl Election {
         }
     }
 
-    /// Makes one attempt to lead; never waits for another leader.
+    /// Makes one attempt to become the leader; never waits for another leader.
     ///
     /// # Errors
     ///
@@ -129,22 +132,24 @@ impl Election {
         )
     }
 
-    /// Campaigns and runs `body` while this candidate leads. When the leadership is lost, `body` is dropped
-    /// at the await that it has reached, and the candidate campaigns again and calls a clone of `body`. When
-    /// `body` returns a value, the candidate steps down and the value is returned. If the leadership was lost by then,
-    /// `body` is called again: its work must be safe to repeat.
+    /// Campaigns, and runs `body` while this candidate is the leader. When the leadership is lost,
+    /// `body` is dropped at its current await point, and the candidate campaigns again and calls a
+    /// clone of `body`. When `body` returns a value, the candidate steps down and the value is
+    /// returned. If the leadership was lost by then, `body` is called again, so its work must be
+    /// safe to repeat.
     ///
-    /// An async closure can be cloned if what it captures can; without `move`, it captures references. A
-    /// future that is spawned could not use an `AsyncFnMut`.
+    /// An async closure is `Clone` if its captures are; without `move`, it captures references. The
+    /// bound is not `AsyncFnMut`, because a spawned future could not use such a closure.
     ///
     /// # Errors
     ///
-    /// As [`campaign`](Self::campaign); a loss is no error. After
+    /// As [`campaign`](Self::campaign); a lost leadership is not an error. After
     /// [`Redlock::shutdown`](crate::Redlock::shutdown) the error is [`LockError::ShutDown`].
     ///
     /// # Cancel safety
     ///
-    /// When the future is dropped, `body` is dropped, and the candidate steps down in the background.
+    /// When the future is dropped, `body` is dropped, and the candidate steps down in the
+    /// background.
     ///
     /// # Examples
     ///
@@ -170,7 +175,7 @@ impl Election {
     {
         loop {
             let leadership = self.campaign().await?;
-            // A loss is logged where the lease ends.
+            // A loss needs no log message here: the code that ends the lease logs it.
             if let Ok(value) = until_lost(&leadership, body.clone()(&leadership)).await
                 && Guard::from(leadership).end().await.is_ok()
             {
@@ -179,9 +184,10 @@ impl Election {
         }
     }
 
-    /// Asks the nodes who leads. Returns as soon as enough nodes have replied, so a slow node is
-    /// awaited only if the answer depends on it. The answer may be outdated when it arrives, and a
-    /// candidate that has a quorum of keys but has not begun to lead counts as well.
+    /// Queries the nodes for the current leader. Returns as soon as enough nodes have replied, so a
+    /// slow node is awaited only if the result depends on it. The result may be outdated by the
+    /// time it is returned. A candidate that has set its key on a quorum is reported even if it has
+    /// not begun to lead.
     ///
     /// # Cancel safety
     ///
@@ -198,12 +204,12 @@ impl Election {
         state
     }
 
-    /// Whether the client can ask nobody any more, because its runtime has ended.
+    /// Whether the client's runtime has ended, so that the nodes cannot be queried.
     pub(super) fn has_ended(&self) -> bool {
         self.locking.coordinator.nodes.have_ended()
     }
 
-    /// Watches who leads.
+    /// Returns a watch that reports changes of the leader.
     ///
     /// # Examples
     ///
@@ -224,7 +230,7 @@ impl Election {
     }
 }
 
-/// The leadership, while it lasts: a [`Guard`] with its term.
+/// The guard of a leader: a [`Guard`] with its term.
 #[must_use = "the leader steps down when its leadership is dropped"]
 pub struct Leadership {
     guard: Guard,

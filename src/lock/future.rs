@@ -1,4 +1,4 @@
-//! Locks in one line: what is awaited is made, set and locked at once.
+//! The [`Lock`] future, which creates, configures and acquires a lock in one expression.
 
 use std::fmt;
 use std::pin::Pin;
@@ -9,14 +9,14 @@ use super::Guard;
 use super::options::{Locking, setters};
 use crate::error::{LockError, SettingsError};
 
-/// A lock that is taken when it is awaited. [`Redlock::lock`](crate::Redlock::lock) and similar methods make
-/// one. Settings come before the `.await`.
+/// A future that acquires a lock. Returned by [`Redlock::lock`](crate::Redlock::lock) and similar
+/// methods. Set options before the `.await`.
 ///
-/// The future owns what it needs, so that it can be spawned, kept in a struct, and used in `select!`.
+/// The future borrows nothing, so it can be spawned, stored in a struct, and used in `select!`.
 ///
 /// # Errors
 ///
-/// The future always fails with a [`LockError`], also if the name or a setting cannot be used.
+/// Every failure is a [`LockError`], including an invalid name or setting.
 /// [`Mutex::lock`](crate::Mutex::lock) lists the reasons.
 ///
 /// # Cancel safety
@@ -40,7 +40,8 @@ impl Lock {
         }
     }
 
-    /// The same without waiting, and `None` if somebody else has the lock.
+    /// Converts this future into one that does not wait, and returns `None` if another owner holds
+    /// the lock.
     pub(crate) fn if_free(self) -> Lock<Option<Guard>> {
         let lock = Lock {
             locking: self.locking,

@@ -1,4 +1,4 @@
-//! The guard of a lock that is held.
+//! The guard of a held lock.
 
 use std::fmt;
 use std::future::pending;
@@ -14,26 +14,27 @@ use crate::lease::HeldLease;
 use crate::protocol::End;
 use crate::types::{FencingToken, Resource};
 
-/// Longest time for which a lock is left taken. No job has a longer period, and nobody is there to end a
-/// mistake.
+/// The maximum time for which [`Guard::leave`] keeps a lock taken. No job has a longer period, and
+/// a lock that was left for too long by mistake has no holder to release it.
 const LEFT_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
-/// A lock that is held, until its [`deadline`](Guard::deadline).
+/// The guard of a held lock. The lock is exclusive until the guard's [`deadline`](Guard::deadline).
 ///
-/// Dropping the guard releases the lock in the background: a task of the client sends the release, and
-/// repeats it as long as the key could still be on a node. [`release`](Guard::release) also waits for the
-/// confirmation.
+/// Dropping the guard releases the lock in the background: a task of the client sends the release,
+/// and repeats it as long as the key could still be on a node. [`release`](Guard::release) also
+/// waits for the confirmation.
 ///
-/// The lease expires at its deadline even if the guard still exists. No lock service can stop a holder that
-/// is paused beyond the deadline: check [`is_valid`](Guard::is_valid) right before each protected step, and
-/// see docs/safety.md for the remaining risk.
+/// The lease expires at its deadline even if the guard still exists. No lock service can stop a
+/// holder that is paused beyond the deadline: check [`is_valid`](Guard::is_valid) right before each
+/// protected step, and see docs/safety.md for the remaining risk.
 #[must_use = "the lock is released when its guard is dropped, and `let _ =` drops it at once: name it, as `_guard`"]
 pub struct Guard {
     pub(super) held: Arc<HeldLease>,
 }
 
 impl Guard {
-    /// The name of the lock; for several resources their names in alphabetical order, separated by commas.
+    /// The name of the lock. For a lock on several resources, their names in alphabetical order,
+    /// separated by commas.
     #[must_use]
     pub fn resource(&self) -> &str {
         self.held.claim().name()
@@ -44,38 +45,38 @@ impl Guard {
         self.held.claim().resources().iter().map(Resource::name)
     }
 
-    /// The value of the key on the nodes: the owner label, and 32 digits that only this attempt has. In
-    /// place of the label, a leader has what it says of itself, which may be any text. Suitable for
-    /// check-and-set on the resource itself.
+    /// The value of the lock's key on the nodes: the owner label, and 32 digits that are unique to
+    /// this attempt. A leader's token has the leader's value, which may be any text, in place of
+    /// the label. Suitable for check-and-set on the resource itself.
     #[must_use]
     pub fn token(&self) -> &str {
         self.held.token().as_str()
     }
 
-    /// The fencing token: a number larger than the token of every earlier lock of this resource; with several
-    /// resources, of every earlier lock of each of them. The resource should refuse a token lower than the
-    /// highest one it has seen. An extension does not change the token. 0 when fencing is
-    /// [off](crate::Fencing::Off).
+    /// The fencing token: a number larger than the token of every earlier lock of this resource;
+    /// with several resources, of every earlier lock of each of them. The resource should refuse a
+    /// token lower than the highest one it has seen. An extension does not change the token. 0 when
+    /// fencing is [off](crate::Fencing::Off).
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.held.fencing_token()
     }
 
-    /// The [fencing token](Self::fencing_token) as the number that databases and logs take. As a `u64` it is
-    /// `guard.fencing_token().get()`.
+    /// The [fencing token](Self::fencing_token) as an `i64`, the type that databases and logs
+    /// accept. For a `u64`, use `guard.fencing_token().get()`.
     #[must_use]
     pub fn fence(&self) -> i64 {
         self.fencing_token().into()
     }
 
-    /// Whether the lease is held at this moment. On Linux and Android the clock counts the time that the
-    /// machine is suspended; elsewhere the clock may stand still then.
+    /// Whether the lease is held at this moment. On Linux and Android the clock includes time
+    /// during which the machine is suspended; on other systems it may not.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.held.deadline().is_some()
     }
 
-    /// Returns why the lease was lost, if it is no longer held. For each step of long work: `guard.check()?`.
+    /// Checks that the lease is still held. Call `guard.check()?` before each step of long work.
     ///
     /// # Errors
     ///
@@ -84,14 +85,14 @@ impl Guard {
         self.held.loss().map_or(Ok(()), Err)
     }
 
-    /// The lease, for the simulation to watch it.
+    /// The shared lease, which the simulation inspects.
     #[cfg(test)]
     pub(crate) fn held(&self) -> &Arc<HeldLease> {
         &self.held
     }
 
-    /// The lease of this lock, for tasks that must not keep the lock: it can be cloned and sent, and ends
-    /// with this guard.
+    /// Returns a handle to the lease, for tasks that must not keep the lock held. The handle can be
+    /// cloned and sent to other threads, and becomes invalid when this guard is dropped.
     #[must_use]
     pub fn lease(&self) -> Lease {
         Lease::new(&self.held)
@@ -103,30 +104,32 @@ impl Guard {
         self.held.remaining()
     }
 
-    /// The instant until which the lease is exclusively held; the current instant once the lease has ended.
-    /// Drift is already subtracted.
+    /// The instant until which the lease is exclusively held; the current instant once the lease
+    /// has ended. Drift is already subtracted.
     ///
-    /// `Instant` stands still while the machine is suspended, but the lease goes on expiring. After a
-    /// suspend, ask for the deadline again.
+    /// `Instant` does not advance while the machine is suspended, but the lease still expires.
+    /// After a suspend, call this method again.
     #[must_use]
     pub fn deadline(&self) -> Instant {
         deadline(|| self.remaining())
     }
 
-    /// Extends the lease to `ttl` from now, 10 ms to `max_ttl`. Never shortens the lease: a quorum of nodes
-    /// keeps the lock at least as long as before. Never goes beyond `max_hold` either: the result is `Ok`,
-    /// and [`remaining`](Self::remaining) says how much is left.
+    /// Extends the lease to `ttl` from now, 10 ms to `max_ttl`. Never shortens the lease: a quorum
+    /// of nodes keeps the lock at least as long as before. An extension beyond `max_hold` is
+    /// capped: the result is `Ok`, and [`remaining`](Self::remaining) returns the time that is
+    /// left.
     ///
     /// # Errors
     ///
-    /// - [`ExtendError::Lost`]: the deadline has passed, or too many nodes no longer hold the lock. A lease
-    ///   that has ended is never revived, because another client may have held the lock since.
-    /// - [`ExtendError::NoQuorum`]: too few nodes answered; the old deadline stands.
+    /// - [`ExtendError::Lost`]: the deadline has passed, or too many nodes no longer hold the lock.
+    ///   A lease that has ended is never revived, because another client may have held the lock
+    ///   since.
+    /// - [`ExtendError::NoQuorum`]: too few nodes replied; the old deadline still applies.
     /// - [`ExtendError::Invalid`]: `ttl` is out of its bounds.
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe. When the future is dropped, the old deadline stands.
+    /// Cancel safe. When the future is dropped, the old deadline still applies.
     pub async fn extend(&self, ttl: Duration) -> Result<(), ExtendError> {
         self.held.settings().check_runtime()?;
         let terms = self
@@ -136,15 +139,16 @@ impl Guard {
         self.held.extend(terms.ttl).await
     }
 
-    /// Ends the work under the lock: releases the lock, and says whether it was held until then. The last
-    /// line of most work: if it succeeds, nobody else had the lock meanwhile.
+    /// Releases the lock, and checks that it was held until now. Call this at the end of the
+    /// protected work: if it succeeds, no other client held the lock in the meantime.
     ///
-    /// Waits as [`release`](Self::release) does. A release that is not confirmed in time is no error, because
-    /// the work is done; it is logged, and goes on in the background.
+    /// Waits as [`release`](Self::release) does. A release that is not confirmed in time is not an
+    /// error, because the work is done; it is logged, and continues in the background.
     ///
     /// # Errors
     ///
-    /// [`LockError::Lost`]: the lock was lost while the work ran, and another client may have held it.
+    /// [`LockError::Lost`]: the lock was lost while the work ran, and another client may have held
+    /// it.
     ///
     /// # Cancel safety
     ///
@@ -153,7 +157,7 @@ impl Guard {
         Ok(self.end().await?)
     }
 
-    /// As [`finish`](Self::finish), with the loss itself.
+    /// Like [`finish`](Self::finish), but returns the [`Loss`] without wrapping it.
     pub(crate) async fn end(self) -> Result<(), Loss> {
         match self.held.release().await {
             Ok(Released::InTime) => {}
@@ -166,12 +170,13 @@ impl Guard {
     /// Releases the lock. Returns when a quorum of nodes has confirmed the release, after at most
     /// `node_timeout`; the release on the other nodes continues in the background.
     ///
-    /// A lease that had already expired is no error: the result is [`Released::AlreadyExpired`].
+    /// A lease that had already expired is not an error: the result is
+    /// [`Released::AlreadyExpired`].
     ///
     /// # Errors
     ///
-    /// [`ReleaseError::Unconfirmed`] when fewer nodes than a quorum confirmed. The release continues in the
-    /// background.
+    /// [`ReleaseError::Unconfirmed`] when fewer nodes than a quorum confirmed. The release
+    /// continues in the background.
     ///
     /// # Cancel safety
     ///
@@ -180,33 +185,37 @@ impl Guard {
         self.held.release().await
     }
 
-    /// Gives up the guard and leaves the lock taken until `at_least` after it was acquired, at most 366 days.
-    /// For work that is to run at most once in a period: others who come later in the period find the lock
-    /// taken, however short the work was. If the time is over, the lock is released. Leave it also when the work has
-    /// failed: a guard that is dropped lets the next one begin at once.
+    /// Consumes the guard, but leaves the lock taken until `at_least` (at most 366 days) after it
+    /// was acquired. If that time has already passed, the lock is released.
     ///
-    /// The nodes' clocks measure the time, so it may be wrong by some seconds a day. A reader that leaves its
-    /// lock keeps out writers, but no other readers. A leader that leaves its lock stops leading, and nobody
-    /// else leads until the time is over.
+    /// Intended for work that should run at most once per period: clients that come later in the
+    /// period find the lock taken, however short the work was. Call this even if the work has
+    /// failed, because dropping the guard lets the next client begin immediately.
     ///
-    /// The nodes keep the lock by themselves from then on. [`shutdown`](crate::Redlock::shutdown) does not
-    /// release it, and the process may end.
+    /// The nodes' clocks measure the time, so it may be off by a few seconds per day. A reader that
+    /// leaves its lock blocks writers, but not other readers. A leader that leaves its lock stops
+    /// leading, and no other candidate leads until the time has passed.
+    ///
+    /// The nodes keep the lock by themselves from then on. [`shutdown`](crate::Redlock::shutdown)
+    /// does not release it, and the process may end.
     ///
     /// # Errors
     ///
-    /// - [`ExtendError::Lost`]: the lease had ended before, so others may have held the lock.
-    /// - [`ExtendError::NoQuorum`]: too few nodes answered; the lock may be free as soon as the old deadline
-    ///   has passed.
+    /// - [`ExtendError::Lost`]: the lease had already ended, so other clients may have held the
+    ///   lock.
+    /// - [`ExtendError::NoQuorum`]: too few nodes replied; the lock may be free as soon as the old
+    ///   deadline has passed.
     /// - [`ExtendError::Invalid`]: `at_least` is too long. The lock is released.
     ///
     /// # Cancel safety
     ///
-    /// When the future is dropped, the lock may be free earlier, and never later.
+    /// When the future is dropped, the lock may become free earlier than requested, but never
+    /// later.
     ///
     /// # Limits
     ///
-    /// Nothing renews the lock. It ends early if so many nodes lose their data that no quorum remembers it: see
-    /// `docs/safety.md`, "What can still go wrong".
+    /// The lock is not renewed. It ends early if so many nodes lose their data that no quorum has
+    /// the key: see `docs/safety.md`, "What can still go wrong".
     ///
     /// # Examples
     ///
@@ -226,7 +235,8 @@ impl Guard {
         self.leave_ended(at_least, None).await
     }
 
-    /// As [`leave`](Self::leave), for work that was a command: whoever looks at the lock is told its exit code. See
+    /// Like [`leave`](Self::leave), but also records the exit code of the command that ran under
+    /// the lock. Clients that inspect the lock see the code in
     /// [`Holder::ended`](crate::Holder::ended).
     ///
     /// # Errors
@@ -259,13 +269,13 @@ impl Guard {
         self.held.leave(at_least, exit_code).await
     }
 
-    /// Waits until the lease is lost, and returns the reason. Never returns while the lease is still
-    /// exclusively held.
+    /// Waits until the lease is lost, and returns the reason. Never returns while the lease is
+    /// still exclusively held.
     ///
-    /// On Linux the future completes within milliseconds of the deadline, or right after the machine resumes
-    /// when the deadline passed during a suspend. When the runtime in which the client was connected ends,
-    /// the lease is lost and the future completes at once. Any number of tasks may wait, in any runtime; each
-    /// uses a timer of its own.
+    /// On Linux the future completes within milliseconds of the deadline, or right after the
+    /// machine resumes when the deadline passed during a suspend. When the runtime in which the
+    /// client was connected ends, the lease is lost and the future completes at once. Any number of
+    /// tasks may wait, in any runtime; each uses a timer of its own.
     ///
     /// # Panics
     ///
@@ -277,28 +287,31 @@ impl Guard {
     pub async fn lost(&self) -> Loss {
         match self.held.ended().await {
             Some(loss) => loss,
-            // Released, which takes the guard.
+            // The lease was released. A release consumes the guard, so there is no loss to report.
             None => pending().await,
         }
     }
 
-    /// A token that is cancelled as soon as the lease ends: when it is lost or released, or when its guard is
-    /// dropped. Pass the token to work that does not have the guard. A holder that cancels the token itself
-    /// changes nothing about the lock.
+    /// Returns a token that is cancelled as soon as the lease ends: when it is lost or released, or
+    /// when its guard is dropped. Pass the token to work that does not have the guard. Cancelling
+    /// the token yourself does not affect the lock.
     ///
-    /// A task in the runtime in which the client was connected cancels the token. While that runtime is
-    /// blocked, only [`lost`](Self::lost) and [`Mutex::run`](crate::Mutex::run) notice the deadline.
+    /// A task in the runtime in which the client was connected cancels the token. While that
+    /// runtime is blocked, only [`lost`](Self::lost) and [`Mutex::run`](crate::Mutex::run) notice
+    /// the deadline.
     #[must_use]
     pub fn cancellation_token(&self) -> CancellationToken {
         self.held.cancellation_token().child_token()
     }
 }
 
-/// What a guard of a certain kind shares with all guards. The guard is a struct with the field `guard`.
+/// Implements the methods and traits that all wrappers of a [`Guard`] share. The wrapper must be a
+/// struct with the field `guard`.
 macro_rules! is_a_guard {
     ($kind:ident) => {
         impl $kind {
-            /// Ends the work under the lock; see [`Guard::finish`](crate::Guard::finish).
+            /// Releases the lock, and checks that it was held until now; see
+            /// [`Guard::finish`](crate::Guard::finish).
             ///
             /// # Errors
             ///
@@ -341,7 +354,7 @@ macro_rules! is_a_guard {
             }
         }
 
-        /// The guard alone.
+        /// Unwraps the plain guard.
         impl From<$kind> for crate::Guard {
             fn from(kind: $kind) -> Self {
                 kind.guard

@@ -1,4 +1,4 @@
-//! The leader as others see it.
+//! The observer's side of an election: the current leader, and a watch for changes.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -8,25 +8,26 @@ use super::Election;
 use crate::protocol::{Holders, NodeSet};
 use crate::types::{FencingToken, FoundValue, LeaderLabel, NodeId};
 
-/// How often a [`LeaderWatch`] asks the nodes.
+/// The interval at which a [`LeaderWatch`] polls the nodes.
 const WATCH_EVERY: Duration = Duration::from_millis(500);
 
-/// Who leads, as far as the nodes say.
+/// The state of an election, as the nodes report it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LeaderState {
-    /// A quorum of nodes names this leader.
+    /// A quorum of nodes reports this leader.
     Leads(Leader),
-    /// Nobody leads: no leader has a quorum, whatever is on the nodes that did not answer or may have
-    /// forgotten.
+    /// There is no leader: no candidate has a quorum, even counting the nodes that did not reply or
+    /// may have lost state.
     Vacant,
-    /// Not known: it depends on the nodes that did not answer, or that are in quarantine and may have
-    /// forgotten.
+    /// The state cannot be determined: it depends on nodes that did not reply, or that are in
+    /// quarantine and may have lost state.
     Unknown,
 }
 
 impl LeaderState {
-    /// The state that follows from the values that nodes have under the key; `silent` nodes did not answer.
+    /// Derives the state from the values of the election's key on the nodes. `silent` is the set of
+    /// nodes that did not reply.
     pub(super) fn of<'a>(
         holders: &Holders,
         silent: NodeSet,
@@ -53,7 +54,7 @@ fn label(value: &FoundValue) -> Option<LeaderLabel<'_>> {
     value.label().and_then(LeaderLabel::parse)
 }
 
-/// A leader as others see it. `Display` escapes what the leader says of itself.
+/// A leader as observers see it. `Display` escapes the leader's value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Leader {
     value: String,
@@ -72,7 +73,8 @@ impl Leader {
         }
     }
 
-    /// What the leader says of itself; see [`Election::value`]. Any text: escape it before you print it.
+    /// The value that the leader published; see [`Election::value`]. It can be any text: escape it
+    /// before you print it.
     #[must_use]
     pub fn value(&self) -> &str {
         &self.value
@@ -84,7 +86,7 @@ impl Leader {
         self.term
     }
 
-    /// When the leader asked for its lease, by its own wall clock.
+    /// The time at which the leader requested its lease, by its own wall clock.
     #[must_use]
     pub fn since(&self) -> SystemTime {
         self.since
@@ -107,16 +109,16 @@ impl fmt::Display for Leader {
     }
 }
 
-/// Reports changes of the leader. [`Election::watch`] makes one.
+/// A watch that reports changes of the leader. Created by [`Election::watch`].
 #[derive(Debug)]
 pub struct LeaderWatch {
     election: Election,
     readings: Readings,
-    /// What [`changed`](Self::changed) returned last.
+    /// The last result of [`changed`](Self::changed), or `None` before the first call.
     told: Option<Option<Leader>>,
 }
 
-/// What was read of the leader, and what of that was reported.
+/// The recent poll results of a watch, used to decide which states to report.
 #[derive(Debug)]
 struct Readings {
     last: Option<LeaderState>,
@@ -138,12 +140,12 @@ impl LeaderWatch {
         }
     }
 
-    /// Waits for the next change: the new leader, or `None` if nobody leads. The first call returns the
-    /// present state. While it is not known who leads, there is no change; [`next_state`](Self::next_state)
-    /// says so.
+    /// Waits for the next change, and returns the new leader, or `None` if there is no leader. The
+    /// first call returns the current state. An unknown state does not count as a change; use
+    /// [`next_state`](Self::next_state) to see it.
     ///
-    /// When the runtime has ended in which the client was connected, the watch cannot know any more: from
-    /// then on it returns `None`, every half second.
+    /// Once the runtime in which the client was connected has ended, the watch cannot poll the
+    /// nodes, and returns `None` every half second.
     ///
     /// # Cancel safety
     ///
@@ -167,14 +169,14 @@ impl LeaderWatch {
         }
     }
 
-    /// Waits for the next change of what is known: another leader, nobody, or that it is not known who leads.
-    /// The first call returns the present state.
+    /// Waits for the next change of the [`LeaderState`]: to another leader, to vacant, or to
+    /// unknown. The first call returns the current state.
     ///
-    /// Asks the nodes every half second, and waits for their answers for at most `connect_timeout`. Two states are
-    /// reported only when the nodes have said so twice: that it is not known who leads, and a leader with a
-    /// lower term than the one before, which can follow when nodes have lost their data. A short term may be
-    /// skipped. When the runtime has ended in which the client was connected, this returns
-    /// [`LeaderState::Unknown`] every half second.
+    /// Polls the nodes every half second, and waits at most `connect_timeout` for their replies.
+    /// Two states are reported only after two consecutive polls agree: the unknown state, and a
+    /// leader with a lower term than the previous one, which can occur when nodes have lost their
+    /// data. A short term may be missed. Once the runtime in which the client was connected has
+    /// ended, this returns [`LeaderState::Unknown`] every half second.
     ///
     /// # Cancel safety
     ///
@@ -194,10 +196,11 @@ impl LeaderWatch {
 }
 
 impl Readings {
-    /// Whether to report the next reading.
+    /// Records a poll result, and returns whether to report it as a change.
     fn is_news(&mut self, state: &LeaderState) -> bool {
         let is_seen_again = self.last.replace(state.clone()).as_ref() == Some(state);
-        // A candidate whose term was not new gives up in a moment, and a late answer comes the next time.
+        // Two states may be transient, and must be seen twice: a candidate with a stale term gives
+        // up in a moment, and a reply that was late may arrive in time at the next poll.
         let may_pass = match state {
             LeaderState::Leads(leader) => leader.term < self.term,
             LeaderState::Vacant => false,

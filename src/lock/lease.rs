@@ -1,4 +1,4 @@
-//! The lease of a lock, for tasks that do not have its guard.
+//! A read-only handle to a lock's lease, for tasks that do not have the guard.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -8,13 +8,13 @@ use crate::error::Loss;
 use crate::lease::HeldLease;
 use crate::types::FencingToken;
 
-/// What a helper task needs to know of a lock: whether it is held, and for how long.
-/// [`Guard::lease`](crate::Guard::lease) makes one. A lease can neither release nor keep the lock, which ends
-/// with its guard.
+/// A read-only handle to a lock's lease, with which a helper task can check whether the lock is
+/// held, and for how long. Created by [`Guard::lease`](crate::Guard::lease). The handle can neither
+/// release the lock nor keep it held: the lock ends with its guard.
 ///
 /// # Examples
 ///
-/// Nothing can interrupt a thread, so blocking work checks the lease before each step:
+/// A thread cannot be interrupted, so blocking work checks the lease before each step:
 ///
 /// ```no_run
 /// # fn write_page(page: u32) -> std::io::Result<()> { Ok(()) }
@@ -54,11 +54,12 @@ impl Lease {
         !self.remaining().is_zero()
     }
 
-    /// Returns why the lock is no longer held, if it is not. For each step of long work: `lease.check()?`.
+    /// Checks that the lock is still held. Call `lease.check()?` before each step of long work.
     ///
     /// # Errors
     ///
-    /// As [`Guard::check`](crate::Guard::check), and [`Loss::Released`] if the lock has ended with its guard.
+    /// As [`Guard::check`](crate::Guard::check), and [`Loss::Released`] if the lock has ended with
+    /// its guard.
     pub fn check(&self) -> Result<(), Loss> {
         if self.is_valid() {
             return Ok(());
@@ -85,14 +86,15 @@ impl Lease {
         deadline(|| self.remaining())
     }
 
-    /// The fencing token of the lock, also after its end; see
+    /// The fencing token of the lock, which stays available after the lease has ended; see
     /// [`Guard::fencing_token`](crate::Guard::fencing_token).
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.fencing_token
     }
 
-    /// Waits until the lease has ended. Returns why it was lost, and `None` if it ended with its guard.
+    /// Waits until the lease has ended. Returns the reason if it was lost, and `None` if its guard
+    /// was released or dropped.
     ///
     /// # Panics
     ///
@@ -115,8 +117,9 @@ impl fmt::Debug for Lease {
     }
 }
 
-/// The instant is read first: when the thread is interrupted in between, the deadline is too early, and not
-/// too late.
+/// Converts a lease's remaining time into an `Instant`. The current instant is read before the
+/// remaining time, so that a thread that is preempted in between gets a deadline that is too early,
+/// never too late.
 #[expect(
     clippy::disallowed_methods,
     reason = "translates a moment of our clock into the standard library's"

@@ -1,4 +1,4 @@
-//! The locks that users work with, and the [`Guard`] of a lock that is held.
+//! The public lock types, and the [`Guard`] of a held lock.
 
 mod election;
 mod future;

@@ -1,4 +1,4 @@
-//! Several resources at once.
+//! The lock on several resources at once.
 
 use std::sync::Arc;
 
@@ -8,18 +8,19 @@ use crate::error::SettingsError;
 use crate::lease::Coordinator;
 use crate::types::{Claim, KEYS_MAX};
 
-/// Several resources that one owner at a time can hold together: all of them or none.
-/// [`Redlock::multi`](crate::Redlock::multi) makes one; cheap to make and to clone.
+/// A lock on several resources, which one owner acquires together: all of them or none. Created by
+/// [`Redlock::multi`](crate::Redlock::multi); cheap to create and to clone.
 ///
-/// Each name is the name of an ordinary lock, so that a [`Mutex`](crate::Mutex) of one of the names, or
-/// another `Multi` that shares a name, excludes it. On each node one script takes all names or none.
+/// Each name is the name of an ordinary lock, so a `Multi` excludes a [`Mutex`](crate::Mutex) with
+/// one of its names, and another `Multi` that shares a name. On each node, one script acquires all
+/// names or none.
 ///
-/// The order of the names does not matter. Two `Multi` with common names cannot deadlock, because a waiter
-/// holds nothing until it holds everything. Put together only names that have to change together: a waiter
-/// gets them when all of them are free at once. While other clients take single names again and again, it may
-/// never get them.
+/// The order of the names does not matter. Two `Multi` locks with common names cannot deadlock,
+/// because a waiter holds nothing until it holds everything. Combine only names that have to change
+/// together: a waiter gets them only when all are free at the same time, so it may starve while
+/// other clients keep acquiring single names.
 ///
-/// Its guard has one [fencing token](crate::Guard::fencing_token), which is valid for every name.
+/// The guard has one [fencing token](crate::Guard::fencing_token), which is valid for every name.
 #[derive(Clone)]
 #[must_use = "a multi does nothing until it is locked"]
 pub struct Multi {

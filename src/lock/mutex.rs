@@ -6,10 +6,11 @@ use super::options::{Locking, lock_methods};
 use crate::error::SettingsError;
 use crate::lease::Coordinator;
 
-/// A named lock that one owner at a time can hold. [`Redlock::mutex`](crate::Redlock::mutex) makes one; cheap
-/// to make and to clone.
+/// A named lock that one owner at a time can hold. Created by
+/// [`Redlock::mutex`](crate::Redlock::mutex); cheap to create and to clone.
 ///
-/// Not reentrant: a second `lock` of the same name waits for the first guard, even in the same task.
+/// Not reentrant: a second `lock` of the same name waits for the first guard, even in the same
+/// task.
 #[derive(Clone)]
 #[must_use = "a mutex does nothing until it is locked"]
 pub struct Mutex {

@@ -1,4 +1,5 @@
-//! Locking: the settings of a lock, and how it is locked. All kinds of locks share both.
+//! The options of a lock, the code that acquires it, and the macros that give every kind of lock
+//! its common methods.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,10 +12,10 @@ use crate::lease::{Coordinator, LockRequest, TokenLabel, lock, try_lock};
 use crate::protocol::Retry;
 use crate::types::Claim;
 
-/// How many node timeouts may pass while attempts are in each other's way.
+/// The time limit, in node timeouts, for retrying while competing attempts collide.
 const IN_THE_WAY_FOR: u32 = 4;
 
-/// A claim with the settings for it.
+/// A claim together with the options for acquiring and holding it.
 #[derive(Clone)]
 pub(crate) struct Locking {
     pub(super) coordinator: Arc<Coordinator>,
@@ -24,12 +25,12 @@ pub(crate) struct Locking {
     pub(super) max_wait: Duration,
     pub(super) retry: Retry,
     pub(super) keep: Keep,
-    /// The value of a candidate for leader.
+    /// The value to publish as leader, if this lock is an election.
     pub(super) leads_as: Option<Arc<str>>,
 }
 
 impl Locking {
-    /// Takes the client's defaults.
+    /// Creates options for `claim` from the client's defaults.
     pub(super) fn new(coordinator: Arc<Coordinator>, claim: Claim) -> Self {
         let settings = coordinator.settings();
         Self {
@@ -44,7 +45,7 @@ impl Locking {
         }
     }
 
-    /// The same for a reader.
+    /// Returns a copy of these options that claims the resource as a reader.
     pub(super) fn for_reader(&self) -> Self {
         let claim = Claim::Shared {
             key: self.claim.first().clone(),
@@ -67,16 +68,18 @@ impl Locking {
         Ok(Guard { held })
     }
 
-    /// Locks, but returns `None` if somebody else has the lock until `max_wait` is over.
+    /// Acquires the lock, or returns `None` if another owner still holds it after `max_wait`.
     ///
-    /// An attempt is also refused by others that get the lock as little as this one does. Such attempts are
-    /// repeated, because a job that is started on all hosts would otherwise run on none.
+    /// An attempt can also be denied by competing attempts that fail too, so that the lock has no
+    /// holder. Such an attempt is retried, because a job that starts on all hosts at once would
+    /// otherwise run on none.
     pub(super) async fn lock_if_free(&self) -> Result<Option<Guard>, LockError> {
         let nodes = &self.coordinator.nodes;
         if !self.max_wait.is_zero() {
             match self.lock().await {
                 Err(error) if error.is_contended() => {
-                    // Of many permits one is always changing hands.
+                    // A semaphore skips the holder check: with many permits, one is always between
+                    // two holders.
                     if self.claim.as_slot().is_some() || nodes.is_taken(&self.claim).await {
                         return Ok(None);
                     }
@@ -107,7 +110,8 @@ impl Locking {
         }
     }
 
-    /// Returns when the nodes can be asked. Fails without a runtime, and after a fork.
+    /// Waits for the initial connection attempts and observations of the nodes. Fails outside of a
+    /// runtime, and after a fork.
     async fn connected(&self) -> Result<(), LockError> {
         self.coordinator.settings().check_runtime()?;
         self.coordinator.nodes.observed().await;
@@ -135,7 +139,7 @@ impl Locking {
         })
     }
 
-    /// The `Debug` of a lock.
+    /// Writes the `Debug` output of a lock whose type is named `lock`.
     pub(super) fn fmt_as(&self, lock: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct(lock)
             .field("resource", &self.claim.name())
@@ -146,45 +150,46 @@ impl Locking {
     }
 }
 
-/// The settings that all locks have. The lock has a method `set`, which changes its [`Locking`].
+/// Defines the option setters that all locks have. The lock type must have a method `set`, which
+/// modifies its [`Locking`].
 macro_rules! setters {
     () => {
-        /// Time to live of the lease, instead of the client's default: 10 ms to `max_ttl`, rounded down to
-        /// whole milliseconds. Locking fails with [`LockError::Invalid`](crate::LockError::Invalid) for a
-        /// value out of these bounds.
+        /// Sets the lease's time to live, overriding the client's default: 10 ms to `max_ttl`,
+        /// rounded down to whole milliseconds. Locking fails with
+        /// [`LockError::Invalid`](crate::LockError::Invalid) for a value outside these bounds.
         pub fn ttl(self, ttl: std::time::Duration) -> Self {
             self.set(|locking| locking.ttl = ttl)
         }
 
-        /// How much of the lease must be left when the lock is acquired, instead of the client's default.
-        /// Must be below the TTL minus its drift; otherwise locking fails with
+        /// Sets how much validity must be left when the lock is acquired, overriding the client's
+        /// default. Must be below the TTL minus its drift; otherwise locking fails with
         /// [`LockError::Invalid`](crate::LockError::Invalid).
         pub fn min_validity(self, min_validity: std::time::Duration) -> Self {
             self.set(|locking| locking.min_validity = Some(min_validity))
         }
 
-        /// Longest time to wait for the lock in all, instead of the client's default. Zero means a single
-        /// attempt.
+        /// Sets the maximum total time to wait for the lock, overriding the client's default. Zero
+        /// means a single attempt.
         #[doc(alias = "timeout")]
         pub fn max_wait(self, max_wait: std::time::Duration) -> Self {
             self.set(|locking| locking.max_wait = max_wait)
         }
 
-        /// Whether the client renews the lease as long as its guard lives, instead of the client's default.
-        /// Without renewal, the lease expires a TTL after it was acquired or
+        /// Sets whether the client renews the lease as long as its guard lives, overriding the
+        /// client's default. Without renewal, the lease expires one TTL after it was acquired or
         /// [extended](crate::Guard::extend).
         pub fn keep_alive(self, keep_alive: bool) -> Self {
             self.set(|locking| locking.keep.alive = keep_alive)
         }
 
-        /// Longest time that the lock may be held, at least 10 ms, instead of the client's default. The
-        /// client then releases the lock, and the holder sees a loss
-        /// ([`Loss::MaxHold`](crate::Loss::MaxHold)).
+        /// Sets the maximum time for which the lock may be held, at least 10 ms, overriding the
+        /// client's default. After this time the client releases the lock, and the holder sees
+        /// [`Loss::MaxHold`](crate::Loss::MaxHold).
         pub fn max_hold(self, max_hold: std::time::Duration) -> Self {
             self.set(|locking| locking.keep.max_hold = Some(max_hold))
         }
 
-        /// How to wait for the lock, instead of the client's default.
+        /// Sets the strategy for waiting for the lock, overriding the client's default.
         pub fn retry(self, retry: crate::Retry) -> Self {
             self.set(|locking| locking.retry = retry)
         }
@@ -192,7 +197,8 @@ macro_rules! setters {
 }
 pub(super) use setters;
 
-/// What all kinds of locks share. The lock is a struct with the field `locking`.
+/// Implements the option setters, `Debug` and the conversion into options for a lock type. The type
+/// must be a struct with the field `locking`.
 macro_rules! lock_settings {
     ($lock:ident) => {
         impl $lock {
@@ -219,7 +225,8 @@ macro_rules! lock_settings {
 }
 pub(super) use lock_settings;
 
-/// The settings, and the methods of the locks that one owner at a time can hold.
+/// Implements the option setters, `lock`, `try_lock` and the `run` methods for an exclusive lock
+/// type.
 macro_rules! lock_methods {
     ($lock:ident) => {
         super::options::lock_settings!($lock);
@@ -227,81 +234,87 @@ macro_rules! lock_methods {
         impl $lock {
             /// Waits until the lock is acquired, for at most `max_wait`.
             ///
-            /// Nodes that are down or in quarantine count as lost votes. The wait continues through an
-            /// outage, because nodes come back. A wait for the end of a quarantine is logged once, as a
-            /// warning.
+            /// Nodes that are down or in quarantine count as missing votes. The wait continues
+            /// through an outage, because nodes come back. A wait for the end of a quarantine is
+            /// logged once, as a warning.
             ///
             /// # Errors
             ///
-            /// - [`LockError::Timeout`](crate::LockError::Timeout): `max_wait` has passed; the error contains
-            ///   the last attempt's error.
+            /// - [`LockError::Timeout`](crate::LockError::Timeout): `max_wait` has passed; the
+            ///   error contains the last attempt's error.
             /// - [`LockError::Contended`](crate::LockError::Contended),
             ///   [`LockError::NoQuorum`](crate::LockError::NoQuorum),
             ///   [`LockError::TooLate`](crate::LockError::TooLate): the last attempt that the
             ///   [`Retry`](crate::Retry) strategy allows failed with this error. With
-            ///   [`Retry::fifo`](crate::Retry::fifo), a waiter whose TTL or `min_validity` leaves the nodes
-            ///   too little time to answer goes to the end of the wait queue.
-            /// - [`LockError::Invalid`](crate::LockError::Invalid): a setting of this lock is out of its
-            ///   bounds.
+            ///   [`Retry::fifo`](crate::Retry::fifo), a waiter whose TTL or `min_validity` leaves
+            ///   the nodes too little time to answer goes to the end of the wait queue.
+            /// - [`LockError::Invalid`](crate::LockError::Invalid): a setting of this lock is out
+            ///   of its bounds.
             /// - [`LockError::ClockSkew`](crate::LockError::ClockSkew),
-            ///   [`LockError::FenceTooHigh`](crate::LockError::FenceTooHigh): there is no valid fencing
-            ///   token; waiting does not help.
+            ///   [`LockError::FenceTooHigh`](crate::LockError::FenceTooHigh): there is no valid
+            ///   fencing token; waiting does not help.
             /// - [`LockError::OnlyLooks`](crate::LockError::OnlyLooks): the client takes no locks.
             /// - [`LockError::ShutDown`](crate::LockError::ShutDown): the client is shut down.
-            /// - [`LockError::RuntimeEnded`](crate::LockError::RuntimeEnded): the runtime in which the client
-            ///   was connected has ended.
+            /// - [`LockError::RuntimeEnded`](crate::LockError::RuntimeEnded): the runtime in which
+            ///   the client was connected has ended.
             ///
             /// # Cancel safety
             ///
-            /// Cancel safe. When the future is dropped, every node that may have set the key is asked to
-            /// remove it, and the next waiter continues at once. A future that is kept but not
-            /// polled, as by a `select!` in a loop, loses its place one `node_timeout` after it was
-            /// woken, and waits at the end of the queue when it is polled again. If it stops in the
-            /// middle of an attempt, its keys stay until it is polled or dropped, or their TTL ends.
+            /// Cancel safe. When the future is dropped, a release is sent to every node that may
+            /// have set the key, and the next waiter continues immediately. A future that is kept
+            /// but not polled, for example by a `select!` in a loop, loses its place one
+            /// `node_timeout` after it was woken, and rejoins at the end of the queue when it is
+            /// polled again. If polling stops in the middle of an attempt, the keys stay until the
+            /// future is polled or dropped, or until they expire.
             pub async fn lock(&self) -> Result<crate::Guard, crate::LockError> {
                 self.locking.lock().await
             }
 
-            /// Makes one attempt, of at most `node_timeout`; never waits for another owner. A lock for which
-            /// others wait counts as taken, also in the moment in which it passes from one to the next.
+            /// Makes one attempt, which takes at most `node_timeout`; never waits for another
+            /// owner. A lock that has waiters counts as taken, even while it is being handed from
+            /// one holder to the next.
             ///
             /// # Errors
             ///
-            /// As `lock`, without `Timeout`. [`LockError::Contended`](crate::LockError::Contended) is the
-            /// ordinary result when another owner holds the lock.
+            /// As `lock`, without `Timeout`. [`LockError::Contended`](crate::LockError::Contended)
+            /// is the ordinary result when another owner holds the lock.
             ///
             /// # Cancel safety
             ///
-            /// Cancel safe. When the future is dropped, every node that may have set the key is asked to
-            /// remove it.
+            /// Cancel safe. When the future is dropped, a release is sent to every node that may
+            /// have set the key.
             pub async fn try_lock(&self) -> Result<crate::Guard, crate::LockError> {
                 self.locking.try_lock().await
             }
 
-            /// Acquires the lock as `lock` does, runs `body` while the lock is held, and releases the lock.
-            /// When the lease is lost, the body is dropped at the await that it has reached: the body is
-            /// never polled after the deadline.
+            /// Acquires the lock as `lock` does, runs `body` while the lock is held, and releases
+            /// the lock. When the lease is lost, the body is dropped at its current await point: it
+            /// is never polled after the deadline.
             ///
-            /// The body's value is returned even if fewer nodes than a quorum confirm the release; the
-            /// release then continues in the background.
+            /// The body's value is returned even if fewer nodes than a quorum confirm the release;
+            /// the release then continues in the background.
             ///
-            /// Nothing interrupts a thread: work in `spawn_blocking` goes on after a loss, unless it asks
-            /// [`Lease::check`](crate::Lease::check) before each step.
+            /// A thread cannot be interrupted: work in `spawn_blocking` continues after a loss,
+            /// unless it calls [`Lease::check`](crate::Lease::check) before each step.
             ///
-            /// If your function returns `anyhow::Error` or a boxed error, use [`run_flat`](Self::run_flat):
-            /// then `downcast_ref` finds a [`LockError`](crate::LockError), or a [`Loss`](crate::Loss). After `run`
-            /// it finds only the whole [`RunError`](crate::RunError).
+            /// If your function returns `anyhow::Error` or a boxed error, use
+            /// [`run_flat`](Self::run_flat): then `downcast_ref` finds a
+            /// [`LockError`](crate::LockError), or a [`Loss`](crate::Loss). After `run` it finds
+            /// only the whole [`RunError`](crate::RunError).
             ///
             /// # Errors
             ///
-            /// - [`RunError::NotAcquired`](crate::RunError::NotAcquired): as `lock`; the body was not called.
-            /// - [`RunError::Lost`](crate::RunError::Lost): the lease was lost before the body ended.
-            /// - [`RunError::Body`](crate::RunError::Body): the body's own error, and the result of the
-            ///   release.
+            /// - [`RunError::NotAcquired`](crate::RunError::NotAcquired): as `lock`; the body was
+            ///   not called.
+            /// - [`RunError::Lost`](crate::RunError::Lost): the lease was lost before the body
+            ///   ended.
+            /// - [`RunError::Body`](crate::RunError::Body): the body's own error, and the result of
+            ///   the release.
             ///
             /// # Cancel safety
             ///
-            /// When the future is dropped, the body is dropped, and the lock is released in the background.
+            /// When the future is dropped, the body is dropped, and the lock is released in the
+            /// background.
             ///
             /// # Examples
             ///
@@ -322,17 +335,18 @@ macro_rules! lock_methods {
                 super::run::run(self.locking.lock().await?, body).await
             }
 
-            /// As `run`, but every error has the type of the body's error. `?` has to turn a
-            /// [`LockError`](crate::LockError) and a [`Loss`](crate::Loss) into this type: `anyhow::Error`,
-            /// `Box<dyn Error>`, or an enum with `#[from]` for both. The error of the body is returned
-            /// unchanged.
+            /// Like `run`, but converts every error into the body's error type. That type must
+            /// implement `From` for [`LockError`](crate::LockError) and [`Loss`](crate::Loss), as
+            /// do `anyhow::Error`, `Box<dyn Error>`, and an enum with `#[from]` for both. The
+            /// body's own error is returned unchanged.
             ///
-            /// If `?` follows the call, the compiler asks for the type of the error. The body can name it:
-            /// `Ok::<_, Error>(value)`.
+            /// If `?` follows the call, the compiler cannot infer the error type. Name it in the
+            /// body: `Ok::<_, Error>(value)`.
             ///
             /// # Errors
             ///
-            /// As `run`, without how the release ended after an error of the body.
+            /// As `run`, except that an error of the body does not include the result of the
+            /// release.
             ///
             /// # Cancel safety
             ///

@@ -1,4 +1,4 @@
-//! Runs work only as long as its lock is held.
+//! The implementation of the `run` methods, which run work only as long as its lock is held.
 
 use std::borrow::Borrow;
 use std::future::poll_fn;
@@ -8,7 +8,8 @@ use std::task::Poll;
 use super::Guard;
 use crate::error::{Loss, RunError};
 
-/// Runs `body` while the lock is held, and releases the lock; see [`Mutex::run`](crate::Mutex::run).
+/// Runs `body` while the lock is held, and releases the lock; see
+/// [`Mutex::run`](crate::Mutex::run).
 pub(super) async fn run<G, T, E, F>(held: G, body: F) -> Result<T, RunError<E>>
 where
     G: Borrow<Guard> + Into<Guard>,
@@ -27,8 +28,9 @@ where
     }
 }
 
-/// The methods that lock, run a body while the lock is held, and release it. The lock's own method comes
-/// first, with the guard that the body gets.
+/// Defines methods that acquire a lock, run a body while it is held, and release it. Each row is
+/// `acquire_method(GuardType) => run_method, run_flat_method;`, where `GuardType` is the guard that
+/// the body receives.
 macro_rules! run_methods {
     ($($lock:ident($guard:ty) => $run:ident, $run_flat:ident;)+) => {
         $(
@@ -37,8 +39,9 @@ macro_rules! run_methods {
             ///
             /// # Errors
             ///
-            /// As [`Mutex::run`](crate::Mutex::run). A single attempt never fails with `Timeout`. If another
-            /// owner holds the lock, [`is_contended`](crate::RunError::is_contended) is true.
+            /// As [`Mutex::run`](crate::Mutex::run). A single attempt never fails with `Timeout`.
+            /// If another owner holds the lock, [`is_contended`](crate::RunError::is_contended) is
+            /// true.
             ///
             /// # Cancel safety
             ///
@@ -55,7 +58,8 @@ macro_rules! run_methods {
             ///
             /// # Errors
             ///
-            /// As [`Mutex::run_flat`](crate::Mutex::run_flat). A single attempt never fails with `Timeout`.
+            /// As [`Mutex::run_flat`](crate::Mutex::run_flat). A single attempt never fails with
+            /// `Timeout`.
             ///
             /// # Cancel safety
             ///

@@ -1,4 +1,4 @@
-//! Readers and writers.
+//! The reader-writer lock.
 
 use std::sync::Arc;
 
@@ -8,26 +8,27 @@ use super::options::{Locking, lock_settings};
 use crate::error::{LockError, SettingsError};
 use crate::lease::Coordinator;
 
-/// A named lock that any number of readers, or one writer, can hold.
-/// [`Redlock::rwlock`](crate::Redlock::rwlock) makes one; cheap to make and to clone.
+/// A named lock that any number of readers, or one writer, can hold. Created by
+/// [`Redlock::rwlock`](crate::Redlock::rwlock); cheap to create and to clone.
 ///
-/// The writer is an ordinary lock of this name: a [`Mutex`](crate::Mutex) of the name, a
-/// [`Multi`](crate::Multi) that contains it, and clients of other implementations exclude readers and writers
-/// alike.
+/// The write lock is the ordinary lock with this name. So a [`Mutex`](crate::Mutex) with the name,
+/// a [`Multi`](crate::Multi) that contains it, and clients of other implementations exclude both
+/// readers and writers.
 ///
-/// **Readers and writers are in one queue**, and get the lock in the order in which they came. Readers that
-/// follow each other read together. A new reader waits behind a writer that came earlier. Clients with
-/// [`Retry::exponential`](crate::Retry::exponential) or [`Retry::fixed`](crate::Retry::fixed) are not in the
-/// queue.
+/// **Readers and writers share one queue**, and get the lock in order of arrival. Consecutive
+/// readers hold the lock together. A new reader waits behind a writer that arrived earlier. Clients
+/// with [`Retry::exponential`](crate::Retry::exponential) or [`Retry::fixed`](crate::Retry::fixed)
+/// are not in the queue.
 ///
-/// If a writer dies while it waits, new readers wait for two seconds more. With another
-/// [`Retry`](crate::Retry) of the writer, they may wait for up to a minute. If a reader dies, writers wait until
+/// If a writer dies while it waits, new readers wait for two more seconds, or for up to a minute if
+/// the writer used another [`Retry`](crate::Retry) strategy. If a reader dies, writers wait until
 /// its TTL has passed.
 ///
-/// Not reentrant: **a task that holds the lock and waits for it again waits for itself**, even if it only
-/// reads. A writer may have come in between: the writer waits for the first reader, and the second reader waits
-/// for the writer. tokio's `RwLock` does the same. [`WriteGuard::downgrade`] turns a writer into a reader. A
-/// reader that wants to write has to release the lock first.
+/// Not reentrant: **a task that holds the lock and waits for it again waits for itself**, even if
+/// it only reads. A writer may have arrived in between: the writer waits for the first read lock,
+/// and the second read lock waits for the writer. tokio's `RwLock` behaves the same way.
+/// [`WriteGuard::downgrade`] turns a writer into a reader. A reader that wants to write has to
+/// release the lock first.
 #[derive(Clone)]
 #[must_use = "a lock does nothing until it is locked"]
 pub struct RwLock {
@@ -44,12 +45,13 @@ impl RwLock {
         })
     }
 
-    /// For a reader.
+    /// Returns the options for acquiring this lock as a reader.
     pub(crate) fn for_reader(&self) -> Locking {
         self.locking.for_reader()
     }
 
-    /// Becomes a reader. Waits, for at most `max_wait`, while a writer holds the lock or came earlier.
+    /// Acquires the lock as a reader. Waits for at most `max_wait` while a writer holds the lock or
+    /// is ahead in the queue.
     ///
     /// # Errors
     ///
@@ -77,7 +79,7 @@ impl RwLock {
         self.locking.for_reader().lock().await
     }
 
-    /// Makes one attempt to become a reader; never waits for a writer.
+    /// Makes one attempt to acquire the lock as a reader; never waits for a writer.
     ///
     /// # Errors
     ///
@@ -90,8 +92,8 @@ impl RwLock {
         self.locking.for_reader().try_lock().await
     }
 
-    /// Becomes the writer. Waits, for at most `max_wait`, while anybody else holds the lock. Readers that come
-    /// later wait until the writer has finished.
+    /// Acquires the lock as the writer. Waits for at most `max_wait` while a reader or another
+    /// writer holds the lock. Readers that arrive later wait until the writer has finished.
     ///
     /// # Errors
     ///
@@ -106,7 +108,8 @@ impl RwLock {
         })
     }
 
-    /// Makes one attempt to become the writer; never waits, and keeps nobody out.
+    /// Makes one attempt to acquire the lock as the writer; never waits, and does not block new
+    /// readers if it fails.
     ///
     /// # Errors
     ///
@@ -129,18 +132,20 @@ impl RwLock {
     }
 }
 
-/// The guard of a writer. [`downgrade`](WriteGuard::downgrade) turns it into the [`Guard`] of a reader.
+/// The guard of a writer. [`downgrade`](WriteGuard::downgrade) turns it into the [`Guard`] of a
+/// reader.
 #[must_use = "the lock is released when its guard is dropped, and `let _ =` drops it at once: name it, as `_guard`"]
 pub struct WriteGuard {
     guard: Guard,
 }
 
 impl WriteGuard {
-    /// Turns the writer into a reader, without a gap in which another writer could come. The deadline and the
-    /// fencing token stay.
+    /// Turns the write lock into a read lock, without a gap in which another writer could acquire
+    /// it. The deadline and the fencing token are unchanged.
     ///
-    /// Asks all nodes at once, and returns after at most `node_timeout`. A node that could not be reached
-    /// keeps readers out until the next renewal reaches it. If the lease is lost, the reader's is, too.
+    /// Sends the request to all nodes at once, and returns after at most `node_timeout`. A node
+    /// that could not be reached keeps blocking readers until the next renewal reaches it. If the
+    /// writer's lease is already lost, so is the returned guard's.
     ///
     /// # Cancel safety
     ///

@@ -1,4 +1,4 @@
-//! Semaphores: a number of permits, each for one owner.
+//! The semaphore: a fixed number of permits, each held by one owner at a time.
 
 use std::sync::Arc;
 
@@ -10,16 +10,19 @@ use crate::error::{LockError, SettingsError};
 use crate::lease::Coordinator;
 use crate::types::{Claim, KEYS_MAX, Resource};
 
-/// A named number of permits, each of which one owner at a time can hold: at most so many workers at once.
-/// [`Redlock::semaphore`](crate::Redlock::semaphore) makes one; cheap to make and to clone.
+/// A named set of permits, which limits how many workers run at once. Each permit has one owner at
+/// a time. Created by [`Redlock::semaphore`](crate::Redlock::semaphore); cheap to create and to
+/// clone.
 ///
-/// Each permit is a slot, and **each slot is a lock of its own, with its own quorum**. It would be wrong to
-/// count holders on each node: with three nodes and two permits, three clients could each have two nodes.
+/// Each permit is a slot, and **each slot is a lock of its own, with its own quorum**. It would be
+/// wrong to count holders on each node: with three nodes and two permits, three clients could each
+/// have two nodes.
 ///
-/// The number of permits may change while a service is deployed. If clients use different numbers, at most the
-/// largest number of permits is held. Whoever waits with a smaller number may keep others from the permits beyond it.
+/// The number of permits may change during a deployment. While clients use different numbers, the
+/// largest number is the limit. A waiter with a smaller number may block other waiters from the
+/// permits beyond its own number.
 ///
-/// A semaphore and a [`Mutex`](crate::Mutex) of the same name have nothing to do with each other.
+/// A semaphore and a [`Mutex`](crate::Mutex) with the same name are independent.
 #[derive(Clone)]
 #[must_use = "a semaphore does nothing until a permit is acquired"]
 pub struct Semaphore {
@@ -81,13 +84,14 @@ impl Semaphore {
         })
     }
 
-    /// Acquires a permit if one is free, within `node_timeout`; never waits for another owner. May fail
-    /// although a permit is free if other clients are faster at eight permits in a row, or wait for one.
+    /// Acquires a permit if one is free, within `node_timeout`; never waits for another owner. May
+    /// fail although a permit is free, if other clients win eight permits in a row first, or are
+    /// waiting for a permit.
     ///
     /// # Errors
     ///
-    /// As [`acquire`](Self::acquire), without `Timeout`. [`LockError::Contended`] is the ordinary result when
-    /// all permits are held.
+    /// As [`acquire`](Self::acquire), without `Timeout`. [`LockError::Contended`] is the ordinary
+    /// result when all permits are held.
     ///
     /// # Cancel safety
     ///
@@ -104,18 +108,18 @@ impl Semaphore {
     }
 }
 
-/// A permit of a [`Semaphore`] that is held: a [`Guard`] with the number of its slot.
+/// A held permit of a [`Semaphore`]: a [`Guard`] with its slot number.
 ///
-/// All slots of a semaphore share one sequence of [fencing tokens](Guard::fencing_token). A resource that
-/// compares tokens has to remember the highest token of each slot: otherwise it refuses the earlier one of two
-/// permits that are both held.
+/// All slots of a semaphore share one sequence of [fencing tokens](Guard::fencing_token). A
+/// resource that compares tokens has to remember the highest token per slot: otherwise it refuses
+/// the older of two permits that are both held.
 #[must_use = "the permit is released when it is dropped"]
 pub struct Permit {
     guard: Guard,
 }
 
 impl Permit {
-    /// The number of the slot, from 0 up to the number of permits less one. No other valid permit has it.
+    /// The permit's slot number, in `0..permits`. No other valid permit has the same number.
     #[must_use]
     pub fn slot(&self) -> usize {
         self.guard
