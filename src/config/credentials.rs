@@ -12,25 +12,25 @@ use super::secret_files::Rereadable;
 use crate::error::SettingsError;
 use crate::types::{Login, Secret};
 
-/// Credentials for a node, as far as they are configured.
+/// The configured user and password of a node. Either may be missing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Credentials {
     pub(crate) username: Option<String>,
     pub(crate) password: Option<Password>,
 }
 
-/// Where the password comes from.
+/// The source of a password.
 #[derive(Clone, Debug)]
 pub(crate) enum Password {
     Known(Secret),
-    /// Read for every connection.
+    /// A file that is reread for every connection.
     #[cfg(feature = "config")]
     InFile(Rereadable),
-    /// Returned by the provider, which is called for every connection.
+    /// A provider that is called for every connection.
     Provided(Provider),
 }
 
-/// The program's provider of credentials, which is asked with the name of the node.
+/// The application's credentials callback, which is called with the name of the node.
 #[derive(Clone)]
 pub(crate) struct Provider(pub(crate) Arc<Provide>);
 
@@ -43,7 +43,7 @@ impl fmt::Debug for Provider {
 }
 
 impl Credentials {
-    /// Takes a user or password that is not set here from `others`.
+    /// Returns these credentials, with a missing user or password filled in from `others`.
     pub(super) fn or(&self, others: &Self) -> Self {
         Self {
             username: self.username.clone().or_else(|| others.username.clone()),
@@ -51,11 +51,12 @@ impl Credentials {
         }
     }
 
-    /// As [`or`](Self::or), from the credentials for all nodes. `user` names the setting for one node's user.
+    /// Like [`or`](Self::or), falling back to the credentials for all nodes. `user` is the name of
+    /// the per-node user setting, for the error message.
     ///
     /// # Errors
     ///
-    /// Returns the mistake of a user without a password.
+    /// Fails if the result has a user but no password.
     pub(super) fn or_common(
         &self,
         common: &Self,

@@ -1,12 +1,12 @@
-//! Settings inside the service's own, read by serde.
+//! Serde support for embedding the settings in a service's own configuration.
 
 use serde::de::{Deserialize, Deserializer, Error};
 
 use super::RedlockBuilder;
 use super::sources::read_inside;
 
-/// A table with the settings of `redlock.example.toml`, in any format that serde reads. Relative paths start
-/// from the working directory.
+/// Deserializes a table with the settings of `redlock.example.toml`, from any serde format.
+/// Relative paths are resolved against the working directory.
 ///
 /// # Examples
 ///
@@ -26,7 +26,7 @@ use super::sources::read_inside;
 /// ```
 impl<'de> Deserialize<'de> for RedlockBuilder {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // In the form that the reader of files takes.
+        // Convert the table to TOML text, so that the parser for settings files can be reused.
         let text = toml::Table::deserialize(deserializer)?.to_string();
         let builder = read_inside(&text);
         if builder.mistakes.is_empty() {

@@ -1,15 +1,15 @@
-//! Raw options in, validated [`Settings`] out.
+//! Configuration: collects raw options, and validates them into [`Settings`].
 //!
 //! | file | about |
 //! |---|---|
-//! | `mod` | the builder: every option as the program gives it |
-//! | `table` | each setting by its name, and how it is set and shown; a new setting begins there |
-//! | `sources` | files, the environment and flags, which give settings by their names |
-//! | `deserialize` | the same settings inside a service's own, by serde |
+//! | `mod` | the builder, with a method for every option |
+//! | `registry` | all settings by name, and how each is set and shown; start there to add a setting |
+//! | `sources` | files, environment variables and flags, which set settings by name |
+//! | `deserialize` | serde support, to embed the settings in a service's own configuration |
 //! | `nodes`, `node_url` | one node's options, its URL, and the rules for the whole list |
-//! | `credentials`, `tls`, `files` | passwords, certificates and keys, and the files that they are in |
-//! | `settings` | the settings that result, and the rules between them |
-//! | `mistakes` | which mistakes are reported, and where each value was given |
+//! | `credentials`, `tls`, `secret_files` | passwords, certificates and keys, and the files that contain them |
+//! | `settings` | the validated settings, and the constraints between them |
+//! | `origins` | where each value was set, and which errors are reported |
 
 mod credentials;
 #[cfg(feature = "serde")]
@@ -54,11 +54,13 @@ pub(crate) use settings::{Keep, LeaseTerms, check};
 #[cfg(feature = "tls")]
 pub(crate) use tls::TlsClient;
 
-/// Factors from this one on are refused, because they leave too little of a lease.
+/// The exclusive upper bound of `clock_drift_factor`. A larger factor would leave a lease too
+/// little validity.
 const DRIFT_FACTOR_MAX: f64 = 0.1;
 
-/// All settings of a client. [`connect`](RedlockBuilder::connect) validates them, and returns the first
-/// mistake as a [`SettingsError`] that names the setting, the value and the bound.
+/// The builder for all settings of a client. [`connect`](RedlockBuilder::connect) validates them,
+/// and returns the first error as a [`SettingsError`] that names the setting, the value and the
+/// bound.
 ///
 /// # Defaults
 ///
@@ -88,7 +90,7 @@ pub struct RedlockBuilder {
     quorum: QuorumSize,
     next_nodes: Vec<NodeOptions>,
     next_quorum: QuorumSize,
-    /// The options for all nodes.
+    /// The connection options that apply to all nodes.
     common: ConnectOptions,
     ttl: Duration,
     max_ttl: Duration,
@@ -96,10 +98,12 @@ pub struct RedlockBuilder {
     key_prefix: String,
     values: Values,
     origins: SettingOrigins,
-    /// Mistakes found before the values are checked: files that cannot be read, settings that do not exist.
+    /// Errors found before validation, such as unreadable files and unknown settings.
     mistakes: Vec<SettingsError>,
 }
 
+/// Checks that the caller runs inside a tokio runtime.
+///
 /// # Errors
 ///
 /// [`SettingsError::Runtime`] outside of a tokio runtime, where timers and sockets would panic.
@@ -121,7 +125,8 @@ impl fmt::Debug for RedlockBuilder {
     }
 }
 
-/// As [`Redlock::builder`](crate::Redlock::builder), for configurations in which the settings may be missing.
+/// Equivalent to [`Redlock::builder`](crate::Redlock::builder). Useful in configurations in which
+/// the lock settings are optional.
 impl Default for RedlockBuilder {
     fn default() -> Self {
         Self::new()
@@ -146,13 +151,14 @@ impl RedlockBuilder {
         }
     }
 
-    /// The independent Redis masters, 1 to 31. Each is a URL or [`NodeOptions`]:
-    /// `redis://[user:password@]host[:port][/db]`, `rediss://` with TLS, or a master by its Sentinels as
-    /// `redis+sentinel://[user:password@]host[:port],host[:port],host[:port]/service[/db]`.
+    /// The independent Redis masters, 1 to 31. Each is a URL or [`NodeOptions`]. A URL is
+    /// `redis://[user:password@]host[:port][/db]`, `rediss://` for TLS, or
+    /// `redis+sentinel://[user:password@]host[:port],host[:port],host[:port]/service[/db]` for a
+    /// master that is discovered through its Sentinels.
     ///
-    /// All clients of a lock must name the same nodes, and change them by way of
-    /// [`next_nodes`](Self::next_nodes). An even number of nodes works, but tolerates no more failures than
-    /// one node fewer.
+    /// All clients of a lock must list the same nodes; use [`next_nodes`](Self::next_nodes) to
+    /// change them. An even number of nodes works, but tolerates no more failures than one node
+    /// fewer.
     pub fn nodes<I>(mut self, nodes: I) -> Self
     where
         I: IntoIterator,
@@ -167,12 +173,14 @@ impl RedlockBuilder {
         quorum(nodes: usize) => quorum = QuorumSize::Exactly(nodes);
     }
 
-    /// The nodes to change to, while clients still use [`nodes`](Self::nodes); 31 at most on both lists
-    /// together. A lock then needs a quorum of each list, and so excludes clients of either. A node on both
-    /// lists is one node, with its options in `nodes`. An empty list is none.
+    /// The node list to migrate to, while clients still use [`nodes`](Self::nodes). Both lists
+    /// together may have at most 31 nodes. A lock then needs a quorum of each list, so it excludes
+    /// clients of either list. A node on both lists counts once, and uses its options from `nodes`.
+    /// An empty list means that no change is in progress.
     ///
-    /// Restart every client with both lists. When `redlock members` says that the change is done, restart every
-    /// client with only the new list. No node votes for such a client before that.
+    /// Restart every client with both lists. When `redlock members` reports that the change is
+    /// done, restart every client with only the new list. Before that, no node votes for a client
+    /// that has only the new list.
     pub fn next_nodes<I>(mut self, nodes: I) -> Self
     where
         I: IntoIterator,
@@ -180,7 +188,7 @@ impl RedlockBuilder {
     {
         self.next_nodes = nodes.into_iter().map(Into::into).collect();
         if self.next_nodes.is_empty() {
-            // Without these nodes there is no quorum of them.
+            // An empty list also resets its quorum.
             self.next_quorum = QuorumSize::Majority;
         }
         self.given("next_nodes")
@@ -190,30 +198,31 @@ impl RedlockBuilder {
         /// The number of [`next_nodes`](Self::next_nodes) that have to agree; from n/2 + 1 to n.
         next_quorum(nodes: usize) => next_quorum = QuorumSize::Exactly(nodes);
 
-        /// The ACL user on every node that names none itself. Needs a password.
+        /// The ACL user for all nodes that have no user of their own. Requires a password.
         username(username: impl Into<String>) => common.credentials.username = Some(username.into());
 
-        /// The password on every node that has none itself.
+        /// The password for all nodes that have no password of their own.
         password(password: impl Into<String>) => common.credentials.password = Some(Password::known(password));
     }
 
-    /// A provider that returns the password, and optionally the user, instead of
-    /// [`password`](Self::password). Use a provider for credentials that change while the client lives, such
-    /// as short-lived tokens of a cloud or of a vault. Where both are set, the one that was set last counts.
+    /// Sets a provider that returns the password, and optionally the user, instead of
+    /// [`password`](Self::password). Use a provider for credentials that change during the client's
+    /// lifetime, such as short-lived tokens from a cloud or a vault. If both are set, the last call
+    /// wins.
     ///
-    /// The client calls the provider with the name of the node whenever it makes a connection, and never
-    /// while the connection lives. The provider's time counts towards `connect_timeout`. An error, a panic,
-    /// or a late answer is [`NodeFailure::Credentials`](crate::NodeFailure::Credentials) of that node, and
-    /// the next attempt to connect calls the provider again. The provider's errors are shown, so they must
-    /// not contain passwords.
+    /// The client calls the provider with the node's name for each new connection, and never for an
+    /// established one. The provider's time counts towards `connect_timeout`. An error, a panic or
+    /// a timeout is reported as [`NodeFailure::Credentials`](crate::NodeFailure::Credentials) for
+    /// that node, and the next connection attempt calls the provider again. The provider's errors
+    /// are displayed, so they must not contain passwords.
     ///
-    /// While synchronous work keeps your runtime busy, another thread connects, to renew locks. That fails if the
-    /// provider needs your runtime.
+    /// While synchronous work blocks your runtime, the watchdog thread opens connections of its own
+    /// to renew locks. That fails if the provider depends on your runtime.
     ///
     /// # Cancel safety
     ///
-    /// The provider's future is dropped at the end of `connect_timeout`, and with the client. A provider that
-    /// must not be interrupted does its work in a task of its own.
+    /// The provider's future is dropped when `connect_timeout` elapses, and when the client is
+    /// dropped. A provider that must not be interrupted should do its work in a separate task.
     ///
     /// # Examples
     ///
@@ -239,15 +248,16 @@ impl RedlockBuilder {
     }
 
     setters! {
-        /// The ACL user on the sentinels of every node that names none itself. Needs a password.
+        /// The ACL user on the sentinels, for all nodes that set none of their own. Requires a
+        /// password.
         sentinel_username(username: impl Into<String>) => common.sentinel.username = Some(username.into());
 
-        /// The password on the sentinels of every node that has none itself.
+        /// The password on the sentinels, for all nodes that set none of their own.
         sentinel_password(password: impl Into<String>) => common.sentinel.password = Some(Password::known(password));
     }
 
-    /// As [`credentials`](Self::credentials), for the sentinels: the provider is called for every connection
-    /// to a sentinel, with the name of the node that the sentinel watches.
+    /// Like [`credentials`](Self::credentials), for the sentinels: the provider is called for every
+    /// connection to a sentinel, with the name of the node that the sentinel monitors.
     pub fn sentinel_credentials<F, T, E>(mut self, provider: F) -> Self
     where
         F: Fn(Arc<str>) -> T + Send + Sync + 'static,
@@ -259,108 +269,116 @@ impl RedlockBuilder {
     }
 
     setters! {
-        /// The PEM file of the CAs that sign the nodes' certificates, instead of the CAs that the system trusts.
-        /// For nodes with `rediss://` URLs, which need the feature `tls`.
+        /// The PEM file of the CAs that sign the nodes' certificates, instead of the CAs that the
+        /// system trusts. For nodes with `rediss://` URLs, which need the feature `tls`.
         tls_ca_file(path: impl Into<PathBuf>) => common.tls.ca_file = Some(path.into());
 
-        /// The PEM file of the client's certificate, followed by the certificates between it and a CA that the
-        /// nodes trust. Needs [`tls_key_file`](Self::tls_key_file).
+        /// The PEM file of the client's certificate, followed by any intermediate certificates up
+        /// to a CA that the nodes trust. Requires [`tls_key_file`](Self::tls_key_file).
         tls_cert_file(path: impl Into<PathBuf>) => common.tls.cert_file = Some(path.into());
 
-        /// The PEM file of the client certificate's private key; PKCS #8, PKCS #1 or SEC 1, not encrypted.
+        /// The PEM file of the client certificate's private key; PKCS #8, PKCS #1 or SEC 1, not
+        /// encrypted.
         tls_key_file(path: impl Into<PathBuf>) => common.tls.key_file = Some(path.into());
 
         /// The host name in the nodes' certificates, instead of the host of each URL.
         tls_server_name(name: impl Into<String>) => common.tls.server_name = Some(name.into());
 
-        /// The beginning of the keys of all locks, such as `app:`. At most 64 bytes without control characters,
-        /// not beginning with `redlock-quorum:`.
+        /// The prefix of all lock keys, such as `app:`. At most 64 bytes without control
+        /// characters, not beginning with `redlock-quorum:`.
         ///
-        /// A lock is its key: the lock `job` of a client with the prefix `app:` is the lock `app:job` of a client
-        /// without a prefix, with the same fencing tokens and the same wait queue. Clients with different
-        /// prefixes do not exclude each other. A change of the prefix makes other locks: clients with the old
-        /// prefix and clients with the new one do not exclude each other, and the tokens of a new lock need not
-        /// be larger than the tokens of the old one.
+        /// A lock is identified by its key: the lock `job` of a client with the prefix `app:` is
+        /// the lock `app:job` of a client without a prefix, with the same fencing tokens and the
+        /// same wait queue. Changing the prefix therefore creates different locks: clients with
+        /// different prefixes do not exclude each other, and the tokens of a new lock need not be
+        /// larger than those of the old one.
         ///
-        /// The prefix separates the names of locks and nothing else. The library's internal keys and channels
-        /// begin with `redlock-quorum:` for all clients of a node, so an ACL user who is restricted to the keys
-        /// of one prefix needs `~redlock-quorum:*` and `&redlock-quorum:wake:*` as well. Clients that must share
-        /// nothing need databases or nodes of their own.
+        /// The prefix separates the names of locks and nothing else. The library's internal keys
+        /// and channels begin with `redlock-quorum:` for all clients of a node, so an ACL user who
+        /// is restricted to the keys of one prefix needs `~redlock-quorum:*` and
+        /// `&redlock-quorum:wake:*` as well. Clients that must share nothing need databases or
+        /// nodes of their own.
         key_prefix(prefix: impl Into<String>) => key_prefix = prefix.into();
 
-        /// The label that names the holder to anybody who inspects a lock's key; 1 to 128 bytes without control
-        /// characters, and not `leader:TERM:MILLISECONDS:VALUE`, by which leaders are known.
+        /// The label that identifies the holder when a lock's key is inspected; 1 to 128 bytes
+        /// without control characters. The form `leader:TERM:MILLISECONDS:VALUE` is reserved for
+        /// leaders.
         owner(label: impl Into<String>) => owner = Some(label.into());
 
-        /// Time to live of a lease, in whole milliseconds; from 10 ms to `max_ttl`. Each lock may set its own
-        /// TTL.
+        /// Time to live of a lease, in whole milliseconds; from 10 ms to `max_ttl`. Each lock may
+        /// set its own TTL.
         ttl(ttl: Duration) => ttl = ttl;
 
-        /// The longest TTL that any lock may ask for; from 10 ms to 24 h. A node that may have forgotten locks is
-        /// in quarantine for a little longer than the largest `max_ttl` of all clients of the nodes, up to 20 s.
+        /// The longest TTL that any lock may request; from 10 ms to 24 h. A node that may have lost
+        /// locks is in quarantine for a little longer than the largest `max_ttl` of all clients of
+        /// the nodes, up to 20 s.
         max_ttl(max_ttl: Duration) => max_ttl = max_ttl;
 
         /// The validity that a lease must have left when the lock is acquired; below the TTL.
         min_validity(min_validity: Duration) => values.min_validity = Some(min_validity);
 
-        /// Share of the TTL by which clocks may run apart; from 0 to below 0.1.
+        /// The fraction of the TTL by which clocks may drift apart; at least 0 and below 0.1.
         clock_drift_factor(factor: f64) => values.drift.factor = factor;
 
-        /// A constant added to the drift, because Redis expires keys by the millisecond; below the TTL.
+        /// A constant added to the drift, because Redis expires keys by the millisecond; below the
+        /// TTL.
         clock_drift_floor(floor: Duration) => values.drift.floor = floor;
 
-        /// Longest time that one attempt waits for the answers of the nodes; above zero and below the TTL.
+        /// The maximum time that one attempt waits for the nodes' replies; above zero and below the
+        /// TTL.
         node_timeout(timeout: Duration) => values.node_timeout = timeout;
 
-        /// Longest time for a connection to one node to become usable; above zero.
+        /// The maximum time for a connection to a node to become usable; above zero.
         connect_timeout(timeout: Duration) => values.connect_timeout = timeout;
 
-        /// Whether leases are renewed while they are held. The first renewal comes after a third of the TTL, and
-        /// after 6.7 s at most. It is repeated until the deadline. Without renewal, a lease expires a TTL after it was
-        /// acquired or last extended.
+        /// Whether leases are renewed while they are held. The first renewal is sent after a third
+        /// of the TTL, or after 6.7 s if that is earlier, and is retried until the deadline.
+        /// Without renewal, a lease expires one TTL after it was acquired or last extended.
         keep_alive(keep_alive: bool) => values.keep.alive = keep_alive;
 
-        /// The longest time that a lock may be held; at least 10 ms. The lock is released after this time, and
-        /// its holder is notified as of any other loss. The limit bounds how long a holder that hangs, but still
-        /// renews, blocks others.
+        /// The maximum time for which a lock may be held; at least 10 ms. After this time the lock
+        /// is released, and its holder sees a loss. The limit bounds how long a hung holder, whose
+        /// lease is still renewed, blocks other clients.
         max_hold(max_hold: Duration) => values.keep.max_hold = Some(max_hold);
 
-        /// Whether locks carry fencing tokens. All clients of a resource that checks tokens must use the same
-        /// setting.
+        /// Whether locks carry fencing tokens. All clients of a resource that checks tokens must
+        /// use the same setting.
         fencing(fencing: Fencing) => values.fencing = fencing;
 
-        /// The largest distance of the client's wall clock from the median of the nodes' clocks; above zero. A
-        /// client beyond it is refused fencing tokens.
+        /// The maximum offset of the client's wall clock from the median of the nodes' clocks;
+        /// above zero. A client with a larger offset gets no fencing tokens.
         max_clock_skew(skew: Duration) => values.max_clock_skew = skew;
 
-        /// The time for which nodes keep the highest token of a resource that nobody locks any more; at most 3650
-        /// days, and at least three times `max_clock_skew` and five minutes, which is the default where it is more than
-        /// ten minutes. Tokens grow after that time as well, because a node remembers the highest token that it has
-        /// removed. A longer time costs the nodes some 120 bytes for each name.
+        /// How long nodes keep the highest fencing token of a resource that is not locked any more.
+        /// The minimum is three times `max_clock_skew` plus five minutes, and the maximum is 3650
+        /// days. The default is ten minutes, or the minimum if that is longer. Tokens keep growing
+        /// after this time too, because a node remembers the highest token that it has removed.
+        /// Each retained name costs a node about 120 bytes.
         fence_retention(retention: Duration) => values.fence_retention = Some(retention);
 
-        /// Turns the restart guard off: grants count at once, even of nodes that may have forgotten locks because
-        /// they restarted without keeping every write, lost their data, or were promoted. **Two clients can then
-        /// hold one lock at the same time.** For nodes whose restarts are delayed by other means, and for
-        /// benchmarks.
+        /// Turns the restart guard off: grants count immediately, even from nodes that may have
+        /// lost locks because they restarted without persisting every write, lost their data, or
+        /// were promoted. **Two clients can then hold one lock at the same time.** Intended for
+        /// nodes whose restarts are delayed by other means, and for benchmarks.
         dangerous_no_restart_guard() => values.restart_guard = Guarding::Off;
 
-        /// Turns the clock guard off: grants count also when the node's clock was stepped ahead, or ran too fast,
-        /// while locks were held. **Two clients can then hold one lock at the same time.** For benchmarks, and
-        /// for nodes whose clocks are never stepped.
+        /// Turns the clock guard off: grants count even if the node's clock jumped ahead, or ran
+        /// too fast, while locks were held. **Two clients can then hold one lock at the same
+        /// time.** Intended for benchmarks, and for nodes whose clocks are never stepped.
         dangerous_no_clock_guard() => values.clock_guard = Guarding::Off;
 
-        /// Lets nodes vote that have a `maxmemory` and a `maxmemory-policy` other than `noeviction`. **Such a
-        /// node evicts locks when its memory is full, and two clients can then hold one lock at the same time.**
+        /// Lets nodes vote that have a `maxmemory` and a `maxmemory-policy` other than
+        /// `noeviction`. **Such a node evicts locks when its memory is full, and two clients can
+        /// then hold one lock at the same time.**
         dangerous_allow_eviction() => values.eviction = Eviction::Allowed;
 
-        /// Lets nodes vote at once that have no record of earlier clients, because you know that nobody has locks
-        /// there. For tests that start a server, and for development. **A node that has lost its data has no record
-        /// either, and two clients can then hold one lock at the same time.** For a node with a record, nothing
-        /// changes.
+        /// Lets a node vote immediately if it has no record of earlier clients, on your assurance
+        /// that it holds no locks. Intended for tests that start a server, and for development. **A
+        /// node that has lost its data has no record either, and two clients can then hold one lock
+        /// at the same time.** Nodes with a record are not affected.
         dangerous_no_locks_on_new_nodes() => values.new_nodes = NewNodes::Free;
 
-        /// Longest time that `lock` waits in total; zero means a single attempt.
+        /// The maximum total time that `lock` waits; zero means a single attempt.
         max_wait(max_wait: Duration) => values.max_wait = max_wait;
     }
 
@@ -378,31 +396,31 @@ impl RedlockBuilder {
         self.given("retry.delay")
     }
 
-    /// Makes a client that only looks, for monitoring and tools. Such a client may name a part of the nodes,
-    /// or other nodes than those that take locks, because it announces neither its nodes nor its `max_ttl`.
-    /// Other clients would take these for a sign that a node was replaced, and count no vote of that node for
-    /// a while.
+    /// Makes the client read-only, for monitoring and tools. A read-only client announces neither
+    /// its node list nor its `max_ttl`, so it may list only some of the nodes, or different nodes
+    /// than the clients that acquire locks. If it announced such a list, other clients would
+    /// conclude that a node was replaced, and ignore that node's votes for a while.
     ///
-    /// The client may call [`inspect`](crate::Redlock::inspect), [`survey`](crate::Redlock::survey),
-    /// [`nodes`](crate::Redlock::nodes), [`leader`](crate::Election::leader) and
-    /// [`watch`](crate::Election::watch). Locks of every kind fail with
-    /// [`LockError::OnlyLooks`](crate::LockError::OnlyLooks), because no node would know of their leases.
-    /// [`NodeStatus::failure`](crate::NodeStatus::failure) says whether a node would vote for a client with
-    /// the same settings that takes locks.
+    /// The client may call [`inspect`](crate::Redlock::inspect),
+    /// [`survey`](crate::Redlock::survey), [`nodes`](crate::Redlock::nodes),
+    /// [`leader`](crate::Election::leader) and [`watch`](crate::Election::watch). Locks of every
+    /// kind fail with [`LockError::OnlyLooks`](crate::LockError::OnlyLooks), because no node would
+    /// know of their leases. [`NodeStatus::failure`](crate::NodeStatus::failure) says whether a
+    /// node would vote for a client with the same settings that takes locks.
     ///
-    /// The client still writes into a node's record what it sees of that node, such as a restart, because
-    /// this protects everybody.
+    /// The client still writes its observations of a node, such as a restart, to the node's record,
+    /// because they protect all clients.
     pub fn only_looks(mut self) -> Self {
         self.values.only_looks = true;
         self
     }
 
-    /// Checks everything that was given.
+    /// Validates all settings.
     ///
     /// # Errors
     ///
-    /// Returns all mistakes, at least one: first those in a settings file, in the order of the file. A value
-    /// is not checked if its bounds depend on another value that is wrong.
+    /// Returns all errors, at least one. Errors in a settings file come first, in file order. A
+    /// value is not checked if its bounds depend on another value that is invalid.
     pub fn settings(mut self) -> Result<Settings, Vec<SettingsError>> {
         let mut mistakes = Mistakes {
             origins: &self.origins,
@@ -435,7 +453,8 @@ impl RedlockBuilder {
         })
     }
 
-    /// The quorum that a lock needs: of the present list, and of the next if there is one.
+    /// Builds the quorum that a lock needs: a quorum of the current node list, and of the next list
+    /// if there is one.
     fn joint_quorum(&self, nodes: Option<&Parsed>, mistakes: &mut Mistakes<'_>) -> Option<Quorum> {
         let present = mistakes.sift(nodes::present_quorum(self.nodes.len(), self.quorum));
         if self.next_nodes.is_empty()
@@ -450,7 +469,7 @@ impl RedlockBuilder {
         mistakes.sift(nodes?.quorum(present?, self.next_quorum))
     }
 
-    /// Checks the values that have bounds and nothing to parse.
+    /// Checks the numeric settings against their bounds.
     fn check_ranges(&self, mistakes: &mut Mistakes<'_>) {
         let values = &self.values;
         let bound = format!("between {:?} and {LONGEST_LEASE:?}", Ttl::MIN);
@@ -490,7 +509,8 @@ impl RedlockBuilder {
         self.check_retry(mistakes);
     }
 
-    /// Refuses settings of another strategy than that which applies.
+    /// Rejects retry settings from a file, a variable or a flag that the selected strategy does not
+    /// use.
     fn check_retry(&self, mistakes: &mut Mistakes<'_>) {
         let (unused, strategy) = settings::unused(self.values.retry.strategy);
         for setting in unused {
@@ -503,7 +523,7 @@ impl RedlockBuilder {
         }
     }
 
-    /// As [`settings`](Self::settings), but returns only the first mistake.
+    /// Like [`settings`](Self::settings), but returns only the first error.
     pub(crate) fn validate(self) -> Result<Settings, SettingsError> {
         // The list is never empty; the fallback only satisfies the type.
         self.settings().map_err(|mistakes| {
@@ -514,13 +534,13 @@ impl RedlockBuilder {
         })
     }
 
-    /// The program itself has given this setting.
+    /// Records that `setting` was set in code.
     fn given(mut self, setting: &'static str) -> Self {
         self.origins.set(setting, SettingOrigin::Code);
         self
     }
 
-    /// Forgets the nodes, and what concerns them alone.
+    /// Resets both node lists, their quorums and the connection options to the defaults.
     #[cfg(feature = "testing")]
     pub(crate) fn without_nodes(self) -> Self {
         let Self {
@@ -542,6 +562,6 @@ impl RedlockBuilder {
     }
 }
 
-/// Settings that are not valid together are in `tests/bad_input.rs`.
+/// Tests of invalid combinations of settings are in `tests/bad_input.rs`.
 #[cfg(test)]
 mod tests;

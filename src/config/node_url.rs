@@ -1,4 +1,5 @@
-//! The URL of one node, and where the node is: at a fixed address, or at the address that Sentinels report.
+//! Parsing of a node's URL, and the node's location: a fixed address, or the address that Sentinels
+//! report.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
@@ -8,24 +9,24 @@ use url::{ParseError, Url};
 use super::{Credentials, Password, Transport};
 use crate::error::SettingsError;
 
-/// End of the scheme of a URL whose hosts are sentinels.
+/// The scheme suffix of a URL whose hosts are sentinels.
 const BY_SENTINEL: &str = "+sentinel";
 
 const EXPECTED: &str = "redis://[user:password@]host[:port][/db]";
 const EXPECTED_BY_SENTINEL: &str =
     "redis+sentinel://[user:password@]host[:port],host[:port],host[:port]/service[/db]";
 
-/// The problem of a URL with a `/`, `?` or `#` before its last `@`. Such a character ends the address, so the
-/// beginning of the password would be taken for a host or a port.
+/// The error text for a URL with a `/`, `?` or `#` before its last `@`. Such a character ends the
+/// address, so the beginning of the password would be parsed as a host or a port.
 const NOT_ENCODED: &str = "in the user or password, write # as %23, / as %2F, ? as %3F and @ as %40, because they end the address";
 
-/// The problem of a text with several URLs, as variables have them.
+/// The error text for a string that contains several URLs, as an environment variable does.
 const SEVERAL: &str = "several URLs are in one text; write commas between them in REDLOCK_NODES or a flag, and make a list in code or a file, as by `split(',')`";
 
 const SEVERAL_HOSTS: &str =
     "the host has a comma in it; each URL is one server, and begins with redis://";
 
-/// Whether TLS is asked for.
+/// A URL's scheme, which selects plain TCP or TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scheme {
     Plain,
@@ -45,8 +46,8 @@ impl Scheme {
 /// One node's address, credentials and transport.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeUrl {
-    /// Name of the node in every message: host and port, or service and first sentinel, and `/db` unless that
-    /// is 0.
+    /// The node's name in messages. The default is host and port, or service and first sentinel,
+    /// followed by `/db` unless the database is 0.
     pub(crate) name: Arc<str>,
     pub(crate) location: Location,
     pub(crate) db: i64,
@@ -54,13 +55,13 @@ pub(crate) struct NodeUrl {
     /// Credentials for the sentinels, which are not in the URL.
     pub(crate) sentinel: Credentials,
     pub(super) scheme: Scheme,
-    /// The transport for `scheme`. Its further settings are not in the URL.
+    /// The transport for `scheme`. Its TLS settings come from outside the URL.
     pub(crate) transport: Transport,
 }
 
 impl NodeUrl {
-    /// Parses a URL. `number` is its position in the list, from 1, by which errors name a URL that they
-    /// cannot show.
+    /// Parses a URL. `number` is its 1-based position in the list; errors use it to identify a URL
+    /// that they must not show.
     pub(super) fn parse(number: usize, text: &str) -> Result<Self, SettingsError> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         let scheme = scheme.to_ascii_lowercase();
@@ -74,10 +75,12 @@ impl NodeUrl {
             return Err(wrong_url(&scheme, url, NOT_ENCODED));
         }
         match scheme.strip_suffix(BY_SENTINEL) {
-            // The hosts are not shown, because they may be part of a password with an unexpected `/` in it.
+            // The hosts are not shown, because they may be part of a password with an unexpected
+            // `/` in it.
             Some(plain) => Self::by_sentinel(plain, rest)
                 .map_err(|problem| wrong_url(&scheme, format!("{url} ({scheme}://)"), problem)),
-            // The parser would take `localhost` in `localhost:6379` for a scheme.
+            // Without this case, the parser would read `localhost` in `localhost:6379` as the
+            // scheme.
             None if scheme.is_empty() => Err(wrong_url(&scheme, url, "redis:// is missing")),
             None => Self::fixed(text).map_err(|problem| {
                 let address = address(text).unwrap_or_default();
@@ -97,8 +100,8 @@ impl NodeUrl {
         )?)
     }
 
-    /// Parses `rest` as `[user:password@]host[:port][,host[:port]]/service[/db]`, which is not a URL, because
-    /// a URL has one host.
+    /// Parses `rest` as `[user:password@]host[:port][,host[:port]]/service[/db]`. The URL parser
+    /// cannot do this directly, because a URL has only one host.
     fn by_sentinel(scheme: &str, rest: &str) -> Result<Self, &'static str> {
         let scheme = Scheme::parse(scheme)
             .ok_or("for a master by sentinels the scheme is redis+sentinel or rediss+sentinel")?;
@@ -107,7 +110,8 @@ impl NodeUrl {
             .ok_or("the service's name is missing: host,host,host/service")?;
         let (user, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (service, path) = path.split_once('/').unwrap_or((path, ""));
-        // With one host in place of the sentinels, user and path can be parsed as a URL.
+        // Substitute a dummy host for the sentinels, so that the URL parser can parse user and
+        // path.
         let url = Url::parse(&format!("redis://{user}@host/{path}"))
             .map_err(|_| "the user or the password before the @ has to be percent-encoded")?;
         Self::new(scheme, Location::sentinel(hosts, service)?, &url)
@@ -141,7 +145,8 @@ impl NodeUrl {
         })
     }
 
-    /// The URL without its secrets, behind the node's name if that is not the default one.
+    /// Formats the URL with its password masked, preceded by the node's name if that is not the
+    /// default.
     #[cfg(feature = "config")]
     pub(super) fn described(&self) -> String {
         let who = match &self.credentials {
@@ -175,12 +180,12 @@ impl NodeUrl {
         }
     }
 
-    /// A mistake in the options beside the URL.
+    /// Builds an error about this node, for options that are set outside of its URL.
     pub(super) fn mistake(&self, number: usize, problem: &str) -> SettingsError {
         wrong_url(&self.scheme_name(), self.shown(number), problem)
     }
 
-    /// The URL as errors show it.
+    /// Formats the URL for error messages: its position and address, without credentials.
     pub(super) fn shown(&self, number: usize) -> String {
         format!(
             "URL number {number} ({}://{})",
@@ -189,7 +194,8 @@ impl NodeUrl {
         )
     }
 
-    /// Whether the node's password, or that of its sentinels, leaves this machine without TLS.
+    /// Whether the node's password, or that of its sentinels, is sent to another machine without
+    /// TLS.
     pub(super) fn shows_its_password(&self) -> bool {
         let has_one = self.credentials.password.is_some() || self.sentinel.password.is_some();
         self.scheme == Scheme::Plain && has_one && !self.location.is_this_machine()
@@ -212,7 +218,8 @@ fn decode(part: &str) -> Result<String, &'static str> {
     Ok(decoded.into_owned())
 }
 
-/// The mistake of a URL with this scheme. `url` is what errors show of it.
+/// Builds the error for an invalid URL with this scheme. `url` is the text that identifies the URL
+/// in the message.
 fn wrong_url(scheme: &str, url: String, problem: &str) -> SettingsError {
     let expected = if scheme.ends_with(BY_SENTINEL) {
         EXPECTED_BY_SENTINEL
@@ -226,9 +233,9 @@ fn wrong_url(scheme: &str, url: String, problem: &str) -> SettingsError {
     }
 }
 
-/// The address as errors show it: only scheme, host and port, because anything else may hold a password, as
-/// may all of a URL that cannot be parsed. The address is shown only of a URL that ends with it: before a
-/// `/`, `?` or `#` it may be the beginning of a password.
+/// Formats a URL's scheme, host and port for error messages. The other parts may contain a
+/// password. Returns `None` if the URL cannot be parsed, or continues after the address: text
+/// before a `/`, `?` or `#` may be the beginning of a password.
 fn address(url: &str) -> Option<String> {
     let url = Url::parse(url).ok()?;
     let ends_with_address =
@@ -246,24 +253,26 @@ fn address(url: &str) -> Option<String> {
 const REDIS_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
 
-/// Most sentinels of one node. Each sentinel is asked once a second; Redis recommends three or five.
+/// The maximum number of sentinels per node. Each sentinel is polled once a second; Redis
+/// recommends three or five.
 const SENTINELS_MAX: usize = 15;
-/// Longest name of a service in bytes: it is part of the node's name.
+/// Maximum length of a Sentinel service name in bytes. The service name is part of the node's name.
 const SERVICE_BYTES_MAX: usize = 64;
 
 /// A server's host and port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
-    /// The host in the form for sockets: lower case, without the brackets that URLs put around IPv6.
+    /// The host in the form for sockets: lower case, without the brackets that URLs put around
+    /// IPv6.
     pub(crate) host: String,
     pub(crate) port: u16,
 }
 
-/// Where a node is.
+/// The location of a node: a fixed address, or a service behind Sentinels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Location {
     Fixed(Address),
-    /// The master of a service that Sentinels watch.
+    /// The master of a service that Sentinels monitor.
     Sentinel {
         sentinels: Vec<Address>,
         service: String,
@@ -271,7 +280,7 @@ pub(crate) enum Location {
 }
 
 impl Address {
-    /// The address in a parsed URL, with its host and port checked.
+    /// Extracts and validates the host and port of a parsed URL.
     pub(super) fn of(url: &Url, default_port: u16) -> Result<Self, &'static str> {
         let host = url
             .host_str()
@@ -292,7 +301,7 @@ impl Address {
         Ok(Self { host, port })
     }
 
-    /// The address as URLs write it.
+    /// Formats the address as in a URL, with brackets around an IPv6 host.
     pub(super) fn shown(&self) -> String {
         let Self { host, port } = self;
         if host.contains(':') {
@@ -304,7 +313,7 @@ impl Address {
 }
 
 impl Location {
-    /// `hosts` as `host[:port],host[:port]`.
+    /// Parses a Sentinel location. `hosts` has the form `host[:port],host[:port]`.
     pub(super) fn sentinel(hosts: &str, service: &str) -> Result<Self, &'static str> {
         let sentinels = hosts.split(',').map(|host| {
             let url = Url::parse(&format!("redis://{host}"))
@@ -340,7 +349,7 @@ impl Location {
         }
     }
 
-    /// The location as URLs write it.
+    /// Formats the location as in a URL.
     #[cfg(feature = "config")]
     pub(super) fn in_url(&self) -> String {
         match self {
@@ -352,7 +361,7 @@ impl Location {
         }
     }
 
-    /// Whether all its hosts are known to be this machine.
+    /// Whether all hosts of this location are `localhost` or loopback addresses.
     pub(crate) fn is_this_machine(&self) -> bool {
         self.hosts().all(|host| {
             let address = host.parse::<IpAddr>();
@@ -360,7 +369,7 @@ impl Location {
         })
     }
 
-    /// The hosts that the settings name: of the node, or of its sentinels.
+    /// The configured hosts: the node's own, or those of its sentinels.
     pub(super) fn hosts(&self) -> impl Iterator<Item = &str> {
         let addresses = match self {
             Self::Fixed(address) => std::slice::from_ref(address),
@@ -369,7 +378,8 @@ impl Location {
         addresses.iter().map(|address| address.host.as_str())
     }
 
-    /// Whether two nodes at these locations would be one server.
+    /// Whether both locations refer to the same server: the same address, or the same service with
+    /// a sentinel in common.
     pub(super) fn is_same_server(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Fixed(one), Self::Fixed(other)) => one == other,
@@ -390,7 +400,8 @@ impl Location {
     }
 }
 
-/// Never repeats the text, which may have a password in it.
+/// Explains why a URL could not be parsed. The result never quotes `text`, which may contain a
+/// password.
 fn why_not_parsed(text: &str, error: ParseError) -> String {
     let (_, rest) = text.split_once("://").unwrap_or_default();
     let address = rest.rsplit('@').next().unwrap_or_default();

@@ -14,11 +14,11 @@ use crate::error::{SettingOrigin, SettingsError};
 use crate::protocol::{NODES_MAX, Quorum, QuorumError, QuorumSize};
 use crate::types::{Login, NodeId, Secret};
 
-/// Longest name of a node in bytes: it is part of every message about it.
+/// Maximum length of a node's name in bytes. The name appears in every message about the node.
 const NAME_BYTES_MAX: usize = 64;
 
-/// One node: the URL of a Redis master, and options that the URL does not have. A URL alone converts into
-/// `NodeOptions`.
+/// The options of one node: the URL of a Redis master, and settings that a URL cannot express. A
+/// plain URL converts into `NodeOptions`.
 ///
 /// ```
 /// use redlock_quorum::{NodeOptions, Redlock};
@@ -38,8 +38,8 @@ pub struct NodeOptions {
     pub(super) origin: SettingOrigin,
 }
 
-/// What a connection needs besides an address. The builder has these options for all nodes, and each node may
-/// have its own, which come first.
+/// The credentials and TLS options of a connection. The builder has one set for all nodes, which
+/// each node can override.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ConnectOptions {
     pub(super) credentials: Credentials,
@@ -48,8 +48,8 @@ pub(super) struct ConnectOptions {
     pub(super) tls: TlsOptions,
 }
 
-/// Makes a method of each row: `setting(value) => field = what becomes of the value`. The type has a method `given`, which
-/// is told the name of the setting.
+/// Defines a builder method for each row of the form `setting(value: Type) => field = expression;`.
+/// The type must have a method `given`, which is called with the name of the setting.
 macro_rules! setters {
     ($($(#[$doc:meta])+ $setting:ident($($value:ident: $of:ty)?) => $($field:ident).+ = $to:expr;)+) => {$(
         $(#[$doc])+
@@ -62,11 +62,13 @@ macro_rules! setters {
 pub(super) use setters;
 
 impl NodeOptions {
-    /// A node with the URL `redis://[user:password@]host[:port][/db]`, or `rediss://` for TLS.
+    /// Creates the options for a node with the URL `redis://[user:password@]host[:port][/db]`, or
+    /// `rediss://` for TLS.
     ///
-    /// The master of a service that Sentinels watch has the URL
+    /// A master that Sentinels monitor has the URL
     /// `redis+sentinel://[user:password@]host[:port],host[:port],host[:port]/service[/db]`, or
-    /// `rediss+sentinel://`. Name **all** sentinels of the service, because a majority of them has to answer.
+    /// `rediss+sentinel://`. List **all** sentinels of the service, because a majority of them has
+    /// to reply.
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             url: Secret::new(url.into()),
@@ -77,16 +79,16 @@ impl NodeOptions {
     }
 
     setters! {
-        /// The name of the node in every message, instead of its host and port; 1 to 64 bytes without control
-        /// characters.
+        /// The name of the node in every message, instead of its host and port; 1 to 64 bytes
+        /// without control characters.
         name(name: impl Into<String>) => name = Some(name.into());
 
-        /// The ACL user of this node, instead of the client's user for all nodes. Not together with a user in the
-        /// URL.
+        /// The ACL user of this node, overriding the client's user for all nodes. Cannot be
+        /// combined with a user in the URL.
         username(username: impl Into<String>) => own.credentials.username = Some(username.into());
 
-        /// The password of this node, instead of the client's password for all nodes. Not together with a
-        /// password in the URL.
+        /// The password of this node, overriding the client's password for all nodes. Cannot be
+        /// combined with a password in the URL.
         password(password: impl Into<String>) => own.credentials.password = Some(Password::known(password));
     }
 
@@ -109,8 +111,8 @@ impl NodeOptions {
         sentinel_password(password: impl Into<String>) => own.sentinel.password = Some(Password::known(password));
     }
 
-    /// As [`RedlockBuilder::sentinel_credentials`](crate::RedlockBuilder::sentinel_credentials), for this
-    /// node.
+    /// As [`RedlockBuilder::sentinel_credentials`](crate::RedlockBuilder::sentinel_credentials),
+    /// for this node.
     pub fn sentinel_credentials<F, T, E>(mut self, provider: F) -> Self
     where
         F: Fn(Arc<str>) -> T + Send + Sync + 'static,
@@ -125,17 +127,20 @@ impl NodeOptions {
         /// As [`RedlockBuilder::tls_ca_file`](crate::RedlockBuilder::tls_ca_file), for this node.
         tls_ca_file(path: impl Into<PathBuf>) => own.tls.ca_file = Some(path.into());
 
-        /// As [`RedlockBuilder::tls_cert_file`](crate::RedlockBuilder::tls_cert_file), for this node.
+        /// As [`RedlockBuilder::tls_cert_file`](crate::RedlockBuilder::tls_cert_file), for this
+        /// node.
         tls_cert_file(path: impl Into<PathBuf>) => own.tls.cert_file = Some(path.into());
 
         /// As [`RedlockBuilder::tls_key_file`](crate::RedlockBuilder::tls_key_file), for this node.
         tls_key_file(path: impl Into<PathBuf>) => own.tls.key_file = Some(path.into());
 
-        /// As [`RedlockBuilder::tls_server_name`](crate::RedlockBuilder::tls_server_name), for this node.
+        /// As [`RedlockBuilder::tls_server_name`](crate::RedlockBuilder::tls_server_name), for this
+        /// node.
         tls_server_name(name: impl Into<String>) => own.tls.server_name = Some(name.into());
     }
 
-    /// Where the options were given is said once for all, by `origin`.
+    /// A no-op that `setters!` requires. The field `origin` covers all options of a node, so no
+    /// origin is recorded per setting.
     fn given(self, _: &str) -> Self {
         self
     }
@@ -158,7 +163,7 @@ impl From<&str> for NodeOptions {
     }
 }
 
-/// For `["redis://a", "redis://b"].iter()`.
+/// Allows passing `["redis://a", "redis://b"].iter()` as a node list.
 impl From<&&str> for NodeOptions {
     fn from(url: &&str) -> Self {
         Self::new(*url)
@@ -177,15 +182,17 @@ impl From<String> for NodeOptions {
     }
 }
 
-/// The nodes of both lists: those of the present list, and behind them those of the next list alone.
+/// The parsed nodes of both lists: first the current list, then the nodes that are only on the next
+/// list.
 #[derive(Default)]
 pub(super) struct Parsed {
     pub(super) nodes: Vec<NodeUrl>,
-    /// The nodes of the next list, by their places in `nodes`.
+    /// The nodes of the next list, as indices into `nodes`.
     next: Vec<usize>,
 }
 
-/// Returns `None` where a node is wrong, and records the mistakes of all nodes, each with its origin.
+/// Parses both node lists. Records the errors of all nodes, each with its origin, and returns
+/// `None` if any node is invalid.
 pub(super) fn parse_all(
     nodes: &[NodeOptions],
     next_nodes: &[NodeOptions],
@@ -205,7 +212,7 @@ pub(super) fn parse_all(
         if mistake.setting().starts_with("nodes") {
             mistakes.found.push(mistake.at(&options.origin));
         } else {
-            // A mistake in a setting for all nodes is reported once.
+            // An error in a setting that all nodes share is reported only once.
             mistakes.note(mistake);
         }
     }
@@ -234,7 +241,8 @@ impl Parsed {
                 self.nodes.push(node);
                 self.nodes.len() - 1
             }
-            // Only a node of the next list may be one of the present list, and only once.
+            // The only allowed duplicate is a node of the current list that appears once on the
+            // next list.
             Some(place)
                 if is_next && !self.next.contains(&place) && self.nodes[place].db == node.db =>
             {
@@ -252,7 +260,8 @@ impl Parsed {
         Ok(())
     }
 
-    /// The quorum that a lock needs, of which `present` is that of the present list.
+    /// Combines `present`, the quorum of the current list, with a quorum of the next list if there
+    /// is one.
     pub(super) fn quorum(
         &self,
         present: Quorum,
@@ -288,7 +297,7 @@ impl Parsed {
     }
 }
 
-/// The quorum of the present list.
+/// Builds the quorum of the current node list.
 pub(super) fn present_quorum(nodes: usize, size: QuorumSize) -> Result<Quorum, SettingsError> {
     Quorum::new(nodes, size).map_err(|error| match error {
         QuorumError::NoNodes => SettingsError::NoNodes,
@@ -301,8 +310,8 @@ pub(super) fn present_quorum(nodes: usize, size: QuorumSize) -> Result<Quorum, S
     })
 }
 
-/// The name of a setting for all nodes, of which `own` is the name for one node: `username` of
-/// `nodes.username`.
+/// Converts the name of a per-node setting into the name of the setting for all nodes:
+/// `nodes.username` becomes `username`.
 pub(super) fn for_all(own: &'static str) -> &'static str {
     own.trim_start_matches("nodes.")
 }
@@ -343,7 +352,8 @@ fn parse(
     Ok(node)
 }
 
-/// The login for a node: from its URL, from beside the URL, or the one for all nodes.
+/// Resolves a node's credentials from its URL and its own options, falling back to the credentials
+/// for all nodes.
 fn credentials(
     number: usize,
     node: &NodeUrl,
@@ -385,7 +395,7 @@ pub(crate) enum Transport {
 #[derive(Default)]
 struct TlsClients {}
 
-/// The TLS options of one node or of all.
+/// The TLS options of one node, or of all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TlsOptions {
     pub(super) ca_file: Option<PathBuf>,
@@ -395,8 +405,8 @@ pub(crate) struct TlsOptions {
 }
 
 impl ConnectOptions {
-    /// Refuses options that none of these nodes uses, because their author expects an effect: that something
-    /// is encrypted, for instance. `name` makes the name of the setting out of that for one node.
+    /// Rejects options that none of `nodes` uses, because the user expects them to have an effect,
+    /// such as encryption. `name` maps the per-node name of a setting to the name to report.
     fn check_used(
         &self,
         nodes: &[NodeUrl],
@@ -439,7 +449,7 @@ impl ConnectOptions {
     }
 }
 
-/// Refuses the first of these options that is given.
+/// Returns an error for the first of `options` that is set.
 fn check_none<const N: usize>(
     name: fn(&'static str) -> &'static str,
     options: [(&'static str, Option<String>); N],

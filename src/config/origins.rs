@@ -1,22 +1,22 @@
-//! The origin of each value, and the origins that mistakes are reported with.
+//! Tracking of where each setting was set, and collection of errors with these origins.
 
 use std::collections::BTreeMap;
 
 use crate::error::{SettingOrigin, SettingsError};
 
-/// The origin of every value that is not at its default, with the name of the setting that gave the value.
+/// The origin of every explicitly set value, with the name of the setting that supplied it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SettingOrigins(BTreeMap<&'static str, (&'static str, SettingOrigin)>);
 
-/// The value that a setting gives: `password_file` and `password_env` give the `password`, too. Of such
-/// settings, the one that was given last counts.
+/// Returns the name of the value that a setting supplies: `password`, `password_file` and
+/// `password_env` all supply `password`. Among such settings, the last one set wins.
 pub(super) fn value_of(setting: &str) -> &str {
     setting.trim_end_matches("_file").trim_end_matches("_env")
 }
 
-/// Settings, each with the other settings on which its bound depends. A mistake in one of the others makes
-/// the check of the setting worthless. A mistake in a setting that is at its default is reported at the
-/// origin of the others.
+/// Each setting with the other settings on which its bounds depend. If a dependency is invalid,
+/// errors in the setting itself are not reported. If the setting's default is out of bounds, the
+/// error is reported at the origin of a dependency.
 const DEPENDS: [(&str, &[&str]); 6] = [
     ("quorum", &["nodes"]),
     ("next_quorum", &["next_nodes"]),
@@ -47,7 +47,8 @@ impl SettingOrigins {
             .map_or(&SettingOrigin::Default, |(_, origin)| origin)
     }
 
-    /// Adds to a mistake the origin of its value, or of the value that made a default wrong.
+    /// Attaches an origin to an error: that of the invalid value or, if the value is a default,
+    /// that of the dependency that made it invalid.
     fn locate(&self, mut mistake: SettingsError) -> SettingsError {
         let own = self.of(mistake.setting());
         if *own != SettingOrigin::Default {
@@ -58,7 +59,8 @@ impl SettingOrigins {
         let Some(cause) = causes.find(|origin| **origin != SettingOrigin::Default) else {
             return mistake;
         };
-        // The wrong value is the default, and not the value that is written at this origin.
+        // Mark the value as the default, because the reported origin shows a different setting's
+        // value.
         if let SettingsError::OutOfRange { value, .. } = &mut mistake {
             value.push_str(" (the default)");
         }
@@ -84,7 +86,7 @@ fn dependencies(setting: &str) -> &'static [&'static str] {
         .map_or(&[], |(_, others)| others)
 }
 
-/// All mistakes, without those that only follow from others.
+/// A collector of settings errors, which drops errors that only follow from earlier ones.
 #[derive(Debug)]
 pub(super) struct Mistakes<'a> {
     pub(super) origins: &'a SettingOrigins,
@@ -92,7 +94,7 @@ pub(super) struct Mistakes<'a> {
 }
 
 impl Mistakes<'_> {
-    /// Returns the value, or records the mistake and returns `None`.
+    /// Returns the value, or records the error and returns `None`.
     pub(super) fn sift<T>(&mut self, result: Result<T, SettingsError>) -> Option<T> {
         result.map_err(|mistake| self.note(mistake)).ok()
     }
@@ -100,7 +102,7 @@ impl Mistakes<'_> {
     pub(super) fn note(&mut self, mistake: SettingsError) {
         let setting = mistake.setting();
         if mistake == SettingsError::NoNodes && self.found.iter().any(is_about_a_whole_file) {
-            // The file that cannot be used may name the nodes.
+            // The nodes may be listed in the file that could not be read or parsed.
             return;
         }
         let mut others = dependencies(setting).iter();
@@ -109,7 +111,8 @@ impl Mistakes<'_> {
         }
     }
 
-    /// Whether a mistake is known in a setting, or in one of the fields of a node.
+    /// Whether an error is already recorded for `setting`. For `nodes`, errors in a node's fields
+    /// count too.
     fn is_wrong(&self, setting: &str) -> bool {
         self.found.iter().map(SettingsError::setting).any(|found| {
             value_of(found) == value_of(setting)
@@ -117,7 +120,7 @@ impl Mistakes<'_> {
         })
     }
 
-    /// The mistakes in the order of the file; those without a line come last.
+    /// Returns the errors in file order. Errors without a line number come last.
     pub(super) fn into_sorted(mut self) -> Vec<SettingsError> {
         self.found.sort_by_key(|mistake| {
             let Some(SettingOrigin::File { line, column, .. }) = mistake.origin() else {

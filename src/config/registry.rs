@@ -1,15 +1,18 @@
-//! The table of all settings: how each is set and shown. Their descriptions are in `redlock.example.toml`.
+//! The registry of all settings: how each is set and shown. Their descriptions are in
+//! `redlock.example.toml`.
 //!
 //! # A new setting
 //!
-//! 1. Its six lines in `redlock.example.toml`: what it does, default, unit, range, when to change it, and an
-//!    example.
-//! 2. A row in [`ALL`], whose length grows by one. The row is everything that sources need.
-//! 3. A field of [`Values`] with its default, in `settings.rs`. In `mod.rs` a row of `setters!` with the
-//!    same name, a line in the table of defaults, and the check of the bounds. A setting that each node
-//!    may have of its own is a field of [`ConnectOptions`] instead, and its row is [`Access::OfNode`].
-//! 4. A line in `DEPENDS` in `mistakes.rs`, if its bound depends on other settings.
-//! 5. Wrong values in `tests/bad_input.rs`, and a line in the changelog.
+//! 1. Add six lines to `redlock.example.toml`: what the setting does, its default, unit and range,
+//!    when to change it, and an example.
+//! 2. Add a row to [`ALL`], and increase the array's length. Files, variables and flags need
+//!    nothing else.
+//! 3. Add a field with its default to [`Values`] in `settings.rs`. In `mod.rs`, add a `setters!`
+//!    row with the same name, a line in the table of defaults, and the bounds check. A setting that
+//!    each node can override is a field of [`ConnectOptions`] instead, and its row uses
+//!    [`Access::OfNode`].
+//! 4. Add a line to `DEPENDS` in `origins.rs` if its bounds depend on other settings.
+//! 5. Add invalid values to `tests/bad_input.rs`, and a line to the changelog.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,7 +28,7 @@ use crate::types::{Eviction, Guarding, NewNodes};
 use Access::{OfNode, Other, Time, YesOrNo};
 use Field::{Login, Path, Text};
 
-/// Beginning of the environment variables that are settings.
+/// The default prefix of the environment variables that are settings.
 pub(super) const PREFIX: &str = "REDLOCK_";
 
 /// A settings file with all settings and their descriptions.
@@ -35,13 +38,14 @@ const EXAMPLE: &str = include_str!("../../redlock.example.toml");
 #[derive(Debug)]
 pub struct Setting(&'static str, Access);
 
-/// How to set and show a setting. A value is `None` where the setting does not apply.
+/// The functions that set and show a setting. The shown value is `None` if the setting does not
+/// apply.
 #[derive(Debug)]
 enum Access {
     Time(fn(&mut Values) -> &mut Duration),
     YesOrNo(fn(&mut Values, bool), fn(&Values) -> bool),
-    /// A setting for all nodes that the table of a node may have for this node alone. The row and messages
-    /// about the node have its name there, which begins with `nodes.`.
+    /// A setting for all nodes that a node's table can override. The registry and messages about a
+    /// single node use the per-node name, which begins with `nodes.`.
     OfNode(Field),
     Other(
         fn(&mut RedlockBuilder, &Given<'_>) -> Result<(), SettingsError>,
@@ -49,12 +53,12 @@ enum Access {
     ),
 }
 
-/// The field of a setting that each node may have of its own.
+/// An accessor for the field of a setting that each node can override.
 #[derive(Debug)]
 pub(super) enum Field {
     Text(fn(&mut ConnectOptions) -> &mut Option<String>),
     Path(fn(&mut ConnectOptions) -> &mut Option<PathBuf>),
-    /// The password of this login, which more than one setting can give.
+    /// The password of these credentials, which several settings can supply.
     Login(fn(&mut ConnectOptions) -> &mut Credentials),
 }
 
@@ -64,20 +68,21 @@ impl Setting {
         ALL.iter()
     }
 
-    /// The text of `redlock.example.toml`: a settings file with all settings and their descriptions.
+    /// The text of `redlock.example.toml`: a settings file with all settings and their
+    /// descriptions.
     #[must_use]
     pub fn example_file() -> String {
         EXAMPLE.to_owned()
     }
 
-    /// The setting's name in files, with a dot behind the name of a table. The environment variable is
-    /// `REDLOCK_` and the name in capitals, with two underscores for the dot.
+    /// The setting's name in files, such as `ttl` or `retry.first`. The environment variable is
+    /// `REDLOCK_` followed by the name in capitals, with two underscores for the dot.
     #[must_use]
     pub fn name(&self) -> &'static str {
         for_all(self.0)
     }
 
-    /// An example value as a file gives it: the default, if that is a plain value.
+    /// An example value in TOML syntax: the default, if that is a plain value.
     #[must_use]
     pub fn example(&self) -> String {
         self.described(&self.assignment()).to_owned()
@@ -113,7 +118,8 @@ impl Setting {
         self.described("  change:  ")
     }
 
-    /// What follows `label` in the setting's six lines of the example file. The first line has no label.
+    /// Returns the text after `label` in the setting's six lines of the example file. The first
+    /// line has no label.
     fn described(&self, label: &str) -> &'static str {
         let lines: Vec<_> = EXAMPLE
             .lines()
@@ -128,12 +134,12 @@ impl Setting {
         line.unwrap_or_default()
     }
 
-    /// The beginning of the line that gives the setting, in a file.
+    /// The beginning of the setting's assignment in a file, such as `ttl = `.
     fn assignment(&self) -> String {
         format!("{} = ", self.name().trim_start_matches("retry."))
     }
 
-    /// The environment variable that gives the setting.
+    /// The name of the setting's environment variable.
     #[must_use]
     pub fn variable(&self) -> String {
         self.variable_with(PREFIX)
@@ -150,7 +156,8 @@ impl Setting {
         Self::all().find(|setting| setting.name() == name)
     }
 
-    /// The settings that a node's table may have as well, by the names that messages about the node have.
+    /// Returns the settings that a node's table can override, with their per-node names
+    /// (`nodes.*`).
     pub(super) fn of_nodes() -> impl Iterator<Item = (&'static str, &'static Field)> {
         Self::all().filter_map(|Self(name, access)| {
             if let OfNode(field) = access {
@@ -175,7 +182,8 @@ impl Setting {
         Ok(())
     }
 
-    /// The effective value, written as in a file but without quotes; `None` where the setting does not apply.
+    /// The effective value, written as in a file but without quotes; `None` where the setting does
+    /// not apply.
     pub(super) fn show(&self, settings: &Settings) -> Option<String> {
         let mut values = settings.values;
         if unused(values.retry.strategy).0.contains(&self.0) {
@@ -189,7 +197,8 @@ impl Setting {
             OfNode(Path(field)) => field(&mut common)
                 .as_ref()
                 .map(|path| path.display().to_string()),
-            // Only for the setting that gave the password, and not for the other ways to give it.
+            // Show the masked password only under the setting that supplied it, not under its
+            // alternatives.
             OfNode(Login(_)) => settings
                 .origins
                 .is_given(self.name())
@@ -209,8 +218,8 @@ impl Field {
             Text(field) => *field(node) = Some(given.text()?.to_owned()),
             Path(field) => *field(node) = Some(given.path()?),
             Login(login) => {
-                // If the password cannot be read, an empty one is set, so that the error does not cause a
-                // second one about a user without a password.
+                // If the password cannot be read, an empty one is set, so that the error does not
+                // cause a second one about a user without a password.
                 login(node).password = Some(Password::known(""));
                 login(node).password = Some(given.password()?);
             }
@@ -219,7 +228,8 @@ impl Field {
     }
 }
 
-/// In a row with two functions, the first sets the value and the second returns the one that applies.
+/// All settings. In a row with two functions, the first sets the value and the second returns the
+/// effective value.
 static ALL: [Setting; 40] = [
     Setting(
         "nodes",
@@ -471,14 +481,14 @@ const STRATEGIES: [(&str, Strategy); 4] = [
     ("fixed", Strategy::Fixed),
 ];
 
-/// The duration as a file gives it.
+/// Formats a duration as it is written in a settings file.
 fn shown(duration: Duration) -> String {
     humantime::format_duration(duration)
         .to_string()
         .replace(' ', "")
 }
 
-/// The nodes of a list, without their secrets.
+/// Formats the nodes of a list, without their secrets.
 fn described(settings: &Settings, list: ListQuorum) -> String {
     let nodes: Vec<_> = list
         .nodes()

@@ -1,4 +1,5 @@
-//! Files that settings name. Each is read with a limit on its size, and read again for every connection.
+//! Reading of files that settings refer to, with a size limit. Password and TLS files are reread
+//! for every connection.
 
 use std::fmt;
 use std::fs::File;
@@ -9,13 +10,15 @@ use crate::error::SettingsError;
 #[cfg(feature = "config")]
 use crate::types::Secret;
 
-/// Largest password file in bytes. A larger file is not a password file.
+/// Maximum size of a password file in bytes. A larger file is assumed to be the wrong file.
 #[cfg(feature = "config")]
 pub(super) const SECRET_BYTES_MAX: u64 = 4096;
 
+/// Reads a file of at most `bytes_max` bytes.
+///
 /// # Errors
 ///
-/// Returns the error of the operating system, or that the file is too long.
+/// The operating system's error, or an error if the file is too long.
 fn read_bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     // The limit is on what is read, because a pipe has no size to check.
@@ -28,13 +31,16 @@ fn read_bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Reads a UTF-8 or UTF-16 text file of at most `bytes_max` bytes.
+///
 /// # Errors
 ///
-/// As [`read_bytes`], or that the file is no text.
+/// As [`read_bytes`], or an error if the content is not valid text.
 #[cfg(feature = "config")]
 pub(super) fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
     let bytes = read_bytes(path, bytes_max)?;
-    // Windows' own tools save UTF-16, with or without a mark. A settings file begins with an ASCII character.
+    // Windows tools save UTF-16, with or without a byte order mark. Without the mark, the zero byte
+    // identifies the encoding, because a settings file begins with an ASCII character.
     let text = match &bytes[..] {
         [0xff, 0xfe, text @ ..] | text @ [1..=127, 0, ..] => utf16(text, u16::from_le_bytes),
         [0xfe, 0xff, text @ ..] | text @ [0, 1..=127, ..] => utf16(text, u16::from_be_bytes),
@@ -51,22 +57,24 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
     char::decode_utf16(units).collect::<Result<_, _>>().ok()
 }
 
-/// A file whose content may change.
+/// A password or TLS file that is reread on each use, because its content may change.
 #[derive(Clone)]
 pub(crate) struct Rereadable {
     setting: &'static str,
-    /// The path as given.
+    /// The path as the user wrote it, for messages.
     shown: String,
     path: PathBuf,
     bytes_max: u64,
-    /// The content of what can be read only once, such as a pipe.
+    /// The cached content of a file that can be read only once, such as a pipe.
     kept: Option<Vec<u8>>,
 }
 
 impl Rereadable {
+    /// Checks that the file exists. A file that can be read only once is read now and cached.
+    ///
     /// # Errors
     ///
-    /// [`SettingsError::File`] when the file is not there, or can be read only once and not now.
+    /// [`SettingsError::File`] when the file does not exist, or that single read fails.
     pub(super) fn open(
         setting: &'static str,
         shown: String,
@@ -88,19 +96,19 @@ impl Rereadable {
         Ok(this)
     }
 
-    /// The present content of the file. Blocks.
+    /// Reads the current content of the file. This call blocks.
     pub(super) fn read(&self) -> Result<Vec<u8>, SettingsError> {
         if let Some(kept) = &self.kept {
             return Ok(kept.clone());
         }
-        // Opening a pipe would wait for somebody to write to it.
+        // If the file has been replaced by a pipe, opening it would block until a writer appears.
         if !self.is_regular()? {
             return Err(self.wrong(&"not a file any more"));
         }
         read_bytes(&self.path, self.bytes_max).map_err(|error| self.wrong(&error))
     }
 
-    /// The password in the file, without a line end behind it. Blocks.
+    /// Reads the password from the file, without a trailing newline. This call blocks.
     #[cfg(feature = "config")]
     pub(crate) fn secret(&self) -> Result<Secret, SettingsError> {
         let text = String::from_utf8(self.read()?).map_err(|_| self.wrong(&"not UTF-8"))?;
@@ -109,7 +117,7 @@ impl Rereadable {
         Ok(Secret::new(without_line_end(text).to_owned()))
     }
 
-    /// Name of the setting, and the path as given.
+    /// The name of the setting, and the path as the user wrote it.
     pub(crate) fn name(&self) -> (&'static str, &str) {
         (self.setting, &self.shown)
     }
@@ -137,7 +145,8 @@ impl fmt::Debug for Rereadable {
     }
 }
 
-/// Editors and `echo` end a password with a line end that is none of its characters.
+/// Strips one trailing newline, which editors and `echo` append but which is not part of a
+/// password.
 #[cfg(feature = "config")]
 pub(super) fn without_line_end(text: &str) -> &str {
     text.strip_suffix('\n')

@@ -1,4 +1,5 @@
-//! Settings from files, the environment and flags, in layers: a later source wins over an earlier one.
+//! Loading of settings from files, environment variables and flags. A later source overrides an
+//! earlier one.
 
 use std::ffi::OsString;
 use std::ops::Range;
@@ -19,8 +20,9 @@ use super::{NodeOptions, Password, RedlockBuilder, check};
 use crate::error::{SettingOrigin, SettingsError};
 use crate::types::Secret;
 
-/// Variables with this prefix that are no settings: the tool's settings file, the variables that
-/// `redlock run` sets for its command, and those of this project's docker nodes and tests.
+/// Variables that begin with `REDLOCK_` but are not settings: the path of the CLI's settings file,
+/// the variables that `redlock run` sets for its command, and those of this project's Docker nodes
+/// and tests.
 const OTHERS: [&str; 10] = [
     "REDLOCK_CONFIG",
     "REDLOCK_RESOURCE",
@@ -35,30 +37,31 @@ const OTHERS: [&str; 10] = [
 ];
 
 impl RedlockBuilder {
-    /// Reads settings from a TOML file; `redlock.example.toml` lists them all. Settings that the file does
-    /// not name stay unchanged.
+    /// Reads settings from a TOML file; `redlock.example.toml` lists them all. Settings that the
+    /// file does not name stay unchanged.
     ///
-    /// The file is read at once, which blocks. Mistakes are collected, and returned by
-    /// [`connect`](RedlockBuilder::connect) or [`settings`](RedlockBuilder::settings) with file, line and
-    /// column.
+    /// The file is read immediately, which blocks. Errors are collected, and returned by
+    /// [`connect`](RedlockBuilder::connect) or [`settings`](RedlockBuilder::settings) with file,
+    /// line and column.
     pub fn file(mut self, path: impl AsRef<Path>) -> Self {
         read(&mut self, path.as_ref());
         self
     }
 
     /// Reads settings from the environment: `REDLOCK_TTL` sets `ttl`, `REDLOCK_RETRY__FIRST` sets
-    /// `retry.first`, `REDLOCK_NODES` is a list with commas. An empty variable counts as not set.
+    /// `retry.first`, and `REDLOCK_NODES` is a comma-separated list. An empty variable counts as
+    /// not set.
     ///
-    /// Any other variable that begins with `REDLOCK_` is a mistake if its name resembles that of a setting;
-    /// else it is ignored, with a warning in the log. There is no warning about `REDLOCK_CONFIG`, the
-    /// variables that `redlock run` sets for its command, those of this project's docker nodes and tests, and
-    /// those that Kubernetes adds for services.
+    /// Any other variable that begins with `REDLOCK_` is an error if its name resembles that of a
+    /// setting; otherwise it is ignored, with a warning in the log. There is no warning about
+    /// `REDLOCK_CONFIG`, the variables that `redlock run` sets for its command, those of this
+    /// project's Docker nodes and tests, and those that Kubernetes adds for services.
     pub fn environment(self) -> Self {
         self.environment_with_prefix(PREFIX)
     }
 
-    /// As [`environment`](Self::environment), with variables that begin with this in the place of `REDLOCK_`:
-    /// `BILLING_LOCK_` lets `BILLING_LOCK_TTL` set `ttl`.
+    /// Like [`environment`](Self::environment), but with `prefix` instead of `REDLOCK_`. With the
+    /// prefix `BILLING_LOCK_`, the variable `BILLING_LOCK_TTL` sets `ttl`.
     pub fn environment_with_prefix(mut self, prefix: &str) -> Self {
         let bound = "one character or more, because other variables have names of settings";
         let checked = check(
@@ -101,7 +104,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// The setting that a variable gives, by its exact name.
+    /// Returns the setting whose variable has exactly this name. Otherwise records an error for a
+    /// likely typo, or logs a warning.
     fn setting_of(&mut self, prefix: &str, variable: &str) -> Option<&'static Setting> {
         let name = variable[prefix.len()..].to_ascii_lowercase();
         let name = name.replace("__", ".");
@@ -115,14 +119,14 @@ impl RedlockBuilder {
                 nearest: Some(nearest.variable_with(prefix)),
             });
         } else {
-            // A later version, or another program, may know the variable.
+            // The variable may be meant for a later version or for another program.
             warn!("the environment variable {variable} is no setting, and is ignored");
         }
         None
     }
 
-    /// Takes a setting from a command line. `flag` is the program's name for it, shown in messages; `setting`
-    /// and `value` are written as in a file, but without quotes.
+    /// Applies a setting from a command line. `flag` is the program's name for the option, shown in
+    /// messages; `setting` and `value` are written as in a file, but without quotes.
     pub fn flag(mut self, flag: &str, setting: &str, value: &str) -> Self {
         let origin = SettingOrigin::Flag { flag: flag.into() };
         match Setting::find(setting) {
@@ -132,7 +136,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// Sets a value, as [`Given`] describes it.
+    /// Applies a raw value to a setting, and records its origin or the error. See [`Given`] for
+    /// `value` and `base`.
     fn give(
         &mut self,
         setting: &'static Setting,
@@ -156,7 +161,7 @@ impl RedlockBuilder {
         }
     }
 
-    /// The nodes that the setting lists, if it does.
+    /// Returns the builder's node list if `setting` is `nodes` or `next_nodes`.
     fn list(&mut self, setting: &Setting) -> Option<&mut Vec<NodeOptions>> {
         match setting.name() {
             "nodes" => Some(&mut self.nodes),
@@ -166,13 +171,13 @@ impl RedlockBuilder {
     }
 }
 
-/// Text from the environment or a command line, without a line end that came along with it.
+/// Wraps text from the environment or a command line as a TOML string, without a trailing newline.
 fn plain(text: &str) -> DeValue<'_> {
     DeValue::String(without_line_end(text).into())
 }
 
-/// Whether Kubernetes sets the variable: each container gets such variables for the services around it, and a
-/// service named `redlock-a` is a likely node.
+/// Whether the variable looks like one that Kubernetes sets in each container for every service. A
+/// service named `redlock-a` is a likely node, and its variables begin with `REDLOCK_`.
 fn is_service(variable: &str) -> bool {
     variable.ends_with("_PORT")
         || ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT_"]
@@ -188,8 +193,8 @@ fn unknown(name: &str) -> SettingsError {
     }
 }
 
-/// Where a setting belongs that stands in a file behind the beginning of a table, as one does that was added
-/// at the end.
+/// Returns a hint if `name` is a top-level setting that ended up inside a TOML table. This happens
+/// when a setting is appended to a file, below a table header.
 fn misplaced(name: &str) -> Option<String> {
     let (table, own) = name.rsplit_once('.')?;
     Setting::find(own).map(|_| format!("{own}, before the line of [{table}]"))
@@ -199,10 +204,11 @@ fn nearest(name: &str) -> Option<&'static Setting> {
     nearest_of(name, Setting::all().map(Setting::name)).and_then(Setting::find)
 }
 
-/// The known name that was probably meant: at most a third of its letters differ.
+/// Returns the known name that was probably meant: the closest one, if at most a third of its
+/// letters differ.
 fn nearest_of(name: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
-    // A longer name resembles no known one, and the time of the comparison grows with the square of the
-    // length.
+    // A longer name resembles no known one, and the time of the comparison grows with the square of
+    // the length.
     const COMPARED_BYTES_MAX: usize = 64;
     if name.len() > COMPARED_BYTES_MAX {
         return None;
@@ -213,7 +219,8 @@ fn nearest_of(name: &str, known: impl Iterator<Item = &'static str>) -> Option<&
     (distance <= nearest.len().div_ceil(3)).then_some(nearest)
 }
 
-/// The mistake of one source that gives a password in two ways. `given` are its settings.
+/// Returns an error if one source supplies a password in two ways. `given` lists the settings of
+/// that source.
 fn conflict(given: &[(&'static str, SettingOrigin)]) -> Option<SettingsError> {
     given.iter().enumerate().find_map(|(i, (setting, origin))| {
         let (other, _) = given[..i]
@@ -223,12 +230,12 @@ fn conflict(given: &[(&'static str, SettingOrigin)]) -> Option<SettingsError> {
     })
 }
 
-/// Largest settings file in bytes. A larger file is not a settings file.
+/// Maximum size of a settings file in bytes. A larger file is assumed to be the wrong file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 const NODES_KIND: &str = "a list of URLs or of tables with a url";
 
-/// Applies the file's settings to the builder, and records the file's mistakes.
+/// Applies the file's settings to the builder, and records the file's errors.
 fn read(builder: &mut RedlockBuilder, path: &Path) {
     let shown = path.display().to_string();
     match read_text(path, FILE_BYTES_MAX) {
@@ -244,10 +251,10 @@ fn read(builder: &mut RedlockBuilder, path: &Path) {
     }
 }
 
-/// As [`read`], from text. `base` is the directory that relative paths in the file start from.
+/// Like [`read`], but from text. Relative paths in the text are resolved against `base`.
 fn parse(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str) {
     let typed = as_typed(text);
-    // What is TOML already stays as it is.
+    // Use the cleaned text only if the original is not valid TOML.
     let text = if DeTable::parse(text).is_ok() {
         text
     } else {
@@ -262,8 +269,8 @@ fn parse(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str) {
     if errors.is_empty() {
         source.table(builder, "", document.get_ref());
     }
-    // The settings of a file that is not TOML are ignored: the recovered rest may lack any of them, which
-    // would be reported as further mistakes.
+    // The settings of a file with syntax errors are ignored: the part that the parser recovered may
+    // lack any of them, which would cause misleading follow-up errors.
     builder.mistakes.extend(errors.iter().map(|error| {
         let span = error.span().unwrap_or(0..0);
         let rest = text.get(span.start..).unwrap_or_default();
@@ -271,7 +278,8 @@ fn parse(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str) {
             Some('“' | '”' | '„' | '‘' | '’') => {
                 "a typographic quote; write \" in its place"
             }
-            // The parser takes `fifo` for `false`, which begins alike.
+            // The parser reports an unquoted `fifo` as a misspelt `false`, because both begin with
+            // `f`.
             Some('A'..='Z' | 'a'..='z')
                 if ["invalid boolean", "invalid float"]
                     .iter()
@@ -288,7 +296,8 @@ fn parse(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str) {
     }));
 }
 
-/// As [`parse`], from a table that is TOML for certain, and part of something else.
+/// Like [`parse`], for a table that is embedded in another configuration and is known to be valid
+/// TOML.
 #[cfg(feature = "serde")]
 pub(super) fn read_inside(text: &str) -> RedlockBuilder {
     let mut builder = RedlockBuilder::new();
@@ -299,7 +308,8 @@ pub(super) fn read_inside(text: &str) -> RedlockBuilder {
         base: Path::new(""),
     }
     .table(&mut builder, "", document.get_ref());
-    // Only a warning, unlike elsewhere, so that an upgrade stops no program that has such a setting.
+    // Other sources reject unused retry settings. Here they only cause a warning, so that a library
+    // upgrade does not break a program that has such a setting.
     let (unused, strategy) = super::settings::unused(builder.values.retry.strategy);
     for setting in unused {
         if builder.origins.is_given(setting) {
@@ -309,8 +319,8 @@ pub(super) fn read_inside(text: &str) -> RedlockBuilder {
     builder
 }
 
-/// The text without what comes along when it is pasted from a page: fences of Markdown, and no-break spaces
-/// between words. Every line keeps its number.
+/// Neutralises artefacts of pasting from a web page: Markdown fences, and no-break spaces outside
+/// of strings. Line numbers are preserved.
 fn as_typed(text: &str) -> String {
     let mut typed = String::with_capacity(text.len());
     for line in text.split_inclusive('\n') {
@@ -334,7 +344,8 @@ fn as_typed(text: &str) -> String {
 }
 
 struct Source<'a> {
-    /// `None` for a part of something else, of which only the caller knows the lines.
+    /// The path of the file. `None` for an embedded table, whose line numbers only the caller
+    /// knows.
     path: Option<Arc<str>>,
     text: &'a str,
     base: &'a Path,
@@ -354,7 +365,8 @@ impl Source<'_> {
         }
     }
 
-    /// `prefix` is the table's own name and a dot; empty for the whole document.
+    /// Applies the settings of a TOML table. `prefix` is the table's name and a dot, or empty for
+    /// the top level.
     fn table(&self, builder: &mut RedlockBuilder, prefix: &str, table: &DeTable<'_>) {
         let mut given = Vec::new();
         for (key, value) in table {
@@ -396,7 +408,7 @@ impl Source<'_> {
         builder.mistakes.extend(conflict(&given));
     }
 
-    /// Returns `None` for a node without a URL.
+    /// Parses one entry of a node list. Returns `None` for a node without a URL.
     fn node(
         &self,
         mistakes: &mut Vec<SettingsError>,
@@ -483,13 +495,14 @@ fn is_table(name: &str) -> bool {
     tables.any(|(table, _)| table == name)
 }
 
-/// A value for a setting.
+/// The raw, unparsed value of a setting from a file, a variable or a flag.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Given<'a> {
     setting: &'static str,
-    /// `None` for text that is not UTF-8, which no setting has. Other text may stand for a value of any kind.
+    /// The value, or `None` for text that is not UTF-8, which no setting accepts. A string may
+    /// represent a value of any type.
     value: Option<&'a DeValue<'a>>,
-    /// The directory that relative paths start from.
+    /// The directory against which relative paths are resolved.
     base: &'a Path,
 }
 
@@ -543,8 +556,8 @@ impl<'a> Given<'a> {
         self.any_text().ok_or_else(|| self.must_be("a text"))
     }
 
-    /// A list of URLs with commas or ends of lines between them, as variables have it; a configuration may be made of
-    /// variables.
+    /// Parses a list of URLs separated by commas or newlines, as in an environment variable. Files
+    /// accept this form too, because a configuration may be assembled from variables.
     pub(super) fn nodes(&self) -> Result<Vec<NodeOptions>, SettingsError> {
         let text = self.any_text().ok_or_else(|| self.must_be(NODES_KIND))?;
         if text.trim_start().starts_with(['"', '\'']) {
@@ -556,12 +569,13 @@ impl<'a> Given<'a> {
         let lines = text.lines().map(|line| line.trim().trim_matches(','));
         for part in lines.flat_map(|line| line.split(',')) {
             match urls.last_mut() {
-                // Between the hosts of one URL are commas as well.
+                // A part without a scheme continues the previous URL: Sentinel hosts are also
+                // separated by commas.
                 Some(url) if !part.contains("://") => *url += &format!(",{part}"),
                 Some(_) | None => urls.push(part.to_owned()),
             }
         }
-        // A comma before, between or behind the URLs may be one too many.
+        // Ignore stray commas before, between and after the URLs.
         let urls = urls
             .iter()
             .map(|url| url.trim_end_matches([',', ' ']).trim());
@@ -575,7 +589,8 @@ impl<'a> Given<'a> {
         Ok(self.base.join(self.text()?))
     }
 
-    /// The password itself, or the content of the file or of the environment variable that the value names.
+    /// Resolves a password: the value itself, or the content of the file (`*_file`) or environment
+    /// variable (`*_env`) that it names.
     pub(super) fn password(&self) -> Result<Password, SettingsError> {
         let setting = self.setting;
         let text = self.text()?;
@@ -586,7 +601,8 @@ impl<'a> Given<'a> {
         if !setting.ends_with("_env") {
             return Ok(Password::known(text));
         }
-        // The user may have written the password here.
+        // The user may have written the password here by mistake, so errors show only text that
+        // looks like a variable name.
         let is_name = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
         let variable = if text.chars().all(is_name) {
             text
@@ -605,10 +621,10 @@ impl<'a> Given<'a> {
         })
     }
 
-    /// The mistake of a value of another kind than `expected`.
+    /// Builds the error for a value that is not of the `expected` kind. Secrets are masked.
     pub(super) fn must_be(&self, expected: &'static str) -> SettingsError {
         let setting = self.setting;
-        // A text in place of a list of nodes is a URL.
+        // A string in place of a node list is a URL, which may contain a password.
         let is_secret = setting.ends_with("password")
             || setting.ends_with("url")
             || setting.ends_with("nodes") && self.any_text().is_some();

@@ -1,4 +1,4 @@
-//! The rustls configuration, made from the files that settings name.
+//! The rustls configuration, built from the certificate and key files in the settings.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -15,7 +15,8 @@ use super::secret_files::Rereadable;
 use crate::error::SettingsError;
 use crate::types::sync::Mutex;
 
-/// Largest file of certificates in bytes. The system's file of all public CAs has a quarter of this size.
+/// Maximum size of a PEM file in bytes. A system's bundle of all public CAs is about a quarter of
+/// this size.
 const PEM_BYTES_MAX: u64 = 1 << 20;
 
 /// The TLS settings of a node's connection.
@@ -35,7 +36,8 @@ impl fmt::Debug for TlsClient {
     }
 }
 
-/// TLS clients of all nodes. Each file is read once, no matter how many nodes use it.
+/// A cache for building the TLS clients of all nodes. Nodes with the same files share one
+/// [`TlsFiles`].
 #[derive(Default)]
 pub(in crate::config) struct TlsClients {
     system: Option<Result<Arc<RootCertStore>, SettingsError>>,
@@ -43,12 +45,12 @@ pub(in crate::config) struct TlsClients {
 }
 
 impl TlsClients {
-    /// The TLS settings of a node: each option from `own`, or from `common` where `own` does not have it.
+    /// Builds the TLS settings of a node. Each option comes from `own`, or else from `common`.
     ///
     /// # Errors
     ///
-    /// Returns the mistake when a file cannot be read or has the wrong content, or when no certificate can be
-    /// for the server's name.
+    /// Fails if a file cannot be read or has invalid content, or if the server's name is not valid
+    /// in a certificate.
     pub(in crate::config) fn client(
         &mut self,
         location: &Location,
@@ -61,7 +63,8 @@ impl TlsClients {
             &common.server_name,
         ) {
             Some((setting, name)) => Some(server_name(setting, name)?),
-            // The host of a master that sentinels name is checked once it is known.
+            // Only the configured hosts can be checked here. The host of a master that is
+            // discovered through sentinels is checked once it is known.
             None => location
                 .hosts()
                 .try_for_each(|host| server_name("nodes", host).map(drop))
@@ -118,7 +121,7 @@ impl TlsClients {
     }
 }
 
-/// The TLS files, and the configuration that was last made from them.
+/// The TLS files, and the cached rustls configuration that was last built from them.
 pub(crate) struct TlsFiles {
     /// The CAs, the client's certificate, and its key.
     files: [Option<Rereadable>; 3],
@@ -131,13 +134,14 @@ pub(crate) struct TlsFiles {
 type Contents = [Option<Vec<u8>>; 3];
 
 impl TlsFiles {
-    /// The first file that is set.
+    /// The first configured file, in the order CAs, certificate, key.
     pub(crate) fn first(&self) -> Option<&Rereadable> {
         self.files.iter().find_map(Option::as_ref)
     }
 
-    /// The configuration for the present content of the files. While no file has changed, this is the same
-    /// configuration as before, which can resume TLS sessions with the servers. Blocks.
+    /// Reads the files, and returns the configuration for their current content. While no file
+    /// changes, the cached configuration is returned, so that TLS sessions can be resumed. This
+    /// call blocks.
     ///
     /// # Errors
     ///
@@ -187,8 +191,8 @@ impl TlsFiles {
     }
 }
 
-/// The provider that the program has installed for all of its TLS, or else ring, which needs no more than a C
-/// compiler.
+/// Returns the process-wide crypto provider if the program has installed one, or else ring, which
+/// needs only a C compiler to build.
 #[allow(
     deprecated,
     reason = "programs that need post-quantum algorithms install a provider that has them"
@@ -197,9 +201,9 @@ fn provider() -> Arc<CryptoProvider> {
     CryptoProvider::get_default().map_or_else(|| Arc::new(ring::default_provider()), Arc::clone)
 }
 
-/// What is wrong with the client's certificate and its key.
+/// Builds the error for a client certificate and key that rustls rejected.
 fn unusable(cert: &Rereadable, key: &Rereadable, error: &TlsError) -> SettingsError {
-    // `openssl x509 -req` makes one of version 1, unless it is told an extension.
+    // `openssl x509 -req` creates a version 1 certificate unless it is given an extension.
     if let TlsError::InvalidCertificate(_) = error {
         return cert.wrong(&format!(
             "only a certificate of version 3 can be used; sign it with an extension, as basicConstraints=CA:FALSE ({error})"
@@ -208,7 +212,8 @@ fn unusable(cert: &Rereadable, key: &Rereadable, error: &TlsError) -> SettingsEr
     key.wrong(&format!("not the key of the certificate: {error}"))
 }
 
-/// The value for one node, or else the value for all nodes, with the name of the setting that gave it.
+/// Returns the node's own value, or else the value for all nodes, with the name of the setting that
+/// supplied it.
 fn pick<'a, T>(
     setting: &'static str,
     own: &'a Option<T>,
@@ -219,7 +224,7 @@ fn pick<'a, T>(
         .or_else(|| Some((for_all(setting), common.as_ref()?)))
 }
 
-/// The mistake of a certificate without its key, or of a key without its certificate.
+/// Builds the error for a certificate without its key, or a key without its certificate.
 fn half((setting, path): (&'static str, &PathBuf), expected: &'static str) -> SettingsError {
     SettingsError::Malformed {
         setting,
