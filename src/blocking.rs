@@ -1,5 +1,5 @@
-//! The locks for threads without an async runtime (feature `blocking`): the same names, with methods that
-//! block.
+//! The blocking API, for threads without an async runtime (feature `blocking`). Types and methods
+//! have the same names as in the async API.
 //!
 //! ```no_run
 //! use redlock_quorum::blocking::Redlock;
@@ -14,11 +14,12 @@
 //! # }
 //! ```
 //!
-//! If the client is in a `static`, end each guard by `finish`, also when the work fails: the process may end before the
-//! release of a dropped guard is sent, and the lock then lasts for its TTL.
+//! If the client is in a `static`, end each guard with `finish`, even when the work fails: the
+//! process may exit before the release of a dropped guard is sent, and the lock then lasts for its
+//! TTL.
 //!
-//! A thread of the client's own keeps the connections and renews the leases. The methods panic in async code,
-//! which they would block.
+//! Each client has its own thread, which maintains the connections and renews the leases. The
+//! methods panic if they are called from async code, which they would block.
 
 use std::fmt;
 use std::ops::Deref;
@@ -44,25 +45,26 @@ pub type RwLock = Blocking<crate::RwLock>;
 pub type Semaphore = Blocking<crate::Semaphore>;
 /// An [election](crate::Election).
 pub type Election = Blocking<crate::Election>;
-/// A [lock that is held](crate::Guard).
+/// The [guard](crate::Guard) of a held lock.
 pub type Guard = Blocking<crate::Guard>;
-/// A [writer](crate::WriteGuard).
+/// The [guard of a writer](crate::WriteGuard).
 pub type WriteGuard = Blocking<crate::WriteGuard>;
 /// A [permit](crate::Permit) of a semaphore.
 pub type Permit = Blocking<crate::Permit>;
 /// A [leadership](crate::Leadership).
 pub type Leadership = Blocking<crate::Leadership>;
 
-/// A type of the async API, whose async methods block here. The others are there by `Deref`.
+/// A blocking wrapper around a type of the async API. The async methods have blocking versions
+/// here; all other methods are available through `Deref`.
 #[derive(Clone)]
 #[must_use = "locks do nothing until they are locked, and guards release when they are dropped"]
 pub struct Blocking<T> {
-    // Dropped before the runtime that sends its releases.
+    // Declared first, so that it is dropped before the runtime that sends its releases.
     inner: T,
     home: Arc<Home>,
 }
 
-/// The runtime of one client.
+/// The tokio runtime that a blocking client owns.
 struct Home {
     handle: Handle,
     runtime: Option<Runtime>,
@@ -70,8 +72,8 @@ struct Home {
 
 impl Drop for Home {
     fn drop(&mut self) {
-        // To wait for the runtime's thread would panic in async code. Elsewhere the wait lets it write the
-        // last releases.
+        // Dropping a runtime waits for its thread, which would panic in async code. Elsewhere the
+        // wait is wanted, because it lets the thread send the last releases.
         if let (Some(runtime), Ok(_)) = (self.runtime.take(), Handle::try_current()) {
             runtime.shutdown_background();
         }
@@ -79,7 +81,7 @@ impl Drop for Home {
 }
 
 impl<T> Blocking<T> {
-    /// Blocks until a future of the async API is ready, for methods that have no namesake here:
+    /// Blocks on a future of the async API. Use this for methods that have no blocking version:
     /// `redlock.wait(redlock.survey())`.
     pub fn wait<F: Future>(&self, future: F) -> F::Output {
         self.home.handle.block_on(future)
@@ -123,7 +125,7 @@ impl<T: fmt::Debug> fmt::Debug for Blocking<T> {
 }
 
 impl RedlockBuilder {
-    /// Connects for threads without an async runtime; see [`blocking`](crate::blocking).
+    /// Connects a client for threads without an async runtime; see [`blocking`](crate::blocking).
     ///
     /// # Errors
     ///
@@ -150,8 +152,9 @@ impl RedlockBuilder {
 }
 
 impl Redlock {
-    /// Connects with default settings; see [`Redlock::connect`](crate::Redlock::connect). Other settings are
-    /// those of a [`RedlockBuilder`], with [`connect_blocking`](RedlockBuilder::connect_blocking).
+    /// Connects with default settings; see [`Redlock::connect`](crate::Redlock::connect). For other
+    /// settings, use a [`RedlockBuilder`] with
+    /// [`connect_blocking`](RedlockBuilder::connect_blocking).
     pub fn connect<I>(urls: I) -> Result<Self, SettingsError>
     where
         I: IntoIterator,
@@ -160,13 +163,13 @@ impl Redlock {
         crate::Redlock::builder().nodes(urls).connect_blocking()
     }
 
-    /// Waits its turn and locks; see [`Redlock::lock`](crate::Redlock::lock). With other settings than the
-    /// client's: [`mutex`](Self::mutex).
+    /// Waits for the lock and acquires it; see [`Redlock::lock`](crate::Redlock::lock). To override
+    /// the client's settings, use [`mutex`](Self::mutex).
     pub fn lock(&self, name: impl AsRef<str>) -> Result<Guard, LockError> {
         self.locked(self.inner.lock(name))
     }
 
-    /// Locks if nobody holds the lock; see [`Redlock::try_lock`](crate::Redlock::try_lock).
+    /// Acquires the lock if it is free; see [`Redlock::try_lock`](crate::Redlock::try_lock).
     pub fn try_lock(&self, name: impl AsRef<str>) -> Result<Option<Guard>, LockError> {
         self.locked_if_free(self.inner.try_lock(name))
     }
@@ -211,7 +214,8 @@ impl Redlock {
     }
 }
 
-/// Methods that wait for their namesakes of the async API. The word before each says what becomes of the result.
+/// Defines blocking methods that call the async API's methods of the same name. The first word of
+/// each row is the helper method that awaits or wraps the result.
 macro_rules! methods {
     ($type:ident: $($how:ident $name:ident($($arg:ident: $of:ty),*) -> $result:ty;)+) => {
         impl $type {$(
@@ -318,14 +322,14 @@ macro_rules! lock_methods {
         }
 
         impl $lock {
-            /// Runs `body` while the lock is held, and releases the lock. Nothing interrupts `body` when the
-            /// lock is lost: it has to ask [`check`](crate::Guard::check) before each protected step.
-            /// Otherwise as [`Mutex::run`](crate::Mutex::run).
+            /// Runs `body` while the lock is held, and releases the lock. `body` is not interrupted
+            /// when the lock is lost: it has to call [`check`](crate::Guard::check) before each
+            /// protected step. Otherwise like [`Mutex::run`](crate::Mutex::run).
             pub fn run<T, E>(&self, body: impl FnOnce(&Guard) -> Result<T, E>) -> Result<T, RunError<E>> {
                 run(self.lock()?, body)
             }
 
-            /// Makes one attempt, and otherwise does what [`run`](Self::run) does.
+            /// Like [`run`](Self::run), but makes only one attempt to acquire the lock.
             pub fn try_run<T, E>(&self, body: impl FnOnce(&Guard) -> Result<T, E>) -> Result<T, RunError<E>> {
                 run(self.try_lock()?, body)
             }

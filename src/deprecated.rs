@@ -1,8 +1,8 @@
-//! Names that items had before their present ones, for programs that use them. Each is the item that its note
-//! names.
+//! Deprecated aliases, kept for programs that use them. Each deprecation note names the
+//! replacement.
 //!
-//! The testing kit has a file like this one. A setting and a metric have earlier names as well: `in-turn` in
-//! `config/table.rs`, `redlock_healed_total` in `counts/meters.rs`.
+//! The crate `redlock-testing` has a similar file. A setting and a metric also have deprecated
+//! names: `in-turn` in `config/registry.rs`, and `redlock_healed_total` in `counters/metrics.rs`.
 
 use std::collections::BTreeSet;
 
@@ -12,24 +12,24 @@ use crate::error::{NodeFailure, SettingOrigin, SettingsError, Votes};
 use crate::monitoring::{KeyContent, NodeInspection, NodeResult, NodeStatus, Removal};
 use crate::protocol::Retry;
 
-/// [`NodeResult`] of a removal.
+/// Deprecated alias of the [`NodeResult`] of a removal.
 #[deprecated(note = "is `NodeResult<Removal>`")]
 pub type Broken = NodeResult<Removal>;
 
-/// [`OtherClients`].
+/// Deprecated alias of [`OtherClients`].
 #[deprecated(note = "is `OtherClients`")]
 pub type Others = OtherClients;
 
-/// [`SettingOrigin`].
+/// Deprecated alias of [`SettingOrigin`].
 #[deprecated(note = "is `SettingOrigin`")]
 pub type Place = SettingOrigin;
 
-/// [`KeyContent`].
+/// Deprecated alias of [`KeyContent`].
 #[deprecated(note = "is `KeyContent`")]
 pub type Under = KeyContent;
 
 impl NodeFailure {
-    /// [`NodeFailure::NotObserved`].
+    /// Deprecated alias of [`NodeFailure::NotObserved`].
     #[allow(
         non_upper_case_globals,
         reason = "stands for a variant, also in patterns"
@@ -39,7 +39,7 @@ impl NodeFailure {
 }
 
 impl NodeInspection {
-    /// [`content`](Self::content).
+    /// Deprecated alias of [`content`](Self::content).
     #[must_use]
     #[deprecated(note = "is `content`")]
     pub fn under(&self) -> Option<KeyContent> {
@@ -48,7 +48,7 @@ impl NodeInspection {
 }
 
 impl NodeResult<Removal> {
-    /// [`result`](Self::result), by value.
+    /// Deprecated form of [`result`](Self::result) that returns the removal by value.
     ///
     /// # Errors
     ///
@@ -60,7 +60,7 @@ impl NodeResult<Removal> {
 }
 
 impl NodeStatus {
-    /// [`other_clients`](Self::other_clients).
+    /// Deprecated alias of [`other_clients`](Self::other_clients).
     #[must_use]
     #[deprecated(note = "is `other_clients`")]
     pub fn others(&self) -> &OtherClients {
@@ -69,7 +69,7 @@ impl NodeStatus {
 }
 
 impl Retry {
-    /// [`fifo`](Self::fifo).
+    /// Deprecated alias of [`fifo`](Self::fifo).
     #[must_use]
     #[deprecated(note = "is `fifo`")]
     pub const fn in_turn() -> Self {
@@ -78,7 +78,7 @@ impl Retry {
 }
 
 impl Settings {
-    /// [`tolerated_failures`](Self::tolerated_failures).
+    /// Deprecated alias of [`tolerated_failures`](Self::tolerated_failures).
     #[must_use]
     #[deprecated(note = "is `tolerated_failures`")]
     pub fn losses_survived(&self) -> usize {
@@ -87,7 +87,7 @@ impl Settings {
 }
 
 impl SettingsError {
-    /// [`origin`](Self::origin).
+    /// Deprecated alias of [`origin`](Self::origin).
     #[must_use]
     #[deprecated(note = "is `origin`")]
     pub fn place(&self) -> Option<&SettingOrigin> {
@@ -96,7 +96,8 @@ impl SettingsError {
 }
 
 impl Votes {
-    /// [`advice`](Self::advice) for nodes in quarantine, as a set.
+    /// Deprecated form of [`advice`](Self::advice) that covers only nodes in quarantine, and
+    /// returns a set.
     #[must_use]
     #[deprecated(note = "is `advice`")]
     pub fn quarantine_advice(&self) -> BTreeSet<&'static str> {

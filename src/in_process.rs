@@ -1,5 +1,5 @@
-//! Nodes within the process, for unit tests of services (feature `testing`). The client is the real one; the
-//! nodes are simulated servers behind pipes.
+//! An in-process cluster for unit tests of services (feature `testing`). The client is the real
+//! one; the nodes are simulated servers, connected through in-memory pipes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -21,23 +21,26 @@ use crate::node::{Connector, Opened, Stream, stand_in};
 use crate::types::sync::Mutex;
 use crate::types::{Ambient, Moment, Timer};
 
-/// When the clusters of 0.1.2 and before begin, in January 2027. Tokens that are stored must not be refused.
+/// The earliest start of a cluster's wall clock, in microseconds since the epoch (January 2027).
+/// Clusters of versions up to 0.1.2 start at this time, and new fencing tokens must not be lower
+/// than stored tokens from such clusters.
 const BEGUN_BEFORE: u64 = 1_800_000_000_000_000;
-/// How much a pipe holds before its writer waits.
+/// The capacity of a pipe in bytes. The writer waits when the pipe is full.
 const PIPE_BYTES: usize = 64 * 1024;
-/// How many pieces of a client's words may be under way to a node at a time; the client's pipe holds what
-/// comes next.
+/// The maximum number of delayed chunks in flight from a client to a node. Further data waits in
+/// the client's pipe.
 const UNDER_WAY_MAX: usize = 1024;
 
-/// Three nodes within the process, for unit tests: they need no server, no port and no C compiler. Locks
-/// wait, expire and have fencing tokens as on real nodes, and clients of one cluster exclude each other.
+/// Three simulated nodes inside the process, for unit tests: they need no server, no port and no C
+/// compiler. Locks wait, expire and have fencing tokens as on real nodes, and clients of one
+/// cluster exclude each other.
 ///
-/// Clients and nodes use tokio's time. A test may pause it (`tokio::time::pause`): a wait of a minute then
-/// takes no time.
+/// Clients and nodes use tokio's time. A test may pause it (`tokio::time::pause`): a wait of a
+/// minute then takes no time.
 ///
-/// **To let time pass, sleep**: while a test sleeps, leases are renewed and clients connect again.
-/// `tokio::time::advance` is a jump, as if the machine had stood still. A lease whose TTL is shorter than the
-/// jump is lost, and nodes may not have answered in time.
+/// **To let time pass, sleep**: while a test sleeps, leases are renewed and clients reconnect.
+/// `tokio::time::advance` jumps ahead, as if the process had been paused. A lease whose TTL is
+/// shorter than the jump is lost, and requests to the nodes may time out.
 ///
 /// # Examples
 ///
@@ -70,7 +73,7 @@ struct Cluster {
     weather: watch::Sender<Weather>,
 }
 
-/// What the nodes do to their clients.
+/// The simulated network conditions between clients and nodes.
 #[derive(Clone, Copy, Default)]
 struct Weather {
     is_down: bool,
@@ -79,7 +82,7 @@ struct Weather {
 
 struct Node {
     server: Mutex<Server>,
-    /// Where the server's words go.
+    /// The channel for the server's output on each connection.
     connections: Mutex<BTreeMap<ConnectionId, mpsc::UnboundedSender<Vec<u8>>>>,
 }
 
@@ -118,7 +121,8 @@ impl InProcessCluster {
             .expect("the default settings are valid")
     }
 
-    /// Connects a client with other settings; its nodes are these.
+    /// Connects a client with the settings of `builder`. The builder's nodes are replaced with this
+    /// cluster's.
     ///
     /// # Errors
     ///
@@ -132,37 +136,37 @@ impl InProcessCluster {
         Ok(settings.connect_by(Arc::new(self.0.time), self).await)
     }
 
-    /// Takes a lock for good, as another client: `key` is its name, behind the `key_prefix` if there is one.
-    /// Whoever holds the lock loses it.
+    /// Takes a lock without expiry, as if by another client. `key` is the lock's name, preceded by
+    /// the `key_prefix` if there is one. The current holder, if any, loses the lock.
     pub fn take(&self, key: &str) {
         self.0.command(&["SET", key, "another client"]);
     }
 
-    /// Removes the key of a lock, whoever holds the lock. A holder learns of the loss with the next renewal,
-    /// within a third of its TTL.
+    /// Removes the key of a lock, regardless of the holder. A holder notices the loss at its next
+    /// renewal, within a third of its TTL.
     pub fn remove(&self, key: &str) {
         self.0.command(&["DEL", key]);
     }
 
-    /// Cuts the nodes off: attempts fail, because there is no quorum, and locks that are held expire.
+    /// Disconnects all nodes: attempts fail because there is no quorum, and held locks expire.
     pub fn cut_off(&self) {
         self.0.weather.send_modify(|weather| weather.is_down = true);
     }
 
-    /// Ends [`cut_off`](Self::cut_off). Clients connect again within a second or so.
+    /// Undoes [`cut_off`](Self::cut_off). Clients reconnect within about a second.
     pub fn reconnect(&self) {
         self.0
             .weather
             .send_modify(|weather| weather.is_down = false);
     }
 
-    /// Carries out a command on one node.
+    /// Executes a command on one node.
     #[cfg(test)]
     pub(crate) fn command(&self, node: usize, words: &[&str]) {
         self.0.nodes[node].command(words, self.0.wall());
     }
 
-    /// Lets each answer take this time longer from now on.
+    /// Delays every reply by `delay` from now on.
     pub fn delay(&self, delay: Duration) {
         self.0.weather.send_modify(|weather| weather.delay = delay);
     }
@@ -179,26 +183,26 @@ impl Cluster {
         WallTime(self.time.wall_micros())
     }
 
-    /// Carries out a command on every node, as an operator would.
+    /// Executes a command on every node, as an operator would.
     fn command(&self, words: &[&str]) {
         for node in &self.nodes {
             node.command(words, self.wall());
         }
     }
 
-    /// Carries bytes between a client and a node until either has gone, or the nodes are cut off.
+    /// Relays bytes between a client and a node until either side closes, or the nodes are cut off.
     async fn carry(self: Arc<Self>, node: usize, id: ConnectionId, mut stream: DuplexStream) {
         let (words, mut said) = mpsc::unbounded_channel();
         self.nodes[node].connections.lock().insert(id, words);
         let mut weather = self.weather.subscribe();
         let mut buffer = vec![0; PIPE_BYTES];
-        // What the client has said, and when the node hears it.
+        // The client's delayed chunks, each with the time at which the node receives it.
         let mut under_way = VecDeque::<(Instant, Vec<u8>)>::new();
         let mut is_open = true;
         while is_open || !under_way.is_empty() {
             let next = under_way.front().map(|(at, _)| *at);
             tokio::select! {
-                // What is said after the nodes were cut off is not heard.
+                // Check for a cut-off first, so that no data is delivered after it.
                 biased;
                 () = async { drop(weather.wait_for(|weather| weather.is_down).await) } => break,
                 Some(bytes) = said.recv() => is_open &= stream.write_all(&bytes).await.is_ok(),
@@ -216,7 +220,8 @@ impl Cluster {
                             under_way.push_back((self.time.begun + self.time.begun.elapsed() + delay, buffer[..length].to_vec()));
                         }
                     }
-                    // What the client said before is heard all the same.
+                    // The client has closed the connection. Chunks that are in flight are still
+                    // delivered.
                     Ok(0) | Err(_) => is_open = false,
                 },
             }
@@ -234,7 +239,7 @@ impl Node {
             server: Mutex::new(Server::new(name, settings, now)),
             connections: Mutex::default(),
         };
-        // As `redlock init` does.
+        // Declare the node new, as `redlock init` does.
         node.command(&["HSET", "redlock-quorum:node", "declared", "1"], now);
         node
     }
@@ -251,7 +256,7 @@ impl Node {
         }
     }
 
-    /// Hands bytes to the server, and its output to the connections that it is for.
+    /// Feeds bytes to the server, and forwards its output to the connections that it is meant for.
     fn receive(&self, id: ConnectionId, bytes: &[u8], now: WallTime) {
         let mut server = self.server.lock();
         server.receive(id, bytes, now);
@@ -259,7 +264,7 @@ impl Node {
         for id in server.with_output().collect::<Vec<_>>() {
             let said = server.take_output(id);
             if let Some(connection) = connections.get(&id) {
-                // Whoever has gone hears nothing.
+                // Output for a closed connection is discarded.
                 let _ = connection.send(said);
             }
         }
@@ -279,7 +284,7 @@ impl Network for InProcessCluster {
     }
 }
 
-/// Connects to one node.
+/// The connector that opens in-memory pipes to one simulated node.
 struct Pipes {
     cluster: Arc<Cluster>,
     node: usize,
@@ -312,11 +317,12 @@ impl Stream for DuplexStream {
     fn abandon(&mut self) {}
 }
 
-/// The time of tokio, and the machine's randomness.
+/// An environment with tokio's clock, which tests can pause, and the system's randomness.
 #[derive(Clone, Copy)]
 struct TokioTime {
     begun: Instant,
-    /// The machine's wall clock at that moment. Fencing tokens grow with it, also from one cluster to the next.
+    /// The system's wall clock at `begun`, in microseconds. Fencing tokens derive from it, so they
+    /// also grow from one cluster to the next.
     begun_micros: u64,
 }
 

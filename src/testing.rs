@@ -1,11 +1,11 @@
-//! For tests of services (feature `testing`).
+//! Tools for testing services that use this crate (feature `testing`).
 //!
-//! | a test of | uses |
+//! | to test | use |
 //! |---|---|
 //! | the service's own logic | [`InProcessCluster`]: no servers, and time that can be paused |
-//! | the service with its servers, and their failures | [`LocalCluster`], which starts real ones; on Unix |
-//! | how the service answers errors | [`contended`], [`no_quorum`], [`expired`] |
-//! | many instances at once | [`history`], which finds two holders at a time; on Unix |
+//! | the service with its servers, and their failures | [`LocalCluster`], which starts real servers; on Unix |
+//! | how the service handles errors | [`contended`], [`no_quorum`], [`expired`] |
+//! | many instances at once | [`history`], which detects two simultaneous holders; on Unix |
 
 use crate::error::{LockError, Loss, NodeFailure, NodeVote, Votes};
 use crate::lock::FencingToken;
@@ -16,7 +16,7 @@ pub use crate::in_process::InProcessCluster;
 #[doc(inline)]
 pub use redlock_testing::*;
 
-/// The error of a lock that another client holds.
+/// Creates the error for a lock that another client holds.
 #[must_use]
 pub fn contended(resource: &str) -> LockError {
     LockError::Contended {
@@ -26,7 +26,7 @@ pub fn contended(resource: &str) -> LockError {
     }
 }
 
-/// The error of a lock whose nodes cannot be reached.
+/// Creates the error for a lock whose nodes are unreachable.
 #[must_use]
 pub fn no_quorum(resource: &str) -> LockError {
     LockError::NoQuorum {
@@ -36,7 +36,7 @@ pub fn no_quorum(resource: &str) -> LockError {
     }
 }
 
-/// The loss of a lock that could not be renewed.
+/// Creates the loss of a lock that could not be renewed.
 #[must_use]
 pub fn expired(resource: &str) -> Loss {
     Loss::Expired {
@@ -45,7 +45,7 @@ pub fn expired(resource: &str) -> Loss {
     }
 }
 
-/// A fencing token of this number.
+/// Creates a fencing token with this number.
 #[must_use]
 pub fn fencing_token(token: u64) -> FencingToken {
     FencingToken::new(token)
@@ -57,7 +57,7 @@ fn unreachable() -> NodeVote {
     })
 }
 
-/// Three nodes that vote alike.
+/// Creates the votes of three nodes that all cast `vote`.
 fn votes(vote: &NodeVote) -> Votes {
     let quorum = Quorum::new(3, QuorumSize::Majority).expect("a majority of three is valid");
     Votes::new(

@@ -1,34 +1,35 @@
-//! What to do about a node that does not vote, and the causes that decide it.
+//! Advice for operators about a node that does not vote, and the failure causes that select the
+//! advice.
 
 use std::fmt;
 
 use super::{NodeFailure, TlsCause, Votes};
 
-/// A cause that has no variant of its own in [`NodeFailure`], but a remedy of its own.
+/// A specific cause of a [`NodeFailure`] that has its own remedy, but no variant of its own.
 ///
-/// The failure names the cause by the first words of its `detail`, because its variants were released without
-/// a place for more. Those words are written and read here alone.
+/// The cause is encoded in the first words of the failure's `detail`, because the released variants
+/// have no field for it. Only this module defines and parses these words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum FailureCause {
     /// Nothing listens at the address.
     ConnectionRefused,
-    /// Nothing answered the attempt to connect.
+    /// The connection attempt timed out.
     NoConnection,
-    /// The server accepted the connection, and then said nothing.
+    /// The server accepted the connection, but never replied.
     NoGreeting,
-    /// The server answers, but takes longer for a few commands than a connection may take to become usable.
+    /// The server replies, but the handshake takes longer than `connect_timeout`.
     TooSlow,
-    /// This process has as many files open as it may have.
+    /// This process has reached its limit of open files.
     OpenFiles,
-    /// The server closed the connection without an answer, as one does that speaks only TLS.
+    /// The server closed the connection without a reply, as a TLS-only server does.
     ClosedAtOnce,
-    /// A script or a function keeps the server busy. Behind the cause, the server's text names the command that ends
-    /// it.
+    /// A script or a function is keeping the server busy. The rest of the failure's `detail` is the
+    /// server's message, which names the command that stops it.
     Busy,
     /// The server cannot write to its disk.
     DiskFails,
-    /// The server has fewer replicas than it needs to take writes.
+    /// The server has fewer replicas than it needs to accept writes.
     TooFewReplicas,
     /// The server lacks a command, or has it under another name.
     UnknownCommand,
@@ -68,7 +69,7 @@ impl FailureCause {
             Self::TooFewReplicas => {
                 "it has fewer replicas than min-replicas-to-write demands; set that to 0"
             }
-            // As servers say it.
+            // The wording of the server's own error message.
             Self::UnknownCommand => "unknown command",
         }
     }
@@ -126,8 +127,8 @@ impl fmt::Display for FailureCause {
 }
 
 impl NodeFailure {
-    /// What happened, where this variant stands for several causes with a remedy each; `None` for any other
-    /// failure.
+    /// The specific cause of an `Unreachable` or `Refused` failure, if it is a known one; `None`
+    /// for any other failure.
     #[must_use]
     pub fn cause(&self) -> Option<FailureCause> {
         let (detail, causes) = if let Self::Unreachable { detail } = self {
@@ -143,8 +144,8 @@ impl NodeFailure {
             .find(|cause| detail.starts_with(cause.words()))
     }
 
-    /// What an operator does about the node, in a sentence or two. `docs/messages.md` has each failure with this
-    /// advice.
+    /// Advice for an operator on how to fix the node, in a sentence or two. `docs/messages.md`
+    /// lists each failure with this advice.
     #[must_use]
     pub fn advice(&self) -> &'static str {
         if let Some(cause) = self.cause() {
@@ -246,12 +247,12 @@ impl NodeFailure {
 }
 
 impl TlsCause {
-    /// What an operator does about it.
+    /// Advice for an operator on how to fix this TLS failure.
     #[must_use]
     pub fn advice(self) -> &'static str {
         match self {
-            // Redis reads its certificates at its start alone. Setting one of the options loads all files again, and Redis
-            // 6.2 takes one at a time.
+            // Redis reads its certificates only at startup. Setting any one of the TLS options
+            // reloads all files, and Redis 6.2 accepts only one option per `CONFIG SET`.
             Self::Expired => {
                 "Renew it, and have the server load it, because a new file alone changes nothing: CONFIG SET tls-cert-file FILE, or a \
                  restart."
@@ -276,7 +277,7 @@ impl TlsCause {
 }
 
 impl Votes {
-    /// What to do about the nodes whose vote does not count: each advice once, in the order of the nodes.
+    /// The advice for all nodes whose vote does not count, in node order and without duplicates.
     #[must_use]
     pub fn advice(&self) -> Vec<&'static str> {
         let mut all = Vec::new();

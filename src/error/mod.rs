@@ -1,4 +1,4 @@
-//! Errors: one enum per operation, and the vote of every node behind it.
+//! The error types: one enum per operation, with the votes of the nodes that led to the error.
 
 mod advice;
 mod node;
@@ -21,32 +21,34 @@ pub use ready::ReadyError;
 pub use run::RunError;
 pub use settings::{SettingOrigin, SettingsError};
 
-/// When to try again after contention: most locks are held for less.
+/// The suggested retry delay after contention. Most locks are held for a shorter time.
 const AFTER_CONTENTION: Duration = Duration::from_secs(1);
-/// When to try again after an outage: a node takes about this time to restart.
+/// The suggested retry delay after an outage. A node takes about this long to restart.
 const AFTER_OUTAGE: Duration = Duration::from_secs(5);
 
 /// One node's vote in one attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum NodeVote {
-    /// The node granted what was asked.
+    /// The node granted the request.
     Granted,
-    /// The node denied: another owner holds the key, or our key is gone.
+    /// The node denied the request: another owner holds the key, or our key is gone.
     Denied,
-    /// The answer is not known, or does not count. The command may have run.
+    /// The node's reply is missing, or does not count. The command may have run.
     Unknown(NodeFailure),
-    /// The node's answer was not needed: the other nodes had already decided, or the node was not asked.
+    /// The node's reply was not needed: the other nodes had already decided, or no request was sent
+    /// to this node.
     NotAwaited,
 }
 
-/// Every node's vote in one attempt, in the order of the configuration. `Display` prints one line that names
-/// each node.
+/// Every node's vote in one attempt, in the order of the configuration. `Display` prints one line
+/// that names each node.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Votes {
     quorum: Quorum,
     nodes: Box<[(Arc<str>, NodeVote)]>,
-    /// For how long this process did nothing, where that explains the votes. In a box, because errors have to stay small.
+    /// The length of a process pause, if one explains the votes. Boxed to keep the error types
+    /// small.
     stood_still: Option<Box<Duration>>,
 }
 
@@ -117,18 +119,18 @@ impl fmt::Debug for Votes {
     }
 }
 
-/// A resource that another owner holds, in the refusal of a lock.
+/// A resource that another owner holds, as reported in [`LockError::Contended`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Taken {
     /// The name of the resource.
     pub resource: String,
-    /// The owner label, or the key's whole value if another implementation holds the lock; empty for a key of
-    /// another type, which is no lock.
+    /// The owner label, or the key's whole value if another implementation holds the lock. Empty if
+    /// the key has another Redis type, and so is not a lock.
     pub owner: String,
-    /// How many nodes named this owner.
+    /// The number of nodes that reported this owner.
     pub nodes: usize,
-    /// Whether this client itself holds the resource, by another guard.
+    /// Whether this client itself holds the resource, through another guard.
     pub is_this_client: bool,
 }
 
@@ -162,7 +164,7 @@ fn still_ours(left: Duration) -> String {
     }
 }
 
-/// Who holds what was asked for, as far as nodes named them.
+/// Formats the holders of the requested resources, as far as the nodes reported them.
 fn holders(resource: &str, taken: &[Taken]) -> String {
     match taken {
         [] => "another owner".to_owned(),
@@ -174,45 +176,47 @@ fn holders(resource: &str, taken: &[Taken]) -> String {
     }
 }
 
-/// The one error that a service needs from this crate: `?` turns all others into it.
+/// The only error type that a service needs from this crate: `?` converts all others into it.
 pub type Error = LockError;
 
-/// Why a lock was not acquired. No key is left behind: every node that may have set the key is sent a
-/// release.
+/// Why a lock was not acquired. No key is left behind: every node that may have set the key is sent
+/// a release.
 ///
-/// In a function that returns this error, `?` also accepts a [`Loss`], a [`SettingsError`], a [`ReadyError`],
-/// an [`ExtendError`], a [`ReleaseError`], and a [`RunError`] whose body fails with one of them or with this error.
+/// In a function that returns this error, `?` also accepts a [`Loss`], a [`SettingsError`], a
+/// [`ReadyError`], an [`ExtendError`], a [`ReleaseError`], and a [`RunError`] whose body fails with
+/// one of them or with this error.
 ///
-/// An enum of your own with `#[from] LockError` accepts what [`lock`](crate::Redlock::lock),
-/// [`try_lock`](crate::Redlock::try_lock) and [`finish`](crate::Guard::finish) return. For the others, such as
-/// the error of [`connect`](crate::Redlock::connect), write `.map_err(LockError::from)?`.
+/// Your own enum with `#[from] LockError` accepts the errors of [`lock`](crate::Redlock::lock),
+/// [`try_lock`](crate::Redlock::try_lock) and [`finish`](crate::Guard::finish). For other errors,
+/// such as that of [`connect`](crate::Redlock::connect), write `.map_err(LockError::from)?`.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
     /// Another owner holds the lock. Try again later. After a wait, this is the `last` error of a
-    /// [`Timeout`](Self::Timeout): [`is_contended`](Self::is_contended) answers for both.
+    /// [`Timeout`](Self::Timeout); [`is_contended`](Self::is_contended) is true in both cases.
     #[error("{resource:?} is held by {} ({votes})", holders(resource, taken))]
     Contended {
         /// The resource.
         resource: String,
         /// Each node's vote.
         votes: Votes,
-        /// What is taken and by whom, as far as nodes named them. Empty for a semaphore.
+        /// The resources that are held, with their owners, as far as the nodes reported them. Empty
+        /// for a semaphore.
         taken: Vec<Taken>,
     },
-    /// Too few nodes answered with a vote that counts. Nobody can lock until a quorum is back; check the
-    /// nodes.
+    /// Too few nodes replied with a vote that counts. No client can lock until a quorum is back;
+    /// check the nodes.
     #[error("no quorum for {resource:?}: {} must answer ({votes})", votes.quorum)]
     NoQuorum {
         /// The resource.
         resource: String,
-        /// How many nodes must agree at least.
+        /// The minimum number of nodes that must agree.
         needed: usize,
         /// Each node's vote.
         votes: Votes,
     },
-    /// A quorum granted the lock too late: less than `min_validity` of the lease was left. The network or a
-    /// node is slow against the TTL; raise `ttl`.
+    /// A quorum granted the lock too late: less than `min_validity` of the lease was left. The
+    /// network or a node is slow relative to the TTL; raise `ttl`.
     #[error(
         "{resource:?} was granted too late: {left:?} of validity left, {min_validity:?} needed ({votes})"
     )]
@@ -221,25 +225,25 @@ pub enum LockError {
         resource: String,
         /// The validity that was left.
         left: Duration,
-        /// The validity that had to be left.
+        /// The validity that was required.
         min_validity: Duration,
         /// Each node's vote.
         votes: Votes,
     },
-    /// This machine's wall clock is too far from the median of the nodes' clocks to propose fencing tokens.
-    /// Set the clock, or raise `max_clock_skew`.
+    /// This machine's wall clock is too far from the median of the nodes' clocks to propose fencing
+    /// tokens. Set the clock, or raise `max_clock_skew`.
     #[error(
         "this machine's clock is {skew:?} away from the nodes' median, {max:?} allowed; set it right"
     )]
     ClockSkew {
-        /// The distance from the median.
+        /// The offset of this machine's clock from the median.
         skew: Duration,
         /// The setting `max_clock_skew`.
         max: Duration,
     },
-    /// A node holds a score that no fencing token can exceed. Nobody gets a token for this resource until the
-    /// score is removed from every node. Before the removal, make sure that the protected resource does not
-    /// compare with older tokens.
+    /// A node stores a score that no fencing token can exceed. No client gets a token for this
+    /// resource until the score is removed from every node. Before you remove it, make sure that
+    /// the protected resource does not compare new tokens with older ones.
     #[error(
         "a node's score {score} for {resource:?} leaves no fencing token; \
          remove it on every node with `ZREM {key} {member}`"
@@ -249,21 +253,21 @@ pub enum LockError {
         resource: String,
         /// The sorted set that holds the scores.
         key: String,
-        /// The member of the set: the lock's key, the prefix included, or the number that all tokens of the node have
-        /// to exceed.
+        /// The member of the sorted set: either the lock's key, including the prefix, or the member
+        /// that stores the node's floor, which all tokens have to exceed.
         member: String,
         /// The score.
         score: f64,
     },
-    /// No call returns this error, because clients of a semaphore may use different numbers of permits. It is
-    /// there for programs that name it.
+    /// Never returned, because clients of a semaphore may use different numbers of permits. The
+    /// variant exists for programs that refer to it.
     #[error("semaphore {resource:?} was asked for {permits} permits, and has {others} ({votes})")]
     OtherPermits {
         /// The name of the semaphore.
         resource: String,
-        /// The number of permits that was asked for.
+        /// The requested number of permits.
         permits: usize,
-        /// The number of permits that a node named.
+        /// The number of permits that a node reported.
         others: usize,
         /// Each node's vote.
         votes: Votes,
@@ -273,29 +277,33 @@ pub enum LockError {
     Timeout {
         /// The setting `max_wait`.
         max_wait: Duration,
-        /// The error of the last attempt: the `source()`, as a `Box<LockError>`, and also a part of the text. So a
-        /// report of all causes, such as anyhow's `{:#}`, has it twice: print this error by `{}`.
+        /// The error of the last attempt. It is both the `source()`, as a `Box<LockError>`, and a
+        /// part of the message. A report of the whole cause chain, such as anyhow's `{:#}`,
+        /// therefore shows it twice: print this error with `{}`.
         #[source]
         last: Box<LockError>,
     },
     /// The name or a setting of this lock is out of its bounds. Nothing was sent.
     #[error(transparent)]
     Invalid(#[from] SettingsError),
-    /// The lock was lost while it was held. The work under it may be done in part, and another client may have
-    /// held the lock meanwhile. [`Guard::finish`](crate::Guard::finish) says so.
+    /// The lock was lost while it was held. The protected work may be partly done, and another
+    /// client may have held the lock in the meantime. Returned by
+    /// [`Guard::finish`](crate::Guard::finish).
     #[error(transparent)]
     Lost(#[from] Loss),
-    /// A lock that is held was not extended.
+    /// A held lock could not be extended.
     #[error(transparent)]
     NotExtended(#[from] ExtendError),
     /// The release of a lock is not confirmed yet.
     #[error(transparent)]
     NotReleased(#[from] ReleaseError),
-    /// [`Redlock::ready`](crate::Redlock::ready) found no quorum in time. The text says what to do about each node.
+    /// [`Redlock::ready`](crate::Redlock::ready) found no quorum in time. The text says what to do
+    /// about each node.
     #[error(transparent)]
     NotReady(#[from] ReadyError),
-    /// The client was built with [`only_looks`](crate::RedlockBuilder::only_looks), so no node would know of
-    /// its leases. Nothing was sent. Take locks with a client that is built without it.
+    /// The client is read-only ([`only_looks`](crate::RedlockBuilder::only_looks)), so no node
+    /// would know of its leases. Nothing was sent. Acquire locks with a client that is built
+    /// without this option.
     #[error(
         "the client only looks and takes no locks; take them with a client that is built without `only_looks`"
     )]
@@ -303,8 +311,9 @@ pub enum LockError {
     /// [`Redlock::shutdown`](crate::Redlock::shutdown) was called.
     #[error("the client is shut down")]
     ShutDown,
-    /// The tokio runtime in which the client was connected has ended, and the client's connections have ended
-    /// with it. Connect once in each runtime, as in each `#[tokio::test]`, or keep that runtime running.
+    /// The tokio runtime in which the client was connected has ended, and the client's connections
+    /// have ended with it. Connect once in each runtime, as in each `#[tokio::test]`, or keep that
+    /// runtime running.
     #[error(
         "the tokio runtime in which the client was connected has ended, and its connections with it; \
          connect once in each runtime, as in each #[tokio::test], or keep that one"
@@ -340,15 +349,15 @@ impl LockError {
         }
     }
 
-    /// The time from the last attempt until enough nodes have left quarantine for a quorum. `None` if there would
-    /// be no quorum even then.
+    /// The time from the last attempt until enough nodes have left quarantine for a quorum. `None`
+    /// if there would be no quorum even then.
     #[must_use]
     pub fn quarantine(&self) -> Option<Duration> {
         if !matches!(self.reason(), Self::NoQuorum { .. } | Self::NotReady(_)) {
             return None;
         }
         let votes = self.votes()?;
-        // In order of the time, the nodes that did not fail are first.
+        // Sorted by remaining time, the nodes that did not fail come first.
         let left = votes
             .quorum
             .highest_of_enough(|node| match &votes.nodes[node.0].1 {
@@ -361,8 +370,8 @@ impl LockError {
         Some(left).filter(|left| !left.is_zero())
     }
 
-    /// Why the lock was not acquired: for [`LockError::Timeout`], the error of its last attempt, else this
-    /// error.
+    /// The underlying error: for [`LockError::Timeout`], the error of the last attempt; otherwise
+    /// this error itself.
     #[must_use]
     pub fn reason(&self) -> &Self {
         if let Self::Timeout { last, .. } = self {
@@ -372,23 +381,25 @@ impl LockError {
         }
     }
 
-    /// Whether another owner holds the lock, which is the ordinary refusal. A web service answers 409.
+    /// Whether another owner holds the lock, which is the ordinary refusal. A web service would
+    /// respond with status 409.
     #[must_use]
     pub fn is_contended(&self) -> bool {
         matches!(self.reason(), Self::Contended { .. })
     }
 
-    /// Whether the same request may succeed later, here or at another instance of the service. If not,
-    /// somebody has to correct a setting, the program, or the data on a node. After a [loss](Self::Lost), the
-    /// work may be done in part: repeat it only if that does no harm.
+    /// Whether the same request may succeed later, on this or another instance of the service. If
+    /// not, a setting, the program, or the data on a node has to be corrected. After a
+    /// [loss](Self::Lost), the work may be partly done: repeat it only if that is harmless.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.retry_after().is_some()
     }
 
-    /// When to try again, where that [may help](Self::is_retryable): after a second if another owner holds
-    /// the lock, after the [quarantine](Self::quarantine) that keeps a quorum away, and otherwise after 5 s.
-    /// In whole seconds, as `Retry-After` of HTTP.
+    /// The suggested delay before a retry, or `None` if the error is not
+    /// [retryable](Self::is_retryable). The delay is 1 s if another owner holds the lock, the rest
+    /// of the [quarantine](Self::quarantine) if that prevents a quorum, and otherwise 5 s. It is in
+    /// whole seconds, like HTTP's `Retry-After`.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
@@ -396,8 +407,8 @@ impl LockError {
             Self::NoQuorum { .. } | Self::NotReady(_) => {
                 self.quarantine().map(whole_seconds).or(Some(AFTER_OUTAGE))
             }
-            // Another instance may have a right clock, the right number of permits, or a client that is not
-            // shut down.
+            // Another instance of the service may have a correct clock, the right number of
+            // permits, or a client that is not shut down.
             Self::TooLate { .. }
             | Self::ClockSkew { .. }
             | Self::OtherPermits { .. }
@@ -415,7 +426,7 @@ impl LockError {
     }
 }
 
-/// Rounded up, because whoever comes back too early is refused again.
+/// Rounds `time` up to whole seconds, because a retry that comes too early would be refused again.
 fn whole_seconds(time: Duration) -> Duration {
     Duration::from_secs(time.as_secs() + u64::from(time.subsec_nanos() > 0))
 }
@@ -424,21 +435,22 @@ fn whole_seconds(time: Duration) -> Duration {
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ExtendError {
-    /// The lease is lost: its deadline has passed, or too many nodes no longer hold the key. Stop the
-    /// protected work.
+    /// The lease is lost: its deadline has passed, or too many nodes no longer hold the key. Stop
+    /// the protected work.
     #[error("the lease on {resource:?} is lost ({votes})")]
     Lost {
         /// The resource.
         resource: String,
-        /// Each node's vote; all `NotAwaited` when the deadline had passed before any node was asked.
+        /// Each node's vote; all `NotAwaited` if the deadline had passed before any request was
+        /// sent.
         votes: Votes,
     },
-    /// Too few nodes answered. The lease stays valid until its old deadline; try again before then.
+    /// Too few nodes replied. The lease stays valid until its old deadline; try again before then.
     #[error("no quorum to extend {resource:?}{} ({votes})", still_ours(*left))]
     NoQuorum {
         /// The resource.
         resource: String,
-        /// Time left until the old deadline; zero where that is not known.
+        /// The time left until the old deadline; zero if unknown.
         left: Duration,
         /// Each node's vote.
         votes: Votes,
@@ -448,14 +460,14 @@ pub enum ExtendError {
     Invalid(#[from] SettingsError),
 }
 
-/// How a release ended.
+/// The outcome of a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Released {
     /// The lease was valid until the release, and a quorum has removed the key.
     InTime,
-    /// The lease had already expired when the release was called. Since the deadline, others may have held
-    /// the lock.
+    /// The lease had already expired when the release was called. Since the deadline, others may
+    /// have held the lock.
     AlreadyExpired,
 }
 
@@ -468,8 +480,8 @@ impl fmt::Display for Released {
     }
 }
 
-/// Why a release is not confirmed. The release continues in the background until each node has confirmed it
-/// or the TTL has passed.
+/// Why a release is not confirmed. The release continues in the background until each node has
+/// confirmed it or the TTL has passed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReleaseError {
@@ -483,8 +495,8 @@ pub enum ReleaseError {
         /// Each node's vote; `Granted` means that the node no longer holds the key.
         votes: Votes,
     },
-    /// No node that answered has a lock that was taken with this value, and too few answered. The lock may stay taken until
-    /// its time is over: release it again.
+    /// Too few nodes replied, and none of them has a lock that was taken with this value. The lock
+    /// may stay taken until it expires: retry the release.
     #[error(
         "release of {resource:?} by its value: no node that answers has it, and too few do; release it again ({votes})"
     )]
@@ -496,8 +508,8 @@ pub enum ReleaseError {
     },
 }
 
-/// Why a lease ended although its holder did not release it. Stop the protected work: another client may hold
-/// the lock.
+/// Why a lease ended although its holder did not release it. Stop the protected work: another
+/// client may hold the lock.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Loss {
@@ -506,13 +518,13 @@ pub enum Loss {
     Expired {
         /// The resource.
         resource: String,
-        /// The last known vote of each node: `Granted` where the node still holds the lock, the reason where
-        /// the node did not renew the lease, and `NotAwaited` where the node was not asked, as when this
-        /// process was stopped.
+        /// The last known vote of each node: `Granted` if the node still holds the lock, the
+        /// failure if the node did not renew the lease, and `NotAwaited` if no request was sent to
+        /// the node, for example because this process was paused.
         votes: Votes,
     },
-    /// Too few nodes for a quorum still hold the lock or may hold it. The others lost their data, or somebody
-    /// removed the key.
+    /// The nodes that still have the key, or may have it, are too few for a quorum. The other nodes
+    /// lost their data, or the key was removed from them.
     #[error(
         "the lease on {resource:?} is gone from its nodes ({votes}{})",
         forgot(quarantined)
@@ -522,8 +534,8 @@ pub enum Loss {
         resource: String,
         /// The last known vote of each node.
         votes: Votes,
-        /// The nodes among them that are in quarantine, because they restarted or were replaced and have
-        /// forgotten the lock.
+        /// The nodes that lost the lock because they restarted or were replaced, and are in
+        /// quarantine.
         quarantined: Vec<String>,
     },
     /// `max_hold` has elapsed, and the lock has been released.
@@ -540,9 +552,9 @@ pub enum Loss {
         /// The resource.
         resource: String,
     },
-    /// The tokio runtime in which the client was connected has ended, so nothing renews the lock any more.
-    /// The lock was released without waiting for the nodes' answers. Connect once in each runtime, or keep
-    /// that runtime running.
+    /// The tokio runtime in which the client was connected has ended, so nothing renews the lock
+    /// any more. The lock was released without waiting for the nodes' answers. Connect once in each
+    /// runtime, or keep that runtime running.
     #[error(
         "the lease on {resource:?} ended with the tokio runtime in which its client was connected; \
          connect once in each runtime, or keep that one"
@@ -551,8 +563,8 @@ pub enum Loss {
         /// The resource.
         resource: String,
     },
-    /// The lock was released, or its guard dropped. Only a [`Lease`](crate::Lease) says so, because it may
-    /// outlive its guard.
+    /// The lock was released, or its guard was dropped. Only a [`Lease`](crate::Lease) reports
+    /// this, because it may outlive its guard.
     #[error("the lease on {resource:?} ended with its guard")]
     Released {
         /// The resource.
@@ -571,7 +583,7 @@ fn forgot(quarantined: &[String]) -> String {
 }
 
 impl Loss {
-    /// Each [`kind`](Self::kind) of a lock that its holder has lost.
+    /// All values of [`kind`](Self::kind) except `released`, which is not a real loss.
     pub(crate) const KINDS: [&str; 5] = [
         "expired",
         "denied",
@@ -580,7 +592,7 @@ impl Loss {
         "runtime ended",
     ];
 
-    /// The kind of loss in a word or two, for counting and as a label.
+    /// A short name for the kind of loss, for counters and metric labels.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
@@ -593,12 +605,12 @@ impl Loss {
         }
     }
 
-    /// For how long this process did nothing, if the lock was lost for that.
+    /// The length of the process pause that caused this loss, if there was one.
     pub(crate) fn stood_still(&self) -> Option<Duration> {
         self.votes()?.stood_still.as_deref().copied()
     }
 
-    /// The last known vote of each node, where the nodes were the reason.
+    /// The last known vote of each node, if the loss is an expiry or a denial.
     #[must_use]
     pub fn votes(&self) -> Option<&Votes> {
         match self {

@@ -1,16 +1,17 @@
-//! Why one node's vote is unknown or does not count.
+//! The reasons why a node's vote is unknown or does not count.
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::types::QuarantineCause;
 
-// A new reason needs, beside its text here:
-// - a word in `kind`, and its place in `NodeStatus::is_connected`, if the connection stays;
-// - the place that finds it: `nodes/filter.rs` for a node that stays connected, `node/facts.rs` for one that
-//   is left alone until the reason is gone;
-// - its advice in `cause.rs`, and in the test there, which asks for a row in `docs/messages.md`.
-/// Why a node's answer is not known, or does not count.
+// Besides its message here, a new variant needs:
+// - a name in `kind`, and an entry in `NodeStatus::is_connected` if the connection stays open;
+// - code that detects it: in `group/vote_filter.rs` if the node stays connected, or in
+//   `node/facts.rs` if the node is not used until the cause is gone;
+// - advice in `advice.rs`, and a case in that module's test, which requires a row in
+//   `docs/messages.md`.
+/// The reason why a node's reply is missing, or does not count.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeFailure {
@@ -23,35 +24,35 @@ pub enum NodeFailure {
         /// The error of the connection attempt.
         detail: String,
     },
-    /// The node did not answer in time. The command may have run, or may still run later.
+    /// The node did not reply in time. The command may have run, or may still run later.
     #[error("no answer within {after:?}")]
     NoAnswer {
         /// How long the client waited.
         after: Duration,
     },
-    /// The connection broke while the answer was awaited. The command may have run.
+    /// The connection broke before the reply arrived. The command may have run.
     #[error("connection lost: {detail}")]
     ConnectionLost {
         /// The error of the connection.
         detail: String,
     },
-    /// A password file or TLS file that the settings name cannot be used now. The client reads the file again
-    /// at the next attempt to connect, in the background.
+    /// A configured password file or TLS file is currently unusable. The client rereads the file at
+    /// the next connection attempt, in the background.
     #[error("{setting}: cannot read {path}: {problem}")]
     File {
         /// Name of the setting.
         setting: &'static str,
         /// The path as given.
         path: String,
-        /// The error of the operating system, or what is wrong with the file's content; never the content
-        /// itself.
+        /// The error of the operating system, or what is wrong with the file's content; never the
+        /// content itself.
         problem: String,
     },
-    /// The program's provider of credentials returned none. The client asks the provider again at the next
-    /// attempt to connect, in the background.
+    /// The program's credentials provider failed. The client calls it again at the next connection
+    /// attempt, in the background.
     #[error("no credentials: {detail}")]
     Credentials {
-        /// The provider's error, or that the provider took too long.
+        /// The provider's error, or a note that it timed out.
         detail: String,
     },
     /// The user name or password was refused, or is missing.
@@ -60,20 +61,19 @@ pub enum NodeFailure {
         /// The server's message.
         detail: String,
     },
-    /// No majority of this node's sentinels knows its master, or the sentinels have made another server the
-    /// master. The client keeps asking in the background.
+    /// No majority of this node's sentinels agrees on its master, or the sentinels have promoted
+    /// another server. The client keeps querying them in the background.
     #[error("sentinels: {detail}")]
     Sentinel {
-        /// The number of sentinels that answered and why the others did not, or the server that is the master
-        /// now.
+        /// The number of sentinels that replied and why the others did not, or the new master.
         detail: String,
     },
-    /// No majority of a cluster's members names the master that serves our keys, or it is another one than
-    /// before. The client keeps asking in the background.
+    /// No majority of a cluster's members agrees on the master that serves our keys, or that master
+    /// has changed. The client keeps querying the members in the background.
     #[error("cluster: {detail}")]
     Cluster {
-        /// The number of members that answered and why the others did not, or what the master said of our
-        /// keys.
+        /// The number of members that replied and why the others did not, or the master's reply
+        /// about our keys.
         detail: String,
     },
     /// The TLS handshake failed.
@@ -90,8 +90,9 @@ pub enum NodeFailure {
         /// The server's message, which names the command or key.
         detail: String,
     },
-    /// The server has as many clients as its `maxclients` allows, and refused this one. Over TLS, such a server
-    /// closes the connection without a message, which is [`Unreachable`](Self::Unreachable).
+    /// The server has reached its `maxclients` limit, and refused the connection. Over TLS, such a
+    /// server closes the connection without a message, which is reported as
+    /// [`Unreachable`](Self::Unreachable).
     #[error(
         "it has too many clients; raise `maxclients`, or see who keeps so many connections open"
     )]
@@ -99,50 +100,54 @@ pub enum NodeFailure {
     /// The server is out of memory.
     #[error("out of memory; raise `maxmemory` or free some")]
     OutOfMemory,
-    /// The node is in quarantine: it may lack locks that clients hold, so its grants do not count yet.
+    /// The node is in quarantine: it may lack locks that clients hold, so its grants do not count
+    /// yet.
     #[error("in quarantine for {}: {cause}", shown(*left))]
     Quarantined {
-        /// The rest of the quarantine, from the vote on.
+        /// The remaining quarantine at the time of the vote.
         left: Duration,
         /// The cause of the quarantine.
         cause: QuarantineCause,
     },
-    /// The nodes are being changed, and this client names only the new list. Clients with only the old list may
-    /// still run, and a quorum of one list may have no node in common with a quorum of the other. Let the client
-    /// name both lists, or wait until `redlock members` says that the change is done.
+    /// The node list is being changed, and this client has only the new list. Clients with only the
+    /// old list may still run, and a quorum of one list may be disjoint from a quorum of the other.
+    /// Configure the client with both lists, or wait until `redlock members` reports that the
+    /// change is done.
     #[error(
         "clients of the former node list may be left; name both lists (`next_nodes`), or see `redlock members`"
     )]
     NodesNotYetInUse,
-    /// This client names only a list of nodes that the other clients have left. They may hold locks on another
-    /// list. Name the nodes of that list: `redlock members` shows them.
+    /// This client has only a node list from which the other clients have migrated. They may hold
+    /// locks on their new list. Configure that list: `redlock members` shows its nodes.
     #[error("its clients have changed to other nodes; name those, see `redlock members`")]
     NodesGivenUp,
-    /// Other clients use some of our nodes, but another list. Two quorums may have no node in common, and nobody
-    /// can know which list is right. Give all clients the same `nodes` and `quorum`: `redlock members` names the
-    /// others.
+    /// Other clients use some of our nodes, but with a different node list. Two quorums may be
+    /// disjoint, and the client cannot know which list is right. Give all clients the same `nodes`
+    /// and `quorum`: `redlock members` lists the other clients.
     #[error(
         "other clients use another list of nodes; give all clients the same `nodes` and `quorum`, `redlock members` names the \
          others"
     )]
     NodesInDispute,
-    /// This client's list is only a part of a list that other clients use, and have used for longer.
-    /// Its locks would not exclude theirs. Name all of their nodes, which `redlock members` shows,
-    /// or use another database number if the clients share no locks. The refusal ends half a minute
-    /// after the last of these clients, and never hits a client that has had votes.
+    /// This client's node list is a subset of a list that other clients have been using for longer,
+    /// so its locks would not exclude theirs. Configure all of their nodes, which `redlock members`
+    /// shows, or use another database number if the clients share no locks. The refusal ends half a
+    /// minute after the last of these clients has stopped, and never affects a client that has
+    /// already received votes.
     #[error(
         "other clients use it together with more nodes; name all of them, see `redlock members`"
     )]
     NodesLeftOut,
-    /// The client has not observed the node recently, so the node's grants do not count. Either the client
-    /// has just connected to the node and has not yet announced to all other nodes that it uses this one, or
-    /// the client's process was stopped. The next observation, which is about to run, ends this state.
+    /// The client has not observed the node recently, so the node's grants do not count. Either the
+    /// client has just connected to the node and has not yet announced to all other nodes that it
+    /// uses this one, or the client's process was stopped. The next observation, which is about to
+    /// run, ends this state.
     #[error(
         "not looked at lately, because it was just met or this process was stopped; it is about to be"
     )]
     NotObserved,
-    /// The node is not a master. A replica copies its master with a delay, and does not know what other nodes
-    /// granted.
+    /// The node is not a master. A replica copies its master with a delay, and does not know what
+    /// other nodes granted.
     #[error(
         "not a master but a {role}; name the masters themselves, each independent of the others"
     )]
@@ -150,7 +155,8 @@ pub enum NodeFailure {
         /// The role or mode that the node reports.
         role: String,
     },
-    /// The node is no data node, but a sentinel; or a member of a cluster that sentinels name.
+    /// The node is a sentinel instead of a data node, or its sentinels point to a member of a Redis
+    /// Cluster.
     #[error("it runs in {mode} mode; only standalone masters vote")]
     NotStandalone {
         /// The role or mode that the node reports.
@@ -162,8 +168,9 @@ pub enum NodeFailure {
         /// The other node's name.
         other: String,
     },
-    /// The node's address leads to several masters, as the address of a load balancer or of a Kubernetes
-    /// Service may. Each client would ask another master, and two clients could hold one lock.
+    /// The node's address leads to several masters, as the address of a load balancer or of a
+    /// Kubernetes Service may. Clients could reach different masters, and two clients could hold
+    /// one lock.
     #[error(
         "its address leads to several masters, another one each time; give each master an address of its own"
     )]
@@ -182,7 +189,7 @@ pub enum NodeFailure {
         /// The server's `maxmemory-policy`.
         policy: String,
     },
-    /// The server does not take writes: a replica, or a master that lost its replicas.
+    /// The server does not accept writes: it is a replica, or a master that lost its replicas.
     #[error("read-only: {detail}; only masters vote")]
     ReadOnly {
         /// The server's message.
@@ -197,17 +204,17 @@ pub enum NodeFailure {
         /// The server's message.
         detail: String,
     },
-    /// The answer is not one that the command can have.
+    /// The reply is not valid for the command.
     #[error("unexpected answer: {detail}")]
     Unexpected {
-        /// The answer that arrived.
+        /// The reply that was received.
         detail: String,
     },
     /// The client has been shut down.
     #[error("the client is shut down")]
     ShutDown,
-    /// The tokio runtime in which the client was connected has ended, and the client's connections have ended
-    /// with it. Connect once in each runtime, or keep that runtime running.
+    /// The tokio runtime in which the client was connected has ended, and the client's connections
+    /// have ended with it. Connect once in each runtime, or keep that runtime running.
     #[error(
         "the tokio runtime in which the client was connected has ended; connect once in each runtime, or keep that one"
     )]
@@ -215,8 +222,7 @@ pub enum NodeFailure {
 }
 
 impl NodeFailure {
-    /// The kind of failure in a word or two, the same for all failures of a kind, for counting and as a
-    /// label.
+    /// A short name for the kind of failure, without details, for counters and metric labels.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
@@ -254,7 +260,7 @@ impl NodeFailure {
         }
     }
 
-    /// The rest of the quarantine, if the node is in quarantine.
+    /// The remaining quarantine, if the node is in quarantine.
     #[must_use]
     pub fn quarantine(&self) -> Option<Duration> {
         if let Self::Quarantined { left, .. } = self {
@@ -265,7 +271,8 @@ impl NodeFailure {
     }
 }
 
-/// Shown to a tenth of a second only, because the rest shrinks while the text is read.
+/// Formats the remaining quarantine. A tenth of a second is precise enough, because the time keeps
+/// shrinking while the message is read.
 fn shown(left: Duration) -> String {
     format!("another {:.1} s", left.as_secs_f64())
 }
@@ -274,27 +281,28 @@ fn shown(left: Duration) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum TlsCause {
-    /// The server's certificate is not signed by a CA that the client trusts: the CA file or the server is
-    /// the wrong one.
+    /// The server's certificate is not signed by a CA that the client trusts: the CA file or the
+    /// server is the wrong one.
     UnknownIssuer,
     /// The server's certificate has expired, by this machine's clock.
     Expired,
     /// The server's certificate is not valid yet, by this machine's clock.
     NotYetValid,
-    /// The server's certificate is for other names than the one by which the client knows the server.
+    /// The server's certificate does not cover the name that the client uses for the server.
     WrongName,
-    /// The server's certificate has no name in `subjectAltName`, which is the only place that counts.
+    /// The server's certificate has no name in `subjectAltName`, the only field that is checked.
     NoName,
-    /// The server's certificate cannot be used for a server, whoever has signed it: it is a CA's own, as
-    /// `openssl req -x509` makes, or one of version 1.
+    /// The server's certificate is not usable as a server certificate, regardless of its issuer: it
+    /// is a CA certificate, as `openssl req -x509` creates, or a version 1 certificate.
     ServerCertificate,
-    /// The server requires a client certificate and got none, or one that the server does not accept.
+    /// The server requires a client certificate and got none, or one that the server does not
+    /// accept.
     ClientCertificate,
     /// The server at this port does not speak TLS.
     NotTls,
     /// The server at this port speaks only TLS.
     TlsOnly,
-    /// Another cause, which the text names.
+    /// Any other cause; see the failure's `detail`.
     Other,
 }
 

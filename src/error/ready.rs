@@ -1,12 +1,12 @@
-//! Why a client cannot lock yet.
+//! The error of [`Redlock::ready`](crate::Redlock::ready).
 
 use std::fmt;
 use std::time::Duration;
 
 use super::{NodeVote, Votes};
 
-/// Why [`Redlock::ready`](crate::Redlock::ready) gave up: too few votes count. `Display` says of each node
-/// whose vote is lost what to do about it.
+/// The error of [`Redlock::ready`](crate::Redlock::ready): too few votes count for a quorum.
+/// `Display` includes the reason and advice for each node whose vote does not count.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReadyError {
     limit: Duration,
@@ -18,7 +18,7 @@ impl ReadyError {
         Self { limit, votes }
     }
 
-    /// Each node's vote: `Granted` where it counts, else `Unknown` with the reason.
+    /// Each node's vote: `Granted` if it counts, otherwise `Unknown` with the reason.
     #[must_use]
     pub fn votes(&self) -> &Votes {
         &self.votes

@@ -1,4 +1,4 @@
-//! The error of a lock around a body, on its way through `?` into the errors of a service.
+//! [`RunError`], the error of the `run` methods, and its conversions for use with `?`.
 
 use std::time::Duration;
 
@@ -6,19 +6,20 @@ use super::{AFTER_OUTAGE, LockError, Loss, ReleaseError, Released, SettingsError
 
 /// Why [`Mutex::run`](crate::Mutex::run) did not return the value of its body.
 ///
-/// If the body fails with an `anyhow::Error` or an `eyre::Report`, the text has all its causes. The causes of
-/// any other error are only in [`Body`](Self::Body), because its type is not known here.
-/// [`Mutex::run_flat`](crate::Mutex::run_flat) returns the error of the body or of the lock itself, for
-/// functions with one error for everything.
+/// If the body fails with an `anyhow::Error` or an `eyre::Report`, the message includes its whole
+/// cause chain. The causes of any other error are only available through [`Body`](Self::Body),
+/// because the error's type is generic. For functions with a single error type,
+/// [`Mutex::run_flat`](crate::Mutex::run_flat) returns the body's error or the lock's error
+/// directly.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RunError<E> {
     /// The lock was not acquired; the body was not called.
     #[error(transparent)]
     NotAcquired(#[from] LockError),
-    /// The lease was lost. The body was cancelled at its next await, or ended by itself but only after the
-    /// deadline, or after the keys were gone from the nodes. The body's last steps may have run while another
-    /// client held the lock.
+    /// The lease was lost. Either the body was cancelled at an await point, or it finished only
+    /// after the deadline had passed or the keys were gone from the nodes. The body's last steps
+    /// may have run while another client held the lock.
     #[error("{0}; the work under it was cancelled")]
     Lost(Loss),
     /// The body's own error.
@@ -26,7 +27,7 @@ pub enum RunError<E> {
     Body {
         /// The error that the body returned.
         error: E,
-        /// How the release ended.
+        /// The result of the release.
         released: Result<Released, ReleaseError>,
     },
 }
@@ -44,15 +45,16 @@ impl<E> RunError<E> {
         matches!(self, Self::Lost(_))
     }
 
-    /// Whether the same request may succeed later; see [`LockError::is_retryable`]. After a loss, the work
-    /// may have been done in part, and must be harmless to repeat. An error of the body is not judged, and so
-    /// not retryable.
+    /// Whether the same request may succeed later; see [`LockError::is_retryable`]. After a loss,
+    /// the work may be partly done, and must be harmless to repeat. An error of the body is not
+    /// classified, and counts as not retryable.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.retry_after().is_some()
     }
 
-    /// When to try again, where that [may help](Self::is_retryable); see [`LockError::retry_after`].
+    /// The suggested delay before a retry, or `None` if the error is not
+    /// [retryable](Self::is_retryable); see [`LockError::retry_after`].
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
@@ -62,8 +64,9 @@ impl<E> RunError<E> {
         }
     }
 
-    /// Turns this error into one of the body's type, which then stands for a refused or lost lock, too. How
-    /// the release ended is left out. [`run_flat`](crate::Mutex::run_flat) does both in one call.
+    /// Converts this error into the body's error type, which then also represents a lock that was
+    /// not acquired or was lost. The result of the release is discarded.
+    /// [`run_flat`](crate::Mutex::run_flat) combines `run` and this conversion.
     pub fn flatten(self) -> E
     where
         E: From<LockError> + From<Loss>,
@@ -76,7 +79,7 @@ impl<E> RunError<E> {
     }
 }
 
-/// For the name of the lock, in a function that returns what `run` returns.
+/// Lets a function that returns a `RunError` use `?` on `Redlock::mutex` and similar constructors.
 impl<E> From<SettingsError> for RunError<E> {
     fn from(error: SettingsError) -> Self {
         Self::NotAcquired(error.into())
@@ -89,7 +92,8 @@ impl<E> From<Loss> for RunError<E> {
     }
 }
 
-/// For `?` after `run`, where the body fails with an error of this crate. How the release ended is left out.
+/// Allows `?` after `run` when the body fails with an error of this crate. The result of the
+/// release is discarded.
 impl<E: Into<LockError>> From<RunError<E>> for LockError {
     fn from(error: RunError<E>) -> Self {
         match error {

@@ -1,9 +1,9 @@
-//! Settings, names and URLs that cannot be used, and where they were given.
+//! Errors for invalid settings, names and URLs, and the origins of the values.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// A setting, name or URL that cannot be used. The mistake is always the caller's; nothing was sent anywhere.
+/// An invalid setting, name or URL. The error is always on the caller's side; no request was sent.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SettingsError {
@@ -17,7 +17,7 @@ pub enum SettingsError {
     TooManyNodes {
         /// The number of nodes given.
         nodes: usize,
-        /// The bound.
+        /// The maximum number of nodes.
         max: usize,
     },
     /// One server is listed twice. Its vote would count twice, and two clients could hold one lock.
@@ -29,17 +29,19 @@ pub enum SettingsError {
     /// A URL that cannot be used. The error never contains the password.
     #[error("nodes: {url}: {problem}; expected {expected}")]
     NodeUrl {
-        /// The URL's position in the list, from 1, and its address if that is known; never its credentials.
+        /// The URL's position in the list, from 1, and its address if that is known; never its
+        /// credentials.
         url: String,
-        /// The problem of the URL.
+        /// A description of what is wrong with the URL.
         problem: String,
-        /// The form of such a URL.
+        /// The expected URL syntax.
         expected: &'static str,
     },
-    /// A quorum that does not intersect itself, or that the nodes cannot reach.
+    /// The quorum is below a majority, so that two quorums could be disjoint, or above the number
+    /// of nodes.
     #[error("quorum: {quorum} of {nodes} nodes; must be between {min} (the majority) and {nodes}")]
     Quorum {
-        /// The value.
+        /// The configured quorum.
         quorum: usize,
         /// How many nodes are configured.
         nodes: usize,
@@ -56,7 +58,7 @@ pub enum SettingsError {
         /// The values that are allowed.
         bound: String,
     },
-    /// A value of the wrong kind: a duration without its unit, a text where a number belongs.
+    /// A value of the wrong kind, such as a duration without a unit, or text instead of a number.
     #[error("{setting}: {value}; must be {expected}")]
     Malformed {
         /// Name of the setting.
@@ -74,7 +76,7 @@ pub enum SettingsError {
         /// The setting that was probably meant.
         nearest: Option<String>,
     },
-    /// Two settings that exclude each other were given in one source.
+    /// Two mutually exclusive settings were given in one source.
     #[error("{setting}: given together with {other}; must be one of them")]
     Conflict {
         /// Name of the setting.
@@ -89,7 +91,7 @@ pub enum SettingsError {
         setting: &'static str,
         /// The path as given.
         path: String,
-        /// The error of the operating system, or the bound that the file breaks.
+        /// The operating system's error, or the limit that the file violates.
         problem: String,
     },
     /// An environment variable that another setting names is not set, or is not UTF-8.
@@ -97,9 +99,10 @@ pub enum SettingsError {
     Variable {
         /// Name of the setting.
         setting: &'static str,
-        /// Name of the variable; if not in capitals, `***` and why.
+        /// The name of the variable. A name that is not in capitals may be a password, and is
+        /// replaced by `***` and an explanation.
         variable: String,
-        /// The problem of the variable.
+        /// A description of what is wrong with the variable.
         problem: &'static str,
     },
     /// The value needs a feature of the crate that was not compiled in.
@@ -118,8 +121,8 @@ pub enum SettingsError {
         /// The parser's message.
         problem: String,
     },
-    /// There is no tokio runtime, which the async API needs; or the one of the module `blocking` cannot be
-    /// started.
+    /// There is no tokio runtime, which the async API needs, or the runtime of the `blocking`
+    /// module cannot be started.
     #[error("tokio runtime: {problem}")]
     Runtime {
         /// The problem, and what to do about it.
@@ -130,15 +133,16 @@ pub enum SettingsError {
     Resource {
         /// The name as given, cut after 64 characters.
         name: String,
-        /// The rule that it breaks.
+        /// The rule that the name breaks.
         problem: &'static str,
     },
-    /// One of the above mistakes, in a value from a file, the environment or a flag.
+    /// Any other variant, together with the file position, environment variable or flag that
+    /// supplied the value.
     #[error("{origin}: {mistake}")]
     At {
         /// Where the value was given.
         origin: SettingOrigin,
-        /// The mistake; never `At`.
+        /// The underlying error; never `At`.
         mistake: Box<SettingsError>,
     },
 }
@@ -148,7 +152,8 @@ fn suggestion(nearest: Option<&str>) -> String {
 }
 
 impl SettingsError {
-    /// The mistake itself: for [`SettingsError::At`], the mistake inside, else this error.
+    /// The underlying error: for [`SettingsError::At`], the wrapped error; otherwise this error
+    /// itself.
     #[must_use]
     pub fn reason(&self) -> &Self {
         if let Self::At { mistake, .. } = self {
@@ -168,7 +173,7 @@ impl SettingsError {
         }
     }
 
-    /// Name of the setting; empty where the mistake is not about one setting.
+    /// The name of the setting; empty if the error is not about a single setting.
     #[must_use]
     pub fn setting(&self) -> &str {
         match self.reason() {
@@ -189,8 +194,8 @@ impl SettingsError {
         }
     }
 
-    /// Adds the origin of the value, unless the mistake has an origin already or the value was set in code or
-    /// by default.
+    /// Attaches the origin of the value, unless the error already has an origin, or the value is a
+    /// default or was set in code.
     pub(crate) fn at(self, origin: &SettingOrigin) -> Self {
         if matches!(origin, SettingOrigin::Default | SettingOrigin::Code) || self.origin().is_some()
         {
@@ -203,30 +208,30 @@ impl SettingsError {
     }
 }
 
-/// Where a value was given.
+/// The source from which a setting got its value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SettingOrigin {
-    /// Nowhere: the value is the default.
+    /// The setting was not set, and has its default.
     #[default]
     Default,
-    /// In the program, by a method of the builder.
+    /// A method of the builder set the value.
     Code,
-    /// In a settings file.
+    /// A settings file set the value.
     File {
         /// The path as given.
         path: Arc<str>,
-        /// Line, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// Column in characters, from 1.
+        /// The column in characters, starting at 1.
         column: usize,
     },
-    /// In the environment.
+    /// An environment variable set the value.
     Environment {
         /// Name of the variable.
         variable: Arc<str>,
     },
-    /// On a command line.
+    /// A command-line flag set the value.
     Flag {
         /// The flag as the program spells it.
         flag: Arc<str>,
