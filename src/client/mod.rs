@@ -157,12 +157,12 @@ impl Redlock {
     #[cfg(feature = "config")]
     pub async fn from_env() -> Result<Self, SettingsError> {
         let connected = Self::builder().environment().connect().await;
-        connected.map_err(|mistake| {
-            if mistake != SettingsError::NoNodes {
-                return mistake;
+        connected.map_err(|error| {
+            if error != SettingsError::NoNodes {
+                return error;
             }
             let variable = "REDLOCK_NODES".into();
-            mistake.at(&SettingOrigin::Environment { variable })
+            error.at(&SettingOrigin::Environment { variable })
         })
     }
 

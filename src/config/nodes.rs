@@ -205,15 +205,15 @@ pub(super) fn parse_all(
     let numbers = (1..=nodes.len()).chain(1..=next_nodes.len());
     for (i, (options, number)) in nodes.iter().chain(next_nodes).zip(numbers).enumerate() {
         let node = parse(number, options, common, &mut clients);
-        let Err(mistake) = node.and_then(|node| parsed.add(node, i >= nodes.len())) else {
+        let Err(error) = node.and_then(|node| parsed.add(node, i >= nodes.len())) else {
             continue;
         };
         is_wrong = true;
-        if mistake.setting().starts_with("nodes") {
-            mistakes.found.push(mistake.at(&options.origin));
+        if error.setting().starts_with("nodes") {
+            mistakes.found.push(error.at(&options.origin));
         } else {
             // An error in a setting that all nodes share is reported only once.
-            mistakes.note(mistake);
+            mistakes.note(error);
         }
     }
     if is_wrong {
@@ -371,14 +371,14 @@ fn credentials(
     let login = own.or(in_url);
     login
         .or_common(common, "nodes.username")
-        .map_err(|mistake| {
+        .map_err(|error| {
             if login.username.is_some() {
                 node.mistake(
                     number,
                     "a user needs a password; a password alone has a colon before it, as in redis://:password@host",
                 )
             } else {
-                mistake
+                error
             }
         })
 }

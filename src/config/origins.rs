@@ -49,28 +49,28 @@ impl SettingOrigins {
 
     /// Attaches an origin to an error: that of the invalid value or, if the value is a default,
     /// that of the dependency that made it invalid.
-    fn locate(&self, mut mistake: SettingsError) -> SettingsError {
-        let own = self.of(mistake.setting());
+    fn locate(&self, mut error: SettingsError) -> SettingsError {
+        let own = self.of(error.setting());
         if *own != SettingOrigin::Default {
-            return mistake.at(own);
+            return error.at(own);
         }
-        let others = dependencies(mistake.setting()).iter();
+        let others = dependencies(error.setting()).iter();
         let mut causes = others.map(|other| self.of(other));
         let Some(cause) = causes.find(|origin| **origin != SettingOrigin::Default) else {
-            return mistake;
+            return error;
         };
         // Mark the value as the default, because the reported origin shows a different setting's
         // value.
-        if let SettingsError::OutOfRange { value, .. } = &mut mistake {
+        if let SettingsError::OutOfRange { value, .. } = &mut error {
             value.push_str(" (the default)");
         }
-        mistake.at(cause)
+        error.at(cause)
     }
 }
 
-fn is_about_a_whole_file(mistake: &SettingsError) -> bool {
+fn is_about_a_whole_file(error: &SettingsError) -> bool {
     matches!(
-        mistake.reason(),
+        error.reason(),
         SettingsError::Syntax { .. }
             | SettingsError::File {
                 setting: "file",
@@ -96,18 +96,18 @@ pub(super) struct Mistakes<'a> {
 impl Mistakes<'_> {
     /// Returns the value, or records the error and returns `None`.
     pub(super) fn sift<T>(&mut self, result: Result<T, SettingsError>) -> Option<T> {
-        result.map_err(|mistake| self.note(mistake)).ok()
+        result.map_err(|error| self.note(error)).ok()
     }
 
-    pub(super) fn note(&mut self, mistake: SettingsError) {
-        let setting = mistake.setting();
-        if mistake == SettingsError::NoNodes && self.found.iter().any(is_about_a_whole_file) {
+    pub(super) fn note(&mut self, error: SettingsError) {
+        let setting = error.setting();
+        if error == SettingsError::NoNodes && self.found.iter().any(is_about_a_whole_file) {
             // The nodes may be listed in the file that could not be read or parsed.
             return;
         }
         let mut others = dependencies(setting).iter();
         if !self.is_wrong(setting) && !others.any(|other| self.is_wrong(other)) {
-            self.found.push(self.origins.locate(mistake));
+            self.found.push(self.origins.locate(error));
         }
     }
 
@@ -122,8 +122,8 @@ impl Mistakes<'_> {
 
     /// Returns the errors in file order. Errors without a line number come last.
     pub(super) fn into_sorted(mut self) -> Vec<SettingsError> {
-        self.found.sort_by_key(|mistake| {
-            let Some(SettingOrigin::File { line, column, .. }) = mistake.origin() else {
+        self.found.sort_by_key(|error| {
+            let Some(SettingOrigin::File { line, column, .. }) = error.origin() else {
                 return (usize::MAX, 0);
             };
             (*line, *column)

@@ -70,8 +70,8 @@ impl RedlockBuilder {
             !prefix.is_empty(),
             bound,
         );
-        if let Err(mistake) = checked {
-            self.mistakes.push(mistake);
+        if let Err(error) = checked {
+            self.mistakes.push(error);
             return self;
         }
         self.variables(prefix, std::env::vars_os())
@@ -157,7 +157,7 @@ impl RedlockBuilder {
                 }
                 self.origins.set(setting.name(), origin);
             }
-            Err(mistake) => self.mistakes.push(mistake.at(&origin)),
+            Err(error) => self.mistakes.push(error.at(&origin)),
         }
     }
 
@@ -397,8 +397,8 @@ impl Source<'_> {
                             .any(|key| Setting::find(key.get_ref()).is_some()) =>
                 {
                     let nearest = Some(format!("its settings, without the line of [{name}]"));
-                    let mistake = SettingsError::Unknown { name, nearest };
-                    builder.mistakes.push(mistake.at(&self.origin(&key.span())));
+                    let error = SettingsError::Unknown { name, nearest };
+                    builder.mistakes.push(error.at(&self.origin(&key.span())));
                 }
                 (None, _) => builder
                     .mistakes
@@ -428,18 +428,14 @@ impl Source<'_> {
         let url = match url {
             Some(url) => {
                 let text = self.given("nodes.url", url.get_ref()).text();
-                text.map_err(|mistake| mistake.at(&self.origin(&url.span())))
+                text.map_err(|error| error.at(&self.origin(&url.span())))
             }
             None => Err(self
                 .given("nodes", node.get_ref())
                 .must_be(NODES_KIND)
                 .at(&origin)),
         };
-        options.url = Secret::new(
-            url.map_err(|mistake| mistakes.push(mistake))
-                .ok()?
-                .to_owned(),
-        );
+        options.url = Secret::new(url.map_err(|error| mistakes.push(error)).ok()?.to_owned());
         Some(options)
     }
 
@@ -475,7 +471,7 @@ impl Source<'_> {
                 }
                 .at(&key_origin))
             };
-            mistakes.extend(set.err().map(|mistake| mistake.at(&origin)));
+            mistakes.extend(set.err().map(|error| error.at(&origin)));
         }
         mistakes.extend(conflict(&given));
     }

@@ -80,7 +80,7 @@ impl<T> fmt::Debug for Lock<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.locking {
             Ok(locking) => locking.fmt_as("Lock", f),
-            Err(mistake) => f.debug_tuple("Lock").field(mistake).finish(),
+            Err(error) => f.debug_tuple("Lock").field(error).finish(),
         }
     }
 }
