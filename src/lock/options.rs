@@ -247,7 +247,7 @@ macro_rules! lock_methods {
             ///   [`LockError::TooLate`](crate::LockError::TooLate): the last attempt that the
             ///   [`Retry`](crate::Retry) strategy allows failed with this error. With
             ///   [`Retry::fifo`](crate::Retry::fifo), a waiter whose TTL or `min_validity` leaves
-            ///   the nodes too little time to answer goes to the end of the wait queue.
+            ///   the nodes too little time to reply goes to the end of the wait queue.
             /// - [`LockError::Invalid`](crate::LockError::Invalid): a setting of this lock is out
             ///   of its bounds.
             /// - [`LockError::ClockSkew`](crate::LockError::ClockSkew),
