@@ -61,16 +61,16 @@ pub type Leadership = Blocking<crate::Leadership>;
 pub struct Blocking<T> {
     // Declared first, so that it is dropped before the runtime that sends its releases.
     inner: T,
-    home: Arc<Home>,
+    runtime: Arc<ClientRuntime>,
 }
 
 /// The tokio runtime that a blocking client owns.
-struct Home {
+struct ClientRuntime {
     handle: Handle,
     runtime: Option<Runtime>,
 }
 
-impl Drop for Home {
+impl Drop for ClientRuntime {
     fn drop(&mut self) {
         // Dropping a runtime waits for its thread, which would panic in async code. Elsewhere the
         // wait is wanted, because it lets the thread send the last releases.
@@ -84,28 +84,31 @@ impl<T> Blocking<T> {
     /// Blocks on a future of the async API. Use this for methods that have no blocking version:
     /// `redlock.wait(redlock.survey())`.
     pub fn wait<F: Future>(&self, future: F) -> F::Output {
-        self.home.handle.block_on(future)
+        self.runtime.handle.block_on(future)
     }
 
-    fn with<U>(&self, inner: U) -> Blocking<U> {
+    fn wrap<U>(&self, inner: U) -> Blocking<U> {
         Blocking {
             inner,
-            home: Arc::clone(&self.home),
+            runtime: Arc::clone(&self.runtime),
         }
     }
 
-    fn locked<G, E>(&self, locking: impl Future<Output = Result<G, E>>) -> Result<Blocking<G>, E> {
-        self.made(self.wait(locking))
+    fn wait_for_guard<G, E>(
+        &self,
+        locking: impl Future<Output = Result<G, E>>,
+    ) -> Result<Blocking<G>, E> {
+        self.wrap_result(self.wait(locking))
     }
 
-    fn made<U, E>(&self, made: Result<U, E>) -> Result<Blocking<U>, E> {
-        made.map(|inner| self.with(inner))
+    fn wrap_result<U, E>(&self, made: Result<U, E>) -> Result<Blocking<U>, E> {
+        made.map(|inner| self.wrap(inner))
     }
 
     fn map(self, change: impl FnOnce(T) -> T) -> Self {
         Self {
             inner: change(self.inner),
-            home: self.home,
+            runtime: self.runtime,
         }
     }
 }
@@ -139,14 +142,14 @@ impl RedlockBuilder {
         let runtime = runtime.map_err(|error| SettingsError::Runtime {
             problem: error.to_string(),
         })?;
-        let home = Home {
+        let home = ClientRuntime {
             handle: runtime.handle().clone(),
             runtime: Some(runtime),
         };
         let inner = home.handle.block_on(self.connect())?;
         Ok(Blocking {
             inner,
-            home: Arc::new(home),
+            runtime: Arc::new(home),
         })
     }
 }
@@ -166,12 +169,12 @@ impl Redlock {
     /// Waits for the lock and acquires it; see [`Redlock::lock`](crate::Redlock::lock). To override
     /// the client's settings, use [`mutex`](Self::mutex).
     pub fn lock(&self, name: impl AsRef<str>) -> Result<Guard, LockError> {
-        self.locked(self.inner.lock(name))
+        self.wait_for_guard(self.inner.lock(name))
     }
 
     /// Acquires the lock if it is free; see [`Redlock::try_lock`](crate::Redlock::try_lock).
     pub fn try_lock(&self, name: impl AsRef<str>) -> Result<Option<Guard>, LockError> {
-        self.locked_if_free(self.inner.try_lock(name))
+        self.wait_for_optional_guard(self.inner.try_lock(name))
     }
 
     /// See [`Redlock::lock_all`](crate::Redlock::lock_all).
@@ -180,7 +183,7 @@ impl Redlock {
         I: IntoIterator,
         I::Item: AsRef<str>,
     {
-        self.locked(self.inner.lock_all(names))
+        self.wait_for_guard(self.inner.lock_all(names))
     }
 
     /// See [`Redlock::try_lock_all`](crate::Redlock::try_lock_all).
@@ -189,14 +192,14 @@ impl Redlock {
         I: IntoIterator,
         I::Item: AsRef<str>,
     {
-        self.locked_if_free(self.inner.try_lock_all(names))
+        self.wait_for_optional_guard(self.inner.try_lock_all(names))
     }
 
-    fn locked_if_free(
+    fn wait_for_optional_guard(
         &self,
         locking: impl Future<Output = Result<Option<crate::Guard>, LockError>>,
     ) -> Result<Option<Guard>, LockError> {
-        Ok(self.wait(locking)?.map(|guard| self.with(guard)))
+        Ok(self.wait(locking)?.map(|guard| self.wrap(guard)))
     }
 
     /// See [`Redlock::multi`](crate::Redlock::multi).
@@ -205,7 +208,7 @@ impl Redlock {
         I: IntoIterator,
         I::Item: AsRef<str>,
     {
-        self.made(self.inner.multi(names))
+        self.wrap_result(self.inner.multi(names))
     }
 
     /// See [`Redlock::shutdown`](crate::Redlock::shutdown).
@@ -228,34 +231,34 @@ macro_rules! methods {
 }
 
 methods! { Redlock:
-    locked lock_shared(name: impl AsRef<str>) -> Result<Guard, LockError>;
-    locked_if_free try_lock_shared(name: impl AsRef<str>) -> Result<Option<Guard>, LockError>;
-    locked permit(name: impl AsRef<str>, permits: usize) -> Result<Guard, LockError>;
-    locked_if_free try_permit(name: impl AsRef<str>, permits: usize) -> Result<Option<Guard>, LockError>;
-    made mutex(name: impl AsRef<str>) -> Result<Mutex, SettingsError>;
-    made rwlock(name: impl AsRef<str>) -> Result<RwLock, SettingsError>;
-    made semaphore(name: impl AsRef<str>, permits: usize) -> Result<Semaphore, SettingsError>;
-    made election(name: impl AsRef<str>) -> Result<Election, SettingsError>;
+    wait_for_guard lock_shared(name: impl AsRef<str>) -> Result<Guard, LockError>;
+    wait_for_optional_guard try_lock_shared(name: impl AsRef<str>) -> Result<Option<Guard>, LockError>;
+    wait_for_guard permit(name: impl AsRef<str>, permits: usize) -> Result<Guard, LockError>;
+    wait_for_optional_guard try_permit(name: impl AsRef<str>, permits: usize) -> Result<Option<Guard>, LockError>;
+    wrap_result mutex(name: impl AsRef<str>) -> Result<Mutex, SettingsError>;
+    wrap_result rwlock(name: impl AsRef<str>) -> Result<RwLock, SettingsError>;
+    wrap_result semaphore(name: impl AsRef<str>, permits: usize) -> Result<Semaphore, SettingsError>;
+    wrap_result election(name: impl AsRef<str>) -> Result<Election, SettingsError>;
     wait holder(name: impl AsRef<str>) -> Result<Option<Holder>, LockError>;
     wait inspect(name: impl AsRef<str>) -> Result<Inspection, SettingsError>;
     wait ready(limit: Duration) -> Result<(), ReadyError>;
 }
 
 methods! { RwLock:
-    locked read() -> Result<Guard, LockError>;
-    locked try_read() -> Result<Guard, LockError>;
-    locked write() -> Result<WriteGuard, LockError>;
-    locked try_write() -> Result<WriteGuard, LockError>;
+    wait_for_guard read() -> Result<Guard, LockError>;
+    wait_for_guard try_read() -> Result<Guard, LockError>;
+    wait_for_guard write() -> Result<WriteGuard, LockError>;
+    wait_for_guard try_write() -> Result<WriteGuard, LockError>;
 }
 
 methods! { Semaphore:
-    locked acquire() -> Result<Permit, LockError>;
-    locked try_acquire() -> Result<Permit, LockError>;
+    wait_for_guard acquire() -> Result<Permit, LockError>;
+    wait_for_guard try_acquire() -> Result<Permit, LockError>;
 }
 
 methods! { Election:
-    locked campaign() -> Result<Leadership, LockError>;
-    locked try_campaign() -> Result<Leadership, LockError>;
+    wait_for_guard campaign() -> Result<Leadership, LockError>;
+    wait_for_guard try_campaign() -> Result<Leadership, LockError>;
     wait leader() -> LeaderState;
 }
 
@@ -269,10 +272,13 @@ impl Election {
 impl WriteGuard {
     /// See [`WriteGuard::downgrade`](crate::WriteGuard::downgrade).
     pub fn downgrade(self) -> Guard {
-        let Self { inner, home } = self;
+        let Self {
+            inner,
+            runtime: home,
+        } = self;
         Blocking {
             inner: home.handle.block_on(inner.downgrade()),
-            home,
+            runtime: home,
         }
     }
 }
@@ -317,8 +323,8 @@ lock_settings!(Mutex Multi RwLock Semaphore Election);
 macro_rules! lock_methods {
     ($($lock:ident)*) => {$(
         methods! { $lock:
-            locked lock() -> Result<Guard, LockError>;
-            locked try_lock() -> Result<Guard, LockError>;
+            wait_for_guard lock() -> Result<Guard, LockError>;
+            wait_for_guard try_lock() -> Result<Guard, LockError>;
         }
 
         impl $lock {
@@ -348,8 +354,13 @@ fn run<T, E>(guard: Guard, body: impl FnOnce(&Guard) -> Result<T, E>) -> Result<
             });
         }
     };
-    let Guard { inner, home } = guard;
-    home.handle.block_on(inner.end()).map_err(RunError::Lost)?;
+    let Guard {
+        inner,
+        runtime: home,
+    } = guard;
+    home.handle
+        .block_on(inner.release_checked())
+        .map_err(RunError::Lost)?;
     Ok(value)
 }
 
@@ -358,19 +369,19 @@ macro_rules! guard_methods {
         $(impl $guard {
             /// See [`Guard::finish`](crate::Guard::finish).
             pub fn finish(self) -> Result<(), LockError> {
-                let Self { inner, home } = self;
+                let Self { inner, runtime: home } = self;
                 home.handle.block_on(inner.finish())
             }
 
             /// See [`Guard::release`](crate::Guard::release).
             pub fn release(self) -> Result<Released, ReleaseError> {
-                let Self { inner, home } = self;
+                let Self { inner, runtime: home } = self;
                 home.handle.block_on(inner.release())
             }
 
             /// See [`Guard::leave`](crate::Guard::leave).
             pub fn leave(self, at_least: Duration) -> Result<(), ExtendError> {
-                let Self { inner, home } = self;
+                let Self { inner, runtime: home } = self;
                 home.handle.block_on(inner.leave(at_least))
             }
 

@@ -10,24 +10,26 @@ use rand::rngs::SysRng;
 use tokio::runtime::{self, Handle};
 use tokio::time::Sleep;
 
-use crate::types::{Ambient, Moment, Timer, micros};
+use crate::types::{Env, Moment, Timer, micros};
 
 /// The offset that is added to the system's monotonic clock: a hundred years, in nanoseconds.
 /// Events in a node's record may be much older than this machine's last boot, and must still be
 /// representable as a [`Moment`].
-pub(crate) const START: u64 = 100 * 365 * 24 * 60 * 60 * 1_000_000_000;
+pub(crate) const CLOCK_OFFSET_NANOS: u64 = 100 * 365 * 24 * 60 * 60 * 1_000_000_000;
 
 /// The environment of a real process: the system's clocks, randomness and timers.
 #[derive(Clone, Copy)]
-pub(crate) struct Machine;
+pub(crate) struct SystemEnv;
 
-impl Ambient for Machine {
+impl Env for SystemEnv {
     /// Reads `CLOCK_BOOTTIME`, which is monotonic and keeps running during suspend.
     #[cfg(any(target_os = "linux", target_os = "android"))]
     fn now(&self) -> Moment {
         let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
         // Seconds and nanoseconds are not negative, because they count from boot.
-        Moment::from_nanos(START + time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)
+        Moment::from_nanos(
+            CLOCK_OFFSET_NANOS + time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64,
+        )
     }
 
     /// Reads the standard library's monotonic clock, which may stop during suspend.
@@ -73,7 +75,7 @@ impl Ambient for Machine {
                 tracing::warn!(%error, "no timer that counts suspend; tokio's is used instead");
             }
         }
-        Box::new(Sleeper::new(Arc::new(*self)))
+        Box::new(TokioTimer::new(Arc::new(*self)))
     }
 }
 
@@ -85,23 +87,23 @@ impl Ambient for Machine {
 ///
 /// The timer runs on the runtime that polls it, because the client's runtime may be blocked or have
 /// ended. Outside a runtime it never fires.
-pub(crate) struct Sleeper {
-    ambient: Arc<dyn Ambient>,
+pub(crate) struct TokioTimer {
+    env: Arc<dyn Env>,
     /// The current sleep, with its deadline and its runtime. Polling the sleep of a runtime that
     /// has ended would panic.
     armed: Option<(Moment, runtime::Id, Pin<Box<Sleep>>)>,
 }
 
-impl Sleeper {
-    pub(crate) fn new(ambient: Arc<dyn Ambient>) -> Self {
+impl TokioTimer {
+    pub(crate) fn new(ambient: Arc<dyn Env>) -> Self {
         Self {
-            ambient,
+            env: ambient,
             armed: None,
         }
     }
 }
 
-impl Timer for Sleeper {
+impl Timer for TokioTimer {
     fn poll_reached(&mut self, at: Moment, cx: &mut Context<'_>) -> Poll<()> {
         let Ok(runtime) = Handle::try_current() else {
             return Poll::Pending;
@@ -109,7 +111,7 @@ impl Timer for Sleeper {
         self.armed
             .take_if(|(armed, id, _)| *armed != at || *id != runtime.id());
         loop {
-            let left = self.ambient.now().until(at);
+            let left = self.env.now().until(at);
             if left.is_zero() {
                 return Poll::Ready(());
             }
@@ -135,8 +137,8 @@ mod boottime {
     use tokio::io::Interest;
     use tokio::io::unix::AsyncFd;
 
-    use super::{Machine, START};
-    use crate::types::{Ambient as _, Moment, Timer};
+    use super::{CLOCK_OFFSET_NANOS, SystemEnv};
+    use crate::types::{Env as _, Moment, Timer};
 
     const NANOS: u64 = 1_000_000_000;
 
@@ -167,7 +169,7 @@ mod boottime {
         fn arm(&mut self, at: Moment) -> io::Result<()> {
             // The seconds of a u64 of nanoseconds fit into an i64. Zero would disarm the timer, but
             // `at` is in the future.
-            let nanos = at.as_nanos().saturating_sub(START);
+            let nanos = at.as_nanos().saturating_sub(CLOCK_OFFSET_NANOS);
             let it_value = Timespec {
                 tv_sec: (nanos / NANOS) as i64,
                 tv_nsec: (nanos % NANOS) as _,
@@ -189,7 +191,7 @@ mod boottime {
     impl Timer for BootTimer {
         fn poll_reached(&mut self, at: Moment, cx: &mut Context<'_>) -> Poll<()> {
             loop {
-                if Machine.now() >= at {
+                if SystemEnv.now() >= at {
                     return Poll::Ready(());
                 }
                 if self.armed != Some(at) {

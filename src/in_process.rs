@@ -13,23 +13,23 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::Redlock;
-use crate::clock::{Machine, START, Sleeper};
+use crate::clock::{CLOCK_OFFSET_NANOS, SystemEnv, TokioTimer};
 use crate::config::{NodeUrl, RedlockBuilder, check_runtime};
 use crate::error::{NodeFailure, SettingsError};
 use crate::group::Network;
-use crate::node::{Connector, Opened, Stream, stand_in};
+use crate::node::{Connector, OpenedStream, Stream, register_stand_ins};
 use crate::types::sync::Mutex;
-use crate::types::{Ambient, Moment, Timer};
+use crate::types::{Env, Moment, Timer};
 
 /// The earliest start of a cluster's wall clock, in microseconds since the epoch (January 2027).
 /// Clusters of versions up to 0.1.2 start at this time, and new fencing tokens must not be lower
 /// than stored tokens from such clusters.
-const BEGUN_BEFORE: u64 = 1_800_000_000_000_000;
+const START_MICROS_MIN: u64 = 1_800_000_000_000_000;
 /// The capacity of a pipe in bytes. The writer waits when the pipe is full.
 const PIPE_BYTES: usize = 64 * 1024;
 /// The maximum number of delayed chunks in flight from a client to a node. Further data waits in
 /// the client's pipe.
-const UNDER_WAY_MAX: usize = 1024;
+const IN_FLIGHT_MAX: usize = 1024;
 
 /// Three simulated nodes inside the process, for unit tests: they need no server, no port and no C
 /// compiler. Locks wait, expire and have fencing tokens as on real nodes, and clients of one
@@ -70,12 +70,12 @@ pub struct InProcessCluster(Arc<Cluster>);
 struct Cluster {
     time: TokioTime,
     nodes: [Node; 3],
-    weather: watch::Sender<Weather>,
+    conditions: watch::Sender<NetworkConditions>,
 }
 
 /// The simulated network conditions between clients and nodes.
 #[derive(Clone, Copy, Default)]
-struct Weather {
+struct NetworkConditions {
     is_down: bool,
     delay: Duration,
 }
@@ -99,13 +99,13 @@ impl InProcessCluster {
     )]
     pub fn new() -> Self {
         let time = TokioTime {
-            begun: Instant::now(),
-            begun_micros: Machine.wall_micros().max(BEGUN_BEFORE),
+            started: Instant::now(),
+            started_micros: SystemEnv.wall_micros().max(START_MICROS_MIN),
         };
         let cluster = Cluster {
             time,
-            nodes: ["a", "b", "c"].map(|name| Node::new(name, WallTime(time.begun_micros))),
-            weather: watch::Sender::new(Weather::default()),
+            nodes: ["a", "b", "c"].map(|name| Node::new(name, WallTime(time.started_micros))),
+            conditions: watch::Sender::new(NetworkConditions::default()),
         };
         Self(Arc::new(cluster))
     }
@@ -133,7 +133,7 @@ impl InProcessCluster {
             .without_nodes()
             .nodes(["redis://a", "redis://b", "redis://c"])
             .validate()?;
-        Ok(settings.connect_by(Arc::new(self.0.time), self).await)
+        Ok(settings.connect_via(Arc::new(self.0.time), self).await)
     }
 
     /// Takes a lock without expiry, as if by another client. `key` is the lock's name, preceded by
@@ -150,25 +150,29 @@ impl InProcessCluster {
 
     /// Disconnects all nodes: attempts fail because there is no quorum, and held locks expire.
     pub fn cut_off(&self) {
-        self.0.weather.send_modify(|weather| weather.is_down = true);
+        self.0
+            .conditions
+            .send_modify(|weather| weather.is_down = true);
     }
 
     /// Undoes [`cut_off`](Self::cut_off). Clients reconnect within about a second.
     pub fn reconnect(&self) {
         self.0
-            .weather
+            .conditions
             .send_modify(|weather| weather.is_down = false);
     }
 
     /// Executes a command on one node.
     #[cfg(test)]
     pub(crate) fn command(&self, node: usize, words: &[&str]) {
-        self.0.nodes[node].command(words, self.0.wall());
+        self.0.nodes[node].command(words, self.0.wall_time());
     }
 
     /// Delays every reply by `delay` from now on.
     pub fn delay(&self, delay: Duration) {
-        self.0.weather.send_modify(|weather| weather.delay = delay);
+        self.0
+            .conditions
+            .send_modify(|weather| weather.delay = delay);
     }
 }
 
@@ -179,22 +183,22 @@ impl fmt::Debug for InProcessCluster {
 }
 
 impl Cluster {
-    fn wall(&self) -> WallTime {
+    fn wall_time(&self) -> WallTime {
         WallTime(self.time.wall_micros())
     }
 
     /// Executes a command on every node, as an operator would.
     fn command(&self, words: &[&str]) {
         for node in &self.nodes {
-            node.command(words, self.wall());
+            node.command(words, self.wall_time());
         }
     }
 
     /// Relays bytes between a client and a node until either side closes, or the nodes are cut off.
-    async fn carry(self: Arc<Self>, node: usize, id: ConnectionId, mut stream: DuplexStream) {
+    async fn relay(self: Arc<Self>, node: usize, id: ConnectionId, mut stream: DuplexStream) {
         let (words, mut said) = mpsc::unbounded_channel();
         self.nodes[node].connections.lock().insert(id, words);
-        let mut weather = self.weather.subscribe();
+        let mut weather = self.conditions.subscribe();
         let mut buffer = vec![0; PIPE_BYTES];
         // The client's delayed chunks, each with the time at which the node receives it.
         let mut under_way = VecDeque::<(Instant, Vec<u8>)>::new();
@@ -206,18 +210,18 @@ impl Cluster {
                 biased;
                 () = async { drop(weather.wait_for(|weather| weather.is_down).await) } => break,
                 Some(bytes) = said.recv() => is_open &= stream.write_all(&bytes).await.is_ok(),
-                () = async { tokio::time::sleep_until(next.unwrap_or(self.time.begun)).await }, if next.is_some() => {
+                () = async { tokio::time::sleep_until(next.unwrap_or(self.time.started)).await }, if next.is_some() => {
                     if let Some((_, bytes)) = under_way.pop_front() {
-                        self.nodes[node].receive(id, &bytes, self.wall());
+                        self.nodes[node].receive(id, &bytes, self.wall_time());
                     }
                 }
-                read = stream.read(&mut buffer), if is_open && under_way.len() < UNDER_WAY_MAX => match read {
+                read = stream.read(&mut buffer), if is_open && under_way.len() < IN_FLIGHT_MAX => match read {
                     Ok(length @ 1..) => {
-                        let delay = self.weather.borrow().delay;
+                        let delay = self.conditions.borrow().delay;
                         if delay.is_zero() && under_way.is_empty() {
-                            self.nodes[node].receive(id, &buffer[..length], self.wall());
+                            self.nodes[node].receive(id, &buffer[..length], self.wall_time());
                         } else {
-                            under_way.push_back((self.time.begun + self.time.begun.elapsed() + delay, buffer[..length].to_vec()));
+                            under_way.push_back((self.time.started + self.time.started.elapsed() + delay, buffer[..length].to_vec()));
                         }
                     }
                     // The client has closed the connection. Chunks that are in flight are still
@@ -234,7 +238,7 @@ impl Cluster {
 impl Node {
     fn new(name: &str, now: WallTime) -> Self {
         let mut settings = Settings::default();
-        stand_in(&mut settings);
+        register_stand_ins(&mut settings);
         let node = Self {
             server: Mutex::new(Server::new(name, settings, now)),
             connections: Mutex::default(),
@@ -277,7 +281,7 @@ impl Network for InProcessCluster {
             .iter()
             .position(|name| node.name.starts_with(name))
             .unwrap_or(0);
-        Arc::new(Pipes {
+        Arc::new(PipeConnector {
             cluster: Arc::clone(&self.0),
             node,
         })
@@ -285,20 +289,20 @@ impl Network for InProcessCluster {
 }
 
 /// The connector that opens in-memory pipes to one simulated node.
-struct Pipes {
+struct PipeConnector {
     cluster: Arc<Cluster>,
     node: usize,
 }
 
-impl Connector for Pipes {
-    fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>> {
+impl Connector for PipeConnector {
+    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
         async {
             let mut id = None;
-            if !self.cluster.weather.borrow().is_down {
+            if !self.cluster.conditions.borrow().is_down {
                 id = self.cluster.nodes[self.node]
                     .server
                     .lock()
-                    .connect(self.cluster.wall());
+                    .connect(self.cluster.wall_time());
             }
             let Some(id) = id else {
                 return Err(NodeFailure::Unreachable {
@@ -306,7 +310,7 @@ impl Connector for Pipes {
                 });
             };
             let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
-            tokio::spawn(Arc::clone(&self.cluster).carry(self.node, id, theirs));
+            tokio::spawn(Arc::clone(&self.cluster).relay(self.node, id, theirs));
             Ok(ours.into())
         }
         .boxed()
@@ -320,26 +324,28 @@ impl Stream for DuplexStream {
 /// An environment with tokio's clock, which tests can pause, and the system's randomness.
 #[derive(Clone, Copy)]
 struct TokioTime {
-    begun: Instant,
+    started: Instant,
     /// The system's wall clock at `begun`, in microseconds. Fencing tokens derive from it, so they
     /// also grow from one cluster to the next.
-    begun_micros: u64,
+    started_micros: u64,
 }
 
-impl Ambient for TokioTime {
+impl Env for TokioTime {
     fn now(&self) -> Moment {
-        Moment::from_nanos(START) + self.begun.elapsed()
+        Moment::from_nanos(CLOCK_OFFSET_NANOS) + self.started.elapsed()
     }
 
     fn wall_micros(&self) -> u64 {
-        WallTime(self.begun_micros).after(self.begun.elapsed()).0
+        WallTime(self.started_micros)
+            .after(self.started.elapsed())
+            .0
     }
 
     fn random(&self) -> u128 {
-        Machine.random()
+        SystemEnv.random()
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        Box::new(Sleeper::new(Arc::new(*self)))
+        Box::new(TokioTimer::new(Arc::new(*self)))
     }
 }

@@ -23,19 +23,20 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 
-pub(crate) use bit_set::{NodeSet, Set};
+pub(crate) use bit_set::{BitSet, NodeSet};
 pub(crate) use claim::{Claim, KEYS_MAX, KeySet};
 pub(crate) use ended_label::EndedLabel;
 pub use guard_settings::QuarantineCause;
-pub(crate) use guard_settings::{Eviction, Guarding, NewNodes};
+pub(crate) use guard_settings::{Eviction, GuardMode, NewNodes};
 pub(crate) use leader_label::{LeaderLabel, leader_label};
-pub(crate) use lock_value::FoundValue;
+pub(crate) use lock_value::LockValue;
 pub(crate) use logging::{is_thread_muted, log, mute_thread};
 pub use login::Login;
 pub(crate) use published::Published;
-pub(crate) use resource::{Resource, name_of, slot_of};
+pub(crate) use resource::{Resource, name_of_key, parse_slot_key};
 pub(crate) use wait_messages::{
-    Channel, ForWhom, Notifies, Precedence, QueueReply, Registered, Subscription, Ticket,
+    AccessMode, Channel, NotifyTarget, QueueReply, ReaderPrecedence, RegisterReply, Subscription,
+    Ticket,
 };
 
 /// The maximum length of the key prefix in bytes. The prefix is part of every command.
@@ -91,31 +92,31 @@ pub(crate) struct Token(Arc<str>);
 
 impl Token {
     pub(crate) fn new(owner: &str, random: u128) -> Self {
-        Self::of(
+        Self::from_parts(
             owner,
             uuid::Builder::from_random_bytes(random.to_be_bytes()).into_uuid(),
         )
     }
 
     /// Creates a token whose UUID contains the time of the attempt and 74 random bits.
-    pub(crate) fn dated(owner: &str, wall_micros: u64, random: u128) -> Self {
-        Self::of(owner, dated_id(wall_micros, random).into_uuid())
+    pub(crate) fn with_timestamp(owner: &str, wall_micros: u64, random: u128) -> Self {
+        Self::from_parts(owner, timestamped_uuid(wall_micros, random).into_uuid())
     }
 
     /// Creates a token with a caller-supplied value instead of the owner label. The version of the
     /// UUID marks it as such.
-    pub(crate) fn valued(value: &str, wall_micros: u64, random: u128) -> Self {
-        let id = dated_id(wall_micros, random);
-        Self::of(value, id.with_version(uuid::Version::Custom).into_uuid())
+    pub(crate) fn with_value(value: &str, wall_micros: u64, random: u128) -> Self {
+        let id = timestamped_uuid(wall_micros, random);
+        Self::from_parts(value, id.with_version(uuid::Version::Custom).into_uuid())
     }
 
-    /// The common prefix of all tokens that [`valued`](Self::valued) creates for `value`.
-    pub(crate) fn any_of(value: &str) -> Self {
+    /// The common prefix of all tokens that [`with_value`](Self::with_value) creates for `value`.
+    pub(crate) fn value_prefix(value: &str) -> Self {
         Self([value, ":"].concat().into())
     }
 
     /// Recreates a token from its stored text.
-    pub(crate) fn stored(text: &str) -> Self {
+    pub(crate) fn from_stored(text: &str) -> Self {
         Self(text.into())
     }
 
@@ -125,7 +126,7 @@ impl Token {
         Self([owner, ":", random].concat().into())
     }
 
-    fn of(owner: &str, id: uuid::Uuid) -> Self {
+    fn from_parts(owner: &str, id: uuid::Uuid) -> Self {
         let mut digits = [0; uuid::fmt::Simple::LENGTH];
         // Avoid `format!`, which would grow the string repeatedly.
         Self(
@@ -144,7 +145,7 @@ impl Token {
     }
 }
 
-fn dated_id(wall_micros: u64, random: u128) -> uuid::Builder {
+fn timestamped_uuid(wall_micros: u64, random: u128) -> uuid::Builder {
     let [_, _, _, _, _, _, random @ ..] = random.to_be_bytes();
     uuid::Builder::from_unix_timestamp_millis(wall_micros / 1000, &random)
 }
@@ -243,7 +244,7 @@ impl Moment {
     }
 
     /// The moment `duration` before `self`, but not before the clock's origin.
-    pub(crate) fn ago(self, duration: Duration) -> Self {
+    pub(crate) fn saturating_sub(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(nanos(duration)))
     }
 
@@ -276,7 +277,7 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 
 /// The environment: the source of time and randomness. One implementation uses the operating
 /// system; the simulation supplies its own.
-pub(crate) trait Ambient: Send + Sync + 'static {
+pub(crate) trait Env: Send + Sync + 'static {
     /// Reads the monotonic clock on which all deadlines are based.
     fn now(&self) -> Moment;
     /// Reads the wall clock, in microseconds since 1970. Used for fencing tokens and timestamps,

@@ -9,24 +9,24 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::Machine;
+use crate::clock::SystemEnv;
 use crate::config::{NodeOptions, RedlockBuilder, Settings, check, check_runtime};
 use crate::counters::Stats;
 #[cfg(feature = "config")]
 use crate::error::SettingOrigin;
 use crate::error::{LockError, ReadyError, SettingsError};
-use crate::group::{Internet, Network};
+use crate::group::{Network, TcpNetwork};
 use crate::lease::Coordinator;
 use crate::lock::{Election, Guard, Lock, Multi, Mutex, RwLock, Semaphore};
 use crate::monitoring::{
     Declared, Holder, Inspection, LockState, NodeResult, NodeStatus, NodeSurvey, Removal,
 };
-use crate::types::{Ambient, Claim, FoundValue};
+use crate::types::{Claim, Env, LockValue};
 
 pub use token_lock::{Taking, TokenLock};
 
 /// The interval at which [`Redlock::ready`] polls the nodes.
-const READY_LOOK: Duration = Duration::from_millis(50);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A client of N independent Redis masters. Cheap to clone; a service needs one.
 ///
@@ -162,7 +162,7 @@ impl Redlock {
                 return error;
             }
             let variable = "REDLOCK_NODES".into();
-            error.at(&SettingOrigin::Environment { variable })
+            error.with_origin(&SettingOrigin::Environment { variable })
         })
     }
 
@@ -214,7 +214,7 @@ impl Redlock {
     /// # }
     /// ```
     pub fn try_lock(&self, name: impl AsRef<str>) -> Lock<Option<Guard>> {
-        self.lock(name).if_free()
+        self.lock(name).into_try_lock()
     }
 
     /// Acquires the lock as a reader. Any number of readers can hold it at the same time. A writer
@@ -226,7 +226,7 @@ impl Redlock {
     /// Like [`lock_shared`](Redlock::lock_shared), but does not wait, and returns `None` if a
     /// writer holds the lock; see [`try_lock`](Redlock::try_lock).
     pub fn try_lock_shared(&self, name: impl AsRef<str>) -> Lock<Option<Guard>> {
-        self.lock_shared(name).if_free()
+        self.lock_shared(name).into_try_lock()
     }
 
     /// Locks several names at once: all or none. Their order does not matter. See [`Multi`].
@@ -245,7 +245,7 @@ impl Redlock {
         I: IntoIterator,
         I::Item: AsRef<str>,
     {
-        self.lock_all(names).if_free()
+        self.lock_all(names).into_try_lock()
     }
 
     /// Acquires a permit of the semaphore with this name. At most `permits` permits are held at the
@@ -257,7 +257,7 @@ impl Redlock {
     /// Like [`permit`](Redlock::permit), but does not wait, and returns `None` if no permit is
     /// free; see [`try_lock`](Redlock::try_lock).
     pub fn try_permit(&self, name: impl AsRef<str>, permits: usize) -> Lock<Option<Guard>> {
-        self.permit(name, permits).if_free()
+        self.permit(name, permits).into_try_lock()
     }
 
     /// Creates a mutex with this name: 1 to 512 bytes of UTF-8 without control characters. The name
@@ -340,7 +340,7 @@ impl Redlock {
     /// Returns the client's current view of each node, in configuration order. Sends no request.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeStatus> {
-        self.coordinator.nodes.known()
+        self.coordinator.nodes.statuses()
     }
 
     /// The minimum number of nodes that form a quorum.
@@ -354,7 +354,7 @@ impl Redlock {
     /// whose memory is full counts as eligible, but grants no new lock. Sends no request.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
-        self.coordinator.nodes.present_votes().are_enough()
+        self.coordinator.nodes.current_votes().has_quorum()
     }
 
     /// Waits until a [quorum](Self::has_quorum) of nodes is eligible and replies, for at most
@@ -385,14 +385,14 @@ impl Redlock {
         let until = nodes.now() + limit;
         let ready = async {
             loop {
-                let votes = nodes.answering_votes().await;
-                if votes.are_enough() {
+                let votes = nodes.votes_after_ping().await;
+                if votes.has_quorum() {
                     return Ok(());
                 }
                 if until <= nodes.now() {
                     return Err(ReadyError::new(limit, votes));
                 }
-                tokio::time::sleep(READY_LOOK).await;
+                tokio::time::sleep(READY_POLL_INTERVAL).await;
             }
         };
         nodes.with_timers(ready).await
@@ -402,9 +402,9 @@ impl Redlock {
     #[must_use]
     pub fn stats(&self) -> Stats {
         let nodes = &self.coordinator.nodes;
-        let failures = nodes.known().into_iter();
+        let failures = nodes.statuses().into_iter();
         let mut stats = nodes
-            .counts
+            .counters
             .stats(failures.map(|known| known.failure().cloned()));
         for (node, stats) in nodes.ids().zip(&mut stats.nodes) {
             stats.releases_pending = nodes.node(node).pending_releases() as u64;
@@ -439,8 +439,12 @@ impl Redlock {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn check_clock(&self) -> Result<(), LockError> {
-        let Coordinator { nodes, tokens, .. } = &*self.coordinator;
-        nodes.observed().await;
+        let Coordinator {
+            nodes,
+            fence_allocator: tokens,
+            ..
+        } = &*self.coordinator;
+        nodes.ensure_ready().await;
         nodes.with_timers(tokens.check_clock()).await
     }
 
@@ -465,7 +469,7 @@ impl Redlock {
     /// Cancel safe; nothing is changed.
     pub async fn inspect(&self, name: impl AsRef<str>) -> Result<Inspection, SettingsError> {
         self.coordinator.settings().check_runtime()?;
-        let claim = self.coordinator.settings().exclusive(name.as_ref())?;
+        let claim = self.coordinator.settings().exclusive_claim(name.as_ref())?;
         Ok(self.coordinator.nodes.inspect(claim).await)
     }
 
@@ -486,9 +490,9 @@ impl Redlock {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn holder(&self, name: impl AsRef<str>) -> Result<Option<Holder>, LockError> {
-        self.coordinator.nodes.observed().await;
+        self.coordinator.nodes.ensure_ready().await;
         self.coordinator.settings().check_runtime()?;
-        let claim = self.coordinator.settings().exclusive(name.as_ref())?;
+        let claim = self.coordinator.settings().exclusive_claim(name.as_ref())?;
         let is_known = |seen: &Inspection| seen.state() != LockState::Unknown;
         let seen = self.coordinator.nodes.inspect_until(claim, is_known).await;
         match seen.state() {
@@ -515,7 +519,10 @@ impl Redlock {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn search(&self, beginning: impl AsRef<str>) -> Vec<NodeResult<BTreeSet<String>>> {
-        self.coordinator.nodes.names(beginning.as_ref()).await
+        self.coordinator
+            .nodes
+            .list_lock_names(beginning.as_ref())
+            .await
     }
 
     /// Lists, for every node, the clients of this library that are connected to it, each with
@@ -572,8 +579,8 @@ impl Redlock {
         &self,
         name: impl AsRef<str>,
     ) -> Result<Vec<NodeResult<Removal>>, SettingsError> {
-        let claim = self.coordinator.settings().exclusive(name.as_ref())?;
-        self.remove(&claim, |_| true).await
+        let claim = self.coordinator.settings().exclusive_claim(name.as_ref())?;
+        self.break_claim(&claim, |_| true).await
     }
 
     /// Like [`dangerous_break`](Redlock::dangerous_break), but removes the readers of a lock: on
@@ -591,7 +598,7 @@ impl Redlock {
         name: impl AsRef<str>,
     ) -> Result<Vec<NodeResult<Removal>>, SettingsError> {
         let key = self.coordinator.settings().resource(name.as_ref())?;
-        self.remove(&Claim::Shared { key }, |_| true).await
+        self.break_claim(&Claim::Shared { key }, |_| true).await
     }
 
     /// Like [`dangerous_break`](Redlock::dangerous_break), but removes one permit of a semaphore.
@@ -614,7 +621,8 @@ impl Redlock {
         let semaphore = self.semaphore(name, permits)?.resource().clone();
         let bound = format!("below {permits}, the number of permits");
         check("slot", slot, slot < permits, bound)?;
-        self.remove(&Claim::slot(&semaphore, slot), |_| true).await
+        self.break_claim(&Claim::slot(&semaphore, slot), |_| true)
+            .await
     }
 
     /// Like [`dangerous_break`](Redlock::dangerous_break), but removes the lock or permit of an
@@ -633,7 +641,8 @@ impl Redlock {
         &self,
         seen: &Inspection,
     ) -> Result<Vec<NodeResult<Removal>>, SettingsError> {
-        self.remove(seen.claim(), |owner| seen.has(owner)).await
+        self.break_claim(seen.claim(), |owner| seen.has_owner(owner))
+            .await
     }
 
     /// Like [`dangerous_break_seen`](Redlock::dangerous_break_seen), but removes the readers that
@@ -653,13 +662,14 @@ impl Redlock {
         let readers = Claim::Shared {
             key: seen.claim().keys()[0].clone(),
         };
-        self.remove(&readers, |owner| seen.has(owner)).await
+        self.break_claim(&readers, |owner| seen.has_owner(owner))
+            .await
     }
 
-    async fn remove(
+    async fn break_claim(
         &self,
         claim: &Claim,
-        is_meant: impl Fn(&FoundValue) -> bool,
+        is_meant: impl Fn(&LockValue) -> bool,
     ) -> Result<Vec<NodeResult<Removal>>, SettingsError> {
         self.coordinator.settings().check_runtime()?;
         Ok(self.coordinator.nodes.break_lock(claim, is_meant).await)
@@ -758,7 +768,7 @@ impl RedlockBuilder {
         check_runtime()?;
         Ok(self
             .validate()?
-            .connect_by(Arc::new(Machine), &Internet)
+            .connect_via(Arc::new(SystemEnv), &TcpNetwork)
             .await)
     }
 
@@ -785,16 +795,16 @@ impl RedlockBuilder {
     /// ```
     pub fn connect_lazy(self) -> Result<Redlock, SettingsError> {
         check_runtime()?;
-        Ok(self.validate()?.start(Arc::new(Machine), &Internet))
+        Ok(self.validate()?.start(Arc::new(SystemEnv), &TcpNetwork))
     }
 
     /// Like [`connect`](Self::connect), with the caller's sources of time and randomness.
     #[cfg(test)]
     pub(crate) async fn connect_with(
         self,
-        ambient: Arc<dyn Ambient>,
+        ambient: Arc<dyn Env>,
     ) -> Result<Redlock, SettingsError> {
-        Ok(self.validate()?.connect_by(ambient, &Internet).await)
+        Ok(self.validate()?.connect_via(ambient, &TcpNetwork).await)
     }
 }
 
@@ -810,24 +820,24 @@ impl Settings {
     /// Cancel safe; dropping the future closes all connections.
     pub async fn connect(mut self) -> Redlock {
         // The settings may have been validated in the parent process, before a fork.
-        self.process = std::process::id();
-        self.connect_by(Arc::new(Machine), &Internet).await
+        self.pid = std::process::id();
+        self.connect_via(Arc::new(SystemEnv), &TcpNetwork).await
     }
 
     /// Connects, using the given sources of time and randomness and the given network.
-    pub(crate) async fn connect_by(
+    pub(crate) async fn connect_via(
         self,
-        ambient: Arc<dyn Ambient>,
+        ambient: Arc<dyn Env>,
         network: &(dyn Network + Sync),
     ) -> Redlock {
         let redlock = self.start(ambient, network);
-        redlock.coordinator.nodes.observed().await;
+        redlock.coordinator.nodes.ensure_ready().await;
         redlock
     }
 
     /// Creates the client, which starts connecting in the background. Logs warnings about
     /// suspicious settings.
-    fn start(self, ambient: Arc<dyn Ambient>, network: &dyn Network) -> Redlock {
+    fn start(self, ambient: Arc<dyn Env>, network: &dyn Network) -> Redlock {
         for list in self
             .quorum
             .lists()
@@ -835,7 +845,7 @@ impl Settings {
         {
             tracing::warn!(
                 nodes = list.nodes().len(),
-                survives = list.spare(),
+                survives = list.tolerated_failures(),
                 "an even number of nodes survives no more failures than one node less"
             );
         }

@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Redlock;
-use crate::config::{Keep, LeaseTerms, check};
+use crate::config::{HoldOptions, LeaseTerms, check};
 use crate::error::{ExtendError, LockError, ReleaseError, Released, SettingsError};
-use crate::lease::{Coordinator, LockRequest, TokenKeys, TokenLabel, take};
+use crate::lease::{Coordinator, LockRequest, TokenKeys, TokenLabel, acquire_token_lock};
 use crate::monitoring::{Holder, LockState};
-use crate::node::{Command, KeyReply, extend, extend_exactly, extend_of_value};
+use crate::node::{Command, KeyReply, extend, extend_by_value, extend_exactly};
 use crate::types::{Claim, FencingToken, Token, Ttl};
 
 /// Maximum length of a lock's value in bytes. The value is sent with every command for the lock.
 const VALUE_BYTES_MAX: usize = 512;
 
 /// The time limit, in node timeouts, for retrying an acquisition and for querying the holder.
-const PATIENCE: u32 = 4;
+const TIME_LIMIT_NODE_TIMEOUTS: u32 = 4;
 
 /// The time limit, in node timeouts, for retrying while competing attempts collide and the lock has
 /// no holder. One of the attempts normally wins much earlier.
-const COLLISIONS_PATIENCE: u32 = 40;
+const COLLISION_LIMIT_NODE_TIMEOUTS: u32 = 40;
 
 /// A lock that is owned through its token, which any process may use. Created by
 /// [`Redlock::token_lock`].
@@ -77,7 +77,7 @@ impl Redlock {
     ///
     /// [`SettingsError::Resource`] when the name breaks these rules.
     pub fn token_lock(&self, name: impl AsRef<str>) -> Result<TokenLock, SettingsError> {
-        let claim = self.coordinator.settings().exclusive(name.as_ref())?;
+        let claim = self.coordinator.settings().exclusive_claim(name.as_ref())?;
         Ok(TokenLock {
             coordinator: Arc::clone(&self.coordinator),
             claim,
@@ -117,13 +117,13 @@ impl TokenLock {
             format_args!("at most {VALUE_BYTES_MAX} bytes"),
         )?;
         let request = self.request(value, ttl)?;
-        self.coordinator.nodes.observed().await;
+        self.coordinator.nodes.ensure_ready().await;
         let nodes = &self.coordinator.nodes;
         let began = nodes.now();
-        let mut give_up = began + settings.node_timeout() * PATIENCE;
+        let mut give_up = began + settings.node_timeout() * TIME_LIMIT_NODE_TIMEOUTS;
         let mut attempt = 0;
         loop {
-            let error = match take(&self.coordinator, &request).await {
+            let error = match acquire_token_lock(&self.coordinator, &request).await {
                 Ok((token, fencing_token)) => {
                     return Ok(Taking {
                         token: token.as_str().to_owned(),
@@ -136,7 +136,7 @@ impl TokenLock {
                 match self.holder().await {
                     LockState::Held(_) | LockState::HeldByReaders(_) => return Err(error),
                     LockState::NotHeld => {
-                        give_up = began + settings.node_timeout() * COLLISIONS_PATIENCE;
+                        give_up = began + settings.node_timeout() * COLLISION_LIMIT_NODE_TIMEOUTS;
                     }
                     LockState::Unknown => {}
                 }
@@ -147,9 +147,9 @@ impl TokenLock {
                 return Err(error);
             }
             if give_up <= nodes.now() {
-                return Err(self.without_holder(error));
+                return Err(self.contended_to_no_quorum(error));
             }
-            nodes.pause(attempt).await;
+            nodes.backoff(attempt).await;
             attempt += 1;
         }
     }
@@ -157,8 +157,8 @@ impl TokenLock {
     fn request<'a>(&'a self, value: &'a str, ttl: Duration) -> Result<LockRequest<'a>, LockError> {
         Ok(LockRequest {
             claim: &self.claim,
-            terms: self.terms(ttl)?,
-            keep: Keep {
+            terms: self.lease_terms(ttl)?,
+            keep: HoldOptions {
                 alive: false,
                 max_hold: None,
             },
@@ -184,7 +184,8 @@ impl TokenLock {
     /// When the future is dropped, the previous expiry still applies. Some nodes may have extended
     /// the key, which is harmless.
     pub async fn extend(&self, token: &str, ttl: Duration) -> Result<(), ExtendError> {
-        self.last(Token::stored(token), ttl, extend).await
+        self.update_expiry(Token::from_stored(token), ttl, extend)
+            .await
     }
 
     /// Like [`extend`](Self::extend), but the lock expires after `ttl` even if it would have lasted
@@ -199,7 +200,8 @@ impl TokenLock {
     ///
     /// When the future is dropped, either the old or the new expiry may apply.
     pub async fn shorten(&self, token: &str, ttl: Duration) -> Result<(), ExtendError> {
-        self.last(Token::stored(token), ttl, extend_exactly).await
+        self.update_expiry(Token::from_stored(token), ttl, extend_exactly)
+            .await
     }
 
     /// Like [`shorten`](Self::shorten), but identifies the lock by the value with which it was
@@ -215,18 +217,19 @@ impl TokenLock {
     ///
     /// When the future is dropped, either the old or the new expiry may apply.
     pub async fn extend_of_value(&self, value: &str, ttl: Duration) -> Result<(), ExtendError> {
-        self.last(Token::any_of(value), ttl, extend_of_value).await
+        self.update_expiry(Token::value_prefix(value), ttl, extend_by_value)
+            .await
     }
 
-    async fn last(
+    async fn update_expiry(
         &self,
         token: Token,
         ttl: Duration,
         how: fn(&Claim, &Token, Ttl) -> Command<KeyReply>,
     ) -> Result<(), ExtendError> {
         self.coordinator.settings().check_runtime()?;
-        let terms = self.terms(ttl)?;
-        self.coordinator.nodes.observed().await;
+        let terms = self.lease_terms(ttl)?;
+        self.coordinator.nodes.ensure_ready().await;
         self.keys(token).extend(terms, how).await
     }
 
@@ -241,8 +244,8 @@ impl TokenLock {
     ///
     /// When the future is dropped, the release continues in the background.
     pub async fn release(&self, token: &str) -> Result<Released, ReleaseError> {
-        self.coordinator.nodes.connected().await;
-        let keys = self.keys(Token::stored(token));
+        self.coordinator.nodes.ensure_started().await;
+        let keys = self.keys(Token::from_stored(token));
         self.coordinator.nodes.with_timers(keys.release()).await
     }
 
@@ -260,9 +263,9 @@ impl TokenLock {
     ///
     /// When the future is dropped, some nodes may have released the lock.
     pub async fn release_of_value(&self, value: &str) -> Result<Released, ReleaseError> {
-        self.coordinator.nodes.connected().await;
-        let keys = self.keys(Token::any_of(value));
-        let released = keys.release_of_value();
+        self.coordinator.nodes.ensure_started().await;
+        let keys = self.keys(Token::value_prefix(value));
+        let released = keys.release_by_value();
         self.coordinator.nodes.with_timers(released).await
     }
 
@@ -281,8 +284,8 @@ impl TokenLock {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn holder(&self) -> LockState {
-        self.coordinator.nodes.observed().await;
-        let limit = self.coordinator.settings().node_timeout() * PATIENCE;
+        self.coordinator.nodes.ensure_ready().await;
+        let limit = self.coordinator.settings().node_timeout() * TIME_LIMIT_NODE_TIMEOUTS;
         let holder = self.coordinator.nodes.holder(self.claim.clone(), limit);
         self.coordinator.nodes.with_timers(holder).await
     }
@@ -299,7 +302,7 @@ impl TokenLock {
 
     /// Converts `Contended` into `NoQuorum`, for attempts that were denied although the lock has no
     /// known holder. Other errors are returned unchanged.
-    fn without_holder(&self, error: LockError) -> LockError {
+    fn contended_to_no_quorum(&self, error: LockError) -> LockError {
         let LockError::Contended {
             resource, votes, ..
         } = error
@@ -314,7 +317,7 @@ impl TokenLock {
     }
 
     /// Computes the terms of a lease that is still valid for `ttl` after the nodes have replied.
-    fn terms(&self, ttl: Duration) -> Result<LeaseTerms, SettingsError> {
+    fn lease_terms(&self, ttl: Duration) -> Result<LeaseTerms, SettingsError> {
         let settings = self.coordinator.settings();
         let asked = settings.lease_terms(ttl, Some(Duration::ZERO))?;
         let min_validity = asked.ttl.as_duration();

@@ -6,40 +6,40 @@ use super::*;
 /// Arms `timer` for a later and an earlier moment first: only the moment asked for last counts. A past
 /// moment is reached at once.
 async fn goes_off_at_the_moment_asked_for_last(timer: &mut dyn Timer) {
-    let soon = Machine.now() + Duration::from_millis(30);
+    let soon = SystemEnv.now() + Duration::from_millis(30);
     for other in [
         soon + Duration::from_secs(60),
-        Machine.now() + Duration::from_millis(5),
+        SystemEnv.now() + Duration::from_millis(5),
     ] {
         let polled = poll_fn(|cx| Poll::Ready(timer.poll_reached(other, cx))).await;
-        assert!(polled.is_pending() || Machine.now() >= other);
+        assert!(polled.is_pending() || SystemEnv.now() >= other);
     }
     poll_fn(|cx| timer.poll_reached(soon, cx)).await;
-    assert!(Machine.now() >= soon, "never early");
+    assert!(SystemEnv.now() >= soon, "never early");
     poll_fn(|cx| timer.poll_reached(Moment::from_nanos(0), cx)).await;
 }
 
 #[tokio::test]
 async fn the_machines_timer_is_never_early() {
-    goes_off_at_the_moment_asked_for_last(&mut *Machine.timer()).await;
+    goes_off_at_the_moment_asked_for_last(&mut *SystemEnv.timer()).await;
 }
 
 #[tokio::test]
 async fn a_sleeper_is_never_early() {
-    goes_off_at_the_moment_asked_for_last(&mut Sleeper::new(Arc::new(Machine))).await;
+    goes_off_at_the_moment_asked_for_last(&mut TokioTimer::new(Arc::new(SystemEnv))).await;
 }
 
 /// The bug: a machine that had just booted took the nodes for as young as itself, and had no lock for 22 s.
 #[test]
 fn what_was_before_the_machine_started_has_a_moment() {
     let year = Duration::from_secs(365 * 24 * 60 * 60);
-    let now = Machine.now();
-    assert!(now.ago(year * 60) < now.ago(year * 59));
+    let now = SystemEnv.now();
+    assert!(now.saturating_sub(year * 60) < now.saturating_sub(year * 59));
 }
 
 #[test]
 fn time_goes_on_and_random_differs() {
-    let first = Machine.now();
-    assert!(first <= Machine.now());
-    assert_ne!(Machine.random(), Machine.random());
+    let first = SystemEnv.now();
+    assert!(first <= SystemEnv.now());
+    assert_ne!(SystemEnv.random(), SystemEnv.random());
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 
-use super::nodes::for_all;
+use super::nodes::common_setting_name;
 #[cfg(feature = "config")]
 use super::secret_files::Rereadable;
 use crate::error::SettingsError;
@@ -32,9 +32,9 @@ pub(crate) enum Password {
 
 /// The application's credentials callback, which is called with the name of the node.
 #[derive(Clone)]
-pub(crate) struct Provider(pub(crate) Arc<Provide>);
+pub(crate) struct Provider(pub(crate) Arc<ProviderFn>);
 
-type Provide = dyn Fn(Arc<str>) -> BoxFuture<'static, Result<Login, String>> + Send + Sync;
+type ProviderFn = dyn Fn(Arc<str>) -> BoxFuture<'static, Result<Login, String>> + Send + Sync;
 
 impl fmt::Debug for Provider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -72,7 +72,7 @@ impl Credentials {
                 setting: if self.username.is_some() {
                     user
                 } else {
-                    for_all(user)
+                    common_setting_name(user)
                 },
                 value: name.clone(),
                 expected: "given together with a password",

@@ -3,7 +3,7 @@
 use serde::de::{Deserialize, Deserializer, Error};
 
 use super::RedlockBuilder;
-use super::sources::read_inside;
+use super::sources::parse_embedded;
 
 /// Deserializes a table with the settings of `redlock.example.toml`, from any serde format.
 /// Relative paths are resolved against the working directory.
@@ -28,13 +28,13 @@ impl<'de> Deserialize<'de> for RedlockBuilder {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // Convert the table to TOML text, so that the parser for settings files can be reused.
         let text = toml::Table::deserialize(deserializer)?.to_string();
-        let builder = read_inside(&text);
-        if builder.mistakes.is_empty() {
+        let builder = parse_embedded(&text);
+        if builder.errors.is_empty() {
             return Ok(builder);
         }
         Err(D::Error::custom(
             builder
-                .mistakes
+                .errors
                 .iter()
                 .map(ToString::to_string)
                 .collect::<Vec<_>>()

@@ -36,10 +36,10 @@ use tokio::runtime::Handle;
 
 use crate::error::{SettingOrigin, SettingsError};
 use crate::protocol::{LONGEST_LEASE, Quorum, QuorumSize, Retry};
-use crate::types::{Eviction, Guarding, Login, NewNodes, Ttl};
+use crate::types::{Eviction, GuardMode, Login, NewNodes, Ttl};
 
-use nodes::{ConnectOptions, Parsed, setters};
-use origins::{Mistakes, SettingOrigins};
+use nodes::{ConnectOptions, ParsedNodes, setters};
+use origins::{ErrorCollector, SettingOrigins};
 use settings::Values;
 
 pub use nodes::NodeOptions;
@@ -50,7 +50,7 @@ pub use settings::{Fencing, Settings};
 pub(crate) use credentials::{Credentials, Password};
 pub(crate) use node_url::{Address, Location, NodeUrl};
 pub(crate) use nodes::Transport;
-pub(crate) use settings::{Keep, LeaseTerms, check};
+pub(crate) use settings::{HoldOptions, LeaseTerms, check};
 #[cfg(feature = "tls")]
 pub(crate) use tls::TlsClient;
 
@@ -99,7 +99,7 @@ pub struct RedlockBuilder {
     values: Values,
     origins: SettingOrigins,
     /// Errors found before validation, such as unreadable files and unknown settings.
-    mistakes: Vec<SettingsError>,
+    errors: Vec<SettingsError>,
 }
 
 /// Checks that the caller runs inside a tokio runtime.
@@ -147,7 +147,7 @@ impl RedlockBuilder {
             key_prefix: String::new(),
             values: Values::default(),
             origins: SettingOrigins::default(),
-            mistakes: Vec::new(),
+            errors: Vec::new(),
         }
     }
 
@@ -165,7 +165,7 @@ impl RedlockBuilder {
         I::Item: Into<NodeOptions>,
     {
         self.nodes = nodes.into_iter().map(Into::into).collect();
-        self.given("nodes")
+        self.mark_set_in_code("nodes")
     }
 
     setters! {
@@ -191,7 +191,7 @@ impl RedlockBuilder {
             // An empty list also resets its quorum.
             self.next_quorum = QuorumSize::Majority;
         }
-        self.given("next_nodes")
+        self.mark_set_in_code("next_nodes")
     }
 
     setters! {
@@ -244,7 +244,7 @@ impl RedlockBuilder {
         E: Display,
     {
         self.common.credentials.password = Some(Password::provided(provider));
-        self.given("password")
+        self.mark_set_in_code("password")
     }
 
     setters! {
@@ -265,7 +265,7 @@ impl RedlockBuilder {
         E: Display,
     {
         self.common.sentinel.password = Some(Password::provided(provider));
-        self.given("sentinel_password")
+        self.mark_set_in_code("sentinel_password")
     }
 
     setters! {
@@ -360,12 +360,12 @@ impl RedlockBuilder {
         /// lost locks because they restarted without persisting every write, lost their data, or
         /// were promoted. **Two clients can then hold one lock at the same time.** Intended for
         /// nodes whose restarts are delayed by other means, and for benchmarks.
-        dangerous_no_restart_guard() => values.restart_guard = Guarding::Off;
+        dangerous_no_restart_guard() => values.restart_guard = GuardMode::Off;
 
         /// Turns the clock guard off: grants count even if the node's clock jumped ahead, or ran
         /// too fast, while locks were held. **Two clients can then hold one lock at the same
         /// time.** Intended for benchmarks, and for nodes whose clocks are never stepped.
-        dangerous_no_clock_guard() => values.clock_guard = Guarding::Off;
+        dangerous_no_clock_guard() => values.clock_guard = GuardMode::Off;
 
         /// Lets nodes vote that have a `maxmemory` and a `maxmemory-policy` other than
         /// `noeviction`. **Such a node evicts locks when its memory is full, and two clients can
@@ -393,7 +393,7 @@ impl RedlockBuilder {
             self.origins.set(setting, SettingOrigin::Code);
         }
         self.values.retry = retry;
-        self.given("retry.delay")
+        self.mark_set_in_code("retry.delay")
     }
 
     /// Makes the client read-only, for monitoring and tools. A read-only client announces neither
@@ -422,22 +422,22 @@ impl RedlockBuilder {
     /// Returns all errors, at least one. Errors in a settings file come first, in file order. A
     /// value is not checked if its bounds depend on another value that is invalid.
     pub fn settings(mut self) -> Result<Settings, Vec<SettingsError>> {
-        let mut mistakes = Mistakes {
+        let mut mistakes = ErrorCollector {
             origins: &self.origins,
-            found: std::mem::take(&mut self.mistakes),
+            errors: std::mem::take(&mut self.errors),
         };
         let nodes = nodes::parse_all(&self.nodes, &self.next_nodes, &self.common, &mut mistakes);
         let quorum = self.joint_quorum(nodes.as_ref(), &mut mistakes);
         self.check_ranges(&mut mistakes);
-        let owner = mistakes.sift(settings::parse_owner(self.owner));
-        let key_prefix = mistakes.sift(settings::parse_prefix(&self.key_prefix));
-        let (Some(Parsed { nodes, .. }), Some(quorum), Some(owner), Some(key_prefix), []) =
-            (nodes, quorum, owner, key_prefix, &mistakes.found[..])
+        let owner = mistakes.ok_or_record(settings::parse_owner(self.owner));
+        let key_prefix = mistakes.ok_or_record(settings::parse_prefix(&self.key_prefix));
+        let (Some(ParsedNodes { nodes, .. }), Some(quorum), Some(owner), Some(key_prefix), []) =
+            (nodes, quorum, owner, key_prefix, &mistakes.errors[..])
         else {
             return Err(mistakes.into_sorted());
         };
         Ok(Settings {
-            are_here: nodes.iter().all(|node| node.location.is_this_machine()),
+            all_nodes_local: nodes.iter().all(|node| node.location.is_this_machine()),
             nodes,
             quorum,
             ttl: Ttl::from_duration(self.ttl),
@@ -445,7 +445,7 @@ impl RedlockBuilder {
             owner,
             key_prefix,
             values: self.values,
-            process: std::process::id(),
+            pid: std::process::id(),
             #[cfg(feature = "config")]
             common: self.common,
             #[cfg(feature = "config")]
@@ -455,31 +455,35 @@ impl RedlockBuilder {
 
     /// Builds the quorum that a lock needs: a quorum of the current node list, and of the next list
     /// if there is one.
-    fn joint_quorum(&self, nodes: Option<&Parsed>, mistakes: &mut Mistakes<'_>) -> Option<Quorum> {
-        let present = mistakes.sift(nodes::present_quorum(self.nodes.len(), self.quorum));
+    fn joint_quorum(
+        &self,
+        nodes: Option<&ParsedNodes>,
+        mistakes: &mut ErrorCollector<'_>,
+    ) -> Option<Quorum> {
+        let present = mistakes.ok_or_record(nodes::current_quorum(self.nodes.len(), self.quorum));
         if self.next_nodes.is_empty()
             && let QuorumSize::Exactly(quorum) = self.next_quorum
         {
-            mistakes.note(SettingsError::Malformed {
+            mistakes.record(SettingsError::Malformed {
                 setting: "next_quorum",
                 value: quorum.to_string(),
                 expected: "given together with next_nodes",
             });
         }
-        mistakes.sift(nodes?.quorum(present?, self.next_quorum))
+        mistakes.ok_or_record(nodes?.quorum(present?, self.next_quorum))
     }
 
     /// Checks the numeric settings against their bounds.
-    fn check_ranges(&self, mistakes: &mut Mistakes<'_>) {
+    fn check_ranges(&self, mistakes: &mut ErrorCollector<'_>) {
         let values = &self.values;
         let bound = format!("between {:?} and {LONGEST_LEASE:?}", Ttl::MIN);
         let is_in_range = (Ttl::MIN..=LONGEST_LEASE).contains(&self.max_ttl);
-        mistakes.sift(check("max_ttl", self.max_ttl, is_in_range, bound));
+        mistakes.ok_or_record(check("max_ttl", self.max_ttl, is_in_range, bound));
 
         let factor = values.drift.factor;
         let bound = format!("at least 0 and below {DRIFT_FACTOR_MAX}");
         let is_in_range = (0.0..DRIFT_FACTOR_MAX).contains(&factor);
-        mistakes.sift(check(
+        mistakes.ok_or_record(check(
             "clock_drift_factor",
             format_args!("{factor}"),
             is_in_range,
@@ -490,11 +494,11 @@ impl RedlockBuilder {
             ("max_clock_skew", values.max_clock_skew),
             ("connect_timeout", values.connect_timeout),
         ] {
-            mistakes.sift(check(setting, value, !value.is_zero(), "above zero"));
+            mistakes.ok_or_record(check(setting, value, !value.is_zero(), "above zero"));
         }
-        mistakes.sift(values.check_retention());
+        mistakes.ok_or_record(values.check_retention());
         let max_ttl = Ttl::from_duration(self.max_ttl);
-        mistakes.sift(LeaseTerms::check(
+        mistakes.ok_or_record(LeaseTerms::check(
             max_ttl,
             values.drift,
             self.ttl,
@@ -504,22 +508,22 @@ impl RedlockBuilder {
         let timeout = values.node_timeout;
         let bound = format!("above zero and below the ttl of {:?}", self.ttl);
         let is_in_range = !timeout.is_zero() && timeout < self.ttl;
-        mistakes.sift(check("node_timeout", timeout, is_in_range, bound));
-        mistakes.sift(values.keep.check());
+        mistakes.ok_or_record(check("node_timeout", timeout, is_in_range, bound));
+        mistakes.ok_or_record(values.keep.check());
         self.check_retry(mistakes);
     }
 
     /// Rejects retry settings from a file, a variable or a flag that the selected strategy does not
     /// use.
-    fn check_retry(&self, mistakes: &mut Mistakes<'_>) {
-        let (unused, strategy) = settings::unused(self.values.retry.strategy);
+    fn check_retry(&self, mistakes: &mut ErrorCollector<'_>) {
+        let (unused, strategy) = settings::unused_retry_settings(self.values.retry.strategy);
         for setting in unused {
             let bound = format!("left out unless retry.strategy is {strategy:?}");
             let is_left_out = matches!(
-                self.origins.of(setting),
+                self.origins.origin_of(setting),
                 SettingOrigin::Default | SettingOrigin::Code
             );
-            mistakes.sift(check(setting, format_args!("given"), is_left_out, bound));
+            mistakes.ok_or_record(check(setting, format_args!("given"), is_left_out, bound));
         }
     }
 
@@ -535,7 +539,7 @@ impl RedlockBuilder {
     }
 
     /// Records that `setting` was set in code.
-    fn given(mut self, setting: &'static str) -> Self {
+    fn mark_set_in_code(mut self, setting: &'static str) -> Self {
         self.origins.set(setting, SettingOrigin::Code);
         self
     }

@@ -10,7 +10,7 @@ use super::{Credentials, Password, Transport};
 use crate::error::SettingsError;
 
 /// The scheme suffix of a URL whose hosts are sentinels.
-const BY_SENTINEL: &str = "+sentinel";
+const SENTINEL_SUFFIX: &str = "+sentinel";
 
 const EXPECTED: &str = "redis://[user:password@]host[:port][/db]";
 const EXPECTED_BY_SENTINEL: &str =
@@ -21,7 +21,7 @@ const EXPECTED_BY_SENTINEL: &str =
 const NOT_ENCODED: &str = "in the user or password, write # as %23, / as %2F, ? as %3F and @ as %40, because they end the address";
 
 /// The error text for a string that contains several URLs, as an environment variable does.
-const SEVERAL: &str = "several URLs are in one text; write commas between them in REDLOCK_NODES or a flag, and make a list in code or a file, as by `split(',')`";
+const SEVERAL_URLS: &str = "several URLs are in one text; write commas between them in REDLOCK_NODES or a flag, and make a list in code or a file, as by `split(',')`";
 
 const SEVERAL_HOSTS: &str =
     "the host has a comma in it; each URL is one server, and begins with redis://";
@@ -68,41 +68,41 @@ impl NodeUrl {
         let url = format!("URL number {number}");
         let mut further = rest.split([',', ' ', ';', '\n']).skip(1);
         if further.any(|part| part.starts_with("redis") && part.contains("://")) {
-            return Err(wrong_url(&scheme, url, SEVERAL));
+            return Err(url_error(&scheme, url, SEVERAL_URLS));
         }
         let before = rest.rsplit_once('@').map_or("", |(before, _)| before);
         if before.contains(['/', '?', '#']) {
-            return Err(wrong_url(&scheme, url, NOT_ENCODED));
+            return Err(url_error(&scheme, url, NOT_ENCODED));
         }
-        match scheme.strip_suffix(BY_SENTINEL) {
+        match scheme.strip_suffix(SENTINEL_SUFFIX) {
             // The hosts are not shown, because they may be part of a password with an unexpected
             // `/` in it.
-            Some(plain) => Self::by_sentinel(plain, rest)
-                .map_err(|problem| wrong_url(&scheme, format!("{url} ({scheme}://)"), problem)),
+            Some(plain) => Self::parse_sentinel(plain, rest)
+                .map_err(|problem| url_error(&scheme, format!("{url} ({scheme}://)"), problem)),
             // Without this case, the parser would read `localhost` in `localhost:6379` as the
             // scheme.
-            None if scheme.is_empty() => Err(wrong_url(&scheme, url, "redis:// is missing")),
-            None => Self::fixed(text).map_err(|problem| {
-                let address = address(text).unwrap_or_default();
-                wrong_url(&scheme, url + &address, &problem)
+            None if scheme.is_empty() => Err(url_error(&scheme, url, "redis:// is missing")),
+            None => Self::parse_fixed(text).map_err(|problem| {
+                let address = redacted_address(text).unwrap_or_default();
+                url_error(&scheme, url + &address, &problem)
             }),
         }
     }
 
-    fn fixed(text: &str) -> Result<Self, String> {
-        let url = Url::parse(text).map_err(|error| why_not_parsed(text, error))?;
+    fn parse_fixed(text: &str) -> Result<Self, String> {
+        let url = Url::parse(text).map_err(|error| explain_parse_error(text, error))?;
         let scheme = Scheme::parse(url.scheme());
         let scheme = scheme.ok_or_else(|| format!("scheme {:?} is not supported", url.scheme()))?;
         Ok(Self::new(
             scheme,
-            Location::Fixed(Address::of(&url, REDIS_PORT)?),
+            Location::Fixed(Address::from_url(&url, REDIS_PORT)?),
             &url,
         )?)
     }
 
     /// Parses `rest` as `[user:password@]host[:port][,host[:port]]/service[/db]`. The URL parser
     /// cannot do this directly, because a URL has only one host.
-    fn by_sentinel(scheme: &str, rest: &str) -> Result<Self, &'static str> {
+    fn parse_sentinel(scheme: &str, rest: &str) -> Result<Self, &'static str> {
         let scheme = Scheme::parse(scheme)
             .ok_or("for a master by sentinels the scheme is redis+sentinel or rediss+sentinel")?;
         let (authority, path) = rest
@@ -148,7 +148,7 @@ impl NodeUrl {
     /// Formats the URL with its password masked, preceded by the node's name if that is not the
     /// default.
     #[cfg(feature = "config")]
-    pub(super) fn described(&self) -> String {
+    pub(super) fn redacted_url(&self) -> String {
         let who = match &self.credentials {
             Credentials {
                 username: Some(user),
@@ -171,7 +171,7 @@ impl NodeUrl {
         let url = format!(
             "{}://{who}{}{db}",
             self.scheme_name(),
-            self.location.in_url()
+            self.location.format_for_url()
         );
         if *self.name == format!("{}{db}", self.location.name()) {
             url
@@ -181,12 +181,12 @@ impl NodeUrl {
     }
 
     /// Builds an error about this node, for options that are set outside of its URL.
-    pub(super) fn mistake(&self, number: usize, problem: &str) -> SettingsError {
-        wrong_url(&self.scheme_name(), self.shown(number), problem)
+    pub(super) fn error(&self, number: usize, problem: &str) -> SettingsError {
+        url_error(&self.scheme_name(), self.error_label(number), problem)
     }
 
     /// Formats the URL for error messages: its position and address, without credentials.
-    pub(super) fn shown(&self, number: usize) -> String {
+    pub(super) fn error_label(&self, number: usize) -> String {
         format!(
             "URL number {number} ({}://{})",
             self.scheme_name(),
@@ -196,7 +196,7 @@ impl NodeUrl {
 
     /// Whether the node's password, or that of its sentinels, is sent to another machine without
     /// TLS.
-    pub(super) fn shows_its_password(&self) -> bool {
+    pub(super) fn sends_password_unencrypted(&self) -> bool {
         let has_one = self.credentials.password.is_some() || self.sentinel.password.is_some();
         self.scheme == Scheme::Plain && has_one && !self.location.is_this_machine()
     }
@@ -204,7 +204,7 @@ impl NodeUrl {
     fn scheme_name(&self) -> String {
         let tls = if self.scheme == Scheme::Tls { "s" } else { "" };
         let by_sentinel = if let Location::Sentinel { .. } = self.location {
-            BY_SENTINEL
+            SENTINEL_SUFFIX
         } else {
             ""
         };
@@ -220,8 +220,8 @@ fn decode(part: &str) -> Result<String, &'static str> {
 
 /// Builds the error for an invalid URL with this scheme. `url` is the text that identifies the URL
 /// in the message.
-fn wrong_url(scheme: &str, url: String, problem: &str) -> SettingsError {
-    let expected = if scheme.ends_with(BY_SENTINEL) {
+fn url_error(scheme: &str, url: String, problem: &str) -> SettingsError {
+    let expected = if scheme.ends_with(SENTINEL_SUFFIX) {
         EXPECTED_BY_SENTINEL
     } else {
         EXPECTED
@@ -236,7 +236,7 @@ fn wrong_url(scheme: &str, url: String, problem: &str) -> SettingsError {
 /// Formats a URL's scheme, host and port for error messages. The other parts may contain a
 /// password. Returns `None` if the URL cannot be parsed, or continues after the address: text
 /// before a `/`, `?` or `#` may be the beginning of a password.
-fn address(url: &str) -> Option<String> {
+fn redacted_address(url: &str) -> Option<String> {
     let url = Url::parse(url).ok()?;
     let ends_with_address =
         matches!(url.path(), "" | "/") && url.query().or(url.fragment()).is_none();
@@ -281,7 +281,7 @@ pub(crate) enum Location {
 
 impl Address {
     /// Extracts and validates the host and port of a parsed URL.
-    pub(super) fn of(url: &Url, default_port: u16) -> Result<Self, &'static str> {
+    pub(super) fn from_url(url: &Url, default_port: u16) -> Result<Self, &'static str> {
         let host = url
             .host_str()
             .filter(|host| !host.is_empty())
@@ -302,7 +302,7 @@ impl Address {
     }
 
     /// Formats the address as in a URL, with brackets around an IPv6 host.
-    pub(super) fn shown(&self) -> String {
+    pub(super) fn host_and_port(&self) -> String {
         let Self { host, port } = self;
         if host.contains(':') {
             format!("[{host}]:{port}")
@@ -318,7 +318,7 @@ impl Location {
         let sentinels = hosts.split(',').map(|host| {
             let url = Url::parse(&format!("redis://{host}"))
                 .map_err(|_| "a sentinel's host or port is wrong")?;
-            Address::of(&url, SENTINEL_PORT)
+            Address::from_url(&url, SENTINEL_PORT)
         });
         let sentinels = sentinels.collect::<Result<Vec<_>, _>>()?;
         if sentinels.len() > SENTINELS_MAX {
@@ -344,18 +344,20 @@ impl Location {
     /// The default name of a node at this location, for messages.
     pub(super) fn name(&self) -> String {
         match self {
-            Self::Fixed(address) => address.shown(),
-            Self::Sentinel { sentinels, service } => format!("{service}@{}", sentinels[0].shown()),
+            Self::Fixed(address) => address.host_and_port(),
+            Self::Sentinel { sentinels, service } => {
+                format!("{service}@{}", sentinels[0].host_and_port())
+            }
         }
     }
 
     /// Formats the location as in a URL.
     #[cfg(feature = "config")]
-    pub(super) fn in_url(&self) -> String {
+    pub(super) fn format_for_url(&self) -> String {
         match self {
-            Self::Fixed(address) => address.shown(),
+            Self::Fixed(address) => address.host_and_port(),
             Self::Sentinel { sentinels, service } => {
-                let hosts: Vec<_> = sentinels.iter().map(Address::shown).collect();
+                let hosts: Vec<_> = sentinels.iter().map(Address::host_and_port).collect();
                 format!("{}/{service}", hosts.join(","))
             }
         }
@@ -402,7 +404,7 @@ impl Location {
 
 /// Explains why a URL could not be parsed. The result never quotes `text`, which may contain a
 /// password.
-fn why_not_parsed(text: &str, error: ParseError) -> String {
+fn explain_parse_error(text: &str, error: ParseError) -> String {
     let (_, rest) = text.split_once("://").unwrap_or_default();
     let address = rest.rsplit('@').next().unwrap_or_default();
     let address = address.split('/').next().unwrap_or_default();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::node_url::Scheme;
-use super::origins::Mistakes;
+use super::origins::ErrorCollector;
 use super::settings::{check, check_label};
 #[cfg(feature = "tls")]
 use super::tls::{TlsClient, TlsClients};
@@ -55,7 +55,7 @@ macro_rules! setters {
         $(#[$doc])+
         pub fn $setting(mut self $(, $value: $of)?) -> Self {
             self.$($field).+ = $to;
-            self.given(stringify!($setting))
+            self.mark_set_in_code(stringify!($setting))
         }
     )+};
 }
@@ -141,7 +141,7 @@ impl NodeOptions {
 
     /// A no-op that `setters!` requires. The field `origin` covers all options of a node, so no
     /// origin is recorded per setting.
-    fn given(self, _: &str) -> Self {
+    fn mark_set_in_code(self, _: &str) -> Self {
         self
     }
 }
@@ -185,7 +185,7 @@ impl From<String> for NodeOptions {
 /// The parsed nodes of both lists: first the current list, then the nodes that are only on the next
 /// list.
 #[derive(Default)]
-pub(super) struct Parsed {
+pub(super) struct ParsedNodes {
     pub(super) nodes: Vec<NodeUrl>,
     /// The nodes of the next list, as indices into `nodes`.
     next: Vec<usize>,
@@ -197,9 +197,9 @@ pub(super) fn parse_all(
     nodes: &[NodeOptions],
     next_nodes: &[NodeOptions],
     common: &ConnectOptions,
-    mistakes: &mut Mistakes<'_>,
-) -> Option<Parsed> {
-    let mut parsed = Parsed::default();
+    mistakes: &mut ErrorCollector<'_>,
+) -> Option<ParsedNodes> {
+    let mut parsed = ParsedNodes::default();
     let mut clients = TlsClients::default();
     let mut is_wrong = false;
     let numbers = (1..=nodes.len()).chain(1..=next_nodes.len());
@@ -210,22 +210,22 @@ pub(super) fn parse_all(
         };
         is_wrong = true;
         if error.setting().starts_with("nodes") {
-            mistakes.found.push(error.at(&options.origin));
+            mistakes.errors.push(error.with_origin(&options.origin));
         } else {
             // An error in a setting that all nodes share is reported only once.
-            mistakes.note(error);
+            mistakes.record(error);
         }
     }
     if is_wrong {
         return None;
     }
     if !parsed.nodes.is_empty() {
-        mistakes.sift(common.check_used(&parsed.nodes, for_all));
+        mistakes.ok_or_record(common.check_used(&parsed.nodes, common_setting_name));
     }
     Some(parsed)
 }
 
-impl Parsed {
+impl ParsedNodes {
     fn add(&mut self, node: NodeUrl, is_next: bool) -> Result<(), SettingsError> {
         let same = self
             .nodes
@@ -290,7 +290,7 @@ impl Parsed {
         check(
             "next_nodes",
             format_args!("the same as nodes"),
-            !joint.is_no_change(),
+            !joint.next_equals_present(),
             bound,
         )?;
         Ok(joint)
@@ -298,7 +298,7 @@ impl Parsed {
 }
 
 /// Builds the quorum of the current node list.
-pub(super) fn present_quorum(nodes: usize, size: QuorumSize) -> Result<Quorum, SettingsError> {
+pub(super) fn current_quorum(nodes: usize, size: QuorumSize) -> Result<Quorum, SettingsError> {
     Quorum::new(nodes, size).map_err(|error| match error {
         QuorumError::NoNodes => SettingsError::NoNodes,
         QuorumError::TooManyNodes { nodes, max } => SettingsError::TooManyNodes { nodes, max },
@@ -312,7 +312,7 @@ pub(super) fn present_quorum(nodes: usize, size: QuorumSize) -> Result<Quorum, S
 
 /// Converts the name of a per-node setting into the name of the setting for all nodes:
 /// `nodes.username` becomes `username`.
-pub(super) fn for_all(own: &'static str) -> &'static str {
+pub(super) fn common_setting_name(own: &'static str) -> &'static str {
     own.trim_start_matches("nodes.")
 }
 
@@ -343,7 +343,7 @@ fn parse(
         #[cfg(not(feature = "tls"))]
         return Err(SettingsError::FeatureMissing {
             setting: "nodes",
-            value: node.shown(number),
+            value: node.error_label(number),
             feature: "tls",
         });
         #[cfg(feature = "tls")]
@@ -362,18 +362,18 @@ fn credentials(
 ) -> Result<Credentials, SettingsError> {
     let in_url = &node.credentials;
     if own.username.is_some() && in_url.username.is_some() {
-        return Err(node.mistake(number, "the user is given both in the URL and beside it"));
+        return Err(node.error(number, "the user is given both in the URL and beside it"));
     }
     if own.password.is_some() && in_url.password.is_some() {
         let problem = "the password is given both in the URL and beside it";
-        return Err(node.mistake(number, problem));
+        return Err(node.error(number, problem));
     }
     let login = own.or(in_url);
     login
         .or_common(common, "nodes.username")
         .map_err(|error| {
             if login.username.is_some() {
-                node.mistake(
+                node.error(
                     number,
                     "a user needs a password; a password alone has a colon before it, as in redis://:password@host",
                 )
@@ -423,7 +423,7 @@ impl ConnectOptions {
             ("nodes.tls_server_name", tls.server_name.clone()),
         ];
         if !nodes.iter().any(|node| node.scheme == Scheme::Tls) {
-            check_none(
+            check_unset(
                 name,
                 of_tls,
                 "given for rediss:// URLs only, and there is none",
@@ -439,7 +439,7 @@ impl ConnectOptions {
         ];
         let mut locations = nodes.iter().map(|node| &node.location);
         if !locations.any(|location| matches!(location, Location::Sentinel { .. })) {
-            check_none(
+            check_unset(
                 name,
                 of_sentinels,
                 "given for redis+sentinel:// URLs only, and there is none",
@@ -450,7 +450,7 @@ impl ConnectOptions {
 }
 
 /// Returns an error for the first of `options` that is set.
-fn check_none<const N: usize>(
+fn check_unset<const N: usize>(
     name: fn(&'static str) -> &'static str,
     options: [(&'static str, Option<String>); N],
     expected: &'static str,

@@ -10,14 +10,14 @@ pub(crate) struct SettingOrigins(BTreeMap<&'static str, (&'static str, SettingOr
 
 /// Returns the name of the value that a setting supplies: `password`, `password_file` and
 /// `password_env` all supply `password`. Among such settings, the last one set wins.
-pub(super) fn value_of(setting: &str) -> &str {
+pub(super) fn base_setting_name(setting: &str) -> &str {
     setting.trim_end_matches("_file").trim_end_matches("_env")
 }
 
 /// Each setting with the other settings on which its bounds depend. If a dependency is invalid,
 /// errors in the setting itself are not reported. If the setting's default is out of bounds, the
 /// error is reported at the origin of a dependency.
-const DEPENDS: [(&str, &[&str]); 6] = [
+const DEPENDENCIES: [(&str, &[&str]); 6] = [
     ("quorum", &["nodes"]),
     ("next_quorum", &["next_nodes"]),
     ("ttl", &["max_ttl"]),
@@ -31,31 +31,31 @@ const DEPENDS: [(&str, &[&str]); 6] = [
 
 impl SettingOrigins {
     pub(super) fn set(&mut self, setting: &'static str, origin: SettingOrigin) {
-        self.0.insert(value_of(setting), (setting, origin));
+        self.0.insert(base_setting_name(setting), (setting, origin));
     }
 
     #[cfg(feature = "config")]
     pub(super) fn is_given(&self, setting: &str) -> bool {
         self.0
-            .get(value_of(setting))
+            .get(base_setting_name(setting))
             .is_some_and(|(given, _)| *given == setting)
     }
 
-    pub(super) fn of(&self, setting: &str) -> &SettingOrigin {
+    pub(super) fn origin_of(&self, setting: &str) -> &SettingOrigin {
         self.0
-            .get(value_of(setting))
+            .get(base_setting_name(setting))
             .map_or(&SettingOrigin::Default, |(_, origin)| origin)
     }
 
     /// Attaches an origin to an error: that of the invalid value or, if the value is a default,
     /// that of the dependency that made it invalid.
-    fn locate(&self, mut error: SettingsError) -> SettingsError {
-        let own = self.of(error.setting());
+    fn attach_origin(&self, mut error: SettingsError) -> SettingsError {
+        let own = self.origin_of(error.setting());
         if *own != SettingOrigin::Default {
-            return error.at(own);
+            return error.with_origin(own);
         }
         let others = dependencies(error.setting()).iter();
-        let mut causes = others.map(|other| self.of(other));
+        let mut causes = others.map(|other| self.origin_of(other));
         let Some(cause) = causes.find(|origin| **origin != SettingOrigin::Default) else {
             return error;
         };
@@ -64,7 +64,7 @@ impl SettingOrigins {
         if let SettingsError::OutOfRange { value, .. } = &mut error {
             value.push_str(" (the default)");
         }
-        error.at(cause)
+        error.with_origin(cause)
     }
 }
 
@@ -80,7 +80,7 @@ fn is_about_a_whole_file(error: &SettingsError) -> bool {
 }
 
 fn dependencies(setting: &str) -> &'static [&'static str] {
-    DEPENDS
+    DEPENDENCIES
         .iter()
         .find(|(name, _)| *name == setting)
         .map_or(&[], |(_, others)| others)
@@ -88,46 +88,46 @@ fn dependencies(setting: &str) -> &'static [&'static str] {
 
 /// A collector of settings errors, which drops errors that only follow from earlier ones.
 #[derive(Debug)]
-pub(super) struct Mistakes<'a> {
+pub(super) struct ErrorCollector<'a> {
     pub(super) origins: &'a SettingOrigins,
-    pub(super) found: Vec<SettingsError>,
+    pub(super) errors: Vec<SettingsError>,
 }
 
-impl Mistakes<'_> {
+impl ErrorCollector<'_> {
     /// Returns the value, or records the error and returns `None`.
-    pub(super) fn sift<T>(&mut self, result: Result<T, SettingsError>) -> Option<T> {
-        result.map_err(|error| self.note(error)).ok()
+    pub(super) fn ok_or_record<T>(&mut self, result: Result<T, SettingsError>) -> Option<T> {
+        result.map_err(|error| self.record(error)).ok()
     }
 
-    pub(super) fn note(&mut self, error: SettingsError) {
+    pub(super) fn record(&mut self, error: SettingsError) {
         let setting = error.setting();
-        if error == SettingsError::NoNodes && self.found.iter().any(is_about_a_whole_file) {
+        if error == SettingsError::NoNodes && self.errors.iter().any(is_about_a_whole_file) {
             // The nodes may be listed in the file that could not be read or parsed.
             return;
         }
         let mut others = dependencies(setting).iter();
-        if !self.is_wrong(setting) && !others.any(|other| self.is_wrong(other)) {
-            self.found.push(self.origins.locate(error));
+        if !self.has_error_for(setting) && !others.any(|other| self.has_error_for(other)) {
+            self.errors.push(self.origins.attach_origin(error));
         }
     }
 
     /// Whether an error is already recorded for `setting`. For `nodes`, errors in a node's fields
     /// count too.
-    fn is_wrong(&self, setting: &str) -> bool {
-        self.found.iter().map(SettingsError::setting).any(|found| {
-            value_of(found) == value_of(setting)
+    fn has_error_for(&self, setting: &str) -> bool {
+        self.errors.iter().map(SettingsError::setting).any(|found| {
+            base_setting_name(found) == base_setting_name(setting)
                 || setting == "nodes" && found.starts_with("nodes.")
         })
     }
 
     /// Returns the errors in file order. Errors without a line number come last.
     pub(super) fn into_sorted(mut self) -> Vec<SettingsError> {
-        self.found.sort_by_key(|error| {
+        self.errors.sort_by_key(|error| {
             let Some(SettingOrigin::File { line, column, .. }) = error.origin() else {
                 return (usize::MAX, 0);
             };
             (*line, *column)
         });
-        self.found
+        self.errors
     }
 }

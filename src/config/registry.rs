@@ -11,19 +11,19 @@
 //!    row with the same name, a line in the table of defaults, and the bounds check. A setting that
 //!    each node can override is a field of [`ConnectOptions`] instead, and its row uses
 //!    [`Access::OfNode`].
-//! 4. Add a line to `DEPENDS` in `origins.rs` if its bounds depend on other settings.
+//! 4. Add a line to `DEPENDENCIES` in `origins.rs` if its bounds depend on other settings.
 //! 5. Add invalid values to `tests/bad_input.rs`, and a line to the changelog.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::nodes::{ConnectOptions, for_all};
-use super::settings::{Values, unused};
-use super::sources::Given;
+use super::nodes::{ConnectOptions, common_setting_name};
+use super::settings::{Values, unused_retry_settings};
+use super::sources::RawValue;
 use super::{Credentials, Fencing, Password, RedlockBuilder, Settings};
 use crate::error::SettingsError;
 use crate::protocol::{ListQuorum, QuorumSize, Strategy};
-use crate::types::{Eviction, Guarding, NewNodes};
+use crate::types::{Eviction, GuardMode, NewNodes};
 
 use Access::{OfNode, Other, Time, YesOrNo};
 use Field::{Login, Path, Text};
@@ -48,7 +48,7 @@ enum Access {
     /// single node use the per-node name, which begins with `nodes.`.
     OfNode(Field),
     Other(
-        fn(&mut RedlockBuilder, &Given<'_>) -> Result<(), SettingsError>,
+        fn(&mut RedlockBuilder, &RawValue<'_>) -> Result<(), SettingsError>,
         fn(&Settings) -> Option<String>,
     ),
 }
@@ -79,48 +79,48 @@ impl Setting {
     /// `REDLOCK_` followed by the name in capitals, with two underscores for the dot.
     #[must_use]
     pub fn name(&self) -> &'static str {
-        for_all(self.0)
+        common_setting_name(self.0)
     }
 
     /// An example value in TOML syntax: the default, if that is a plain value.
     #[must_use]
     pub fn example(&self) -> String {
-        self.described(&self.assignment()).to_owned()
+        self.example_field(&self.assignment()).to_owned()
     }
 
     /// The default, in words if it is not a plain value.
     #[must_use]
     pub fn default_text(&self) -> String {
-        self.described("  default: ").to_owned()
+        self.example_field("  default: ").to_owned()
     }
 
     /// The unit or kind of the values.
     #[must_use]
     pub fn unit(&self) -> &'static str {
-        self.described("  unit:    ")
+        self.example_field("  unit:    ")
     }
 
     /// The allowed values.
     #[must_use]
     pub fn bounds(&self) -> &'static str {
-        self.described("  range:   ")
+        self.example_field("  range:   ")
     }
 
     /// The effect of the setting.
     #[must_use]
     pub fn what(&self) -> &'static str {
-        self.described("")
+        self.example_field("")
     }
 
     /// When to change the setting.
     #[must_use]
     pub fn why(&self) -> &'static str {
-        self.described("  change:  ")
+        self.example_field("  change:  ")
     }
 
     /// Returns the text after `label` in the setting's six lines of the example file. The first
     /// line has no label.
-    fn described(&self, label: &str) -> &'static str {
+    fn example_field(&self, label: &str) -> &'static str {
         let lines: Vec<_> = EXAMPLE
             .lines()
             .map(|line| line.trim_start_matches("# "))
@@ -158,7 +158,7 @@ impl Setting {
 
     /// Returns the settings that a node's table can override, with their per-node names
     /// (`nodes.*`).
-    pub(super) fn of_nodes() -> impl Iterator<Item = (&'static str, &'static Field)> {
+    pub(super) fn per_node() -> impl Iterator<Item = (&'static str, &'static Field)> {
         Self::all().filter_map(|Self(name, access)| {
             if let OfNode(field) = access {
                 Some((*name, field))
@@ -171,11 +171,11 @@ impl Setting {
     pub(super) fn set(
         &self,
         builder: &mut RedlockBuilder,
-        given: &Given<'_>,
+        given: &RawValue<'_>,
     ) -> Result<(), SettingsError> {
         match &self.1 {
             Time(field) => *field(&mut builder.values) = given.duration()?,
-            YesOrNo(set, _) => set(&mut builder.values, given.yes()?),
+            YesOrNo(set, _) => set(&mut builder.values, given.boolean()?),
             OfNode(field) => field.set(&mut builder.common, given)?,
             Other(set, _) => set(builder, given)?,
         }
@@ -186,12 +186,15 @@ impl Setting {
     /// not apply.
     pub(super) fn show(&self, settings: &Settings) -> Option<String> {
         let mut values = settings.values;
-        if unused(values.retry.strategy).0.contains(&self.0) {
+        if unused_retry_settings(values.retry.strategy)
+            .0
+            .contains(&self.0)
+        {
             return None;
         }
         let mut common = settings.common.clone();
         match &self.1 {
-            Time(field) => Some(shown(*field(&mut values))),
+            Time(field) => Some(format_duration(*field(&mut values))),
             YesOrNo(_, value) => Some(value(&values).to_string()),
             OfNode(Text(field)) => field(&mut common).take(),
             OfNode(Path(field)) => field(&mut common)
@@ -212,7 +215,7 @@ impl Field {
     pub(super) fn set(
         &self,
         node: &mut ConnectOptions,
-        given: &Given<'_>,
+        given: &RawValue<'_>,
     ) -> Result<(), SettingsError> {
         match self {
             Text(field) => *field(node) = Some(given.text()?.to_owned()),
@@ -235,7 +238,7 @@ static ALL: [Setting; 40] = [
         "nodes",
         Other(
             |it, given| given.nodes().map(|nodes| it.nodes = nodes),
-            |it| Some(described(it, it.quorum.present())),
+            |it| Some(format_nodes(it, it.quorum.present())),
         ),
     ),
     Setting(
@@ -285,7 +288,7 @@ static ALL: [Setting; 40] = [
         "next_nodes",
         Other(
             |it, given| given.nodes().map(|nodes| it.next_nodes = nodes),
-            |it| it.quorum.next().map(|list| described(it, list)),
+            |it| it.quorum.next().map(|list| format_nodes(it, list)),
         ),
     ),
     Setting(
@@ -333,14 +336,14 @@ static ALL: [Setting; 40] = [
         "ttl",
         Other(
             |it, given| given.duration().map(|ttl| it.ttl = ttl),
-            |it| Some(shown(it.ttl())),
+            |it| Some(format_duration(it.ttl())),
         ),
     ),
     Setting(
         "max_ttl",
         Other(
             |it, given| given.duration().map(|ttl| it.max_ttl = ttl),
-            |it| Some(shown(it.max_ttl())),
+            |it| Some(format_duration(it.max_ttl())),
         ),
     ),
     Setting(
@@ -350,7 +353,7 @@ static ALL: [Setting; 40] = [
                 let time = given.duration();
                 time.map(|time| it.values.min_validity = Some(time))
             },
-            |it| Some(shown(it.min_validity())),
+            |it| Some(format_duration(it.min_validity())),
         ),
     ),
     Setting(
@@ -374,7 +377,7 @@ static ALL: [Setting; 40] = [
                 let time = given.duration();
                 time.map(|time| it.values.keep.max_hold = Some(time))
             },
-            |it| it.values.keep.max_hold.map(shown),
+            |it| it.values.keep.max_hold.map(format_duration),
         ),
     ),
     Setting(
@@ -392,21 +395,21 @@ static ALL: [Setting; 40] = [
                 let time = given.duration();
                 time.map(|time| it.values.fence_retention = Some(time))
             },
-            |it| Some(shown(it.values.fence_retention())),
+            |it| Some(format_duration(it.values.fence_retention())),
         ),
     ),
     Setting(
         "dangerous_no_restart_guard",
         YesOrNo(
-            |it, yes| it.restart_guard = if yes { Guarding::Off } else { Guarding::On },
-            |it| it.restart_guard == Guarding::Off,
+            |it, yes| it.restart_guard = if yes { GuardMode::Off } else { GuardMode::On },
+            |it| it.restart_guard == GuardMode::Off,
         ),
     ),
     Setting(
         "dangerous_no_clock_guard",
         YesOrNo(
-            |it, yes| it.clock_guard = if yes { Guarding::Off } else { Guarding::On },
-            |it| it.clock_guard == Guarding::Off,
+            |it, yes| it.clock_guard = if yes { GuardMode::Off } else { GuardMode::On },
+            |it| it.clock_guard == GuardMode::Off,
         ),
     ),
     Setting(
@@ -443,7 +446,7 @@ static ALL: [Setting; 40] = [
                 let name = given.text()?.to_ascii_lowercase();
                 let known = STRATEGIES.iter().find(|(known, _)| *known == name);
                 let expected = "\"fifo\", \"exponential\" or \"fixed\"";
-                let (_, strategy) = known.ok_or_else(|| given.must_be(expected))?;
+                let (_, strategy) = known.ok_or_else(|| given.malformed_error(expected))?;
                 it.values.retry.strategy = *strategy;
                 Ok(())
             },
@@ -462,7 +465,7 @@ static ALL: [Setting; 40] = [
             |it, given| {
                 let attempts = u32::try_from(given.count()?).unwrap_or(0);
                 if attempts == 0 {
-                    return Err(given.must_be("a whole number from 1 to 4294967295"));
+                    return Err(given.malformed_error("a whole number from 1 to 4294967295"));
                 }
                 it.values.retry.attempts = attempts;
                 Ok(())
@@ -482,18 +485,18 @@ const STRATEGIES: [(&str, Strategy); 4] = [
 ];
 
 /// Formats a duration as it is written in a settings file.
-fn shown(duration: Duration) -> String {
+fn format_duration(duration: Duration) -> String {
     humantime::format_duration(duration)
         .to_string()
         .replace(' ', "")
 }
 
 /// Formats the nodes of a list, without their secrets.
-fn described(settings: &Settings, list: ListQuorum) -> String {
+fn format_nodes(settings: &Settings, list: ListQuorum) -> String {
     let nodes: Vec<_> = list
         .nodes()
         .iter()
-        .map(|node| settings.nodes[node.0].described())
+        .map(|node| settings.nodes[node.0].redacted_url())
         .collect();
     nodes.join(", ")
 }

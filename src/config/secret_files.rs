@@ -62,11 +62,11 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
 pub(crate) struct Rereadable {
     setting: &'static str,
     /// The path as the user wrote it, for messages.
-    shown: String,
+    display_path: String,
     path: PathBuf,
     bytes_max: u64,
     /// The cached content of a file that can be read only once, such as a pipe.
-    kept: Option<Vec<u8>>,
+    cached: Option<Vec<u8>>,
 }
 
 impl Rereadable {
@@ -83,54 +83,54 @@ impl Rereadable {
     ) -> Result<Self, SettingsError> {
         let mut this = Self {
             setting,
-            shown,
+            display_path: shown,
             path: path.to_owned(),
             bytes_max,
-            kept: None,
+            cached: None,
         };
         if !this.is_regular()? {
-            this.kept = Some(read_bytes(path, bytes_max).map_err(|error| this.wrong(&error))?);
+            this.cached = Some(read_bytes(path, bytes_max).map_err(|error| this.error(&error))?);
         }
         // The working directory may have changed by the next read.
-        this.path = std::path::absolute(path).map_err(|error| this.wrong(&error))?;
+        this.path = std::path::absolute(path).map_err(|error| this.error(&error))?;
         Ok(this)
     }
 
     /// Reads the current content of the file. This call blocks.
     pub(super) fn read(&self) -> Result<Vec<u8>, SettingsError> {
-        if let Some(kept) = &self.kept {
+        if let Some(kept) = &self.cached {
             return Ok(kept.clone());
         }
         // If the file has been replaced by a pipe, opening it would block until a writer appears.
         if !self.is_regular()? {
-            return Err(self.wrong(&"not a file any more"));
+            return Err(self.error(&"not a file any more"));
         }
-        read_bytes(&self.path, self.bytes_max).map_err(|error| self.wrong(&error))
+        read_bytes(&self.path, self.bytes_max).map_err(|error| self.error(&error))
     }
 
     /// Reads the password from the file, without a trailing newline. This call blocks.
     #[cfg(feature = "config")]
     pub(crate) fn secret(&self) -> Result<Secret, SettingsError> {
-        let text = String::from_utf8(self.read()?).map_err(|_| self.wrong(&"not UTF-8"))?;
+        let text = String::from_utf8(self.read()?).map_err(|_| self.error(&"not UTF-8"))?;
         // Some editors begin a file with a byte order mark.
         let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
         Ok(Secret::new(without_line_end(text).to_owned()))
     }
 
     /// The name of the setting, and the path as the user wrote it.
-    pub(crate) fn name(&self) -> (&'static str, &str) {
-        (self.setting, &self.shown)
+    pub(crate) fn setting_and_path(&self) -> (&'static str, &str) {
+        (self.setting, &self.display_path)
     }
 
     fn is_regular(&self) -> Result<bool, SettingsError> {
-        let metadata = std::fs::metadata(&self.path).map_err(|error| self.wrong(&error))?;
+        let metadata = std::fs::metadata(&self.path).map_err(|error| self.error(&error))?;
         Ok(metadata.is_file())
     }
 
-    pub(super) fn wrong(&self, problem: &dyn fmt::Display) -> SettingsError {
+    pub(super) fn error(&self, problem: &dyn fmt::Display) -> SettingsError {
         SettingsError::File {
             setting: self.setting,
-            path: self.shown.clone(),
+            path: self.display_path.clone(),
             problem: problem.to_string(),
         }
     }

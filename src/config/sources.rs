@@ -11,11 +11,11 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use tracing::warn;
 
-use super::nodes::for_all;
-use super::origins::value_of;
+use super::nodes::common_setting_name;
+use super::origins::base_setting_name;
 use super::registry::{PREFIX, Setting};
 use super::secret_files::{Rereadable, SECRET_BYTES_MAX, read_text, without_line_end};
-use super::settings::SHOWN_CHARS;
+use super::settings::QUOTED_CHARS_MAX;
 use super::{NodeOptions, Password, RedlockBuilder, check};
 use crate::error::{SettingOrigin, SettingsError};
 use crate::types::Secret;
@@ -23,7 +23,7 @@ use crate::types::Secret;
 /// Variables that begin with `REDLOCK_` but are not settings: the path of the CLI's settings file,
 /// the variables that `redlock run` sets for its command, and those of this project's Docker nodes
 /// and tests.
-const OTHERS: [&str; 10] = [
+const NON_SETTING_VARIABLES: [&str; 10] = [
     "REDLOCK_CONFIG",
     "REDLOCK_RESOURCE",
     "REDLOCK_FENCING_TOKEN",
@@ -71,13 +71,13 @@ impl RedlockBuilder {
             bound,
         );
         if let Err(error) = checked {
-            self.mistakes.push(error);
+            self.errors.push(error);
             return self;
         }
-        self.variables(prefix, std::env::vars_os())
+        self.apply_variables(prefix, std::env::vars_os())
     }
 
-    fn variables(
+    fn apply_variables(
         mut self,
         prefix: &str,
         variables: impl Iterator<Item = (OsString, OsString)>,
@@ -85,36 +85,39 @@ impl RedlockBuilder {
         let mut ours: Vec<_> = variables
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
             .filter(|(name, value)| name.starts_with(prefix) && !value.is_empty())
-            .filter(|(name, _)| !OTHERS.contains(&name.as_str()) && !is_service(name))
+            .filter(|(name, _)| {
+                !NON_SETTING_VARIABLES.contains(&name.as_str())
+                    && !is_kubernetes_service_variable(name)
+            })
             .collect();
         ours.sort();
         let mut given = Vec::new();
         for (variable, value) in ours {
-            let Some(setting) = self.setting_of(prefix, &variable) else {
+            let Some(setting) = self.setting_for_variable(prefix, &variable) else {
                 continue;
             };
             let origin = SettingOrigin::Environment {
                 variable: variable.into(),
             };
             given.push((setting.name(), origin.clone()));
-            let value = value.to_str().map(plain);
-            self.give(setting, value.as_ref(), Path::new(""), origin);
+            let value = value.to_str().map(string_value);
+            self.apply_value(setting, value.as_ref(), Path::new(""), origin);
         }
-        self.mistakes.extend(conflict(&given));
+        self.errors.extend(find_conflict(&given));
         self
     }
 
     /// Returns the setting whose variable has exactly this name. Otherwise records an error for a
     /// likely typo, or logs a warning.
-    fn setting_of(&mut self, prefix: &str, variable: &str) -> Option<&'static Setting> {
+    fn setting_for_variable(&mut self, prefix: &str, variable: &str) -> Option<&'static Setting> {
         let name = variable[prefix.len()..].to_ascii_lowercase();
         let name = name.replace("__", ".");
         let setting = Setting::find(&name);
         if setting.is_some_and(|setting| setting.variable_with(prefix) == variable) {
             return setting;
         }
-        if let Some(nearest) = nearest(&name) {
-            self.mistakes.push(SettingsError::Unknown {
+        if let Some(nearest) = closest_setting(&name) {
+            self.errors.push(SettingsError::Unknown {
                 name: variable.to_owned(),
                 nearest: Some(nearest.variable_with(prefix)),
             });
@@ -130,39 +133,43 @@ impl RedlockBuilder {
     pub fn flag(mut self, flag: &str, setting: &str, value: &str) -> Self {
         let origin = SettingOrigin::Flag { flag: flag.into() };
         match Setting::find(setting) {
-            Some(setting) => self.give(setting, Some(&plain(value)), Path::new(""), origin),
-            None => self.mistakes.push(unknown(setting).at(&origin)),
+            Some(setting) => {
+                self.apply_value(setting, Some(&string_value(value)), Path::new(""), origin)
+            }
+            None => self
+                .errors
+                .push(unknown_setting_error(setting).with_origin(&origin)),
         }
         self
     }
 
-    /// Applies a raw value to a setting, and records its origin or the error. See [`Given`] for
+    /// Applies a raw value to a setting, and records its origin or the error. See [`RawValue`] for
     /// `value` and `base`.
-    fn give(
+    fn apply_value(
         &mut self,
         setting: &'static Setting,
         value: Option<&DeValue<'_>>,
         base: &Path,
         origin: SettingOrigin,
     ) {
-        let given = Given {
+        let given = RawValue {
             setting: setting.name(),
             value,
             base,
         };
         match setting.set(self, &given) {
             Ok(()) => {
-                for node in self.list(setting).into_iter().flatten() {
+                for node in self.node_list_mut(setting).into_iter().flatten() {
                     node.origin = origin.clone();
                 }
                 self.origins.set(setting.name(), origin);
             }
-            Err(error) => self.mistakes.push(error.at(&origin)),
+            Err(error) => self.errors.push(error.with_origin(&origin)),
         }
     }
 
     /// Returns the builder's node list if `setting` is `nodes` or `next_nodes`.
-    fn list(&mut self, setting: &Setting) -> Option<&mut Vec<NodeOptions>> {
+    fn node_list_mut(&mut self, setting: &Setting) -> Option<&mut Vec<NodeOptions>> {
         match setting.name() {
             "nodes" => Some(&mut self.nodes),
             "next_nodes" => Some(&mut self.next_nodes),
@@ -172,41 +179,41 @@ impl RedlockBuilder {
 }
 
 /// Wraps text from the environment or a command line as a TOML string, without a trailing newline.
-fn plain(text: &str) -> DeValue<'_> {
+fn string_value(text: &str) -> DeValue<'_> {
     DeValue::String(without_line_end(text).into())
 }
 
 /// Whether the variable looks like one that Kubernetes sets in each container for every service. A
 /// service named `redlock-a` is a likely node, and its variables begin with `REDLOCK_`.
-fn is_service(variable: &str) -> bool {
+fn is_kubernetes_service_variable(variable: &str) -> bool {
     variable.ends_with("_PORT")
         || ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT_"]
             .iter()
             .any(|part| variable.contains(part))
 }
 
-fn unknown(name: &str) -> SettingsError {
-    let nearest = nearest(name).map(|setting| setting.name().to_owned());
+fn unknown_setting_error(name: &str) -> SettingsError {
+    let nearest = closest_setting(name).map(|setting| setting.name().to_owned());
     SettingsError::Unknown {
         name: name.to_owned(),
-        nearest: misplaced(name).or(nearest),
+        nearest: misplaced_setting_hint(name).or(nearest),
     }
 }
 
 /// Returns a hint if `name` is a top-level setting that ended up inside a TOML table. This happens
 /// when a setting is appended to a file, below a table header.
-fn misplaced(name: &str) -> Option<String> {
+fn misplaced_setting_hint(name: &str) -> Option<String> {
     let (table, own) = name.rsplit_once('.')?;
     Setting::find(own).map(|_| format!("{own}, before the line of [{table}]"))
 }
 
-fn nearest(name: &str) -> Option<&'static Setting> {
-    nearest_of(name, Setting::all().map(Setting::name)).and_then(Setting::find)
+fn closest_setting(name: &str) -> Option<&'static Setting> {
+    closest_name(name, Setting::all().map(Setting::name)).and_then(Setting::find)
 }
 
 /// Returns the known name that was probably meant: the closest one, if at most a third of its
 /// letters differ.
-fn nearest_of(name: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
+fn closest_name(name: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     // A longer name resembles no known one, and the time of the comparison grows with the square of
     // the length.
     const COMPARED_BYTES_MAX: usize = 64;
@@ -221,12 +228,12 @@ fn nearest_of(name: &str, known: impl Iterator<Item = &'static str>) -> Option<&
 
 /// Returns an error if one source supplies a password in two ways. `given` lists the settings of
 /// that source.
-fn conflict(given: &[(&'static str, SettingOrigin)]) -> Option<SettingsError> {
+fn find_conflict(given: &[(&'static str, SettingOrigin)]) -> Option<SettingsError> {
     given.iter().enumerate().find_map(|(i, (setting, origin))| {
         let (other, _) = given[..i]
             .iter()
-            .find(|(other, _)| value_of(other) == value_of(setting))?;
-        Some(SettingsError::Conflict { setting, other }.at(origin))
+            .find(|(other, _)| base_setting_name(other) == base_setting_name(setting))?;
+        Some(SettingsError::Conflict { setting, other }.with_origin(origin))
     })
 }
 
@@ -243,7 +250,7 @@ fn read(builder: &mut RedlockBuilder, path: &Path) {
             let base = path.parent().unwrap_or(Path::new(""));
             parse(builder, &shown, base, &text);
         }
-        Err(error) => builder.mistakes.push(SettingsError::File {
+        Err(error) => builder.errors.push(SettingsError::File {
             setting: "file",
             path: shown,
             problem: error.to_string(),
@@ -253,7 +260,7 @@ fn read(builder: &mut RedlockBuilder, path: &Path) {
 
 /// Like [`read`], but from text. Relative paths in the text are resolved against `base`.
 fn parse(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str) {
-    let typed = as_typed(text);
+    let typed = strip_paste_artifacts(text);
     // Use the cleaned text only if the original is not valid TOML.
     let text = if DeTable::parse(text).is_ok() {
         text
@@ -261,17 +268,17 @@ fn parse(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str) {
         &typed
     };
     let (document, errors) = DeTable::parse_recoverable(text);
-    let source = Source {
+    let source = TomlSource {
         path: Some(path.into()),
         text,
         base,
     };
     if errors.is_empty() {
-        source.table(builder, "", document.get_ref());
+        source.apply_table(builder, "", document.get_ref());
     }
     // The settings of a file with syntax errors are ignored: the part that the parser recovered may
     // lack any of them, which would cause misleading follow-up errors.
-    builder.mistakes.extend(errors.iter().map(|error| {
+    builder.errors.extend(errors.iter().map(|error| {
         let span = error.span().unwrap_or(0..0);
         let rest = text.get(span.start..).unwrap_or_default();
         let problem = match rest.chars().next() {
@@ -292,25 +299,25 @@ fn parse(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str) {
         SettingsError::Syntax {
             problem: problem.to_owned(),
         }
-        .at(&source.origin(&span))
+        .with_origin(&source.origin(&span))
     }));
 }
 
 /// Like [`parse`], for a table that is embedded in another configuration and is known to be valid
 /// TOML.
 #[cfg(feature = "serde")]
-pub(super) fn read_inside(text: &str) -> RedlockBuilder {
+pub(super) fn parse_embedded(text: &str) -> RedlockBuilder {
     let mut builder = RedlockBuilder::new();
     let (document, _) = DeTable::parse_recoverable(text);
-    Source {
+    TomlSource {
         path: None,
         text,
         base: Path::new(""),
     }
-    .table(&mut builder, "", document.get_ref());
+    .apply_table(&mut builder, "", document.get_ref());
     // Other sources reject unused retry settings. Here they only cause a warning, so that a library
     // upgrade does not break a program that has such a setting.
-    let (unused, strategy) = super::settings::unused(builder.values.retry.strategy);
+    let (unused, strategy) = super::settings::unused_retry_settings(builder.values.retry.strategy);
     for setting in unused {
         if builder.origins.is_given(setting) {
             warn!("{setting} has no effect unless retry.strategy is {strategy}");
@@ -321,7 +328,7 @@ pub(super) fn read_inside(text: &str) -> RedlockBuilder {
 
 /// Neutralises artefacts of pasting from a web page: Markdown fences, and no-break spaces outside
 /// of strings. Line numbers are preserved.
-fn as_typed(text: &str) -> String {
+fn strip_paste_artifacts(text: &str) -> String {
     let mut typed = String::with_capacity(text.len());
     for line in text.split_inclusive('\n') {
         if line.trim_start().starts_with("```") {
@@ -343,7 +350,7 @@ fn as_typed(text: &str) -> String {
     typed
 }
 
-struct Source<'a> {
+struct TomlSource<'a> {
     /// The path of the file. `None` for an embedded table, whose line numbers only the caller
     /// knows.
     path: Option<Arc<str>>,
@@ -351,7 +358,7 @@ struct Source<'a> {
     base: &'a Path,
 }
 
-impl Source<'_> {
+impl TomlSource<'_> {
     fn origin(&self, span: &Range<usize>) -> SettingOrigin {
         let Some(path) = &self.path else {
             return SettingOrigin::Code;
@@ -367,28 +374,30 @@ impl Source<'_> {
 
     /// Applies the settings of a TOML table. `prefix` is the table's name and a dot, or empty for
     /// the top level.
-    fn table(&self, builder: &mut RedlockBuilder, prefix: &str, table: &DeTable<'_>) {
+    fn apply_table(&self, builder: &mut RedlockBuilder, prefix: &str, table: &DeTable<'_>) {
         let mut given = Vec::new();
         for (key, value) in table {
             let name = format!("{prefix}{}", key.get_ref());
             let origin = self.origin(&value.span());
             match (Setting::find(&name), value.get_ref()) {
-                (Some(setting), DeValue::Array(list)) if builder.list(setting).is_some() => {
+                (Some(setting), DeValue::Array(list))
+                    if builder.node_list_mut(setting).is_some() =>
+                {
                     let nodes = list.iter();
                     let nodes = nodes
-                        .filter_map(|node| self.node(&mut builder.mistakes, node))
+                        .filter_map(|node| self.parse_node(&mut builder.errors, node))
                         .collect();
-                    if let Some(given) = builder.list(setting) {
+                    if let Some(given) = builder.node_list_mut(setting) {
                         *given = nodes;
                     }
                     builder.origins.set(setting.name(), origin);
                 }
                 (Some(setting), value) => {
                     given.push((setting.name(), origin.clone()));
-                    builder.give(setting, Some(value), self.base, origin);
+                    builder.apply_value(setting, Some(value), self.base, origin);
                 }
                 (None, DeValue::Table(inner)) if is_table(&name) => {
-                    self.table(builder, &format!("{name}."), inner);
+                    self.apply_table(builder, &format!("{name}."), inner);
                 }
                 (None, DeValue::Table(inner))
                     if prefix.is_empty()
@@ -398,18 +407,20 @@ impl Source<'_> {
                 {
                     let nearest = Some(format!("its settings, without the line of [{name}]"));
                     let error = SettingsError::Unknown { name, nearest };
-                    builder.mistakes.push(error.at(&self.origin(&key.span())));
+                    builder
+                        .errors
+                        .push(error.with_origin(&self.origin(&key.span())));
                 }
                 (None, _) => builder
-                    .mistakes
-                    .push(unknown(&name).at(&self.origin(&key.span()))),
+                    .errors
+                    .push(unknown_setting_error(&name).with_origin(&self.origin(&key.span()))),
             }
         }
-        builder.mistakes.extend(conflict(&given));
+        builder.errors.extend(find_conflict(&given));
     }
 
     /// Parses one entry of a node list. Returns `None` for a node without a URL.
-    fn node(
+    fn parse_node(
         &self,
         mistakes: &mut Vec<SettingsError>,
         node: &Spanned<DeValue<'_>>,
@@ -420,27 +431,27 @@ impl Source<'_> {
             ..NodeOptions::new("")
         };
         let url = if let DeValue::Table(table) = node.get_ref() {
-            self.options(mistakes, &mut options, table);
+            self.parse_node_options(mistakes, &mut options, table);
             table.get("url")
         } else {
             Some(node).filter(|node| node.get_ref().is_str())
         };
         let url = match url {
             Some(url) => {
-                let text = self.given("nodes.url", url.get_ref()).text();
-                text.map_err(|error| error.at(&self.origin(&url.span())))
+                let text = self.raw_value("nodes.url", url.get_ref()).text();
+                text.map_err(|error| error.with_origin(&self.origin(&url.span())))
             }
             None => Err(self
-                .given("nodes", node.get_ref())
-                .must_be(NODES_KIND)
-                .at(&origin)),
+                .raw_value("nodes", node.get_ref())
+                .malformed_error(NODES_KIND)
+                .with_origin(&origin)),
         };
         options.url = Secret::new(url.map_err(|error| mistakes.push(error)).ok()?.to_owned());
         Some(options)
     }
 
     /// Reads the fields of a node's table, except for its URL.
-    fn options(
+    fn parse_node_options(
         &self,
         mistakes: &mut Vec<SettingsError>,
         options: &mut NodeOptions,
@@ -452,32 +463,32 @@ impl Source<'_> {
             let key_origin = self.origin(&key.span());
             let key = key.get_ref();
             let value = value.get_ref();
-            let found = Setting::of_nodes().find(|(own, _)| for_all(own) == key);
+            let found = Setting::per_node().find(|(own, _)| common_setting_name(own) == key);
             let set = if let Some((own, field)) = found {
-                given.push((for_all(own), origin.clone()));
-                field.set(&mut options.own, &self.given(own, value))
+                given.push((common_setting_name(own), origin.clone()));
+                field.set(&mut options.own, &self.raw_value(own, value))
             } else if key == "name" {
-                let name = self.given("nodes.name", value).text();
+                let name = self.raw_value("nodes.name", value).text();
                 name.map(|name| options.name = Some(name.to_owned()))
             } else {
                 let known = ["name", "url"]
                     .into_iter()
-                    .chain(Setting::of_nodes().map(|(own, _)| for_all(own)));
-                let nearest = nearest_of(key, known).map(|known| format!("nodes.{known}"));
+                    .chain(Setting::per_node().map(|(own, _)| common_setting_name(own)));
+                let nearest = closest_name(key, known).map(|known| format!("nodes.{known}"));
                 let name = format!("nodes.{key}");
                 Err(SettingsError::Unknown {
-                    nearest: misplaced(&name).or(nearest),
+                    nearest: misplaced_setting_hint(&name).or(nearest),
                     name,
                 }
-                .at(&key_origin))
+                .with_origin(&key_origin))
             };
-            mistakes.extend(set.err().map(|error| error.at(&origin)));
+            mistakes.extend(set.err().map(|error| error.with_origin(&origin)));
         }
-        mistakes.extend(conflict(&given));
+        mistakes.extend(find_conflict(&given));
     }
 
-    fn given<'v>(&'v self, setting: &'static str, value: &'v DeValue<'_>) -> Given<'v> {
-        Given {
+    fn raw_value<'v>(&'v self, setting: &'static str, value: &'v DeValue<'_>) -> RawValue<'v> {
+        RawValue {
             setting,
             value: Some(value),
             base: self.base,
@@ -493,7 +504,7 @@ fn is_table(name: &str) -> bool {
 
 /// The raw, unparsed value of a setting from a file, a variable or a flag.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Given<'a> {
+pub(super) struct RawValue<'a> {
     setting: &'static str,
     /// The value, or `None` for text that is not UTF-8, which no setting accepts. A string may
     /// represent a value of any type.
@@ -502,13 +513,13 @@ pub(super) struct Given<'a> {
     base: &'a Path,
 }
 
-impl<'a> Given<'a> {
-    fn any_text(&self) -> Option<&'a str> {
+impl<'a> RawValue<'a> {
+    fn as_str(&self) -> Option<&'a str> {
         self.value.and_then(DeValue::as_str)
     }
 
     pub(super) fn duration(&self) -> Result<Duration, SettingsError> {
-        let text = self.any_text();
+        let text = self.as_str();
         let duration = text.and_then(|text| humantime::parse_duration(text).ok());
         if duration.is_some() && text.is_some_and(|text| text.contains('M')) {
             let setting = self.setting;
@@ -516,48 +527,51 @@ impl<'a> Given<'a> {
                 "{setting}: M stands for months: write months if you mean them, and m for minutes"
             );
         }
-        duration
-            .ok_or_else(|| self.must_be("a duration with its unit, such as 10s, 250ms or 1m30s"))
+        duration.ok_or_else(|| {
+            self.malformed_error("a duration with its unit, such as 10s, 250ms or 1m30s")
+        })
     }
 
     pub(super) fn count(&self) -> Result<usize, SettingsError> {
         let count = match self.value.and_then(DeValue::as_integer) {
             Some(number) => usize::from_str_radix(number.as_str(), number.radix()).ok(),
-            None => self.any_text().and_then(|text| text.parse().ok()),
+            None => self.as_str().and_then(|text| text.parse().ok()),
         };
-        count.ok_or_else(|| self.must_be("a whole number"))
+        count.ok_or_else(|| self.malformed_error("a whole number"))
     }
 
     pub(super) fn ratio(&self) -> Result<f64, SettingsError> {
         let text = match self.value {
             Some(DeValue::Float(number)) => Some(number.as_str()),
             Some(DeValue::Integer(number)) => Some(number.as_str()),
-            _ => self.any_text(),
+            _ => self.as_str(),
         };
         let ratio = text.and_then(|text| text.parse().ok());
-        ratio.ok_or_else(|| self.must_be("a number, such as 0.01"))
+        ratio.ok_or_else(|| self.malformed_error("a number, such as 0.01"))
     }
 
-    pub(super) fn yes(&self) -> Result<bool, SettingsError> {
+    pub(super) fn boolean(&self) -> Result<bool, SettingsError> {
         let yes = match self.value {
             Some(DeValue::Boolean(yes)) => Some(*yes),
             _ => self
-                .any_text()
+                .as_str()
                 .and_then(|text| text.to_ascii_lowercase().parse().ok()),
         };
-        yes.ok_or_else(|| self.must_be("true or false"))
+        yes.ok_or_else(|| self.malformed_error("true or false"))
     }
 
     pub(super) fn text(&self) -> Result<&'a str, SettingsError> {
-        self.any_text().ok_or_else(|| self.must_be("a text"))
+        self.as_str().ok_or_else(|| self.malformed_error("a text"))
     }
 
     /// Parses a list of URLs separated by commas or newlines, as in an environment variable. Files
     /// accept this form too, because a configuration may be assembled from variables.
     pub(super) fn nodes(&self) -> Result<Vec<NodeOptions>, SettingsError> {
-        let text = self.any_text().ok_or_else(|| self.must_be(NODES_KIND))?;
+        let text = self
+            .as_str()
+            .ok_or_else(|| self.malformed_error(NODES_KIND))?;
         if text.trim_start().starts_with(['"', '\'']) {
-            return Err(self.must_be(
+            return Err(self.malformed_error(
                 "URLs without quotes around them, which the option --env-file of Docker would keep",
             ));
         }
@@ -618,17 +632,20 @@ impl<'a> Given<'a> {
     }
 
     /// Builds the error for a value that is not of the `expected` kind. Secrets are masked.
-    pub(super) fn must_be(&self, expected: &'static str) -> SettingsError {
+    pub(super) fn malformed_error(&self, expected: &'static str) -> SettingsError {
         let setting = self.setting;
         // A string in place of a node list is a URL, which may contain a password.
         let is_secret = setting.ends_with("password")
             || setting.ends_with("url")
-            || setting.ends_with("nodes") && self.any_text().is_some();
+            || setting.ends_with("nodes") && self.as_str().is_some();
         let value = match self.value {
             None => "not UTF-8".to_owned(),
             Some(_) if is_secret => "***".to_owned(),
             Some(DeValue::String(text)) => {
-                format!("{:?}", text.chars().take(SHOWN_CHARS).collect::<String>())
+                format!(
+                    "{:?}",
+                    text.chars().take(QUOTED_CHARS_MAX).collect::<String>()
+                )
             }
             Some(DeValue::Integer(number)) => i64::from_str_radix(number.as_str(), number.radix())
                 .map_or_else(

@@ -10,7 +10,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::{ClientConfig, Error as TlsError, RootCertStore};
 
 use super::Location;
-use super::nodes::{TlsOptions, for_all};
+use super::nodes::{TlsOptions, common_setting_name};
 use super::secret_files::Rereadable;
 use crate::error::SettingsError;
 use crate::types::sync::Mutex;
@@ -57,7 +57,7 @@ impl TlsClients {
         own: &TlsOptions,
         common: &TlsOptions,
     ) -> Result<TlsClient, SettingsError> {
-        let server_name = match pick(
+        let server_name = match own_or_common(
             "nodes.tls_server_name",
             &own.server_name,
             &common.server_name,
@@ -82,17 +82,27 @@ impl TlsClients {
         common: &TlsOptions,
     ) -> Result<Arc<TlsFiles>, SettingsError> {
         let files = [
-            pick("nodes.tls_ca_file", &own.ca_file, &common.ca_file),
-            pick("nodes.tls_cert_file", &own.cert_file, &common.cert_file),
-            pick("nodes.tls_key_file", &own.key_file, &common.key_file),
+            own_or_common("nodes.tls_ca_file", &own.ca_file, &common.ca_file),
+            own_or_common("nodes.tls_cert_file", &own.cert_file, &common.cert_file),
+            own_or_common("nodes.tls_key_file", &own.key_file, &common.key_file),
         ];
         let paths = files.map(|file| file.map(|(_, path)| path.clone()));
         if let Some((_, files)) = self.known.iter().find(|(known, _)| *known == paths) {
             return Ok(Arc::clone(files));
         }
         match files {
-            [_, Some(cert), None] => return Err(half(cert, "given together with tls_key_file")),
-            [_, None, Some(key)] => return Err(half(key, "given together with tls_cert_file")),
+            [_, Some(cert), None] => {
+                return Err(incomplete_pair_error(
+                    cert,
+                    "given together with tls_key_file",
+                ));
+            }
+            [_, None, Some(key)] => {
+                return Err(incomplete_pair_error(
+                    key,
+                    "given together with tls_cert_file",
+                ));
+            }
             [_, None, None] | [_, Some(_), Some(_)] => {}
         }
         let system = if files[0].is_none() {
@@ -112,7 +122,7 @@ impl TlsClients {
         let files = TlsFiles {
             files: opened,
             system,
-            made: Mutex::default(),
+            cached_config: Mutex::default(),
         };
         files.read()?;
         let files = Arc::new(files);
@@ -127,7 +137,7 @@ pub(crate) struct TlsFiles {
     files: [Option<Rereadable>; 3],
     /// The CAs that the system trusts, if no CA file is set.
     system: Option<Arc<RootCertStore>>,
-    made: Mutex<Option<(Contents, Arc<ClientConfig>)>>,
+    cached_config: Mutex<Option<(Contents, Arc<ClientConfig>)>>,
 }
 
 /// The content of each file.
@@ -151,18 +161,18 @@ impl TlsFiles {
         for (content, file) in contents.iter_mut().zip(&self.files) {
             *content = file.as_ref().map(Rereadable::read).transpose()?;
         }
-        let mut made = self.made.lock();
+        let mut made = self.cached_config.lock();
         if let Some((of, config)) = &*made
             && *of == contents
         {
             return Ok(Arc::clone(config));
         }
-        let config = self.make(&contents)?;
+        let config = self.build_config(&contents)?;
         *made = Some((contents, Arc::clone(&config)));
         Ok(config)
     }
 
-    fn make(&self, contents: &Contents) -> Result<Arc<ClientConfig>, SettingsError> {
+    fn build_config(&self, contents: &Contents) -> Result<Arc<ClientConfig>, SettingsError> {
         let [ca_pem, cert_pem, key_pem] = contents
             .each_ref()
             .map(|content| content.as_deref().unwrap_or_default());
@@ -184,7 +194,7 @@ impl TlsFiles {
         let config = match (cert, key) {
             (Some(cert), Some(key)) => builder
                 .with_client_auth_cert(certificates(cert, cert_pem)?, private_key(key, key_pem)?)
-                .map_err(|error| unusable(cert, key, &error))?,
+                .map_err(|error| client_cert_error(cert, key, &error))?,
             (None, _) | (_, None) => builder.with_no_client_auth(),
         };
         Ok(Arc::new(config))
@@ -202,30 +212,33 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// Builds the error for a client certificate and key that rustls rejected.
-fn unusable(cert: &Rereadable, key: &Rereadable, error: &TlsError) -> SettingsError {
+fn client_cert_error(cert: &Rereadable, key: &Rereadable, error: &TlsError) -> SettingsError {
     // `openssl x509 -req` creates a version 1 certificate unless it is given an extension.
     if let TlsError::InvalidCertificate(_) = error {
-        return cert.wrong(&format!(
+        return cert.error(&format!(
             "only a certificate of version 3 can be used; sign it with an extension, as basicConstraints=CA:FALSE ({error})"
         ));
     }
-    key.wrong(&format!("not the key of the certificate: {error}"))
+    key.error(&format!("not the key of the certificate: {error}"))
 }
 
 /// Returns the node's own value, or else the value for all nodes, with the name of the setting that
 /// supplied it.
-fn pick<'a, T>(
+fn own_or_common<'a, T>(
     setting: &'static str,
     own: &'a Option<T>,
     common: &'a Option<T>,
 ) -> Option<(&'static str, &'a T)> {
     own.as_ref()
         .map(|value| (setting, value))
-        .or_else(|| Some((for_all(setting), common.as_ref()?)))
+        .or_else(|| Some((common_setting_name(setting), common.as_ref()?)))
 }
 
 /// Builds the error for a certificate without its key, or a key without its certificate.
-fn half((setting, path): (&'static str, &PathBuf), expected: &'static str) -> SettingsError {
+fn incomplete_pair_error(
+    (setting, path): (&'static str, &PathBuf),
+    expected: &'static str,
+) -> SettingsError {
     SettingsError::Malformed {
         setting,
         value: path.display().to_string(),
@@ -262,7 +275,7 @@ fn system_roots() -> Result<RootCertStore, SettingsError> {
 fn ca_roots(file: &Rereadable, pem: &[u8]) -> Result<RootCertStore, SettingsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(file, pem)? {
-        roots.add(certificate).map_err(|error| file.wrong(&error))?;
+        roots.add(certificate).map_err(|error| file.error(&error))?;
     }
     Ok(roots)
 }
@@ -272,9 +285,9 @@ fn certificates(
     pem: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, SettingsError> {
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let certificates = certificates.map_err(|error| file.wrong(&format!("not PEM: {error}")))?;
+    let certificates = certificates.map_err(|error| file.error(&format!("not PEM: {error}")))?;
     if certificates.is_empty() {
-        return Err(file.wrong(&"no PEM certificate in it"));
+        return Err(file.error(&"no PEM certificate in it"));
     }
     Ok(certificates)
 }
@@ -282,7 +295,7 @@ fn certificates(
 /// Parses the private key. An error never repeats the content of the file.
 fn private_key(file: &Rereadable, pem: &[u8]) -> Result<PrivateKeyDer<'static>, SettingsError> {
     PrivateKeyDer::from_pem_slice(pem)
-        .map_err(|_| file.wrong(&"no PEM private key in it; an encrypted one cannot be used"))
+        .map_err(|_| file.error(&"no PEM private key in it; an encrypted one cannot be used"))
 }
 
 #[cfg(test)]

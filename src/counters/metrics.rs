@@ -106,11 +106,11 @@ pub(super) enum Kind {
 #[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "nobody reads it"))]
 pub(super) enum Update {
     /// Increments a counter.
-    Count(usize),
+    Counter(usize),
     /// Adds a positive or negative amount to a gauge.
-    Level(f64),
+    Gauge(f64),
     /// Records a duration in a histogram.
-    Took(Duration),
+    Histogram(Duration),
 }
 
 /// The labels of a metric, other than `node`.
@@ -123,7 +123,7 @@ pub(super) type Labels<'a> = &'a [(&'static str, &'static str)];
     not(feature = "metrics"),
     expect(unused_variables, reason = "nobody is told")
 )]
-pub(super) fn change(
+pub(super) fn update_metric(
     name: &'static str,
     node: Option<&Arc<str>>,
     labels: Labels<'_>,
@@ -138,9 +138,9 @@ pub(super) fn change(
             let labels = labels.iter().map(|(key, value)| $facade::Label::from_static_parts(key, value));
             let labels: Vec<_> = node.into_iter().chain(labels).collect();
             match change {
-                Update::Count(by) => $facade::counter!(name, labels).increment(by as u64),
-                Update::Level(by) => $facade::gauge!(name, labels).increment(by),
-                Update::Took(time) => $facade::histogram!(name, labels).record(time),
+                Update::Counter(by) => $facade::counter!(name, labels).increment(by as u64),
+                Update::Gauge(by) => $facade::gauge!(name, labels).increment(by),
+                Update::Histogram(time) => $facade::histogram!(name, labels).record(time),
             }
         })+};
     }

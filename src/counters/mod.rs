@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::error::{LockError, Loss, NodeFailure, NodeVote};
-use crate::types::{Ambient, Moment, NodeId};
+use crate::types::{Env, Moment, NodeId};
 
-use metrics::{Update, change};
-pub(crate) use node::NodeCounts;
+use metrics::{Update, update_metric};
+pub(crate) use node::NodeCounters;
 pub use stats::{Attempts, Losses, NodeStats, Renewals, Stats, VoteCounts};
 
 /// The outcome of an attempt or a wait, in the order of the fields of [`Attempts`].
@@ -70,10 +70,10 @@ impl Outcome {
     }
 }
 
-pub(crate) struct Counts {
-    pub(crate) ambient: Arc<dyn Ambient>,
+pub(crate) struct Counters {
+    pub(crate) env: Arc<dyn Env>,
     totals: Totals,
-    nodes: Box<[NodeCounts]>,
+    nodes: Box<[NodeCounters]>,
 }
 
 /// The counters that are not specific to one node.
@@ -93,70 +93,75 @@ struct Totals {
     runtime_ended: AtomicU64,
 }
 
-impl Counts {
-    pub(crate) fn new(names: &[Arc<str>], ambient: Arc<dyn Ambient>) -> Self {
+impl Counters {
+    pub(crate) fn new(names: &[Arc<str>], ambient: Arc<dyn Env>) -> Self {
         metrics::describe();
         // Initialize the series with zero, so that an alert on an increase sees the first loss in
         // the process.
         for reason in Loss::KINDS {
             let labels = [("reason", reason)];
-            change("redlock_losses_total", None, &labels, Update::Count(0));
+            update_metric("redlock_losses_total", None, &labels, Update::Counter(0));
         }
         for outcome in Outcome::ALL {
             let labels = [("outcome", outcome.label())];
-            change("redlock_attempts_total", None, &labels, Update::Count(0));
+            update_metric("redlock_attempts_total", None, &labels, Update::Counter(0));
         }
         Self {
-            ambient,
+            env: ambient,
             totals: Totals::default(),
-            nodes: names.iter().map(NodeCounts::new).collect(),
+            nodes: names.iter().map(NodeCounters::new).collect(),
         }
     }
 
-    pub(crate) fn node(&self, node: NodeId) -> &NodeCounts {
+    pub(crate) fn node(&self, node: NodeId) -> &NodeCounters {
         &self.nodes[node.0]
     }
 
     /// Runs an attempt and counts its outcome. An attempt that is dropped counts as cancelled.
-    pub(crate) async fn attempt<T, E: Borrow<LockError>>(
+    pub(crate) async fn count_attempt<T, E: Borrow<LockError>>(
         &self,
         attempt: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let mut counting = Counting::start(self, Self::observe_attempt);
+        let mut counting = OutcomeTimer::start(self, Self::record_attempt);
         let result = attempt.await;
-        counting.handle_ended(&result);
+        counting.set_outcome(&result);
         result
     }
 
-    fn observe_attempt(&self, outcome: Outcome, took: Duration) {
+    fn record_attempt(&self, outcome: Outcome, took: Duration) {
         add(&self.totals.attempts[outcome as usize], 1);
         let labels = [("outcome", outcome.label())];
-        change("redlock_attempts_total", None, &labels, Update::Count(1));
-        change("redlock_attempt_seconds", None, &labels, Update::Took(took));
+        update_metric("redlock_attempts_total", None, &labels, Update::Counter(1));
+        update_metric(
+            "redlock_attempt_seconds",
+            None,
+            &labels,
+            Update::Histogram(took),
+        );
     }
 
     /// Starts counting a wait for a lock, which may take one attempt or many.
-    pub(crate) fn start_wait(&self) -> Counting<'_> {
+    pub(crate) fn start_wait(&self) -> OutcomeTimer<'_> {
         self.totals.waiting.fetch_add(1, Ordering::Relaxed);
-        change("redlock_waiting", None, &[], Update::Level(1.0));
-        Counting::start(self, Self::observe_wait)
+        update_metric("redlock_waiting", None, &[], Update::Gauge(1.0));
+        OutcomeTimer::start(self, Self::record_wait)
     }
 
-    fn observe_wait(&self, outcome: Outcome, took: Duration) {
+    fn record_wait(&self, outcome: Outcome, took: Duration) {
         self.totals.waiting.fetch_sub(1, Ordering::Relaxed);
-        change("redlock_waiting", None, &[], Update::Level(-1.0));
-        change(
+        update_metric("redlock_waiting", None, &[], Update::Gauge(-1.0));
+        update_metric(
             "redlock_wait_seconds",
             None,
             &[("outcome", outcome.label())],
-            Update::Took(took),
+            Update::Histogram(took),
         );
     }
 
     /// Counts the votes of a decided attempt.
-    pub(crate) fn observe_votes(&self, votes: &[NodeVote]) {
+    pub(crate) fn record_votes(&self, votes: &[NodeVote]) {
         for (node, vote) in self.nodes.iter().zip(votes) {
-            node.observe_vote(vote);
+            node.record_vote(vote);
         }
     }
 
@@ -175,8 +180,8 @@ impl Counts {
                 refused,
                 cancelled,
             },
-            waiting: above_zero(&totals.waiting),
-            leases_held: above_zero(&totals.held),
+            waiting: get_non_negative(&totals.waiting),
+            leases_held: get_non_negative(&totals.held),
             released: get(&totals.released),
             lost: Losses {
                 expired: get(&totals.expired),
@@ -201,39 +206,39 @@ impl Counts {
         self.totals.attempts.iter().map(get).sum()
     }
 
-    pub(crate) fn observe_held(&self) {
+    pub(crate) fn record_lease_start(&self) {
         self.totals.held.fetch_add(1, Ordering::Relaxed);
-        change("redlock_leases_held", None, &[], Update::Level(1.0));
+        update_metric("redlock_leases_held", None, &[], Update::Gauge(1.0));
     }
 
     /// Counts the end of a lease: as lost if `loss` is given, otherwise as released.
-    pub(crate) fn observe_end(&self, loss: Option<&Loss>, held: Duration) {
+    pub(crate) fn record_lease_end(&self, loss: Option<&Loss>, held: Duration) {
         let totals = &self.totals;
         totals.held.fetch_sub(1, Ordering::Relaxed);
-        change("redlock_leases_held", None, &[], Update::Level(-1.0));
-        change("redlock_hold_seconds", None, &[], Update::Took(held));
+        update_metric("redlock_leases_held", None, &[], Update::Gauge(-1.0));
+        update_metric("redlock_hold_seconds", None, &[], Update::Histogram(held));
         match loss {
-            Some(loss) => self.observe_loss(loss),
+            Some(loss) => self.record_loss(loss),
             None => add(&totals.released, 1),
         }
     }
 
     /// Corrects the counters for a lease that was counted as released, but turns out to have been
     /// lost before.
-    pub(crate) fn observe_lost_before_release(&self, loss: &Loss) {
+    pub(crate) fn record_lost_before_release(&self, loss: &Loss) {
         self.totals.released.fetch_sub(1, Ordering::Relaxed);
-        self.observe_loss(loss);
+        self.record_loss(loss);
     }
 
-    fn observe_loss(&self, loss: &Loss) {
+    fn record_loss(&self, loss: &Loss) {
         let totals = &self.totals;
-        change(
+        update_metric(
             "redlock_losses_total",
             None,
             &[("reason", loss.kind())],
-            Update::Count(1),
+            Update::Counter(1),
         );
-        if loss.stood_still().is_some() {
+        if loss.process_pause().is_some() {
             add(&totals.stood_still, 1);
         }
         let count = match loss {
@@ -249,25 +254,25 @@ impl Counts {
 }
 
 /// A guard that times a running attempt or wait, and counts it when dropped. Without a call of
-/// [`handle_ended`](Self::handle_ended), the outcome is counted as cancelled.
-pub(crate) struct Counting<'a> {
-    counts: &'a Counts,
-    observe: fn(&Counts, Outcome, Duration),
+/// [`set_outcome`](Self::set_outcome), the outcome is counted as cancelled.
+pub(crate) struct OutcomeTimer<'a> {
+    counters: &'a Counters,
+    record: fn(&Counters, Outcome, Duration),
     began: Moment,
     outcome: Outcome,
 }
 
-impl<'a> Counting<'a> {
-    fn start(counts: &'a Counts, observe: fn(&Counts, Outcome, Duration)) -> Self {
+impl<'a> OutcomeTimer<'a> {
+    fn start(counts: &'a Counters, observe: fn(&Counters, Outcome, Duration)) -> Self {
         Self {
-            counts,
-            observe,
-            began: counts.ambient.now(),
+            counters: counts,
+            record: observe,
+            began: counts.env.now(),
             outcome: Outcome::Cancelled,
         }
     }
 
-    pub(crate) fn handle_ended<T>(&mut self, result: &Result<T, impl Borrow<LockError>>) {
+    pub(crate) fn set_outcome<T>(&mut self, result: &Result<T, impl Borrow<LockError>>) {
         self.outcome = match result {
             Ok(_) => Outcome::Won,
             Err(error) => Outcome::of_error(error.borrow()),
@@ -275,12 +280,12 @@ impl<'a> Counting<'a> {
     }
 }
 
-impl Drop for Counting<'_> {
+impl Drop for OutcomeTimer<'_> {
     fn drop(&mut self) {
-        (self.observe)(
-            self.counts,
+        (self.record)(
+            self.counters,
             self.outcome,
-            self.began.until(self.counts.ambient.now()),
+            self.began.until(self.counters.env.now()),
         );
     }
 }
@@ -293,6 +298,6 @@ fn get(counter: &AtomicU64) -> u64 {
     counter.load(Ordering::Relaxed)
 }
 
-fn above_zero(counter: &AtomicI64) -> u64 {
+fn get_non_negative(counter: &AtomicI64) -> u64 {
     u64::try_from(counter.load(Ordering::Relaxed)).unwrap_or(0)
 }

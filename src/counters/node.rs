@@ -12,16 +12,16 @@ use crate::types::Moment;
 
 /// The smoothing factor of the mean round trip: the latest sample has a weight of 1/8, as in TCP's
 /// estimate (RFC 6298).
-const ROUND_TRIPS: u64 = 8;
+const ROUND_TRIP_SMOOTHING: u64 = 8;
 /// If two samples begin at least this far apart, the mean round trip is capped at the newer sample.
 /// A node that was paused once is thus not considered slow afterwards.
-const SLOW_LASTS: Duration = Duration::from_millis(250);
+const ROUND_TRIP_STALE_AFTER: Duration = Duration::from_millis(250);
 
 /// The labels of votes, in the order of [`Vote`].
 const VOTES: [&str; 3] = ["granted", "denied", "unknown"];
 
 #[derive(Default)]
-pub(crate) struct NodeCounts {
+pub(crate) struct NodeCounters {
     name: Arc<str>,
     /// The number of votes in attempts, indexed like [`VOTES`].
     votes: [AtomicU64; VOTES.len()],
@@ -31,29 +31,29 @@ pub(crate) struct NodeCounts {
     releases_pending: AtomicU64,
     /// When the oldest unanswered bytes were written, in nanoseconds of our clock; 0 if no reply is
     /// outstanding.
-    asked_at: AtomicU64,
-    /// The value of `asked_at` for the previous round-trip sample.
-    asked_before: AtomicU64,
+    sent_at: AtomicU64,
+    /// The value of `sent_at` for the previous round-trip sample.
+    previous_sent_at: AtomicU64,
     /// The mean round trip in nanoseconds; 0 before the first sample.
     round_trip: AtomicU64,
 }
 
-impl NodeCounts {
+impl NodeCounters {
     pub(crate) fn new(name: &Arc<str>) -> Self {
         let this = Self {
             name: Arc::clone(name),
             ..Self::default()
         };
         // Initialize the gauge, so that a node that was never reached also has a time series.
-        this.change("redlock_node_connected", &[], Update::Level(0.0));
+        this.update_metric("redlock_node_connected", &[], Update::Gauge(0.0));
         this
     }
 
-    fn change(&self, metric: &'static str, labels: Labels<'_>, by: Update) {
-        metrics::change(metric, Some(&self.name), labels, by);
+    fn update_metric(&self, metric: &'static str, labels: Labels<'_>, by: Update) {
+        metrics::update_metric(metric, Some(&self.name), labels, by);
     }
 
-    pub(crate) fn observe_vote(&self, vote: &NodeVote) {
+    pub(crate) fn record_vote(&self, vote: &NodeVote) {
         let (vote, reason) = match vote {
             NodeVote::Granted => (0, ""),
             NodeVote::Denied => (1, ""),
@@ -61,103 +61,104 @@ impl NodeCounts {
             NodeVote::NotAwaited => return,
         };
         add(&self.votes[vote], 1);
-        self.change(
+        self.update_metric(
             "redlock_votes_total",
             &[("vote", VOTES[vote]), ("reason", reason)],
-            Update::Count(1),
+            Update::Counter(1),
         );
     }
 
     /// Counts the votes in the reply to one renewal command, one vote per lease.
-    pub(crate) fn observe_renewals(&self, votes: &[Vote]) {
+    pub(crate) fn record_renewals(&self, votes: &[Vote]) {
         let mut renewals = [0; VOTES.len()];
         votes.iter().for_each(|vote| renewals[*vote as usize] += 1);
         for ((count, vote), leases) in self.renewals.iter().zip(VOTES).zip(renewals) {
             if leases > 0 {
                 add(count, leases);
-                self.change(
+                self.update_metric(
                     "redlock_renewals_total",
                     &[("vote", vote)],
-                    Update::Count(leases),
+                    Update::Counter(leases),
                 );
             }
         }
     }
 
-    pub(crate) fn observe_restored(&self, vote: Vote) {
+    pub(crate) fn record_restored(&self, vote: Vote) {
         match vote {
             Vote::Granted => {
                 add(&self.restored, 1);
                 for name in ["redlock_restored_total", metrics::HEALED.0] {
-                    self.change(name, &[], Update::Count(1));
+                    self.update_metric(name, &[], Update::Counter(1));
                 }
             }
             Vote::Denied | Vote::Unknown => {}
         }
     }
 
-    pub(crate) fn observe_up(&self) {
+    pub(crate) fn record_up(&self) {
         add(&self.connected, 1);
-        self.change("redlock_node_connected", &[], Update::Level(1.0));
+        self.update_metric("redlock_node_connected", &[], Update::Gauge(1.0));
     }
 
-    pub(crate) fn observe_down(&self, failure: &NodeFailure) {
-        self.change("redlock_node_connected", &[], Update::Level(-1.0));
-        self.change(
+    pub(crate) fn record_down(&self, failure: &NodeFailure) {
+        self.update_metric("redlock_node_connected", &[], Update::Gauge(-1.0));
+        self.update_metric(
             "redlock_disconnects_total",
             &[("reason", failure.kind())],
-            Update::Count(1),
+            Update::Counter(1),
         );
         // The outstanding replies will never arrive.
-        self.asked_at.store(0, Ordering::Relaxed);
+        self.sent_at.store(0, Ordering::Relaxed);
     }
 
     /// Records that the connection was closed because the client was dropped.
-    pub(crate) fn observe_finished(&self) {
-        self.change("redlock_node_connected", &[], Update::Level(-1.0));
+    pub(crate) fn record_closed(&self) {
+        self.update_metric("redlock_node_connected", &[], Update::Gauge(-1.0));
     }
 
-    pub(crate) fn observe_pending(&self, releases: usize) {
+    pub(crate) fn record_pending_releases(&self, releases: usize) {
         let before = self
             .releases_pending
             .swap(releases as u64, Ordering::Relaxed);
         if before != releases as u64 {
             // The conversion is exact, because no node has 2^53 pending releases.
             let by = releases as f64 - before as f64;
-            self.change("redlock_releases_pending", &[], Update::Level(by));
+            self.update_metric("redlock_releases_pending", &[], Update::Gauge(by));
         }
     }
 
     /// Starts a round-trip sample when bytes are about to be written, unless one is running. Like
-    /// [`observe_read`](Self::observe_read), called only by the connection's driver.
-    pub(crate) fn observe_written(&self, now: Moment) {
-        if get(&self.asked_at) == 0 {
-            self.asked_at.store(now.as_nanos(), Ordering::Relaxed);
+    /// [`record_read`](Self::record_read), called only by the connection's driver.
+    pub(crate) fn record_write(&self, now: Moment) {
+        if get(&self.sent_at) == 0 {
+            self.sent_at.store(now.as_nanos(), Ordering::Relaxed);
         }
     }
 
     /// Ends the round-trip sample when bytes are read from the node. The sample counts even if no
     /// caller awaits the reply: measuring only the replies that decide attempts would leave out the
     /// slowest node.
-    pub(crate) fn observe_read(&self, now: Moment) {
-        let asked_at = get(&self.asked_at);
+    pub(crate) fn record_read(&self, now: Moment) {
+        let asked_at = get(&self.sent_at);
         if asked_at == 0 {
             return;
         }
-        self.asked_at.store(0, Ordering::Relaxed);
+        self.sent_at.store(0, Ordering::Relaxed);
         let nanos = now.as_nanos().saturating_sub(asked_at);
-        let asked_before = self.asked_before.swap(asked_at, Ordering::Relaxed);
+        let asked_before = self.previous_sent_at.swap(asked_at, Ordering::Relaxed);
         let mean = match get(&self.round_trip) {
             0 => nanos,
-            mean => mean - mean / ROUND_TRIPS + nanos / ROUND_TRIPS,
+            mean => mean - mean / ROUND_TRIP_SMOOTHING + nanos / ROUND_TRIP_SMOOTHING,
         };
-        let is_over = Duration::from_nanos(asked_at.saturating_sub(asked_before)) >= SLOW_LASTS;
+        let is_over =
+            Duration::from_nanos(asked_at.saturating_sub(asked_before)) >= ROUND_TRIP_STALE_AFTER;
         let mean = if is_over { mean.min(nanos) } else { mean };
         self.round_trip.store(mean.max(1), Ordering::Relaxed);
-        self.change(
+        self.update_metric(
             "redlock_round_trip_seconds",
             &[],
-            Update::Took(Duration::from_nanos(nanos)),
+            Update::Histogram(Duration::from_nanos(nanos)),
         );
     }
 

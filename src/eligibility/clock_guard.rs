@@ -6,73 +6,77 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::{
-    ClockHistory, ClockReading, ClockRule, Drift, Gains, NodeView, PeerClock, Quorum, ahead,
-    observe_every, span, used_for,
+    ClockHistory, ClockJumps, ClockOffset, ClockReading, Drift, DriftAllowance, NodeView, Quorum,
+    jump_against_peers, lease_horizon, observation_interval, quarantine_length,
 };
 use crate::types::sync::Mutex;
-use crate::types::{Guarding, Moment, NodeId, Published, Ttl};
+use crate::types::{GuardMode, Moment, NodeId, Published, Ttl};
 
 /// The clock guard of one client. It tracks each node's clock, and records the jumps that shorten
 /// leases and delay grants.
-pub(crate) struct Clocks {
-    clock_guard: Guarding,
-    rule: ClockRule,
+pub(crate) struct ClockGuard {
+    guarding: GuardMode,
+    rule: DriftAllowance,
     clock_drift_factor: f64,
     quorum: Quorum,
     /// The clock history of each node. Each has its own mutex, because every grant comes with a
     /// clock reading.
-    nodes: Box<[Mutex<ClockHistory>]>,
+    histories: Box<[Mutex<ClockHistory>]>,
     /// The jumps of the nodes' clocks relative to ours.
-    pub(crate) gains: Arc<Gains>,
+    pub(crate) clock_jumps: Arc<ClockJumps>,
     /// Signals that our own clock may have stopped, which triggers an observation of all nodes.
-    pub(crate) jumps: Published<()>,
+    pub(crate) pause_suspected: Published<()>,
     /// A callback that triggers a check of all leases.
     check_leases: Box<dyn Fn() + Send + Sync>,
 }
 
-impl Clocks {
+impl ClockGuard {
     pub(crate) fn new(
-        clock_guard: Guarding,
+        clock_guard: GuardMode,
         drift: Drift,
         max_ttl: Ttl,
         quorum: Quorum,
         check_leases: impl Fn() + Send + Sync + 'static,
     ) -> Self {
-        let rule = ClockRule::new(drift);
-        let hidden = rule.allowed(observe_every(max_ttl));
+        let rule = DriftAllowance::new(drift);
+        let hidden = rule.allowed_drift(observation_interval(max_ttl));
         Self {
-            clock_guard,
+            guarding: clock_guard,
             rule,
             clock_drift_factor: drift.factor,
             quorum,
-            nodes: quorum.all().iter().map(|_| Mutex::default()).collect(),
-            gains: Arc::new(Gains::new(quorum, hidden, span(max_ttl, drift.factor))),
-            jumps: Published::new(()),
+            histories: quorum.all().iter().map(|_| Mutex::default()).collect(),
+            clock_jumps: Arc::new(ClockJumps::new(
+                quorum,
+                hidden,
+                quarantine_length(max_ttl, drift.factor),
+            )),
+            pause_suspected: Published::new(()),
             check_leases: Box::new(check_leases),
         }
     }
 
-    pub(crate) fn are_guarded(&self) -> bool {
-        self.clock_guard == Guarding::On
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.guarding == GuardMode::On
     }
 
     /// Processes a reading of a node's clock. Returns the jump if it is large enough to suggest
     /// that our own clock stopped, which would affect all nodes.
     pub(crate) fn handle_reading(&self, node: NodeId, reading: ClockReading) -> Option<Duration> {
-        if !self.are_guarded() {
+        if !self.is_enabled() {
             return None;
         }
         // Hold the lock until the jump is recorded. Only the first reading after a jump reveals it,
         // and the next reading must not count before then.
-        let mut history = self.nodes[node.0].lock();
+        let mut history = self.histories[node.0].lock();
         let gained = history.handle_reading(reading, self.rule);
-        let concerns_all = self.gains.handle_reading(node, reading, gained);
+        let concerns_all = self.clock_jumps.handle_reading(node, reading, gained);
         drop(history);
         if !gained.is_zero() {
             (self.check_leases)();
         }
         concerns_all.then(|| {
-            self.jumps.set(());
+            self.pause_suspected.set(());
             gained
         })
     }
@@ -82,19 +86,26 @@ impl Clocks {
     ///
     /// Clocks with a recent jump are omitted. Their old offsets stay in the records, so that
     /// clients that start later detect the jump too.
-    pub(crate) fn distances<'a>(
+    pub(crate) fn peer_offsets<'a>(
         &self,
         node: NodeId,
         reading: ClockReading,
         others: impl Iterator<Item = (NodeId, &'a NodeView)>,
-    ) -> Vec<(String, PeerClock)> {
-        if self.gains.delay(node, reading.received).is_some() {
+    ) -> Vec<(String, ClockOffset)> {
+        if self
+            .clock_jumps
+            .grant_delay(node, reading.received)
+            .is_some()
+        {
             return Vec::new();
         }
-        let settled =
-            others.filter(|(other, _)| self.gains.delay(*other, reading.received).is_none());
+        let settled = others.filter(|(other, _)| {
+            self.clock_jumps
+                .grant_delay(*other, reading.received)
+                .is_none()
+        });
         let distances = settled.filter_map(|(other, known)| {
-            let distance = PeerClock::of(reading, self.nodes[other.0].lock().last()?);
+            let distance = ClockOffset::between(reading, self.histories[other.0].lock().last()?);
             Some((known.record.id.clone(), distance))
         });
         distances.collect()
@@ -102,22 +113,36 @@ impl Clocks {
 
     /// Compares the nodes' clocks with the offsets in their records, and stores the jumps that this
     /// reveals. `longest` is the longest lease of any client.
-    pub(crate) fn handle_known(&self, known: &[Option<NodeView>], longest: Ttl, now: Moment) {
-        if !self.are_guarded() {
+    pub(crate) fn check_recorded_offsets(
+        &self,
+        known: &[Option<NodeView>],
+        longest: Ttl,
+        now: Moment,
+    ) {
+        if !self.is_enabled() {
             return;
         }
         let ahead = self.quorum.all().iter().filter_map(|node| {
-            let (by, left) = ahead(node.0, known, self.quorum, self.rule, used_for(longest))?;
+            let (by, left) = jump_against_peers(
+                node.0,
+                known,
+                self.quorum,
+                self.rule,
+                lease_horizon(longest),
+            )?;
             Some((node, by, now + left))
         });
-        self.gains
-            .handle_written(span(longest, self.clock_drift_factor), ahead.collect(), now);
+        self.clock_jumps.handle_recorded_offsets(
+            quarantine_length(longest, self.clock_drift_factor),
+            ahead.collect(),
+            now,
+        );
     }
 
     /// Returns the longest round trip among the nodes' latest clock readings.
     #[cfg(test)]
     pub(crate) fn longest_round_trip(&self) -> Duration {
-        let readings = self.nodes.iter().filter_map(|node| node.lock().last());
+        let readings = self.histories.iter().filter_map(|node| node.lock().last());
         let round_trips = readings.map(ClockReading::round_trip);
         round_trips.max().unwrap_or_default()
     }
@@ -127,7 +152,7 @@ impl Clocks {
     pub(crate) fn are_read_since(&self, at: Moment) -> bool {
         let all = self.quorum.all().iter();
         let read = all.filter(|node| {
-            self.nodes[node.0]
+            self.histories[node.0]
                 .lock()
                 .last()
                 .is_some_and(|last| at < last.sent)

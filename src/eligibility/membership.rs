@@ -4,12 +4,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{Member, Roster, those};
+use super::{EligibilityTracker, TrackedNode, nodes_where};
 use crate::protocol::{
-    ChangeProgress, Holders, ListQuorum, ListUse, NamedNodes, NodeList, NodeSet, NodeView, Purpose,
-    Record, span, taken_over, whole_of,
+    ActiveQuorums, ChangeProgress, ListQuorum, Membership, MembershipUsage, NodeRecord, NodeSet,
+    NodeView, VotePurpose, VoterSet, membership_to_adopt, quarantine_length, superset_in_use,
 };
-use crate::types::{Guarding, Moment, NodeId};
+use crate::types::{GuardMode, Moment, NodeId};
 
 /// Whether other clients use one of our nodes with a different node list or a different quorum. The
 /// quorums of two different lists need not intersect.
@@ -58,21 +58,22 @@ pub struct ListInUse {
     pub progress: Option<ChangeProgress>,
 }
 
-impl Roster {
+impl EligibilityTracker {
     /// Returns whether other clients use `node` with a different node list or quorum.
-    pub(crate) fn others(&self, node: NodeId) -> OtherClients {
-        self.members.with(|members| members[node.0].others.clone())
+    pub(crate) fn other_clients(&self, node: NodeId) -> OtherClients {
+        self.members
+            .with(|members| members[node.0].other_clients.clone())
     }
 
     /// Returns the memberships that were in the node's record at its last observation.
-    pub(crate) fn lists(&self, node: NodeId) -> Vec<ListInUse> {
-        let ours = self.list.with(NamedNodes::clone);
+    pub(crate) fn recorded_memberships(&self, node: NodeId) -> Vec<ListInUse> {
+        let ours = self.membership.with(Membership::clone);
         self.members.with(|members| {
-            let Some(known) = &members[node.0].known else {
+            let Some(known) = &members[node.0].view else {
                 return Vec::new();
             };
-            let whole = self.whole(members, &ours, None);
-            let lists = known.record.lists.iter();
+            let whole = self.excluding_superset(members, &ours, None);
+            let lists = known.record.memberships.iter();
             lists
                 .map(|(list, used)| ListInUse {
                     keeps_ours_out: whole == Some(list),
@@ -82,40 +83,40 @@ impl Roster {
         })
     }
 
-    /// Whether our voter set is [excluded by an older superset](whole_of) in the current
+    /// Whether our voter set is [excluded by an older superset](superset_in_use) in the current
     /// observation. First records whether we have the votes of a quorum, because the observation
     /// may take them away.
-    pub(super) fn is_kept_out(
+    pub(super) fn is_excluded_by_superset(
         &self,
-        members: &[Member],
-        ours: &NamedNodes,
-        read: Option<(NodeId, &Record, u64)>,
+        members: &[TrackedNode],
+        ours: &Membership,
+        read: Option<(NodeId, &NodeRecord, u64)>,
         now: Moment,
     ) -> bool {
-        if self.terms.only_looks {
+        if self.settings.is_read_only {
             return false;
         }
         if self
             .quorum
-            .is_met_by(those(members, |member| member.has_voted(now)))
+            .is_met_by(nodes_where(members, |member| member.has_been_eligible(now)))
         {
             self.had_votes.store(true, Ordering::Relaxed);
         }
-        self.whole(members, ours, read).is_some()
+        self.excluding_superset(members, ours, read).is_some()
     }
 
-    /// Returns the [older superset](whole_of) that excludes our voter set, according to the records
+    /// Returns the [older superset](superset_in_use) that excludes our voter set, according to the records
     /// of the connected nodes. `read` is the node that is being observed, with its new record and
     /// clock reading.
-    fn whole<'a>(
+    fn excluding_superset<'a>(
         &self,
-        members: &'a [Member],
-        ours: &NamedNodes,
-        read: Option<(NodeId, &'a Record, u64)>,
-    ) -> Option<&'a NamedNodes> {
+        members: &'a [TrackedNode],
+        ours: &Membership,
+        read: Option<(NodeId, &'a NodeRecord, u64)>,
+    ) -> Option<&'a Membership> {
         // Without the restart guard all votes count, so we must announce ourselves to other
         // clients. A client that has had votes may hold locks, and therefore keeps its votes.
-        if self.guard.guarding == Guarding::Off || self.had_votes.load(Ordering::Relaxed) {
+        if self.restart_guard.guarding == GuardMode::Off || self.had_votes.load(Ordering::Relaxed) {
             return None;
         }
         let records = members
@@ -124,35 +125,36 @@ impl Roster {
             .filter_map(|(i, member)| match read {
                 Some((node, record, clock)) if node.0 == i => Some((record, clock)),
                 Some(_) | None => member
-                    .up()
+                    .view_if_connected()
                     .map(|known| (&*known.record, known.reading.clock)),
             });
-        whole_of(ours, &records.collect::<Vec<_>>())
+        superset_in_use(ours, &records.collect::<Vec<_>>())
     }
 
     /// Returns the quorum rules under which clients may currently hold locks. Falls back to our own
     /// rules if the records show no membership in use.
-    pub(crate) fn holders(&self) -> Holders {
+    pub(crate) fn active_quorums(&self) -> ActiveQuorums {
         self.members.with(|members| {
-            let ids: Vec<_> = members.iter().map(Member::id).collect();
-            let connected = members.iter().filter_map(Member::up);
-            let in_use = connected.flat_map(|known| known.record.in_use(known.reading.clock));
-            Holders::by(in_use.map(|(list, _)| list), &ids)
-                .unwrap_or_else(|| Holders::of(self.quorum))
+            let ids: Vec<_> = members.iter().map(TrackedNode::id).collect();
+            let connected = members.iter().filter_map(TrackedNode::view_if_connected);
+            let in_use =
+                connected.flat_map(|known| known.record.memberships_in_use(known.reading.clock));
+            ActiveQuorums::from_memberships(in_use.map(|(list, _)| list), &ids)
+                .unwrap_or_else(|| ActiveQuorums::from_own_quorum(self.quorum))
         })
     }
 
     /// Waits until an observation has shown which memberships the other clients of `node` use.
     /// Returns immediately if we have not yet seen all of our nodes. Cancel safe.
-    pub(crate) async fn heard(&self, node: NodeId) {
+    pub(crate) async fn wait_for_other_clients_check(&self, node: NodeId) {
         if self
-            .list
+            .membership
             .with(|list| list.is_empty() || !list.is_complete())
         {
             return;
         }
         self.members
-            .wait_for(|members| members[node.0].others != OtherClients::Unknown)
+            .wait_for(|members| members[node.0].other_clients != OtherClients::Unknown)
             .await;
     }
 
@@ -160,11 +162,11 @@ impl Roster {
     ///
     /// During a membership change they are the current voter set, where the clients that have not
     /// joined the change are waiting. Once those clients are excluded, they are the next voter set.
-    pub(crate) fn waiting_nodes(&self) -> NodeSet {
+    pub(crate) fn queue_node_candidates(&self) -> NodeSet {
         let Some(next) = self.quorum.next() else {
             return self.quorum.all();
         };
-        let ours = self.list.with(NamedNodes::clone);
+        let ours = self.membership.with(Membership::clone);
         let is_closed = self
             .members
             .with(|members| self.is_present_closed(members, &ours));
@@ -177,10 +179,10 @@ impl Roster {
 
     /// Whether the change `list` is closed on a quorum of the current voter set, according to their
     /// records. Clients that use only the current set are then excluded.
-    pub(super) fn is_present_closed(&self, members: &[Member], list: &NamedNodes) -> bool {
-        let closed = those(members, |member| {
+    pub(super) fn is_present_closed(&self, members: &[TrackedNode], list: &Membership) -> bool {
+        let closed = nodes_where(members, |member| {
             member
-                .known
+                .view
                 .as_ref()
                 .is_some_and(|known| known.has_closed(list))
         });
@@ -190,11 +192,13 @@ impl Roster {
     /// Updates our membership once we have seen a quorum of nodes. The membership stays unchanged
     /// while two nodes have the same id, which happens briefly when a server moves from one name to
     /// another.
-    pub(super) fn handle_members(&self, now: Moment) {
+    pub(super) fn update_membership(&self, now: Moment) {
         // Read the nodes while the membership is locked, because another node may be observed
         // concurrently.
-        self.list.change_if(|list| {
-            let met = self.members.with(|members| self.met(members, now));
+        self.membership.change_if(|list| {
+            let met = self
+                .members
+                .with(|members| self.compute_membership(members, now));
             let met = met.filter(|met| list != met);
             let is_news = met.is_some();
             if let Some(met) = met {
@@ -206,55 +210,61 @@ impl Roster {
 
     /// Computes our membership from the nodes that we have seen. Returns `None` if they are not a
     /// quorum, or if two of them have the same id.
-    fn met(&self, members: &[Member], now: Moment) -> Option<NamedNodes> {
+    fn compute_membership(&self, members: &[TrackedNode], now: Moment) -> Option<Membership> {
         // None of our leases can still rely on a node that has been unreachable since this time.
-        let lost_before = now.ago(span(self.guard.max_ttl, 0.1));
-        let ids: Vec<_> = members.iter().map(Member::id).collect();
-        let met = those(members, |member| !member.id().is_empty());
+        let lost_before = now.saturating_sub(quarantine_length(self.restart_guard.max_ttl, 0.1));
+        let ids: Vec<_> = members.iter().map(TrackedNode::id).collect();
+        let met = nodes_where(members, |member| !member.id().is_empty());
         let is_any_twice = met.iter().any(|node| ids[..node.0].contains(&ids[node.0]));
         if is_any_twice || !self.quorum.is_met_by(met) {
             return None;
         }
-        let near = those(members, |member| {
-            let known = member.known.as_ref();
-            let last = known.map_or(self.since, |known| known.reading.received);
-            lost_before < last || member.up().is_some()
+        let near = nodes_where(members, |member| {
+            let known = member.view.as_ref();
+            let last = known.map_or(self.created_at, |known| known.reading.received);
+            lost_before < last || member.view_if_connected().is_some()
         });
-        let ours = self.named(&ids, met);
+        let ours = self.membership_from_ids(&ids, met);
         if near.len() == ids.len() {
             return Some(ours);
         }
-        let remembered = members.iter().filter_map(Member::up).flat_map(|known| {
-            let gap = known.record.gap();
-            // Skip retired memberships: they get no votes, even if late clients still use them.
-            let lists = known.record.lists.iter();
-            let lists = lists.filter(|(list, _)| !known.record.has_given_up(list));
-            lists.map(move |(list, used)| (list, used.is_in_use(known.reading.clock, gap)))
-        });
-        let reachable = self.named(&ids, met.intersection(near));
-        Some(taken_over(&ours, &reachable, remembered).unwrap_or(ours))
+        let remembered = members
+            .iter()
+            .filter_map(TrackedNode::view_if_connected)
+            .flat_map(|known| {
+                let gap = known.record.max_announcement_gap();
+                // Skip retired memberships: they get no votes, even if late clients still use them.
+                let lists = known.record.memberships.iter();
+                let lists = lists.filter(|(list, _)| !known.record.is_retired(list));
+                lists.map(move |(list, used)| (list, used.is_in_use(known.reading.clock, gap)))
+            });
+        let reachable = self.membership_from_ids(&ids, met.intersection(near));
+        Some(membership_to_adopt(&ours, &reachable, remembered).unwrap_or(ours))
     }
 
     /// Builds our membership from the ids of the nodes in `met`. All other nodes count as unseen.
-    fn named(&self, ids: &[&str], met: NodeSet) -> NamedNodes {
-        NamedNodes {
-            present: named_list(self.quorum.present(), ids, met),
-            next: self.quorum.next().map(|next| named_list(next, ids, met)),
+    fn membership_from_ids(&self, ids: &[&str], met: NodeSet) -> Membership {
+        Membership {
+            present: voter_set_from_ids(self.quorum.present(), ids, met),
+            next: self
+                .quorum
+                .next()
+                .map(|next| voter_set_from_ids(next, ids, met)),
         }
     }
 
-    pub(super) fn others_of(&self, seen: &NodeView, ours: &NamedNodes) -> OtherClients {
+    pub(super) fn compare_other_clients(&self, seen: &NodeView, ours: &Membership) -> OtherClients {
         if ours.is_empty() || !ours.is_complete() {
             return OtherClients::Unknown;
         }
         let clock = seen.reading.clock;
-        let recent = span(self.max_ttl(), 0.0);
-        let lists = &seen.record.lists;
+        let recent = quarantine_length(self.max_ttl(), 0.0);
+        let lists = &seen.record.memberships;
         // Warn only the clients of the newer membership, not the clients that were there first.
         let since = lists.get(ours).map_or(clock, |ours| ours.first);
         let different = lists.iter().find(|(theirs, used)| {
-            theirs.has(&seen.record.id)
-                && !theirs.meets(ours)
+            theirs.contains(&seen.record.id)
+                && !theirs.intersects(ours)
                 && theirs.is_complete()
                 && !used.is_left
                 && used.first <= since
@@ -266,48 +276,53 @@ impl Roster {
     }
 }
 
-impl Member {
+impl TrackedNode {
     /// Whether the node's grants have counted at some time up to `now`, according to its last
     /// observation.
-    fn has_voted(&self, now: Moment) -> bool {
-        let counts = &self.standings[Purpose::Grant as usize].counts;
+    fn has_been_eligible(&self, now: Moment) -> bool {
+        let counts = &self.eligibility[VotePurpose::Grant as usize].counts_during;
         !counts.is_empty() && counts.start <= now
     }
 }
 
 /// Returns how long the membership `list` has been in use at `now`, according to the node that has
 /// known it the longest.
-pub(super) fn age_of<'a>(
-    list: &NamedNodes,
+pub(super) fn membership_age<'a>(
+    list: &Membership,
     nodes: impl Iterator<Item = &'a NodeView>,
     now: Moment,
 ) -> Duration {
     let ages = nodes.filter_map(|known| {
         let clock = known.wall_micros(now);
-        let used = known.record.lists.get(list)?;
-        let is_in_use = used.is_in_use(clock, known.record.gap());
+        let used = known.record.memberships.get(list)?;
+        let is_in_use = used.is_in_use(clock, known.record.max_announcement_gap());
         is_in_use.then(|| time_since(used.first, clock))
     });
     ages.max().unwrap_or_default()
 }
 
-fn named_list(list: ListQuorum, ids: &[&str], met: NodeSet) -> NodeList {
+fn voter_set_from_ids(list: ListQuorum, ids: &[&str], met: NodeSet) -> VoterSet {
     let met = list.nodes().intersection(met);
     let mut members: Vec<_> = met.iter().map(|node| ids[node.0].to_owned()).collect();
     members.sort_unstable();
-    NodeList {
+    VoterSet {
         needed: list.needed(),
-        unmet: list.nodes().len() - members.len(),
+        unseen: list.nodes().len() - members.len(),
         members: members.into(),
     }
 }
 
-fn list_in_use(list: &NamedNodes, used: ListUse, ours: &NamedNodes, known: &NodeView) -> ListInUse {
+fn list_in_use(
+    list: &Membership,
+    used: MembershipUsage,
+    ours: &Membership,
+    known: &NodeView,
+) -> ListInUse {
     let now = known.reading.clock;
-    let may_hold_locks = used.is_in_use(now, known.record.lately());
+    let may_hold_locks = used.is_in_use(now, known.record.lease_horizon());
     // A client announces a membership without this node only until it learns the node's new id, for
     // example after a `FLUSHALL`.
-    let is_used_here = list.has(&known.record.id);
+    let is_used_here = list.contains(&known.record.id);
     let may_miss_ours = may_hold_locks && is_used_here && !used.is_left && !ours.is_empty();
     ListInUse {
         list: list.to_string(),
@@ -315,9 +330,9 @@ fn list_in_use(list: &NamedNodes, used: ListUse, ours: &NamedNodes, known: &Node
         begun: time_since(used.first, now),
         announced: time_since(used.last, now),
         may_hold_locks,
-        misses_ours: may_miss_ours && !list.meets(ours),
+        misses_ours: may_miss_ours && !list.intersects(ours),
         keeps_ours_out: false,
-        hinders_ours: may_hold_locks && list.hinders(ours),
+        hinders_ours: may_hold_locks && list.blocks_change(ours),
         progress: list.next.is_some().then_some(used.progress),
     }
 }

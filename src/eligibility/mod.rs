@@ -13,132 +13,134 @@ use std::time::Duration;
 
 use crate::error::NodeFailure;
 use crate::protocol::{
-    ClockReading, MemoryBreak, NamedNodes, NodeSet, NodeView, Observation, Purpose, Quorum, Record,
-    RestartGuard, Standing, is_introduced, lacking, longest_lease, observation_lasts,
-    observe_every, wall_clock,
+    ClockReading, Eligibility, Membership, NodeRecord, NodeSet, NodeView, Observation, Quorum,
+    RestartGuard, StateLoss, VotePurpose, is_announced_to_all, longest_lease, missing_versions,
+    observation_interval, observation_validity, wall_clock,
 };
-use crate::types::{Ambient, Moment, NewNodes, NodeId, Published, Ttl, log};
-pub(crate) use clock_guard::Clocks;
+use crate::types::{Env, Moment, NewNodes, NodeId, Published, Ttl, log};
+pub(crate) use clock_guard::ClockGuard;
 pub use membership::{ListInUse, OtherClients};
 
 /// Tracks the eligibility of one client's nodes. It stores the last observation of each node, and
 /// which server process may vote under which name, so that no server votes twice.
-pub(crate) struct Roster {
+pub(crate) struct EligibilityTracker {
     names: Vec<Arc<str>>,
     quorum: Quorum,
-    pub(crate) terms: Terms,
-    pub(crate) guard: RestartGuard,
+    pub(crate) settings: AnnouncedSettings,
+    pub(crate) restart_guard: RestartGuard,
     /// Whether the client has shut down and stopped announcing itself.
-    has_left: AtomicBool,
+    is_shut_down: AtomicBool,
     /// Whether the votes of a quorum of nodes have ever counted for this client.
     had_votes: AtomicBool,
     /// When the client was created.
-    since: Moment,
-    members: Published<Vec<Member>>,
+    created_at: Moment,
+    members: Published<Vec<TrackedNode>>,
     /// When the oldest observation of a connected node becomes stale, in nanoseconds on our clock.
-    outdated_at: AtomicU64,
+    stale_at: AtomicU64,
     /// Our membership: the nodes and the quorum that we use. Empty until we have seen a quorum of
     /// nodes.
-    pub(crate) list: Published<NamedNodes>,
+    pub(crate) membership: Published<Membership>,
     /// The clock guard, which detects jumps of the nodes' clocks.
-    pub(crate) clocks: Clocks,
+    pub(crate) clock_guard: ClockGuard,
 }
 
 /// The settings of this client that affect the node records, and therefore other clients.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Terms {
+pub(crate) struct AnnouncedSettings {
     /// The retention time for fencing tokens, in seconds.
     pub(crate) retention: u64,
-    pub(crate) only_looks: bool,
+    pub(crate) is_read_only: bool,
     pub(crate) new_nodes: NewNodes,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Member {
+struct TrackedNode {
     /// The `run_id` of the server process that may vote under this node's name. Empty if no process
     /// may.
     run_id: String,
-    known: Option<NodeView>,
-    others: OtherClients,
-    /// The node's eligibility for each [`Purpose`], computed from the observations of all nodes.
-    standings: [Standing; 2],
+    view: Option<NodeView>,
+    other_clients: OtherClients,
+    /// The node's eligibility for each [`VotePurpose`], computed from the observations of all nodes.
+    eligibility: [Eligibility; 2],
 }
 
-fn those(members: &[Member], is_one: impl Fn(&Member) -> bool) -> NodeSet {
+fn nodes_where(members: &[TrackedNode], is_one: impl Fn(&TrackedNode) -> bool) -> NodeSet {
     let nodes = (0..members.len()).map(NodeId);
     nodes.filter(|node| is_one(&members[node.0])).collect()
 }
 
-fn wall_clocks(members: &[Member], now: Moment) -> impl Iterator<Item = (NodeId, u64)> {
+fn wall_clocks(members: &[TrackedNode], now: Moment) -> impl Iterator<Item = (NodeId, u64)> {
     let members = members.iter().enumerate();
-    members.filter_map(move |(i, member)| Some((NodeId(i), member.up()?.wall_micros(now))))
+    members.filter_map(move |(i, member)| {
+        Some((NodeId(i), member.view_if_connected()?.wall_micros(now)))
+    })
 }
 
-impl Roster {
+impl EligibilityTracker {
     pub(crate) fn new(
         names: Vec<Arc<str>>,
         quorum: Quorum,
-        terms: Terms,
+        terms: AnnouncedSettings,
         guard: RestartGuard,
         now: Moment,
-        clocks: Clocks,
+        clocks: ClockGuard,
     ) -> Self {
         let roster = Self {
-            members: Published::new(vec![Member::default(); names.len()]),
+            members: Published::new(vec![TrackedNode::default(); names.len()]),
             names,
             quorum,
-            terms,
-            guard,
-            has_left: AtomicBool::new(false),
+            settings: terms,
+            restart_guard: guard,
+            is_shut_down: AtomicBool::new(false),
             had_votes: AtomicBool::new(false),
-            since: now,
-            outdated_at: AtomicU64::new(u64::MAX),
-            list: Published::new(NamedNodes::default()),
-            clocks,
+            created_at: now,
+            stale_at: AtomicU64::new(u64::MAX),
+            membership: Published::new(Membership::default()),
+            clock_guard: clocks,
         };
         // Compute the initial eligibility: without the restart guard, even unobserved nodes count.
         roster.members.change(|members| {
-            roster.judge(members);
+            roster.recompute_eligibility(members);
         });
         roster
     }
 
     /// Returns the time since the client was created.
-    pub(crate) fn age(&self, now: Moment) -> Duration {
-        self.since.until(now)
+    pub(crate) fn client_age(&self, now: Moment) -> Duration {
+        self.created_at.until(now)
     }
 
     /// Stops all further announcements, because the client is shutting down.
-    pub(crate) fn leave(&self) {
-        self.has_left.store(true, Ordering::SeqCst);
+    pub(crate) fn stop_announcing(&self) {
+        self.is_shut_down.store(true, Ordering::SeqCst);
     }
 
-    pub(crate) fn has_left(&self) -> bool {
-        self.has_left.load(Ordering::SeqCst)
+    pub(crate) fn has_stopped_announcing(&self) -> bool {
+        self.is_shut_down.load(Ordering::SeqCst)
     }
 
     /// Returns the longest lease that any client has announced to these nodes, or our own if that
     /// is longer.
     pub(crate) fn max_ttl(&self) -> Ttl {
-        longest_lease(&self.known(), self.guard.max_ttl)
+        longest_lease(&self.node_views(), self.restart_guard.max_ttl)
     }
 
     /// Returns the last observation of each node, with `None` for a node that has not been
     /// observed.
-    pub(crate) fn known(&self) -> Vec<Option<NodeView>> {
+    pub(crate) fn node_views(&self) -> Vec<Option<NodeView>> {
         self.members
-            .with(|members| members.iter().map(|member| member.known.clone()).collect())
+            .with(|members| members.iter().map(|member| member.view.clone()).collect())
     }
 
     /// Calls `read` with the eligibility of `node` for `purpose`.
-    pub(crate) fn with_standing<R>(
+    pub(crate) fn with_eligibility<R>(
         &self,
         node: NodeId,
-        purpose: Purpose,
-        read: impl FnOnce(&Standing) -> R,
+        purpose: VotePurpose,
+        read: impl FnOnce(&Eligibility) -> R,
     ) -> R {
         self.members
-            .with(|members| read(&members[node.0].standings[purpose as usize]))
+            .with(|members| read(&members[node.0].eligibility[purpose as usize]))
     }
 
     /// Whether the reply of the server process `run_id` to a command sent at `sent_at` counts as a
@@ -147,17 +149,17 @@ impl Roster {
     /// Eligibility is derived from the last observation, so it says nothing about any other
     /// process. A client can have two connections to one node, and they can lead to different
     /// processes.
-    pub(crate) fn counts(
+    pub(crate) fn reply_counts(
         &self,
         node: NodeId,
         run_id: &str,
-        purpose: Purpose,
+        purpose: VotePurpose,
         sent_at: Moment,
     ) -> bool {
         self.members.with(|members| {
             let member = &members[node.0];
-            let standing = &member.standings[purpose as usize];
-            member.is_process(run_id) && standing.counts.contains(&sent_at)
+            let standing = &member.eligibility[purpose as usize];
+            member.is_process(run_id) && standing.counts_during.contains(&sent_at)
         })
     }
 
@@ -165,10 +167,10 @@ impl Roster {
     /// 1970. On these nodes, a key that was released may have reappeared.
     pub(crate) fn rolled_back_since(&self, at: u64) -> NodeSet {
         self.members.with(|members| {
-            those(members, |member| {
-                let record = member.known.as_ref().map(|known| &known.record);
+            nodes_where(members, |member| {
+                let record = member.view.as_ref().map(|known| &known.record);
                 record.is_some_and(|record| {
-                    record.broken_by == MemoryBreak::RolledBack && at <= record.memory_since
+                    record.state_loss == StateLoss::RolledBack && at <= record.intact_since
                 })
             })
         })
@@ -186,51 +188,54 @@ impl Roster {
         self.members.with(|members| read(members[node.0].id()))
     }
 
-    /// Waits until every connected node is [introduced](is_introduced), which means that all
+    /// Waits until every connected node is [introduced](is_announced_to_all), which means that all
     /// connected nodes know that we use it. Returns earlier if `is_enough` accepts the set of nodes
     /// introduced so far. Cancel safe.
-    pub(crate) async fn introduced(&self, is_enough: impl Fn(NodeSet) -> bool) {
+    pub(crate) async fn wait_until_announced(&self, is_enough: impl Fn(NodeSet) -> bool) {
         let introduced = self.members.wait_for(|members| {
-            let known: Vec<_> = members.iter().map(|member| member.known.clone()).collect();
-            let nodes = NodeSet::first(known.len());
-            let introduced = nodes.iter().filter(|node| is_introduced(node.0, &known));
+            let known: Vec<_> = members.iter().map(|member| member.view.clone()).collect();
+            let nodes = NodeSet::first_n(known.len());
+            let introduced = nodes
+                .iter()
+                .filter(|node| is_announced_to_all(node.0, &known));
             let introduced = introduced.collect();
             let mut others = nodes.without(introduced).iter();
-            others.all(|node| members[node.0].up().is_none()) || is_enough(introduced)
+            others.all(|node| members[node.0].view_if_connected().is_none())
+                || is_enough(introduced)
         });
         introduced.await;
     }
 
     /// Whether a quorum is connected, but too few nodes are eligible at `now` because some
     /// observations are stale. This indicates that our process was paused.
-    pub(crate) fn is_outdated(&self, now: Moment) -> bool {
+    pub(crate) fn has_stale_observations(&self, now: Moment) -> bool {
         // Fast path: this check runs before every lock, and the result is usually false.
-        if now.as_nanos() <= self.outdated_at.load(Ordering::Relaxed) {
+        if now.as_nanos() <= self.stale_at.load(Ordering::Relaxed) {
             return false;
         }
         self.members.with(|members| {
-            let connected = those(members, |member| member.up().is_some());
-            let voting = those(members, |member| member.votes(now));
+            let connected = nodes_where(members, |member| member.view_if_connected().is_some());
+            let voting = nodes_where(members, |member| member.is_eligible(now));
             !self.quorum.is_met_by(voting)
                 && self.quorum.is_met_by(connected)
-                && self.outdated_at(members) < now
+                && self.earliest_observation_expiry(members) < now
         })
     }
 
-    fn outdated_at(&self, members: &[Member]) -> Moment {
-        let looks = members.iter().filter_map(Member::up);
-        let first = looks.map(|known| self.lasts_until(known)).min();
+    fn earliest_observation_expiry(&self, members: &[TrackedNode]) -> Moment {
+        let looks = members.iter().filter_map(TrackedNode::view_if_connected);
+        let first = looks.map(|known| self.observation_expiry(known)).min();
         first.unwrap_or(Moment::NEVER)
     }
 
-    fn lasts_until(&self, known: &NodeView) -> Moment {
-        known.reading.sent + observation_lasts(observe_every(self.guard.max_ttl))
+    fn observation_expiry(&self, known: &NodeView) -> Moment {
+        known.reading.sent + observation_validity(observation_interval(self.restart_guard.max_ttl))
     }
 
     /// Whether we are tracking the node's clock at `now`: the node is connected, and its last
     /// reading is recent. The drift allowed between readings that are far apart could hide a jump.
-    fn follows(&self, known: &NodeView, now: Moment) -> bool {
-        known.is_up && now <= self.lasts_until(known)
+    fn is_tracking_clock(&self, known: &NodeView, now: Moment) -> bool {
+        known.is_up && now <= self.observation_expiry(known)
     }
 
     /// Returns a counter of the updates to the tracker, to pass to
@@ -258,7 +263,7 @@ impl Roster {
                     // Keep the node's last observation, because its name may lead to yet another
                     // server next.
                     members[node.0].run_id.clear();
-                    members[node.0].others = OtherClients::Unknown;
+                    members[node.0].other_clients = OtherClients::Unknown;
                     admitted = Err(NodeFailure::Duplicate {
                         other: self.names[other].to_string(),
                     });
@@ -273,7 +278,7 @@ impl Roster {
     /// Passes a reading of a node's clock to the clock guard, and logs a warning if it shows a
     /// large jump.
     pub(crate) fn handle_reading(&self, node: NodeId, reading: ClockReading) {
-        if let Some(gained) = self.clocks.handle_reading(node, reading) {
+        if let Some(gained) = self.clock_guard.handle_reading(node, reading) {
             let node = &self.names[node.0];
             log!(warn, %node, ?gained, "a clock ran ahead of ours, or ours stood still; locks end earlier by that");
         }
@@ -281,15 +286,11 @@ impl Roster {
 
     /// Waits until the wall clocks of a quorum agree with ours, and returns our wall clock in
     /// microseconds since 1970. Cancel safe.
-    pub(crate) async fn confirmed_wall_clock(
-        &self,
-        max_skew: Duration,
-        ambient: &dyn Ambient,
-    ) -> u64 {
+    pub(crate) async fn confirmed_wall_clock(&self, max_skew: Duration, ambient: &dyn Env) -> u64 {
         loop {
             let version = self.members.version();
             let ours = ambient.wall_micros();
-            if self.confirms(ours, ambient.now(), max_skew) {
+            if self.quorum_confirms_clock(ours, ambient.now(), max_skew) {
                 return ours;
             }
             self.members.changed_since(version).await;
@@ -298,7 +299,7 @@ impl Roster {
 
     /// Whether the wall clocks of a quorum of connected nodes are within `max_skew` of `ours`,
     /// judging by their last observations.
-    pub(crate) fn confirms(&self, ours: u64, now: Moment, max_skew: Duration) -> bool {
+    pub(crate) fn quorum_confirms_clock(&self, ours: u64, now: Moment, max_skew: Duration) -> bool {
         self.members.with(|members| {
             wall_clock::is_confirmed(self.quorum, wall_clocks(members, now), ours, max_skew)
         })
@@ -316,65 +317,66 @@ impl Roster {
     pub(crate) fn announcement<'a>(
         &self,
         node: NodeId,
-        record: Option<&Record>,
+        record: Option<&NodeRecord>,
         reading: ClockReading,
     ) -> Observation<'a> {
-        let ours = self.list.with(NamedNodes::clone);
+        let ours = self.membership.with(Membership::clone);
         self.members.with(|members| {
             let own = &members[node.0];
             // Our membership does not yet include a node that we observe for the first time. That
             // node need not learn this membership as long as no other node has.
-            let mut met = members.iter().filter_map(|member| member.known.as_ref());
-            let is_early = own.known.is_none() && met.all(|known| known.told.is_empty());
+            let mut met = members.iter().filter_map(|member| member.view.as_ref());
+            let is_early =
+                own.view.is_none() && met.all(|known| known.announced_membership.is_empty());
             let list = if is_early {
-                NamedNodes::default()
+                Membership::default()
             } else {
                 ours
             };
             let others = members.iter().enumerate().filter(|(i, _)| *i != node.0);
             let known = others.clone();
-            let known = known.filter_map(|(i, other)| Some((NodeId(i), other.known.as_ref()?)));
+            let known = known.filter_map(|(i, other)| Some((NodeId(i), other.view.as_ref()?)));
             // Write offsets only for clocks that we have been tracking. Any other clock must first
             // be compared with the offsets that other clients recorded.
-            let follows = |known| self.follows(known, reading.sent);
-            let is_met = own.known.as_ref().is_some_and(follows);
+            let follows = |known| self.is_tracking_clock(known, reading.sent);
+            let is_met = own.view.as_ref().is_some_and(follows);
             let compared = known.clone().filter(|(_, other)| is_met && follows(other));
             let mut lacks = Vec::new();
             if let Some(record) = record {
-                lacks = lacking(record, known.clone().map(|(_, other)| other));
-                let own = own.known.as_ref().filter(|own| own.record.id == record.id);
-                let met = own.map(|own| own.record.change());
-                lacks.extend(met.filter(|met| !record.knows(met)));
+                lacks = missing_versions(record, known.clone().map(|(_, other)| other));
+                let own = own.view.as_ref().filter(|own| own.record.id == record.id);
+                let met = own.map(|own| own.record.version());
+                lacks.extend(met.filter(|met| !record.includes_version(met)));
             }
             let read = record.map(|record| (node, record, reading.clock));
             Observation {
-                is_kept_out: self.is_kept_out(members, &list, read, reading.received),
-                list_age: membership::age_of(
+                is_excluded: self.is_excluded_by_superset(members, &list, read, reading.received),
+                membership_age: membership::membership_age(
                     &list,
                     known.clone().map(|(_, other)| other),
                     reading.received,
                 ),
-                is_declared: self.terms.new_nodes == NewNodes::Free,
+                is_declared_new: self.settings.new_nodes == NewNodes::Free,
                 is_copy: record.is_some_and(|record| {
                     let mut others = others.clone();
                     others.any(|(_, other)| other.has_copy(record, &own.run_id))
                 }),
-                lacks,
-                only_looks: self.terms.only_looks || self.has_left(),
-                max_ttl: self.guard.max_ttl,
-                age: self.age(reading.sent),
-                retention: self.terms.retention,
-                left: own.left_for(&list),
+                missing_versions: lacks,
+                is_read_only: self.settings.is_read_only || self.has_stopped_announcing(),
+                max_ttl: self.restart_guard.max_ttl,
+                client_age: self.client_age(reading.sent),
+                retention: self.settings.retention,
+                previous_membership: own.previous_membership(&list),
                 is_present_closed: self.is_present_closed(members, &list),
-                list,
-                records: known
+                membership: list,
+                peer_records: known
                     .clone()
                     .map(|(_, other)| Arc::clone(&other.record))
                     .collect(),
-                met: known
-                    .map(|(_, other)| (other.record.id.clone(), other.record.change()))
+                peers: known
+                    .map(|(_, other)| (other.record.id.clone(), other.record.version()))
                     .collect(),
-                clocks: self.clocks.distances(node, reading, compared),
+                clock_offsets: self.clock_guard.peer_offsets(node, reading, compared),
                 ..Observation::default()
             }
         })
@@ -389,9 +391,9 @@ impl Roster {
         mut seen: NodeView,
         announced: &Observation<'_>,
     ) {
-        let others = self.others_of(&seen, &announced.list);
+        let others = self.compare_other_clients(&seen, &announced.membership);
         let now = seen.reading.received;
-        if self.others(node) != others && matches!(others, OtherClients::Different(_)) {
+        if self.other_clients(node) != others && matches!(others, OtherClients::Different(_)) {
             log!(
                 warn,
                 node = %self.names[node.0],
@@ -402,99 +404,100 @@ impl Roster {
         self.members.change(|members| {
             let member = &mut members[node.0];
             let is_newer = |known: &NodeView| seen.reading.sent < known.reading.sent;
-            if member.known.as_ref().is_some_and(is_newer) {
+            if member.view.as_ref().is_some_and(is_newer) {
                 return;
             }
-            let before = member.known.take();
+            let before = member.view.take();
             let is_same = before.as_ref().is_none_or(|before| {
                 let [before, now] = [&before.record, &seen.record];
                 // After a `FLUSHALL`, the same server has a new record. With `NewNodes::Free`, the
                 // user vouches that no lock was lost.
-                let is_vouched = self.terms.new_nodes == NewNodes::Free && !now.run.is_empty();
+                let is_vouched = self.settings.new_nodes == NewNodes::Free && !now.run.is_empty();
                 before.id == now.id || is_vouched && before.run == now.run
             });
-            let replaced = before.and_then(|before| before.replaced);
-            seen.replaced = if is_same { replaced } else { Some(now) };
-            member.known = Some(seen);
-            member.others = others;
-            let mut known = self.judge(members);
+            let replaced = before.and_then(|before| before.replaced_at);
+            seen.replaced_at = if is_same { replaced } else { Some(now) };
+            member.view = Some(seen);
+            member.other_clients = others;
+            let mut known = self.recompute_eligibility(members);
             // Another node may have a more recent observation, so use the latest time of all.
             let readings = known.iter().flatten().map(|known| known.reading.received);
             let now = readings.fold(now, Moment::max);
             for known in known.iter_mut().flatten() {
-                known.is_up = self.follows(known, now);
+                known.is_up = self.is_tracking_clock(known, now);
             }
             // Update the clock guard under the same lock. All nodes are observed concurrently, so
             // an older state could otherwise overwrite a newer one.
-            let longest = longest_lease(&known, self.guard.max_ttl);
-            self.clocks.handle_known(&known, longest, now);
+            let longest = longest_lease(&known, self.restart_guard.max_ttl);
+            self.clock_guard
+                .check_recorded_offsets(&known, longest, now);
         });
-        self.handle_members(now);
+        self.update_membership(now);
     }
 
     /// Marks a node as disconnected.
     pub(crate) fn handle_down(&self, node: NodeId) {
         self.members.change_if(|members| {
-            let known = members[node.0].known.as_mut();
+            let known = members[node.0].view.as_mut();
             let is_news = known.is_some_and(|known| std::mem::replace(&mut known.is_up, false));
             if is_news {
-                self.judge(members);
+                self.recompute_eligibility(members);
             }
             is_news
         });
     }
 
     /// Recomputes the eligibility of all nodes, and returns the last observation of each.
-    fn judge(&self, members: &mut [Member]) -> Vec<Option<NodeView>> {
-        let known: Vec<_> = members.iter().map(|member| member.known.clone()).collect();
+    fn recompute_eligibility(&self, members: &mut [TrackedNode]) -> Vec<Option<NodeView>> {
+        let known: Vec<_> = members.iter().map(|member| member.view.clone()).collect();
         for (node, member) in members.iter_mut().enumerate() {
-            member.standings = [Purpose::Grant, Purpose::Renewal]
-                .map(|purpose| self.guard.standing(node, &known, purpose));
+            member.eligibility = [VotePurpose::Grant, VotePurpose::Renewal]
+                .map(|purpose| self.restart_guard.eligibility(node, &known, purpose));
         }
-        let outdated_at = self.outdated_at(members).as_nanos();
-        self.outdated_at.store(outdated_at, Ordering::Relaxed);
+        let outdated_at = self.earliest_observation_expiry(members).as_nanos();
+        self.stale_at.store(outdated_at, Ordering::Relaxed);
         known
     }
 }
 
-impl Member {
+impl TrackedNode {
     /// Whether this node is admitted and has the same record id as a different server process
     /// `run_id`, so that one has a copy of the other's data. A server that has moved from one name
     /// to another is not a copy, because its process is the same.
-    fn has_copy(&self, record: &Record, run_id: &str) -> bool {
+    fn has_copy(&self, record: &NodeRecord, run_id: &str) -> bool {
         !self.run_id.is_empty() && self.id() == record.id && self.run_id != run_id
     }
 
     /// Returns the membership that we last announced to this node if it differs from `list`, and an
     /// empty membership otherwise.
-    fn left_for(&self, list: &NamedNodes) -> NamedNodes {
-        let told = self.known.as_ref().map(|known| &known.told);
+    fn previous_membership(&self, list: &Membership) -> Membership {
+        let told = self.view.as_ref().map(|known| &known.announced_membership);
         told.filter(|told| *told != list)
             .cloned()
             .unwrap_or_default()
     }
 
     fn id(&self) -> &str {
-        self.known.as_ref().map_or("", |known| &known.record.id)
+        self.view.as_ref().map_or("", |known| &known.record.id)
     }
 
     /// Whether the server process `run_id` is admitted, and is also the process that was last
     /// observed.
     fn is_process(&self, run_id: &str) -> bool {
         let is_observed = |known: &NodeView| known.record.run == run_id;
-        self.run_id == run_id && self.known.as_ref().is_some_and(is_observed)
+        self.run_id == run_id && self.view.as_ref().is_some_and(is_observed)
     }
 
     /// Whether the node's grants count at `now`.
-    fn votes(&self, now: Moment) -> bool {
-        self.standings[Purpose::Grant as usize]
-            .counts
+    fn is_eligible(&self, now: Moment) -> bool {
+        self.eligibility[VotePurpose::Grant as usize]
+            .counts_during
             .contains(&now)
     }
 
     /// Returns the node's last observation if the node is connected.
-    fn up(&self) -> Option<&NodeView> {
-        self.known.as_ref().filter(|known| known.is_up)
+    fn view_if_connected(&self) -> Option<&NodeView> {
+        self.view.as_ref().filter(|known| known.is_up)
     }
 }
 

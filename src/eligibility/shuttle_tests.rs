@@ -26,7 +26,7 @@ fn look(roster: &Roster, node: usize) {
     let record = Record {
         id: roster.names[node].to_string(),
         clocks: others.map(|(_, id)| (id.to_owned(), alike)).collect(),
-        ..Record::default()
+        ..NodeRecord::default()
     };
     let clock = if node == 0 { CLOCK + STEP } else { CLOCK };
     let seen = NodeView::new(record, ClockReading::at(NOW, clock), "");
@@ -47,7 +47,7 @@ fn what_all_nodes_tell_is_seen_when_they_are_met_at_once() {
             look.join().unwrap();
         }
         assert!(roster.clocks.gains.delay(NodeId(0), NOW).is_some());
-        assert!(roster.list.with(NamedNodes::is_complete));
+        assert!(roster.list.with(Membership::is_complete));
     });
 }
 

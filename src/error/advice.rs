@@ -36,7 +36,7 @@ pub enum FailureCause {
 }
 
 /// The causes that [`NodeFailure::Unreachable`] may have.
-const OF_UNREACHABLE: &[FailureCause] = &[
+const UNREACHABLE_CAUSES: &[FailureCause] = &[
     FailureCause::ConnectionRefused,
     FailureCause::NoConnection,
     FailureCause::NoGreeting,
@@ -45,7 +45,7 @@ const OF_UNREACHABLE: &[FailureCause] = &[
     FailureCause::ClosedAtOnce,
 ];
 /// The causes that [`NodeFailure::Refused`] may have.
-const OF_REFUSED: &[FailureCause] = &[
+const REFUSED_CAUSES: &[FailureCause] = &[
     FailureCause::Busy,
     FailureCause::DiskFails,
     FailureCause::TooFewReplicas,
@@ -54,7 +54,7 @@ const OF_REFUSED: &[FailureCause] = &[
 
 impl FailureCause {
     /// The first words of the `detail` of a failure that has this cause.
-    fn words(self) -> &'static str {
+    fn detail_prefix(self) -> &'static str {
         match self {
             Self::ConnectionRefused => "Connection refused",
             Self::NoConnection => "no connection within",
@@ -122,7 +122,7 @@ impl FailureCause {
 
 impl fmt::Display for FailureCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.words())
+        f.write_str(self.detail_prefix())
     }
 }
 
@@ -132,16 +132,16 @@ impl NodeFailure {
     #[must_use]
     pub fn cause(&self) -> Option<FailureCause> {
         let (detail, causes) = if let Self::Unreachable { detail } = self {
-            (detail, OF_UNREACHABLE)
+            (detail, UNREACHABLE_CAUSES)
         } else if let Self::Refused { detail } = self {
-            (detail, OF_REFUSED)
+            (detail, REFUSED_CAUSES)
         } else {
             return None;
         };
         causes
             .iter()
             .copied()
-            .find(|cause| detail.starts_with(cause.words()))
+            .find(|cause| detail.starts_with(cause.detail_prefix()))
     }
 
     /// Advice for an operator on how to fix the node, in a sentence or two. `docs/messages.md`

@@ -22,9 +22,9 @@ pub use run::RunError;
 pub use settings::{SettingOrigin, SettingsError};
 
 /// The suggested retry delay after contention. Most locks are held for a shorter time.
-const AFTER_CONTENTION: Duration = Duration::from_secs(1);
+const RETRY_AFTER_CONTENTION: Duration = Duration::from_secs(1);
 /// The suggested retry delay after an outage. A node takes about this long to restart.
-const AFTER_OUTAGE: Duration = Duration::from_secs(5);
+const RETRY_AFTER_OUTAGE: Duration = Duration::from_secs(5);
 
 /// One node's vote in one attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -49,7 +49,7 @@ pub struct Votes {
     nodes: Box<[(Arc<str>, NodeVote)]>,
     /// The length of a process pause, if one explains the votes. Boxed to keep the error types
     /// small.
-    stood_still: Option<Box<Duration>>,
+    process_pause: Option<Box<Duration>>,
 }
 
 impl Votes {
@@ -60,13 +60,13 @@ impl Votes {
         Self {
             quorum,
             nodes: nodes.into_iter().collect(),
-            stood_still: None,
+            process_pause: None,
         }
     }
 
-    pub(crate) fn after_standstill(self, stood_still: Option<Duration>) -> Self {
+    pub(crate) fn with_process_pause(self, stood_still: Option<Duration>) -> Self {
         Self {
-            stood_still: stood_still.map(Box::new),
+            process_pause: stood_still.map(Box::new),
             ..self
         }
     }
@@ -105,7 +105,7 @@ impl fmt::Display for Votes {
                 NodeVote::NotAwaited => write!(f, "{node}: not awaited")?,
             }
         }
-        if let Some(stood_still) = &self.stood_still {
+        if let Some(stood_still) = &self.process_pause {
             let seconds = stood_still.as_secs_f64();
             write!(f, "; this process did nothing for {seconds:.1} s")?;
         }
@@ -156,7 +156,7 @@ impl Taken {
     }
 }
 
-fn still_ours(left: Duration) -> String {
+fn format_time_left(left: Duration) -> String {
     if left.is_zero() {
         String::new()
     } else {
@@ -165,7 +165,7 @@ fn still_ours(left: Duration) -> String {
 }
 
 /// Formats the holders of the requested resources, as far as the nodes reported them.
-fn holders(resource: &str, taken: &[Taken]) -> String {
+fn format_holders(resource: &str, taken: &[Taken]) -> String {
     match taken {
         [] => "another owner".to_owned(),
         [one] if one.resource == resource => one.holder(),
@@ -194,7 +194,10 @@ pub type Error = LockError;
 pub enum LockError {
     /// Another owner holds the lock. Try again later. After a wait, this is the `last` error of a
     /// [`Timeout`](Self::Timeout); [`is_contended`](Self::is_contended) is true in both cases.
-    #[error("{resource:?} is held by {} ({votes})", holders(resource, taken))]
+    #[error(
+        "{resource:?} is held by {} ({votes})",
+        format_holders(resource, taken)
+    )]
     Contended {
         /// The resource.
         resource: String,
@@ -360,7 +363,7 @@ impl LockError {
         // Sorted by remaining time, the nodes that did not fail come first.
         let left = votes
             .quorum
-            .highest_of_enough(|node| match &votes.nodes[node.0].1 {
+            .highest_reached_by_quorum(|node| match &votes.nodes[node.0].1 {
                 NodeVote::Unknown(failure) => failure.quarantine().map(Reverse),
                 NodeVote::Granted | NodeVote::Denied | NodeVote::NotAwaited => {
                     Some(Reverse(Duration::ZERO))
@@ -403,10 +406,11 @@ impl LockError {
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
-            Self::Contended { .. } => Some(AFTER_CONTENTION),
-            Self::NoQuorum { .. } | Self::NotReady(_) => {
-                self.quarantine().map(whole_seconds).or(Some(AFTER_OUTAGE))
-            }
+            Self::Contended { .. } => Some(RETRY_AFTER_CONTENTION),
+            Self::NoQuorum { .. } | Self::NotReady(_) => self
+                .quarantine()
+                .map(round_up_to_seconds)
+                .or(Some(RETRY_AFTER_OUTAGE)),
             // Another instance of the service may have a correct clock, the right number of
             // permits, or a client that is not shut down.
             Self::TooLate { .. }
@@ -414,7 +418,7 @@ impl LockError {
             | Self::OtherPermits { .. }
             | Self::Lost(_)
             | Self::NotExtended(ExtendError::Lost { .. } | ExtendError::NoQuorum { .. })
-            | Self::ShutDown => Some(AFTER_OUTAGE),
+            | Self::ShutDown => Some(RETRY_AFTER_OUTAGE),
             Self::FenceTooHigh { .. }
             | Self::Invalid(_)
             | Self::NotExtended(_)
@@ -427,7 +431,7 @@ impl LockError {
 }
 
 /// Rounds `time` up to whole seconds, because a retry that comes too early would be refused again.
-fn whole_seconds(time: Duration) -> Duration {
+fn round_up_to_seconds(time: Duration) -> Duration {
     Duration::from_secs(time.as_secs() + u64::from(time.subsec_nanos() > 0))
 }
 
@@ -446,7 +450,7 @@ pub enum ExtendError {
         votes: Votes,
     },
     /// Too few nodes replied. The lease stays valid until its old deadline; try again before then.
-    #[error("no quorum to extend {resource:?}{} ({votes})", still_ours(*left))]
+    #[error("no quorum to extend {resource:?}{} ({votes})", format_time_left(*left))]
     NoQuorum {
         /// The resource.
         resource: String,
@@ -527,7 +531,7 @@ pub enum Loss {
     /// lost their data, or the key was removed from them.
     #[error(
         "the lease on {resource:?} is gone from its nodes ({votes}{})",
-        forgot(quarantined)
+        format_quarantined(quarantined)
     )]
     Denied {
         /// The resource.
@@ -572,7 +576,7 @@ pub enum Loss {
     },
 }
 
-fn forgot(quarantined: &[String]) -> String {
+fn format_quarantined(quarantined: &[String]) -> String {
     if quarantined.is_empty() {
         return String::new();
     }
@@ -606,8 +610,8 @@ impl Loss {
     }
 
     /// The length of the process pause that caused this loss, if there was one.
-    pub(crate) fn stood_still(&self) -> Option<Duration> {
-        self.votes()?.stood_still.as_deref().copied()
+    pub(crate) fn process_pause(&self) -> Option<Duration> {
+        self.votes()?.process_pause.as_deref().copied()
     }
 
     /// The last known vote of each node, if the loss is an expiry or a denial.

@@ -102,7 +102,7 @@ pub enum NodeFailure {
     OutOfMemory,
     /// The node is in quarantine: it may lack locks that clients hold, so its grants do not count
     /// yet.
-    #[error("in quarantine for {}: {cause}", shown(*left))]
+    #[error("in quarantine for {}: {cause}", format_quarantine_left(*left))]
     Quarantined {
         /// The remaining quarantine at the time of the vote.
         left: Duration,
@@ -273,7 +273,7 @@ impl NodeFailure {
 
 /// Formats the remaining quarantine. A tenth of a second is precise enough, because the time keeps
 /// shrinking while the message is read.
-fn shown(left: Duration) -> String {
+fn format_quarantine_left(left: Duration) -> String {
     format!("another {:.1} s", left.as_secs_f64())
 }
 

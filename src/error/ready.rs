@@ -27,9 +27,11 @@ impl ReadyError {
 
 impl Votes {
     /// Whether the nodes that granted are a quorum.
-    pub(crate) fn are_enough(&self) -> bool {
+    pub(crate) fn has_quorum(&self) -> bool {
         self.quorum
-            .highest_of_enough(|node| (self.nodes[node.0].1 == NodeVote::Granted).then_some(()))
+            .highest_reached_by_quorum(|node| {
+                (self.nodes[node.0].1 == NodeVote::Granted).then_some(())
+            })
             .is_some()
     }
 }

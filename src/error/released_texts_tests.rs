@@ -191,7 +191,7 @@ fn errors_have_the_texts_and_causes_that_programs_rely_on() {
             name: job(),
             problem: "…",
         },
-        range().at(&SettingOrigin::Flag {
+        range().with_origin(&SettingOrigin::Flag {
             flag: "--ttl".into(),
         }),
     ];

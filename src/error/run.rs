@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{AFTER_OUTAGE, LockError, Loss, ReleaseError, Released, SettingsError};
+use super::{LockError, Loss, RETRY_AFTER_OUTAGE, ReleaseError, Released, SettingsError};
 
 /// Why [`Mutex::run`](crate::Mutex::run) did not return the value of its body.
 ///
@@ -59,7 +59,7 @@ impl<E> RunError<E> {
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::NotAcquired(error) => error.retry_after(),
-            Self::Lost(_) => Some(AFTER_OUTAGE),
+            Self::Lost(_) => Some(RETRY_AFTER_OUTAGE),
             Self::Body { .. } => None,
         }
     }

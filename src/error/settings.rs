@@ -196,7 +196,7 @@ impl SettingsError {
 
     /// Attaches the origin of the value, unless the error already has an origin, or the value is a
     /// default or was set in code.
-    pub(crate) fn at(self, origin: &SettingOrigin) -> Self {
+    pub(crate) fn with_origin(self, origin: &SettingOrigin) -> Self {
         if matches!(origin, SettingOrigin::Default | SettingOrigin::Code) || self.origin().is_some()
         {
             return self;

@@ -8,11 +8,13 @@ use futures::future::{BoxFuture, FutureExt};
 use tokio::sync::Semaphore;
 
 #[cfg(any(feature = "config", feature = "tls"))]
-use super::file_reload::Reread;
+use super::file_reload::FileReloader;
 use super::watchdog_thread;
 use crate::config::{self, Address, Credentials, Location, NodeUrl, Password};
 use crate::error::NodeFailure;
-use crate::node::{self, Ask, AtAddress, Connector, Majority, Sentinels, Server, Tcp};
+use crate::node::{
+    self, AsyncSupplier, Connector, DirectOrCluster, MasterDiscovery, Sentinels, Server, Tcp,
+};
 use crate::types::Login;
 
 /// A factory of connectors to the nodes. The simulation implements it with simulated nodes.
@@ -41,20 +43,20 @@ pub(crate) trait SideRuntime: Network + Send + Sync {
 pub(crate) const TAKEOVERS_MAX: usize = 8;
 
 /// The real network, with the watchdog on its own thread.
-pub(crate) struct Internet;
+pub(crate) struct TcpNetwork;
 
 /// The real network without a watchdog, for tests that renew their locks themselves.
 #[cfg(test)]
-pub(crate) struct Unwatched;
+pub(crate) struct NetworkWithoutWatchdog;
 
 #[cfg(test)]
-impl Network for Unwatched {
+impl Network for NetworkWithoutWatchdog {
     fn connector(&self, node: &NodeUrl, limit: Duration) -> Arc<dyn Connector> {
-        Internet.connector(node, limit)
+        TcpNetwork.connector(node, limit)
     }
 }
 
-impl SideRuntime for Internet {
+impl SideRuntime for TcpNetwork {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         watchdog_thread::spawn(task);
     }
@@ -65,7 +67,7 @@ impl SideRuntime for Internet {
     }
 }
 
-impl Network for Internet {
+impl Network for TcpNetwork {
     fn side_runtime(&self) -> Option<Arc<dyn SideRuntime>> {
         Some(Arc::new(Self))
     }
@@ -80,15 +82,15 @@ impl Network for Internet {
                     port: *port,
                     transport,
                 };
-                Arc::new(AtAddress::new(
+                Arc::new(DirectOrCluster::new(
                     tcp,
-                    login(&node.name, &node.credentials, limit),
+                    login_source(&node.name, &node.credentials, limit),
                     limit,
                 ))
             }
             Location::Sentinel { sentinels, service } => {
-                let login = login(&node.name, &node.sentinel, limit);
-                let majority = Majority::new(
+                let login = login_source(&node.name, &node.sentinel, limit);
+                let majority = MasterDiscovery::new(
                     Sentinels {
                         service: service.clone(),
                     },
@@ -108,7 +110,11 @@ impl Network for Internet {
 
 /// Builds the function that fetches the credentials for `node`. `limit` is the connect timeout, as
 /// in [`Network::connector`].
-pub(super) fn login(node: &Arc<str>, credentials: &Credentials, limit: Duration) -> Ask<Login> {
+pub(super) fn login_source(
+    node: &Arc<str>,
+    credentials: &Credentials,
+    limit: Duration,
+) -> AsyncSupplier<Login> {
     let username = credentials.username.clone();
     let password = match &credentials.password {
         None => None,
@@ -116,7 +122,11 @@ pub(super) fn login(node: &Arc<str>, credentials: &Credentials, limit: Duration)
         #[cfg(feature = "config")]
         Some(Password::InFile(file)) => {
             let read = file.clone();
-            let password = Arc::new(Reread::new(file.name(), limit / 2, move || read.secret()));
+            let password = Arc::new(FileReloader::new(
+                file.setting_and_path(),
+                limit / 2,
+                move || read.secret(),
+            ));
             return Arc::new(move || {
                 let username = username.clone();
                 let password = Arc::clone(&password);
@@ -136,7 +146,7 @@ pub(super) fn login(node: &Arc<str>, credentials: &Credentials, limit: Duration)
             return Arc::new(move || {
                 let node = Arc::clone(&node);
                 let provider = provider.clone();
-                ask(username.clone(), move || provider.0(node)).boxed()
+                call_provider(username.clone(), move || provider.0(node)).boxed()
             });
         }
     };
@@ -146,7 +156,7 @@ pub(super) fn login(node: &Arc<str>, credentials: &Credentials, limit: Duration)
 
 /// Calls a credentials provider. A panic in the provider becomes an error, because it would
 /// otherwise end the node's supervisor.
-async fn ask(
+async fn call_provider(
     username: Option<String>,
     provider: impl FnOnce() -> BoxFuture<'static, Result<Login, String>>,
 ) -> Result<Login, NodeFailure> {
@@ -175,7 +185,7 @@ fn transport(transport: &config::Transport, limit: Duration) -> node::Transport 
         #[cfg(feature = "tls")]
         config::Transport::Tls(config::TlsClient { files, server_name }) => {
             let files = Arc::clone(files);
-            let config: Ask<_> = match files.first() {
+            let config: AsyncSupplier<_> = match files.first() {
                 None => {
                     // Without files there is nothing to reload, so the configuration is built once.
                     let config = files.read().map_err(|mistake| NodeFailure::Refused {
@@ -185,8 +195,11 @@ fn transport(transport: &config::Transport, limit: Duration) -> node::Transport 
                 }
                 Some(first) => {
                     let read = Arc::clone(&files);
-                    let config =
-                        Arc::new(Reread::new(first.name(), limit / 2, move || read.read()));
+                    let config = Arc::new(FileReloader::new(
+                        first.setting_and_path(),
+                        limit / 2,
+                        move || read.read(),
+                    ));
                     Arc::new(move || {
                         let config = Arc::clone(&config);
                         async move { config.read().await }.boxed()

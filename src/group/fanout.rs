@@ -73,7 +73,7 @@ pub(crate) fn vote_of<A: Ballot>(reply: &Reply<A>) -> Vote {
 /// Polls the pending replies, and removes and returns the first that is ready.
 ///
 /// The whole list is polled because it is short: `FuturesUnordered` would allocate for each reply.
-fn take_answer<F: Future + Unpin>(
+fn poll_next_reply<F: Future + Unpin>(
     answers: &mut Vec<(NodeId, F)>,
     cx: &mut Context<'_>,
 ) -> Option<(NodeId, F::Output)> {
@@ -87,21 +87,21 @@ fn take_answer<F: Future + Unpin>(
 
 /// Removes and returns a reply that has already arrived. Later replies do not wake the calling
 /// task.
-pub(crate) fn arrived_answer<F: Future + Unpin>(
+pub(crate) fn take_ready_reply<F: Future + Unpin>(
     answers: &mut Vec<(NodeId, F)>,
 ) -> Option<(NodeId, F::Output)> {
-    take_answer(answers, &mut Context::from_waker(Waker::noop()))
+    poll_next_reply(answers, &mut Context::from_waker(Waker::noop()))
 }
 
 /// One command in flight to several nodes. A fan-out only collects the replies: the votes are
-/// counted by the `Hold` of a lock, or by a [`Round`].
+/// counted by the `LeaseState` of a lock, or by a [`Round`].
 pub(crate) struct Fanout<F> {
     quorum: Quorum,
     /// The nodes that take part in the round, whether or not they are reachable.
-    pub(crate) asked: NodeSet,
+    pub(crate) targets: NodeSet,
     /// The pending replies. Dropping a reply cancels its command if that has not been written yet,
     /// unless the command is a release.
-    pub(crate) answers: Vec<(NodeId, F)>,
+    pub(crate) pending: Vec<(NodeId, F)>,
     /// Each node's vote as it is reported to users. The first result for a node is final.
     pub(crate) votes: Vec<NodeVote>,
 }
@@ -110,8 +110,8 @@ impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
     pub(crate) fn new(quorum: Quorum) -> Self {
         Self {
             quorum,
-            asked: quorum.all(),
-            answers: Vec::with_capacity(quorum.nodes()),
+            targets: quorum.all(),
+            pending: Vec::with_capacity(quorum.nodes()),
             votes: vec![NodeVote::NotAwaited; quorum.nodes()],
         }
     }
@@ -145,8 +145,8 @@ impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
         mut record: impl FnMut(NodeId, &Reply<A>),
     ) -> Round {
         let mut round = Round::new(self.quorum);
-        round.asked = self.asked;
-        round.open = self.answers.iter().map(|(node, _)| *node).collect();
+        round.asked = self.targets;
+        round.outstanding = self.pending.iter().map(|(node, _)| *node).collect();
         let mut timer = pin!(sleep(limit));
         loop {
             let timer = is_open(&round).then_some(timer.as_mut());
@@ -168,11 +168,11 @@ impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
         &mut self,
         timer: Option<Pin<&mut Sleep>>,
     ) -> Option<(NodeId, Reply<A>)> {
-        let answers = &mut self.answers;
+        let answers = &mut self.pending;
         let (node, reply) = match timer.filter(|_| !answers.is_empty()) {
-            None => arrived_answer(answers)?,
+            None => take_ready_reply(answers)?,
             Some(mut timer) => {
-                poll_fn(|cx| match take_answer(answers, cx) {
+                poll_fn(|cx| match poll_next_reply(answers, cx) {
                     None => timer.poll_unpin(cx).map(|()| None),
                     answer => Poll::Ready(answer),
                 })
@@ -192,7 +192,7 @@ impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
 
     /// Marks the nodes whose replies are still pending as timed out.
     pub(crate) fn handle_timeout(&mut self, after: Duration) {
-        for (node, _) in &self.answers {
+        for (node, _) in &self.pending {
             if let unknown @ NodeVote::NotAwaited = &mut self.votes[node.0] {
                 *unknown = NodeVote::Unknown(NodeFailure::NoAnswer { after });
             }

@@ -9,7 +9,7 @@ use crate::error::{NodeFailure, SettingsError};
 
 /// Reads a file on a short-lived thread, one read at a time. A hung file system therefore blocks
 /// only one thread, however many connection attempts need the file.
-pub(super) struct Reread<T> {
+pub(super) struct FileReloader<T> {
     read: Box<dyn Fn() -> FileRead<T> + Send + Sync>,
     running: Mutex<Option<FileRead<T>>>,
     /// The name of the setting and the path as configured, for error messages.
@@ -19,13 +19,13 @@ pub(super) struct Reread<T> {
 
 type FileRead<T> = oneshot::Receiver<Result<T, SettingsError>>;
 
-impl<T: Send + 'static> Reread<T> {
+impl<T: Send + 'static> FileReloader<T> {
     pub(super) fn new(
         (setting, path): (&'static str, &str),
         limit: Duration,
         read: impl Fn() -> Result<T, SettingsError> + Clone + Send + Sync + 'static,
     ) -> Self {
-        let read = Box::new(move || start(read.clone()));
+        let read = Box::new(move || spawn_read(read.clone()));
         Self {
             read,
             running: Mutex::default(),
@@ -84,7 +84,7 @@ impl<T: Send + 'static> Reread<T> {
 
 /// Starts a read on a new thread. If the operating system refuses another thread, in which case
 /// tokio would panic, reads the file on the current thread.
-fn start<T: Send + 'static>(
+fn spawn_read<T: Send + 'static>(
     read: impl Fn() -> Result<T, SettingsError> + Clone + Send + 'static,
 ) -> FileRead<T> {
     let (tell, told) = oneshot::channel();

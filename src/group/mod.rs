@@ -18,21 +18,21 @@ use tokio::runtime::Handle;
 use tokio_util::context::TokioContext;
 
 use crate::config::{LeaseTerms, Settings};
-use crate::counters::Counts;
-use crate::eligibility::{Clocks, Roster, Terms};
+use crate::counters::Counters;
+use crate::eligibility::{AnnouncedSettings, ClockGuard, EligibilityTracker};
 use crate::error::{LockError, NodeFailure, NodeVote, Taken, Votes};
 use crate::node::{
-    Command, KeyReply, Link, Node, NodeConfig, Notifications, Pending, Role, Trimming,
+    Command, FenceGc, KeyReply, Link, Node, NodeContext, Notifications, Pending, Role,
 };
-use crate::protocol::{NodeSet, ORDINARY_TTL, RestartGuard, RoundFailure, Vote};
+use crate::protocol::{ANNOUNCED_TTL_MAX, NodeSet, RestartGuard, RoundFailure, Vote};
 use crate::types::sync::spawn_on;
-use crate::types::{Ambient, Claim, Moment, NodeId, Ttl};
+use crate::types::{Claim, Env, Moment, NodeId, Ttl};
 
-pub(crate) use connect::{Internet, Network, SideRuntime};
+pub(crate) use connect::{Network, SideRuntime, TcpNetwork};
 #[cfg(test)]
-pub(crate) use connect::{TAKEOVERS_MAX, Unwatched};
-pub(crate) use fanout::{Ballot, Fanout, Reply, arrived_answer, vote_of};
-pub(crate) use vote_filter::{Acquiring, VoteFilter};
+pub(crate) use connect::{NetworkWithoutWatchdog, TAKEOVERS_MAX};
+pub(crate) use fanout::{Ballot, Fanout, Reply, take_ready_reply, vote_of};
+pub(crate) use vote_filter::{PendingAcquire, VoteFilter};
 
 /// The live connection to each node, or the reason why there is none, in configuration order.
 pub(crate) type Links = Vec<Result<Arc<Link>, NodeFailure>>;
@@ -40,40 +40,40 @@ pub(crate) type Links = Vec<Result<Arc<Link>, NodeFailure>>;
 /// The stall timeout, as a multiple of the node timeout. A connection without a reply for that long
 /// is closed and reopened. The factor is above one because another client's slow command is not a
 /// failure of the node.
-pub(crate) const HUNG_AFTER_NODE_TIMEOUTS: u32 = 4;
+pub(crate) const STALL_AFTER_NODE_TIMEOUTS: u32 = 4;
 
-/// The initial backoff of [`Nodes::pause`], which doubles with each attempt.
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
+/// The initial backoff of [`NodeGroup::backoff`], which doubles with each attempt.
+const BACKOFF_MIN: Duration = Duration::from_millis(1);
 
 /// The interval at which the client polls whether its nodes are eligible to vote again.
-const VOTES_PAUSE: Duration = Duration::from_millis(2);
+const ELIGIBILITY_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The nodes of one client, together with the client's settings, clock and eligibility tracker.
-pub(crate) struct Nodes {
+pub(crate) struct NodeGroup {
     pub(crate) settings: Settings,
-    pub(crate) ambient: Arc<dyn Ambient>,
-    pub(crate) roster: Arc<Roster>,
+    pub(crate) env: Arc<dyn Env>,
+    pub(crate) tracker: Arc<EligibilityTracker>,
     pub(crate) filter: Arc<VoteFilter>,
-    pub(crate) counts: Arc<Counts>,
+    pub(crate) counters: Arc<Counters>,
     pub(crate) notifications: Arc<Notifications>,
     /// The runtime of the nodes' tasks. The renewer runs here too, because a lock may be acquired
     /// on another runtime that ends before the lease does.
     pub(crate) runtime: Handle,
-    is_tried: AtomicBool,
+    is_startup_done: AtomicBool,
     nodes: Vec<Node>,
 }
 
 /// Creates the eligibility tracker of a client that has not observed any node yet.
-fn roster(
+fn new_tracker(
     settings: &Settings,
     names: Vec<Arc<str>>,
     now: Moment,
     check_leases: impl Fn() + Send + Sync + 'static,
-) -> Roster {
+) -> EligibilityTracker {
     let values = &settings.values;
     let quorum = settings.quorum;
-    let max_ttl = settings.max_ttl.min(Ttl::from_duration(ORDINARY_TTL));
-    let clocks = Clocks::new(
+    let max_ttl = settings.max_ttl.min(Ttl::from_duration(ANNOUNCED_TTL_MAX));
+    let clocks = ClockGuard::new(
         values.clock_guard,
         values.drift,
         max_ttl,
@@ -85,22 +85,22 @@ fn roster(
         clock_drift_factor: values.drift.factor,
         eviction: values.eviction,
         max_ttl,
-        are_here: settings.are_here,
+        all_nodes_local: settings.all_nodes_local,
     };
-    let terms = Terms {
+    let terms = AnnouncedSettings {
         retention: values.fence_retention().as_secs(),
-        only_looks: values.only_looks,
+        is_read_only: values.only_looks,
         new_nodes: values.new_nodes,
     };
-    Roster::new(names, quorum, terms, guard, now, clocks)
+    EligibilityTracker::new(names, quorum, terms, guard, now, clocks)
 }
 
-impl Nodes {
+impl NodeGroup {
     /// Starts connecting to every node. Must be called within a tokio runtime. `check_leases` is
     /// called to have all leases checked when their deadlines may have moved.
     pub(crate) fn start(
         settings: Settings,
-        ambient: Arc<dyn Ambient>,
+        ambient: Arc<dyn Env>,
         network: &dyn Network,
         notifications: Notifications,
         check_leases: impl Fn() + Send + Sync + 'static,
@@ -111,67 +111,67 @@ impl Nodes {
             .iter()
             .map(|url| Arc::clone(&url.name))
             .collect();
-        let counts = Arc::new(Counts::new(&names, Arc::clone(&ambient)));
-        let roster = Arc::new(roster(&settings, names, ambient.now(), check_leases));
+        let counts = Arc::new(Counters::new(&names, Arc::clone(&ambient)));
+        let roster = Arc::new(new_tracker(&settings, names, ambient.now(), check_leases));
         let notifications = Arc::new(notifications);
         let nodes = settings.nodes.iter().enumerate().map(|(i, url)| {
-            Node::start(NodeConfig {
+            Node::start(NodeContext {
                 name: Arc::clone(&url.name),
                 role: Role::Main,
                 connector: network.connector(url, values.connect_timeout),
-                login: connect::login(&url.name, &url.credentials, values.connect_timeout),
+                login: connect::login_source(&url.name, &url.credentials, values.connect_timeout),
                 db: url.db,
                 notifications: Arc::clone(&notifications),
                 grace: values.node_timeout,
                 connect_timeout: values.connect_timeout,
-                hung_after: values.node_timeout * HUNG_AFTER_NODE_TIMEOUTS,
+                stall_timeout: values.node_timeout * STALL_AFTER_NODE_TIMEOUTS,
                 // Clients without fencing also collect old tokens, because the clients that wrote
                 // them may be gone.
-                trimming: (!values.only_looks)
-                    .then(|| Trimming::new(values.fence_retention(), values.max_clock_skew)),
+                fence_gc: (!values.only_looks)
+                    .then(|| FenceGc::new(values.fence_retention(), values.max_clock_skew)),
                 node: NodeId(i),
-                roster: Arc::clone(&roster),
-                counts: Arc::clone(&counts),
-                ambient: Arc::clone(&ambient),
+                tracker: Arc::clone(&roster),
+                counters: Arc::clone(&counts),
+                env: Arc::clone(&ambient),
             })
         });
         let nodes = nodes.collect();
         Self {
             filter: Arc::new(VoteFilter::new(&settings, Arc::clone(&roster))),
             settings,
-            ambient,
-            roster,
-            counts,
+            env: ambient,
+            tracker: roster,
+            counters: counts,
             notifications,
             runtime: Handle::current(),
-            is_tried: AtomicBool::new(false),
+            is_startup_done: AtomicBool::new(false),
             nodes,
         }
     }
 
-    /// Waits for the initial connection attempts, like [`tried`](Self::tried). Returns immediately
+    /// Waits for the initial connection attempts, like [`wait_for_startup`](Self::wait_for_startup). Returns immediately
     /// once any caller has completed that wait.
-    pub(crate) async fn connected(&self) {
-        if !self.is_tried.load(Ordering::Relaxed) {
+    pub(crate) async fn ensure_started(&self) {
+        if !self.is_startup_done.load(Ordering::Relaxed) {
             // Each caller waits separately, because another caller's future may no longer be
             // polled. The future is boxed because every lock awaits this function, and hardly any
             // has to wait.
-            Box::pin(self.with_timers(self.tried())).await;
-            self.is_tried.store(true, Ordering::Relaxed);
+            Box::pin(self.with_timers(self.wait_for_startup())).await;
+            self.is_startup_done.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Prepares the nodes for a round: awaits [`connected`](Self::connected), and then
-    /// [`refresh`](Self::refresh).
-    pub(crate) async fn observed(&self) {
-        self.connected().await;
-        self.refresh().await;
+    /// Prepares the nodes for a round: awaits [`ensure_started`](Self::ensure_started), and then
+    /// [`refresh_observations`](Self::refresh_observations).
+    pub(crate) async fn ensure_ready(&self) {
+        self.ensure_started().await;
+        self.refresh_observations().await;
     }
 
     /// Observes all nodes again if the last observations have expired because the process was
     /// paused.
-    pub(crate) async fn refresh(&self) {
-        if self.roster.is_outdated(self.now()) {
+    pub(crate) async fn refresh_observations(&self) {
+        if self.tracker.has_stale_observations(self.now()) {
             Box::pin(self.with_timers(self.observe_again())).await;
         }
     }
@@ -191,22 +191,25 @@ impl Nodes {
     /// after a quorum is connected. The second phase waits until the client has announced its node
     /// list: at most one node timeout for all connected nodes, and then, if a quorum is connected,
     /// at most `connect_timeout` for a quorum.
-    async fn tried(&self) {
+    async fn wait_for_startup(&self) {
         let quorum = self.settings.quorum;
         let timeout = self.settings.values.connect_timeout;
-        self.all_tried().await;
+        self.wait_first_attempts().await;
         // The nodes' votes do not count until the node list is announced.
         let all = self.settings.node_timeout();
-        let _ = tokio::time::timeout(all, self.roster.introduced(|_| false)).await;
-        if quorum.is_met_by(self.live()) {
-            let enough = self.roster.introduced(|nodes| quorum.is_met_by(nodes));
+        let _ = tokio::time::timeout(all, self.tracker.wait_until_announced(|_| false)).await;
+        if quorum.is_met_by(self.connected_nodes()) {
+            let enough = self
+                .tracker
+                .wait_until_announced(|nodes| quorum.is_met_by(nodes));
             let _ = tokio::time::timeout(timeout, enough).await;
         }
     }
 
-    async fn all_tried(&self) {
-        let mut tries: FuturesUnordered<_> = self.nodes.iter().map(Node::tried).collect();
-        while !self.settings.quorum.is_met_by(self.live()) {
+    async fn wait_first_attempts(&self) {
+        let mut tries: FuturesUnordered<_> =
+            self.nodes.iter().map(Node::wait_first_attempt).collect();
+        while !self.settings.quorum.is_met_by(self.connected_nodes()) {
             if tries.next().await.is_none() {
                 return;
             }
@@ -221,14 +224,18 @@ impl Nodes {
     /// Triggers an observation of all nodes, and waits for at most a node timeout until a quorum is
     /// eligible again. Some nodes may have to reconnect first.
     async fn observe_again(&self) {
-        self.roster.clocks.jumps.set(());
+        self.tracker.clock_guard.pause_suspected.set(());
         let enough = async {
             loop {
-                let version = self.roster.version();
-                if self.settings.quorum.is_met_by(self.voting()) {
+                let version = self.tracker.version();
+                if self.settings.quorum.is_met_by(self.eligible_nodes()) {
                     return;
                 }
-                let _ = tokio::time::timeout(VOTES_PAUSE, self.roster.changed_since(version)).await;
+                let _ = tokio::time::timeout(
+                    ELIGIBILITY_POLL_INTERVAL,
+                    self.tracker.changed_since(version),
+                )
+                .await;
             }
         };
         let _ = tokio::time::timeout(self.settings.node_timeout(), enough).await;
@@ -237,13 +244,13 @@ impl Nodes {
     /// Waits for the reconnects in progress after round number `round` has lost its connections.
     /// Returns `true` once a quorum can vote again, and `false` as soon as the remaining reconnects
     /// cannot complete a quorum. Cancel safe.
-    pub(crate) async fn reconnected(&self, round: u32) -> bool {
+    pub(crate) async fn wait_for_reconnects(&self, round: u32) -> bool {
         // Back off first, because a command fails before the supervisor notices that its connection
         // has ended.
-        self.pause(round).await;
+        self.backoff(round).await;
         loop {
             let mut changes: FuturesUnordered<_> = self.nodes.iter().map(Node::changed).collect();
-            let voting = self.voting();
+            let voting = self.eligible_nodes();
             if self.settings.quorum.is_met_by(voting) {
                 return true;
             }
@@ -260,34 +267,34 @@ impl Nodes {
     }
 
     /// The connected nodes whose grants count now.
-    fn voting(&self) -> NodeSet {
+    fn eligible_nodes(&self) -> NodeSet {
         let now = self.now();
-        let live = self.live().iter();
-        live.filter(|node| self.filter.usual_refusal(*node, now).is_none())
+        let live = self.connected_nodes().iter();
+        live.filter(|node| self.filter.default_refusal(*node, now).is_none())
             .collect()
     }
 
     /// Awaits the replies to all releases, and then retires the client from the eligibility
     /// tracker. No lock may be held any more. Gives up on a node that sends no reply for `limit`.
-    pub(crate) async fn leave(&self, limit: Duration) {
+    pub(crate) async fn flush_and_retire(&self, limit: Duration) {
         join_all(self.nodes.iter().map(|node| node.flush(limit))).await;
-        self.roster.leave();
+        self.tracker.stop_announcing();
     }
 
     pub(crate) fn now(&self) -> Moment {
-        self.ambient.now()
+        self.env.now()
     }
 
     /// Returns 64 random bits.
     pub(crate) fn random(&self) -> u64 {
-        self.ambient.random() as u64
+        self.env.random() as u64
     }
 
     /// Sleeps before the retry of a contended attempt. `attempt` counts from 0. The backoff is
     /// exponential, with jitter so that competing clients retry at different times.
-    pub(crate) async fn pause(&self, attempt: u32) {
+    pub(crate) async fn backoff(&self, attempt: u32) {
         let longest = self.settings.node_timeout() / 4;
-        let pause = FIRST_PAUSE
+        let pause = BACKOFF_MIN
             .saturating_mul(1 << attempt.min(16))
             .min(longest);
         let random = self.random() as f64 / u64::MAX as f64;
@@ -310,7 +317,7 @@ impl Nodes {
     /// Starts a [side supervisor](Node::start_side) for each node, on the current runtime.
     pub(crate) fn start_side_nodes(&self, network: &dyn Network) -> Arc<[Node]> {
         let names: Vec<_> = self.nodes.iter().map(Node::name).cloned().collect();
-        let counts = Arc::new(Counts::new(&names, Arc::clone(&self.ambient)));
+        let counts = Arc::new(Counters::new(&names, Arc::clone(&self.env)));
         let timeout = self.settings.values.connect_timeout;
         let nodes = self.nodes.iter().zip(&self.settings.nodes);
         // Use a separate connector, because the main connector has to detect by itself when its
@@ -324,18 +331,18 @@ impl Nodes {
 
     /// Spawns a task on the client's runtime.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        spawn_on(&self.runtime, self.ambient.task(task.boxed()));
+        spawn_on(&self.runtime, self.env.task(task.boxed()));
     }
 
     /// Whether the runtime on which the client connected has ended.
-    pub(crate) fn have_ended(&self) -> bool {
+    pub(crate) fn has_runtime_ended(&self) -> bool {
         self.nodes
             .iter()
             .all(|node| matches!(node.link(), Err(NodeFailure::RuntimeEnded)))
     }
 
     /// The nodes with a live connection.
-    pub(crate) fn live(&self) -> NodeSet {
+    pub(crate) fn connected_nodes(&self) -> NodeSet {
         self.ids()
             .filter(|node| self.node(*node).link().is_ok())
             .collect()
@@ -352,14 +359,14 @@ impl Nodes {
         latest_start: Moment,
     ) -> Option<NodeFailure> {
         let link = links[node.0].as_ref().ok()?;
-        let refusal = self.filter.refusal_over(node, link, now, latest_start)?;
+        let refusal = self.filter.refusal_on_link(node, link, now, latest_start)?;
         let connected = self.ids().filter(|node| links[node.0].is_ok()).collect();
         let is_of_use = self.settings.quorum.is_met_by(connected);
         (is_of_use || refusal != NodeFailure::NotObserved).then_some(refusal)
     }
 
     pub(crate) fn is_quarantined(&self, node: NodeId, now: Moment) -> bool {
-        let refusal = self.filter.usual_refusal(node, now);
+        let refusal = self.filter.default_refusal(node, now);
         self.node(node).link().is_ok() && matches!(refusal, Some(NodeFailure::Quarantined { .. }))
     }
 
@@ -371,7 +378,7 @@ impl Nodes {
     pub(crate) fn latest_start(&self, links: &Links, terms: LeaseTerms, now: Moment) -> Moment {
         let validity = self.settings.values.drift.validity(terms.ttl);
         let latest = now + validity.saturating_sub(terms.min_validity);
-        if !self.roster.clocks.gains.are_any(now) {
+        if !self.tracker.clock_guard.clock_jumps.has_recent_jump(now) {
             return latest;
         }
         let count_at_once = self
@@ -385,12 +392,12 @@ impl Nodes {
     }
 
     /// Sends a command to the given nodes. The other nodes take no part in the round.
-    pub(crate) fn ask<R: Ballot>(
+    pub(crate) fn send_to<R: Ballot>(
         &self,
         nodes: NodeSet,
         command: &Command<R>,
     ) -> Fanout<Pending<R>> {
-        self.fan_out(nodes, |_, link| link.wire.send(command.clone()))
+        self.fan_out(nodes, |_, link| link.mux.send(command.clone()))
     }
 
     /// Sends a command that extends keys to the given nodes. `sent_at` must have been sampled
@@ -405,8 +412,8 @@ impl Nodes {
         self.fan_out(nodes, |node, link| {
             let filter = Arc::clone(&self.filter);
             let handle = handle.clone();
-            link.wire.send(command.clone()).map(move |reply| {
-                let reply = filter.renewed(node, &link, sent_at, reply);
+            link.mux.send(command.clone()).map(move |reply| {
+                let reply = filter.filter_renewal(node, &link, sent_at, reply);
                 handle(node, vote_of(&reply));
                 reply
             })
@@ -421,10 +428,10 @@ impl Nodes {
         send: impl Fn(NodeId, Arc<Link>) -> F,
     ) -> Fanout<F> {
         let mut fanout = Fanout::new(self.settings.quorum);
-        fanout.asked = nodes;
+        fanout.targets = nodes;
         for node in nodes.iter() {
             match self.node(node).link() {
-                Ok(link) => fanout.answers.push((node, send(node, link))),
+                Ok(link) => fanout.pending.push((node, send(node, link))),
                 Err(failure) => fanout.votes[node.0] = NodeVote::Unknown(failure),
             }
         }
@@ -433,23 +440,23 @@ impl Nodes {
 
     /// Hands pending replies to the supervisors, which await and discard them. Simply dropping a
     /// reply could cancel its command before it is written.
-    pub(crate) fn see_through<A>(
+    pub(crate) fn detach<A>(
         &self,
         answers: Vec<(NodeId, impl Future<Output = Reply<A>> + Send + 'static)>,
     ) {
         for (node, answer) in answers {
-            self.node(node).see_through(answer);
+            self.node(node).detach(answer);
         }
     }
 
     /// Pairs the votes with the names of their nodes.
-    pub(crate) fn votes(&self, votes: Vec<NodeVote>) -> Votes {
+    pub(crate) fn named_votes(&self, votes: Vec<NodeVote>) -> Votes {
         let names = self.nodes.iter().map(|node| Arc::clone(node.name()));
         Votes::new(self.settings.quorum, names.zip(votes))
     }
 
     /// Builds the error for a failed round.
-    pub(crate) fn failed(
+    pub(crate) fn round_error(
         &self,
         claim: &Claim,
         failure: RoundFailure,
@@ -457,14 +464,14 @@ impl Nodes {
         taken: Vec<Taken>,
     ) -> LockError {
         let resource = claim.name().to_owned();
-        let votes = self.votes(votes);
+        let votes = self.named_votes(votes);
         match failure {
             RoundFailure::Contended => LockError::Contended {
                 resource,
                 votes,
                 taken,
             },
-            RoundFailure::NoQuorum if self.have_ended() => LockError::RuntimeEnded,
+            RoundFailure::NoQuorum if self.has_runtime_ended() => LockError::RuntimeEnded,
             RoundFailure::NoQuorum => LockError::NoQuorum {
                 resource,
                 needed: self.settings.quorum.needed(),

@@ -8,25 +8,25 @@ use std::time::Duration;
 
 use super::fanout::{Ballot, Reply, vote_of};
 use crate::config::Settings;
-use crate::eligibility::Roster;
+use crate::eligibility::EligibilityTracker;
 use crate::error::NodeFailure;
 use crate::node::{AcquireReply, Acquired, Link, Pending};
-use crate::protocol::{Delay, ListRefusal, Purpose, Quarantine, Standing, Vote};
+use crate::protocol::{Eligibility, GrantDelay, MembershipRefusal, Quarantine, Vote, VotePurpose};
 use crate::types::{Moment, NodeId, QuarantineCause};
 
 pub(crate) struct VoteFilter {
-    roster: Arc<Roster>,
+    tracker: Arc<EligibilityTracker>,
     node_timeout: Duration,
     /// How long the start of a lease with the default settings may be delayed.
-    usual_delay: Duration,
+    default_max_delay: Duration,
 }
 
 impl VoteFilter {
-    pub(crate) fn new(settings: &Settings, roster: Arc<Roster>) -> Self {
+    pub(crate) fn new(settings: &Settings, roster: Arc<EligibilityTracker>) -> Self {
         Self {
-            roster,
+            tracker: roster,
             node_timeout: settings.node_timeout(),
-            usual_delay: settings.values.drift.validity(settings.ttl),
+            default_max_delay: settings.values.drift.validity(settings.ttl),
         }
     }
 
@@ -38,19 +38,21 @@ impl VoteFilter {
         now: Moment,
         latest_start: Moment,
     ) -> Option<NodeFailure> {
-        self.roster
-            .with_standing(node, Purpose::Grant, |standing| forgets(standing, now))
+        self.tracker
+            .with_eligibility(node, VotePurpose::Grant, |standing| {
+                eligibility_refusal(standing, now)
+            })
             .or_else(|| self.clock_refusal(node, now, latest_start))
     }
 
     /// The latest start of a lease with the default settings that is requested at `now`.
-    pub(crate) fn usual_start(&self, now: Moment) -> Moment {
-        now + self.usual_delay
+    pub(crate) fn default_latest_start(&self, now: Moment) -> Moment {
+        now + self.default_max_delay
     }
 
     /// Like [`refusal`](Self::refusal), for a lease with the default settings.
-    pub(crate) fn usual_refusal(&self, node: NodeId, now: Moment) -> Option<NodeFailure> {
-        self.refusal(node, now, self.usual_start(now))
+    pub(crate) fn default_refusal(&self, node: NodeId, now: Moment) -> Option<NodeFailure> {
+        self.refusal(node, now, self.default_latest_start(now))
     }
 
     /// The reason why the clock guard rejects a grant of the node at `now`: a clock jump delays the
@@ -61,7 +63,14 @@ impl VoteFilter {
         now: Moment,
         latest_start: Moment,
     ) -> Option<NodeFailure> {
-        let Delay { counts_from, over } = self.roster.clocks.gains.delay(node, now)?;
+        let GrantDelay {
+            counts_from,
+            ends_at: over,
+        } = self
+            .tracker
+            .clock_guard
+            .clock_jumps
+            .grant_delay(node, now)?;
         (latest_start <= counts_from).then(|| NodeFailure::Quarantined {
             left: now.until(over),
             cause: QuarantineCause::Stepped,
@@ -70,14 +79,17 @@ impl VoteFilter {
 
     /// Like [`refusal`](Self::refusal), for a grant that is requested on `link`. The grant counts
     /// only if `link` leads to the server process that was observed.
-    pub(crate) fn refusal_over(
+    pub(crate) fn refusal_on_link(
         &self,
         node: NodeId,
         link: &Link,
         now: Moment,
         latest_start: Moment,
     ) -> Option<NodeFailure> {
-        if self.roster.counts(node, link.run_id(), Purpose::Grant, now) {
+        if self
+            .tracker
+            .reply_counts(node, link.run_id(), VotePurpose::Grant, now)
+        {
             return self.clock_refusal(node, now, latest_start);
         }
         let refusal = self.refusal(node, now, latest_start);
@@ -86,21 +98,24 @@ impl VoteFilter {
 
     /// Whether the node's vote counts for a renewal that was sent on `link` at `sent_at`.
     pub(crate) fn counts_renewal(&self, node: NodeId, link: &Link, sent_at: Moment) -> bool {
-        self.roster
-            .counts(node, link.run_id(), Purpose::Renewal, sent_at)
+        self.tracker
+            .reply_counts(node, link.run_id(), VotePurpose::Renewal, sent_at)
     }
 
     /// The time of the node's state loss, if it is or was in quarantine for one. Keys that were set
     /// before that time may be missing.
-    pub(crate) fn forgot(&self, node: NodeId) -> Option<Moment> {
-        self.roster.with_standing(node, Purpose::Grant, |standing| {
-            standing.quarantine.map(|quarantine| quarantine.forgot)
-        })
+    pub(crate) fn state_lost_at(&self, node: NodeId) -> Option<Moment> {
+        self.tracker
+            .with_eligibility(node, VotePurpose::Grant, |standing| {
+                standing
+                    .quarantine
+                    .map(|quarantine| quarantine.state_lost_at)
+            })
     }
 
     /// Filters the reply to an extension or a restore that was sent on `link` at `sent_at`. A grant
     /// that does not count is replaced by the reason why.
-    pub(crate) fn renewed<A: Ballot>(
+    pub(crate) fn filter_renewal<A: Ballot>(
         &self,
         node: NodeId,
         link: &Link,
@@ -109,7 +124,7 @@ impl VoteFilter {
     ) -> Reply<A> {
         match vote_of(&reply) {
             Vote::Granted if !self.counts_renewal(node, link, sent_at) => Err(self
-                .usual_refusal(node, sent_at)
+                .default_refusal(node, sent_at)
                 .unwrap_or(NodeFailure::NotObserved)),
             Vote::Granted | Vote::Denied | Vote::Unknown => reply,
         }
@@ -118,27 +133,27 @@ impl VoteFilter {
 
 /// A node's pending reply to an acquire command. A grant counts only if the node's clock, read
 /// right after the grant, shows no jump that endangers leases.
-pub(crate) struct Acquiring {
-    pub(crate) answer: Pending<AcquireReply>,
+pub(crate) struct PendingAcquire {
+    pub(crate) reply: Pending<AcquireReply>,
     pub(crate) filter: Arc<VoteFilter>,
     pub(crate) node: NodeId,
     /// The latest time at which the lease may start.
     pub(crate) latest_start: Moment,
 }
 
-impl Future for Acquiring {
+impl Future for PendingAcquire {
     type Output = Reply<Acquired>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let reply = ready!(Pin::new(&mut self.answer).poll(cx));
-        Poll::Ready(reply.and_then(|answered| self.handle_answer(answered)))
+        let reply = ready!(Pin::new(&mut self.reply).poll(cx));
+        Poll::Ready(reply.and_then(|answered| self.handle_reply(answered)))
     }
 }
 
-impl Acquiring {
+impl PendingAcquire {
     /// Applies the clock guard to a grant. A clock reading that took longer than the node timeout
     /// is rejected, because it could hide a jump.
-    fn handle_answer(&self, AcquireReply { acquired, clock }: AcquireReply) -> Reply<Acquired> {
+    fn handle_reply(&self, AcquireReply { acquired, clock }: AcquireReply) -> Reply<Acquired> {
         let Some(reading) = clock else {
             return Ok(acquired);
         };
@@ -158,15 +173,15 @@ impl Acquiring {
 }
 
 /// The reason why a node with this eligibility cannot grant at `now`; `None` if it can.
-fn forgets(standing: &Standing, now: Moment) -> Option<NodeFailure> {
-    if standing.counts.contains(&now) {
+fn eligibility_refusal(standing: &Eligibility, now: Moment) -> Option<NodeFailure> {
+    if standing.counts_during.contains(&now) {
         return None;
     }
-    Some(match standing.bar {
-        Some(ListRefusal::TooEarly) => NodeFailure::NodesNotYetInUse,
-        Some(ListRefusal::TooLate) => NodeFailure::NodesGivenUp,
-        Some(ListRefusal::InDispute) => NodeFailure::NodesInDispute,
-        Some(ListRefusal::OnlyAPart) => NodeFailure::NodesLeftOut,
+    Some(match standing.refusal {
+        Some(MembershipRefusal::ChangeNotDone) => NodeFailure::NodesNotYetInUse,
+        Some(MembershipRefusal::Retired) => NodeFailure::NodesGivenUp,
+        Some(MembershipRefusal::Conflict) => NodeFailure::NodesInDispute,
+        Some(MembershipRefusal::SubsetOfOlder) => NodeFailure::NodesLeftOut,
         None => match standing.quarantine {
             Some(Quarantine { until, cause, .. }) if now < until => NodeFailure::Quarantined {
                 left: now.until(until),

@@ -7,11 +7,11 @@ use std::time::Duration;
 use tracing::{Instrument as _, warn};
 
 use super::attempt::{LockRequest, attempt};
-use super::denials::{to_wait_for, with_holder};
-use super::shared::HeldLease;
+use super::denials::{resource_to_wait_for, with_holder};
+use super::shared::SharedLease;
 use super::{Coordinator, renewer};
 use crate::error::{LockError, NodeFailure, NodeVote};
-use crate::protocol::{Failure, Manner, RoundFailure, Step, Strategy, WaitTerms};
+use crate::protocol::{Failure, RoundFailure, Step, Strategy, WaitMode, WaitTerms};
 use crate::types::{Claim, Moment};
 use crate::wait::Waiter;
 
@@ -24,31 +24,31 @@ use crate::wait::Waiter;
 pub(crate) async fn lock(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
-) -> Result<Arc<HeldLease>, LockError> {
+) -> Result<Arc<SharedLease>, LockError> {
     let started = coordinator.nodes.now();
     let span = tracing::debug_span!("lock", resource = request.claim.name());
     let manner = if request.max_wait.is_zero() {
-        Manner::Once
+        WaitMode::Once
     } else if request.retry.strategy == Strategy::Fifo {
-        Manner::InQueue
+        WaitMode::InQueue
     } else {
-        Manner::Pauses
+        WaitMode::Backoff
     };
-    let mut waited = coordinator.nodes.counts.start_wait();
+    let mut waited = coordinator.nodes.counters.start_wait();
     // Pin the future first, because it is too large to move cheaply.
     let mut held = pin!(wait(coordinator, request, manner, started))
         .instrument(span.clone())
         .await;
-    if manner == Manner::Once {
+    if manner == WaitMode::Once {
         held = held.map_err(|error| {
-            if is_final(&error) {
+            if is_permanent(&error) {
                 error
             } else {
                 request.timeout(error)
             }
         });
     }
-    waited.handle_ended(&held);
+    waited.set_outcome(&held);
     let _entered = span.enter();
     tracing::debug!(elapsed = ?started.until(coordinator.nodes.now()), locked = held.is_ok(), "waited");
     held
@@ -63,22 +63,28 @@ pub(crate) async fn lock(
 pub(crate) async fn try_lock(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
-) -> Result<Arc<HeldLease>, LockError> {
-    wait(coordinator, request, Manner::Once, coordinator.nodes.now()).await
+) -> Result<Arc<SharedLease>, LockError> {
+    wait(
+        coordinator,
+        request,
+        WaitMode::Once,
+        coordinator.nodes.now(),
+    )
+    .await
 }
 
 async fn wait(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
-    manner: Manner,
+    manner: WaitMode,
     mut now: Moment,
-) -> Result<Arc<HeldLease>, LockError> {
+) -> Result<Arc<SharedLease>, LockError> {
     let node_timeout = coordinator.settings().node_timeout();
-    let is_once = manner == Manner::Once;
+    let is_once = manner == WaitMode::Once;
     let terms = WaitTerms {
-        manner,
+        mode: manner,
         retry: request.retry,
-        give_up: now
+        deadline: now
             + if is_once {
                 node_timeout
             } else {
@@ -91,18 +97,18 @@ async fn wait(
         match waiter.next(now) {
             Step::Attempt(how) => match attempt(coordinator, request, how).await {
                 Ok(lease) => {
-                    renewer::keep(&lease, request.keep)?;
+                    renewer::register_lease(&lease, request.keep)?;
                     waiter.handle_acquired();
                     return Ok(lease);
                 }
-                Err(error) if is_final(&error) => return Err(error),
+                Err(error) if is_permanent(&error) => return Err(error),
                 Err(error) => {
                     if !is_once {
-                        warn_of_quarantine(coordinator, &error, now.until(terms.give_up));
+                        warn_of_quarantine(coordinator, &error, now.until(terms.deadline));
                     }
                     waiter.handle_failed(
                         how,
-                        failure(request.claim, &error, node_timeout),
+                        classify_failure(request.claim, &error, node_timeout),
                         error,
                     )?;
                 }
@@ -110,9 +116,11 @@ async fn wait(
             Step::Register(registration) => waiter.register(registration).await,
             Step::Sleep(until, watch) => waiter.sleep(until, watch).await,
             Step::Pause(pause) => tokio::time::sleep(pause).await,
-            Step::GiveUp if is_once => return Err(reason(coordinator, request.claim, &waiter)),
+            Step::GiveUp if is_once => {
+                return Err(give_up_error(coordinator, request.claim, &waiter));
+            }
             Step::GiveUp => {
-                return Err(request.timeout(reason(coordinator, request.claim, &waiter)));
+                return Err(request.timeout(give_up_error(coordinator, request.claim, &waiter)));
             }
             Step::Closed => return Err(LockError::ShutDown),
         }
@@ -121,23 +129,23 @@ async fn wait(
 }
 
 /// Builds the error that explains why `waiter` did not get the lock.
-fn reason(coordinator: &Coordinator, claim: &Claim, waiter: &Waiter<'_>) -> LockError {
+fn give_up_error(coordinator: &Coordinator, claim: &Claim, waiter: &Waiter<'_>) -> LockError {
     let nodes = &coordinator.nodes;
-    let (error, holder) = waiter.reason();
+    let (error, holder) = waiter.give_up_reason();
     // No attempt has failed if another waiter of this process holds the lock, or if only the queue
     // node reported it as held. Report plain contention in that case.
     let error = error.unwrap_or_else(|| {
         let nobody_asked = vec![NodeVote::NotAwaited; nodes.settings.quorum.nodes()];
-        nodes.failed(claim, RoundFailure::Contended, nobody_asked, Vec::new())
+        nodes.round_error(claim, RoundFailure::Contended, nobody_asked, Vec::new())
     });
     with_holder(coordinator, error, waiter.resource(), holder)
 }
 
 /// Classifies a retryable error for the wait state machine.
-fn failure(claim: &Claim, error: &LockError, node_timeout: Duration) -> Failure {
+fn classify_failure(claim: &Claim, error: &LockError, node_timeout: Duration) -> Failure {
     if let LockError::Contended { votes, .. } = error {
         return Failure::Contended {
-            taken: to_wait_for(claim, error),
+            taken: resource_to_wait_for(claim, error),
             is_split: votes.denials().count() < votes.iter().count(),
         };
     }
@@ -161,7 +169,7 @@ fn warn_of_quarantine(coordinator: &Coordinator, error: &LockError, rest: Durati
         return;
     };
     let now = coordinator.nodes.now();
-    if coordinator.quarantine_warning.is_due(now) {
+    if coordinator.quarantine_warning.should_log(now) {
         let Some(votes) = error.votes() else { return };
         let nodes = votes
             .failures()
@@ -183,7 +191,7 @@ impl LockRequest<'_> {
 }
 
 /// Whether `error` is permanent, so that retrying is pointless.
-fn is_final(error: &LockError) -> bool {
+fn is_permanent(error: &LockError) -> bool {
     !matches!(
         error,
         LockError::Contended { .. } | LockError::NoQuorum { .. } | LockError::TooLate { .. }

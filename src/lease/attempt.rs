@@ -9,15 +9,17 @@ use std::time::Duration;
 use tracing::{Instrument as _, debug};
 
 use super::Coordinator;
-use super::denials::{Again, AttemptFailure, any_slot, failure, owners_disagree, to_notify};
-use super::shared::{HeldLease, handle_acquired};
-use crate::clock::Sleeper;
-use crate::config::{Keep, LeaseTerms};
+use super::denials::{
+    AttemptFailure, ImmediateRetry, attempt_failure, keys_to_notify, owners_disagree, random_slot,
+};
+use super::shared::{SharedLease, handle_acquired};
+use crate::clock::TokioTimer;
+use crate::config::{HoldOptions, LeaseTerms};
 use crate::error::{LockError, NodeVote};
-use crate::group::{Acquiring, Fanout, Nodes, vote_of};
+use crate::group::{Fanout, NodeGroup, PendingAcquire, vote_of};
 use crate::node::{Acquired, Denial, acquire as acquire_keys, raise_fence};
-use crate::protocol::{Attempt, Decision, Fence, Next, NodeSet, Retry, Round, RoundFailure};
-use crate::types::{Claim, FencingToken, Moment, Notifies, Timer as _, Token, leader_label};
+use crate::protocol::{Attempt, AttemptStep, Decision, Fence, NodeSet, Retry, Round, RoundFailure};
+use crate::types::{Claim, FencingToken, Moment, NotifyTarget, Timer as _, Token, leader_label};
 
 /// The maximum number of immediate tries in one call of [`attempt`]: for other slots of a
 /// semaphore, with a new leader term, or after reconnects. A try for a slot that was reported free
@@ -28,7 +30,7 @@ const TRIES_MAX: u32 = 8;
 pub(crate) struct LockRequest<'a> {
     pub(crate) claim: &'a Claim,
     pub(crate) terms: LeaseTerms,
-    pub(crate) keep: Keep,
+    pub(crate) keep: HoldOptions,
     pub(crate) retry: Retry,
     /// The total time limit of `lock`; zero means a single attempt.
     pub(crate) max_wait: Duration,
@@ -54,7 +56,7 @@ pub(super) async fn attempt(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
     mut attempt: Attempt,
-) -> Result<Arc<HeldLease>, LockError> {
+) -> Result<Arc<SharedLease>, LockError> {
     let nodes = &coordinator.nodes;
     let LeaseTerms { ttl, min_validity } = request.terms;
     // A reply after this limit is useless: less than `min_validity` of the lease would remain.
@@ -67,7 +69,7 @@ pub(super) async fn attempt(
         attempt = attempt.number
     );
     let started = nodes.now();
-    let won = pin!(try_slots(coordinator, request, attempt, started))
+    let won = pin!(acquire_with_retries(coordinator, request, attempt, started))
         .instrument(span.clone())
         .await;
     let _entered = span.enter();
@@ -82,25 +84,31 @@ pub(super) async fn attempt(
 
 /// Acquires the claim, and retries at once if the nodes' replies show that a retry can succeed. For
 /// a semaphore any slot will do, starting with the slot that was reported free.
-async fn try_slots(
+async fn acquire_with_retries(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
     mut attempt: Attempt,
     started: Moment,
-) -> Result<Arc<HeldLease>, LockError> {
+) -> Result<Arc<SharedLease>, LockError> {
     let nodes = &coordinator.nodes;
     let give_up = started + attempt.limit;
     let mut slot = request.claim.as_slot().map(|slot| {
-        let slots = slot.of.slots().len();
+        let slots = slot.semaphore.slots().len();
         let free = attempt.slot.filter(|free| *free < slots);
         // Without a known free slot, pick one at random, so that clients do not all collide on one.
-        Claim::slot(&slot.of, free.unwrap_or_else(|| any_slot(nodes, slots)))
+        Claim::slot(
+            &slot.semaphore,
+            free.unwrap_or_else(|| random_slot(nodes, slots)),
+        )
     });
     let mut tries = 1;
     loop {
         let claim = slot.as_ref().unwrap_or(request.claim);
         let acquired = acquire(coordinator, request, claim, attempt);
-        let AttemptFailure { error, again } = match nodes.counts.attempt(acquired).await {
+        let AttemptFailure {
+            error,
+            retry: again,
+        } = match nodes.counters.count_attempt(acquired).await {
             Ok(lease) => return Ok(lease),
             Err(failure) => failure,
         };
@@ -109,13 +117,16 @@ async fn try_slots(
             return Err(error);
         }
         match again {
-            Again::No => return Err(error),
-            Again::WithSlot(number) => {
-                slot = claim.as_slot().map(|slot| Claim::slot(&slot.of, number));
+            ImmediateRetry::No => return Err(error),
+            ImmediateRetry::WithSlot(number) => {
+                slot = claim
+                    .as_slot()
+                    .map(|slot| Claim::slot(&slot.semaphore, number));
             }
-            Again::WithNewTerm => {}
-            Again::AfterReconnect => {
-                let reconnected = tokio::time::timeout(attempt.limit, nodes.reconnected(tries));
+            ImmediateRetry::WithNewTerm => {}
+            ImmediateRetry::AfterReconnect => {
+                let reconnected =
+                    tokio::time::timeout(attempt.limit, nodes.wait_for_reconnects(tries));
                 if Box::pin(reconnected).await != Ok(true) {
                     return Err(error);
                 }
@@ -133,12 +144,16 @@ async fn acquire(
     request: &LockRequest<'_>,
     claim: &Claim,
     mut attempt: Attempt,
-) -> Result<Arc<HeldLease>, AttemptFailure> {
-    let Coordinator { nodes, tokens, .. } = &**coordinator;
+) -> Result<Arc<SharedLease>, AttemptFailure> {
+    let Coordinator {
+        nodes,
+        fence_allocator: tokens,
+        ..
+    } = &**coordinator;
     coordinator.check_open()?;
     if let TokenLabel::Leader(_) = request.label {
         let give_up = nodes.now() + attempt.limit;
-        tokens.learn(claim, attempt.limit).await?;
+        tokens.refresh_cache(claim, attempt.limit).await?;
         attempt.limit = nodes.now().until(give_up);
     }
     let fence = match (tokens.propose(claim).await?, request.label) {
@@ -147,66 +162,66 @@ async fn acquire(
         (Some(token), TokenLabel::Client | TokenLabel::Value(_)) => Fence::Token(token),
     };
     let token = new_token(nodes, request.label, fence);
-    let lease = HeldLease::new(coordinator, claim, token, request.terms, fence);
-    let won = win(&lease, request, attempt).await;
+    let lease = SharedLease::new(coordinator, claim, token, request.terms, fence);
+    let won = run_rounds(&lease, request, attempt).await;
     // A queue head keeps waiting, so its rollback notifies only selected waiters. For any other
     // caller, `Drop` rolls back and notifies the next waiters of all keys.
     if let Err(failure) = &won
-        && attempt.rollback == Notifies::Nobody
+        && attempt.rollback == NotifyTarget::Nobody
     {
-        lease.roll_back(to_notify(claim, failure));
+        lease.roll_back(keys_to_notify(claim, failure));
     }
     won.map(|()| lease)
 }
 
 /// Creates the unique token of an attempt.
-fn new_token(nodes: &Nodes, label: TokenLabel<'_>, fence: Fence) -> Token {
+fn new_token(nodes: &NodeGroup, label: TokenLabel<'_>, fence: Fence) -> Token {
     let owner = &nodes.settings.owner;
-    let wall_micros = nodes.ambient.wall_micros();
-    let random = nodes.ambient.random();
+    let wall_micros = nodes.env.wall_micros();
+    let random = nodes.env.random();
     match (label, fence) {
-        (TokenLabel::Value(value), _) => Token::valued(value, wall_micros, random),
+        (TokenLabel::Value(value), _) => Token::with_value(value, wall_micros, random),
         (TokenLabel::Leader(value), Fence::Term(term)) => {
             let label = leader_label(term, wall_micros / 1000, value);
-            Token::dated(&label, wall_micros, random)
+            Token::with_timestamp(&label, wall_micros, random)
         }
         (TokenLabel::Leader(_), Fence::Off | Fence::Token(_)) | (TokenLabel::Client, _) => {
-            Token::dated(owner, wall_micros, random)
+            Token::with_timestamp(owner, wall_micros, random)
         }
     }
 }
 
 /// Runs the acquire round, and then the steps that remain after a quorum has granted.
-async fn win(
-    lease: &HeldLease,
+async fn run_rounds(
+    lease: &SharedLease,
     request: &LockRequest<'_>,
     attempt: Attempt,
 ) -> Result<(), AttemptFailure> {
-    let votes = ask_nodes(lease, request, attempt).await?;
+    let votes = acquire_round(lease, request, attempt).await?;
     let nodes = &lease.coordinator.nodes;
     let claim = lease.claim();
     loop {
-        let next = lease.lock().hold.next(nodes.now());
+        let next = lease.lock().state.next_step(nodes.now());
         match next {
-            Next::Held => return Ok(()),
-            Next::Wait(until) => {
-                let mut alarm = Sleeper::new(Arc::clone(&nodes.ambient));
+            AttemptStep::Held => return Ok(()),
+            AttemptStep::Wait(until) => {
+                let mut alarm = TokioTimer::new(Arc::clone(&nodes.env));
                 poll_fn(|cx| alarm.poll_reached(until, cx)).await;
             }
-            Next::Raise(holders) => raise_tokens(lease, holders).await?,
-            Next::AskAgain => {
+            AttemptStep::Raise(holders) => raise_scores(lease, holders).await?,
+            AttemptStep::RetryWithNewTerm => {
                 let contended = RoundFailure::Contended;
                 return Err(AttemptFailure {
-                    error: nodes.failed(claim, contended, votes, Vec::new()),
-                    again: Again::WithNewTerm,
+                    error: nodes.round_error(claim, contended, votes, Vec::new()),
+                    retry: ImmediateRetry::WithNewTerm,
                 });
             }
-            Next::TooLate { left } => {
+            AttemptStep::TooLate { left } => {
                 let error = LockError::TooLate {
                     resource: claim.name().to_owned(),
                     left,
                     min_validity: request.terms.min_validity,
-                    votes: nodes.votes(votes),
+                    votes: nodes.named_votes(votes),
                 };
                 return Err(error.into());
             }
@@ -216,23 +231,33 @@ async fn win(
 
 /// Sends the acquire request to every node, and waits for the decision. Returns the votes if a
 /// quorum has granted.
-async fn ask_nodes(
-    lease: &HeldLease,
+async fn acquire_round(
+    lease: &SharedLease,
     request: &LockRequest<'_>,
     attempt: Attempt,
 ) -> Result<Vec<NodeVote>, AttemptFailure> {
     let coordinator = &lease.coordinator;
-    let mut fanout = send(lease, request.terms, attempt);
+    let mut fanout = send_acquire(lease, request.terms, attempt);
     let mut denials = Vec::new();
     let round = await_votes(lease, &mut fanout, attempt, &mut denials).await;
-    let Fanout { votes, answers, .. } = fanout;
+    let Fanout {
+        votes,
+        pending: answers,
+        ..
+    } = fanout;
     if !answers.is_empty() {
-        lease.lock().late_answers = answers;
+        lease.lock().late_replies = answers;
     }
-    coordinator.nodes.counts.observe_votes(&votes);
+    coordinator.nodes.counters.record_votes(&votes);
     match round.outcome() {
         Ok(()) => Ok(votes),
-        Err(why) => Err(failure(coordinator, lease.claim(), &denials, why, votes)),
+        Err(why) => Err(attempt_failure(
+            coordinator,
+            lease.claim(),
+            &denials,
+            why,
+            votes,
+        )),
     }
 }
 
@@ -240,27 +265,27 @@ async fn ask_nodes(
 /// wants to know the holder, continues after a failure for as long as the denials disagree about
 /// who that is.
 async fn await_votes(
-    lease: &HeldLease,
-    fanout: &mut Fanout<Acquiring>,
+    lease: &SharedLease,
+    fanout: &mut Fanout<PendingAcquire>,
     attempt: Attempt,
     denials: &mut Vec<Denial>,
 ) -> Round {
     let Coordinator { nodes, queues, .. } = &*lease.coordinator;
-    let mut round = lease.lock().hold.round();
+    let mut round = lease.lock().state.round();
     let mut limit = attempt.limit;
-    if attempt.is_hasty() {
-        limit = limit.min(queues.late_after());
+    if attempt.fails_early() {
+        limit = limit.min(queues.late_threshold());
     }
     let mut timer = pin!(tokio::time::sleep(limit));
     loop {
         let is_open = match round.decision() {
             Decision::Won => false,
             Decision::Pending => true,
-            Decision::Failed => attempt.names_holder && owners_disagree(denials),
+            Decision::Failed => attempt.reports_holder && owners_disagree(denials),
         };
         if let Some((node, reply)) = fanout.next(is_open.then_some(timer.as_mut())).await {
             let now = nodes.now();
-            let hold = &mut lease.lock().hold;
+            let hold = &mut lease.lock().state;
             let name = nodes.node(node).name();
             tracing::trace!(node = %name, vote = ?vote_of(&reply), elapsed = ?hold.sent_at().until(now), "vote");
             handle_acquired(hold, node, &reply, now);
@@ -270,7 +295,7 @@ async fn await_votes(
             }
         } else if !round.is_pending() {
             return round;
-        } else if limit == attempt.limit || round.is_answered() {
+        } else if limit == attempt.limit || round.has_quorum_of_replies() {
             fanout.handle_timeout(limit);
             return round;
         } else {
@@ -282,12 +307,16 @@ async fn await_votes(
 
 /// Queues the acquire command for every connected node. Nodes in quarantine get it too, so that
 /// they relearn who holds the lock. Sends nothing if too few nodes can vote to form a quorum.
-fn send(lease: &HeldLease, terms: LeaseTerms, attempt: Attempt) -> Fanout<Acquiring> {
+fn send_acquire(
+    lease: &SharedLease,
+    terms: LeaseTerms,
+    attempt: Attempt,
+) -> Fanout<PendingAcquire> {
     let nodes = &lease.coordinator.nodes;
     let links = nodes.links();
     let mut fanout = Fanout::new(nodes.settings.quorum);
     let mut state = lease.lock();
-    let sent_at = state.hold.sent_at();
+    let sent_at = state.state.sent_at();
     let latest_start = nodes.latest_start(&links, terms, sent_at);
     for (node, link) in nodes.ids().zip(&links) {
         let failure = match link {
@@ -295,35 +324,37 @@ fn send(lease: &HeldLease, terms: LeaseTerms, attempt: Attempt) -> Fanout<Acquir
             Err(failure) => Some(failure.clone()),
         };
         if let Some(failure) = failure {
-            state.hold.handle_no_vote(node);
+            state.state.handle_no_vote(node);
             fanout.votes[node.0] = NodeVote::Unknown(failure);
         }
     }
     // Send nothing: thousands of callers may be waiting for a quarantine to end, and their commands
     // would fill up memory.
-    if state.hold.round().decision() == Decision::Failed {
+    if state.state.round().decision() == Decision::Failed {
         return fanout;
     }
     let claim = lease.claim();
-    let naming = attempt.names_holder.then(|| claim.naming_the_holder());
+    let naming = attempt
+        .reports_holder
+        .then(|| claim.with_holder_in_denial());
     let command = acquire_keys(
         naming.as_ref().unwrap_or(claim),
         attempt.precedence,
         lease.token(),
         terms.ttl,
-        state.hold.fence().map(FencingToken::new),
-        nodes.roster.clocks.are_guarded(),
+        state.state.fence().map(FencingToken::new),
+        nodes.tracker.clock_guard.is_enabled(),
     );
     for (node, link) in nodes.ids().zip(links) {
         let Ok(link) = link else { continue };
-        state.hold.handle_queued(node, link.epoch);
-        let acquiring = Acquiring {
-            answer: link.wire.send(command.clone()),
+        state.state.handle_queued(node, link.epoch);
+        let acquiring = PendingAcquire {
+            reply: link.mux.send(command.clone()),
             filter: Arc::clone(&nodes.filter),
             node,
             latest_start,
         };
-        fanout.answers.push((node, acquiring));
+        fanout.pending.push((node, acquiring));
     }
     fanout
 }
@@ -335,31 +366,37 @@ fn send(lease: &HeldLease, terms: LeaseTerms, attempt: Attempt) -> Fanout<Acquir
 /// # Cancel safety
 ///
 /// Cancel safe: scores only grow, and a score that is higher than necessary does no harm.
-async fn raise_tokens(lease: &HeldLease, holders: NodeSet) -> Result<(), LockError> {
-    let Coordinator { nodes, tokens, .. } = &*lease.coordinator;
+async fn raise_scores(lease: &SharedLease, holders: NodeSet) -> Result<(), LockError> {
+    let Coordinator {
+        nodes,
+        fence_allocator: tokens,
+        ..
+    } = &*lease.coordinator;
     let claim = lease.claim();
-    let known = tokens.read(claim, holders, spare(lease)).await?;
-    let wall_micros = nodes.ambient.wall_micros();
-    let token = tokens.above(claim, &known, |known| {
-        lease.lock().hold.handle_tokens(known, wall_micros)
+    let known = tokens
+        .read_scores(claim, holders, fencing_timeout(lease))
+        .await?;
+    let wall_micros = nodes.env.wall_micros();
+    let token = tokens.choose_above(claim, &known, |known| {
+        lease.lock().state.handle_scores(known, wall_micros)
     })?;
-    let mut fanout = nodes.ask(holders, &raise_fence(claim, FencingToken::new(token)));
-    let Err(why) = fanout.decide(spare(lease), |_, _| {}).await else {
-        lease.lock().hold.handle_raised();
+    let mut fanout = nodes.send_to(holders, &raise_fence(claim, FencingToken::new(token)));
+    let Err(why) = fanout.decide(fencing_timeout(lease), |_, _| {}).await else {
+        lease.lock().state.handle_raised();
         return Ok(());
     };
     let random = nodes.random();
     let now = nodes.now();
-    if lease.lock().hold.handle_not_raised(why, random, now) {
+    if lease.lock().state.handle_not_raised(why, random, now) {
         return Ok(());
     }
-    Err(nodes.failed(claim, why, fanout.votes, Vec::new()))
+    Err(nodes.round_error(claim, why, fanout.votes, Vec::new()))
 }
 
 /// Returns the timeout for a fencing round: the attempt's remaining time budget, and at most
 /// `node_timeout`.
-fn spare(lease: &HeldLease) -> Duration {
+fn fencing_timeout(lease: &SharedLease) -> Duration {
     let nodes = &lease.coordinator.nodes;
-    let spare = lease.lock().hold.spare(nodes.now());
+    let spare = lease.lock().state.time_budget(nodes.now());
     spare.min(nodes.settings.node_timeout())
 }

@@ -5,20 +5,20 @@ use std::borrow::Borrow;
 
 use super::Coordinator;
 use crate::error::{LockError, NodeFailure, NodeVote, Taken};
-use crate::group::Nodes;
+use crate::group::NodeGroup;
 use crate::node::{Denial, TakenKey};
 use crate::protocol::{Quorum, RoundFailure};
-use crate::types::{Claim, FoundValue, KeySet, LeaderLabel, Resource};
+use crate::types::{Claim, KeySet, LeaderLabel, LockValue, Resource};
 
 /// The error of a failed attempt, and whether to retry at once.
 pub(super) struct AttemptFailure {
     pub(super) error: LockError,
-    pub(super) again: Again,
+    pub(super) retry: ImmediateRetry,
 }
 
 /// Whether a failed attempt is worth retrying at once, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Again {
+pub(super) enum ImmediateRetry {
     No,
     /// Retry with this slot of the semaphore, which is free.
     WithSlot(usize),
@@ -34,11 +34,14 @@ impl From<LockError> for AttemptFailure {
         let again = if let LockError::NoQuorum { votes, .. } = &error
             && votes.failures().any(is_lost)
         {
-            Again::AfterReconnect
+            ImmediateRetry::AfterReconnect
         } else {
-            Again::No
+            ImmediateRetry::No
         };
-        Self { error, again }
+        Self {
+            error,
+            retry: again,
+        }
     }
 }
 
@@ -51,7 +54,7 @@ impl Borrow<LockError> for AttemptFailure {
 /// A holder of one resource, and the number of denying nodes that report this holder.
 struct Owner<'a> {
     key: usize,
-    value: &'a FoundValue,
+    value: &'a LockValue,
     nodes: usize,
 }
 
@@ -89,7 +92,7 @@ pub(super) fn owners_disagree(denials: &[Denial]) -> bool {
 
 /// Builds the error of a failed attempt from the nodes' votes and `denials`. For a semaphore, also
 /// picks a free slot to retry with.
-pub(super) fn failure(
+pub(super) fn attempt_failure(
     coordinator: &Coordinator,
     claim: &Claim,
     denials: &[Denial],
@@ -97,8 +100,8 @@ pub(super) fn failure(
     votes: Vec<NodeVote>,
 ) -> AttemptFailure {
     let nodes = &coordinator.nodes;
-    let taken = taken(claim, denials, |value| is_ours(coordinator, value));
-    let error = nodes.failed(claim, failure, votes, taken);
+    let taken = taken_resources(claim, denials, |value| is_ours(coordinator, value));
+    let error = nodes.round_error(claim, failure, votes, taken);
     let free = denials.iter().filter_map(|denial| match denial {
         Denial::SlotTaken { free } => Some(*free),
         Denial::Taken(_) => None,
@@ -107,22 +110,28 @@ pub(super) fn failure(
     if free.iter().all(|free| free.is_empty()) {
         return error.into();
     }
-    let permits = claim.as_slot().map_or(0, |slot| slot.of.slots().len());
+    let permits = claim
+        .as_slot()
+        .map_or(0, |slot| slot.semaphore.slots().len());
     let slot = best_slot(
         &free,
         nodes.settings.quorum,
         permits,
-        any_slot(nodes, permits),
+        random_slot(nodes, permits),
     );
     AttemptFailure {
         error,
-        again: slot.map_or(Again::No, Again::WithSlot),
+        retry: slot.map_or(ImmediateRetry::No, ImmediateRetry::WithSlot),
     }
 }
 
 /// Lists the taken resources with their holders, in the order of the claim. For each resource, the
 /// holder that most nodes report comes first.
-fn taken(claim: &Claim, denials: &[Denial], is_ours: impl Fn(&FoundValue) -> bool) -> Vec<Taken> {
+fn taken_resources(
+    claim: &Claim,
+    denials: &[Denial],
+    is_ours: impl Fn(&LockValue) -> bool,
+) -> Vec<Taken> {
     let mut owners = owners(denials);
     owners.sort_by_key(|owner| (owner.key, std::cmp::Reverse(owner.nodes)));
     if claim.keys().len() == 1 {
@@ -147,7 +156,7 @@ pub(super) fn with_holder(
     coordinator: &Coordinator,
     mut error: LockError,
     resource: &Resource,
-    holder: Option<FoundValue>,
+    holder: Option<LockValue>,
 ) -> LockError {
     if let LockError::Contended { taken, .. } = &mut error
         && let Some(holder) = holder
@@ -164,7 +173,7 @@ pub(super) fn with_holder(
 }
 
 /// Whether this client holds a lock with this value.
-fn is_ours(coordinator: &Coordinator, value: &FoundValue) -> bool {
+fn is_ours(coordinator: &Coordinator, value: &LockValue) -> bool {
     let owner = &*coordinator.nodes.settings.owner;
     // Check the label first, because searching all leases is slower.
     value
@@ -174,13 +183,13 @@ fn is_ours(coordinator: &Coordinator, value: &FoundValue) -> bool {
 }
 
 /// Picks a random slot of a semaphore that has `slots` slots.
-pub(super) fn any_slot(nodes: &Nodes, slots: usize) -> usize {
+pub(super) fn random_slot(nodes: &NodeGroup, slots: usize) -> usize {
     usize::try_from(nodes.random() % slots as u64).unwrap_or(0)
 }
 
 /// Returns the index in the claim of the resource to wait for after `error`: the resource that most
 /// nodes denied, or the first of them in a tie.
-pub(crate) fn to_wait_for(claim: &Claim, error: &LockError) -> Option<usize> {
+pub(crate) fn resource_to_wait_for(claim: &Claim, error: &LockError) -> Option<usize> {
     let LockError::Contended { taken, .. } = error else {
         return None;
     };
@@ -203,21 +212,23 @@ pub(crate) fn to_wait_for(claim: &Claim, error: &LockError) -> Option<usize> {
 /// next. Our keys may have blocked other attempts, and no one else would notify their waiters. Two
 /// waiters cannot notify each other in a loop: each notifies only for resources that fewer nodes
 /// denied than the one it waits for, or that come later in the claim.
-pub(super) fn to_notify(claim: &Claim, failure: &AttemptFailure) -> KeySet {
-    let goes_elsewhere = matches!(failure.again, Again::WithSlot(_));
+pub(super) fn keys_to_notify(claim: &Claim, failure: &AttemptFailure) -> KeySet {
+    let goes_elsewhere = matches!(failure.retry, ImmediateRetry::WithSlot(_));
     // Other waiters may reach more nodes than we do, and our keys may have blocked their attempts.
     // Two clients cannot notify each other in a tight loop, because we back off before the next
     // attempt.
     let may_help_others = !matches!(failure.error, LockError::Contended { .. });
     if goes_elsewhere || may_help_others {
-        return claim.all();
+        return claim.all_keys();
     }
     if claim.keys().len() == 1 {
         return KeySet::EMPTY;
     }
-    claim
-        .all()
-        .without(to_wait_for(claim, &failure.error).into_iter().collect())
+    claim.all_keys().without(
+        resource_to_wait_for(claim, &failure.error)
+            .into_iter()
+            .collect(),
+    )
 }
 
 /// Returns the semaphore slot that is free on the most denying nodes, among the slots that can
@@ -227,7 +238,7 @@ fn best_slot(free: &[KeySet], quorum: Quorum, slots: usize, start: usize) -> Opt
     let in_order = (0..slots).rev().map(|i| (start + i) % slots);
     in_order
         .map(|slot| (slot, free.iter().filter(|free| free.contains(slot)).count()))
-        .filter(|(_, nodes)| *nodes > 0 && free.len() - nodes <= quorum.spare())
+        .filter(|(_, nodes)| *nodes > 0 && free.len() - nodes <= quorum.tolerated_failures())
         .max_by_key(|(_, nodes)| *nodes)
         .map(|(slot, _)| slot)
 }

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use futures::future::FutureExt as _;
 
-use super::loss::{not_extended, over};
-use super::shared::HeldLease;
+use super::loss::{already_ended_error, extend_error};
+use super::shared::SharedLease;
 use crate::error::{ExtendError, Released};
 use crate::node::{extend, leave_taken};
 use crate::protocol::Decision;
 use crate::types::{Claim, EndedLabel, KeySet, Token, Ttl};
-use crate::wait::Notifying;
+use crate::wait::NotifyTargets;
 
-impl HeldLease {
+impl SharedLease {
     /// Extends our keys to `ttl` from now, on every connected node.
     ///
     /// # Cancel safety
@@ -21,12 +21,12 @@ impl HeldLease {
     /// When the future is dropped, the old deadline remains valid. Some nodes may have extended the
     /// key, which does no harm.
     pub(crate) async fn extend(self: &Arc<Self>, ttl: Ttl) -> Result<(), ExtendError> {
-        self.coordinator.nodes.observed().await;
+        self.coordinator.nodes.ensure_ready().await;
         let nodes = &self.coordinator.nodes;
         let claim = self.claim();
-        let ttl = self.lock().hold.allowed(ttl, nodes.now());
+        let ttl = self.lock().state.cap_ttl(ttl, nodes.now());
         let (sent_at, deadline) = self.update(|hold, now| (now, hold.extend(ttl, now)));
-        let deadline = deadline.ok_or_else(|| over(nodes, claim))?;
+        let deadline = deadline.ok_or_else(|| already_ended_error(nodes, claim))?;
         let command = extend(claim, &self.token, ttl);
         let lease = Arc::downgrade(self);
         let all = nodes.settings.quorum.all();
@@ -41,12 +41,12 @@ impl HeldLease {
         let decided = fanout.decide(limit, |_, _| {}).await;
         // Keep handling the outstanding replies: a lease without automatic renewal gets no other
         // grants from those nodes.
-        nodes.see_through(fanout.answers);
+        nodes.detach(fanout.pending);
         let left = self.deadline().map(|(now, deadline)| now.until(deadline));
         if decided.is_ok() && left.is_some() {
             return Ok(());
         }
-        Err(not_extended(nodes, claim, left, fanout.votes))
+        Err(extend_error(nodes, claim, left, fanout.votes))
     }
 
     /// Downgrades a write lock to a read lock, without a gap. From now on, all commands of the
@@ -71,7 +71,7 @@ impl HeldLease {
         let _ = self.coordinator.nodes.with_timers(extended).await;
         self.coordinator
             .queues
-            .change(|local| local.handle_readable(&key));
+            .update(|local| local.handle_downgraded(&key));
     }
 
     /// Ends the lease, but keeps the lock taken until `at_least` after its acquisition. The keys
@@ -87,37 +87,39 @@ impl HeldLease {
     ) -> Result<(), ExtendError> {
         let nodes = &self.coordinator.nodes;
         let claim = self.claim();
-        let (now, deadline) = self.deadline().ok_or_else(|| over(nodes, claim))?;
-        let rest = now.until(self.lock().hold.held_since() + at_least);
+        let (now, deadline) = self
+            .deadline()
+            .ok_or_else(|| already_ended_error(nodes, claim))?;
+        let rest = now.until(self.lock().state.held_since() + at_least);
         if rest.is_zero() {
             return match self.release().await {
-                Ok(Released::AlreadyExpired) => Err(over(nodes, claim)),
+                Ok(Released::AlreadyExpired) => Err(already_ended_error(nodes, claim)),
                 // An unconfirmed release continues in the background.
                 Ok(Released::InTime) | Err(_) => Ok(()),
             };
         }
         // Rounded up to whole milliseconds.
         let rest = Ttl::from_duration(rest + Duration::from_nanos(999_999));
-        self.lock().hold.extend(rest, now);
-        if !self.end_in_time() {
-            return Err(over(nodes, claim));
+        self.lock().state.extend(rest, now);
+        if !self.end_by_holder() {
+            return Err(already_ended_error(nodes, claim));
         }
         // Wait until any renewal in progress is queued. If it followed our command, it would reset
         // the keys to their full TTL.
-        self.coordinator.schedule.until_checked();
+        self.coordinator.schedule.wait_for_check();
         let stays = self.ended_token(exit_code);
         let leave = leave_taken(claim, &self.token, &stays, rest);
         let mut fanout = nodes.fan_out(nodes.settings.quorum.all(), |node, link| {
             // Complete the command even if this future is dropped. Otherwise the lock would stay
             // taken for its full TTL.
-            let answer = link.wire.send(leave.clone()).shared();
-            nodes.node(node).see_through(answer.clone());
+            let answer = link.mux.send(leave.clone()).shared();
+            nodes.node(node).detach(answer.clone());
             answer
         });
         // Wake the next waiter of this process, so that it learns the new expiry time.
         let queues = &self.coordinator.queues;
-        let handed_over = queues.change(|local| local.promise(claim));
-        queues.handle_released(claim, handed_over, &Notifying::NOBODY);
+        let handed_over = queues.update(|local| local.promise_hand_over(claim));
+        queues.handle_released(claim, handed_over, &NotifyTargets::NOBODY);
         let limit = nodes.settings.node_timeout();
         let round = fanout.confirm(limit, |_, _| {}).await;
         if round.decision() == Decision::Won {
@@ -127,10 +129,14 @@ impl HeldLease {
         if round.is_denied() {
             self.handle_denied(fanout.votes.clone());
             // Release the keys that were not lost, which would otherwise stay taken.
-            self.release_keys(&stays, &queues.notifying(claim, claim.all()), KeySet::EMPTY);
+            self.release_keys(
+                &stays,
+                &queues.notify_targets(claim, claim.all_keys()),
+                KeySet::EMPTY,
+            );
             left = None;
         }
-        Err(not_extended(nodes, claim, left, fanout.votes))
+        Err(extend_error(nodes, claim, left, fanout.votes))
     }
 
     /// Returns the value that the keys keep after [`leave`](Self::leave). Its label records when
@@ -143,7 +149,7 @@ impl HeldLease {
         }
         let nodes = &self.coordinator.nodes;
         let ended = EndedLabel {
-            at_ms: nodes.ambient.wall_micros() / 1000,
+            at_ms: nodes.env.wall_micros() / 1000,
             exit_code,
             owner: &nodes.settings.owner,
         };

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::Coordinator;
 use crate::error::{ExtendError, Loss, NodeFailure, NodeVote};
-use crate::group::Nodes;
-use crate::protocol::{End, Hold, Vote};
+use crate::group::NodeGroup;
+use crate::protocol::{EndReason, LeaseState, Vote};
 use crate::types::{Claim, Moment, NodeId};
 
 /// Builds the [`Loss`] for a lease that has ended; `None` if it was released. `check_at` is when
@@ -13,35 +13,35 @@ use crate::types::{Claim, Moment, NodeId};
 pub(super) fn loss(
     coordinator: &Coordinator,
     claim: &Claim,
-    hold: &Hold,
-    end: End,
+    hold: &LeaseState,
+    end: EndReason,
     check_at: Moment,
 ) -> Option<Loss> {
-    if end == End::Released {
+    if end == EndReason::Released {
         return None;
     }
     let nodes = &coordinator.nodes;
     let now = nodes.now();
     let resource = claim.name().to_owned();
     let votes = nodes.ids().map(|node| vote(coordinator, node, hold, now));
-    let votes = nodes.votes(votes.collect());
+    let votes = nodes.named_votes(votes.collect());
     Some(match end {
-        End::Released => return None,
-        End::ShutDown => Loss::ShutDown { resource },
-        End::RuntimeEnded => Loss::RuntimeEnded { resource },
-        End::MaxHold => Loss::MaxHold {
+        EndReason::Released => return None,
+        EndReason::ShutDown => Loss::ShutDown { resource },
+        EndReason::RuntimeEnded => Loss::RuntimeEnded { resource },
+        EndReason::MaxHold => Loss::MaxHold {
             resource,
             max_hold: hold.max_hold(),
         },
-        End::Expired => {
+        EndReason::Expired => {
             // A long overdue check means that the process or runtime was paused. Otherwise the
             // renewer would have checked the lease and sent renewals.
             let paused_for = check_at.until(now);
-            let is_cause = hold.is_renewed() && hold.ttl().as_duration() / 3 < paused_for;
-            let votes = votes.after_standstill(is_cause.then_some(paused_for));
+            let is_cause = hold.has_auto_renewal() && hold.ttl().as_duration() / 3 < paused_for;
+            let votes = votes.with_process_pause(is_cause.then_some(paused_for));
             Loss::Expired { resource, votes }
         }
-        End::Denied => {
+        EndReason::Denied => {
             let denied = hold.round().denied.iter();
             let forgetful = denied.filter(|node| nodes.is_quarantined(*node, now));
             Loss::Denied {
@@ -56,14 +56,14 @@ pub(super) fn loss(
 }
 
 /// The last known state of our keys on a node, as a vote.
-fn vote(coordinator: &Coordinator, node: NodeId, hold: &Hold, now: Moment) -> NodeVote {
-    match hold.known_of(node, now) {
+fn vote(coordinator: &Coordinator, node: NodeId, hold: &LeaseState, now: Moment) -> NodeVote {
+    match hold.last_vote(node, now) {
         Vote::Granted => return NodeVote::Granted,
         Vote::Denied => return NodeVote::Denied,
-        Vote::Unknown if !hold.is_renewed() => return NodeVote::NotAwaited,
+        Vote::Unknown if !hold.has_auto_renewal() => return NodeVote::NotAwaited,
         Vote::Unknown => {}
     }
-    let last_failure = coordinator.not_renewed.lock()[node.0].clone();
+    let last_failure = coordinator.renewal_failures.lock()[node.0].clone();
     let failure = match (
         coordinator.nodes.node(node).link(),
         hold.unanswered_since(node),
@@ -84,14 +84,14 @@ fn vote(coordinator: &Coordinator, node: NodeId, hold: &Hold, now: Moment) -> No
 
 /// Builds the error for a failed extension. `left` is the remaining validity; `None` if the lease
 /// is lost.
-pub(super) fn not_extended(
-    nodes: &Nodes,
+pub(super) fn extend_error(
+    nodes: &NodeGroup,
     claim: &Claim,
     left: Option<Duration>,
     votes: Vec<NodeVote>,
 ) -> ExtendError {
     let resource = claim.name().to_owned();
-    let votes = nodes.votes(votes);
+    let votes = nodes.named_votes(votes);
     match left {
         Some(left) => ExtendError::NoQuorum {
             resource,
@@ -103,7 +103,7 @@ pub(super) fn not_extended(
 }
 
 /// Builds the error for an extension that was never sent, because the lease had already ended.
-pub(super) fn over(nodes: &Nodes, claim: &Claim) -> ExtendError {
+pub(super) fn already_ended_error(nodes: &NodeGroup, claim: &Claim) -> ExtendError {
     let nobody_asked = vec![NodeVote::NotAwaited; nodes.settings.quorum.nodes()];
-    not_extended(nodes, claim, None, nobody_asked)
+    extend_error(nodes, claim, None, nobody_asked)
 }

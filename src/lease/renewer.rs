@@ -5,15 +5,15 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 
-use super::refusal;
-use super::renewal::Work;
-use super::schedule::{CHECKS_MAX, Schedule, Task};
-use super::shared::HeldLease;
-use super::watchdog::watch;
-use crate::config::Keep;
+use super::closed_error;
+use super::renewal::InFlightRenewals;
+use super::schedule::{CHECKS_MAX, RenewerStatus, Schedule};
+use super::shared::SharedLease;
+use super::watchdog::ensure_watchdog;
+use crate::config::HoldOptions;
 use crate::error::LockError;
-use crate::protocol::End;
-use crate::types::Ambient;
+use crate::protocol::EndReason;
+use crate::types::Env;
 
 /// Registers a newly won lease with the renewer, and starts the renewer and the watchdog if
 /// necessary.
@@ -22,25 +22,25 @@ use crate::types::Ambient;
 ///
 /// [`LockError::ShutDown`] or [`LockError::RuntimeEnded`]. The lock is then released; after
 /// [`LockError::RuntimeEnded`] no task may be left to send the releases.
-pub(super) fn keep(lease: &Arc<HeldLease>, keep: Keep) -> Result<(), LockError> {
+pub(super) fn register_lease(lease: &Arc<SharedLease>, keep: HoldOptions) -> Result<(), LockError> {
     let coordinator = &lease.coordinator;
     let check_at = lease.handle_won(keep);
     let schedule = &coordinator.schedule;
     let task = schedule.add(check_at, lease.number, Arc::clone(lease));
     let task = task.map_err(|closed| {
-        lease.end(End::Released);
-        refusal(closed)
+        lease.end(EndReason::Released);
+        closed_error(closed)
     })?;
     // Called for every lock, because the watchdog stops if the runtime appears deadlocked.
-    watch(coordinator);
-    if task == Task::Runs {
+    ensure_watchdog(coordinator);
+    if task == RenewerStatus::Running {
         return Ok(());
     }
     // Construct the renewer outside the future, so that its `Drop` runs even if a runtime that has
     // ended drops the task before its first poll.
-    let keeper = Keeper {
+    let keeper = Renewer {
         schedule: Arc::clone(schedule),
-        ambient: Arc::clone(&coordinator.nodes.ambient),
+        ambient: Arc::clone(&coordinator.nodes.env),
         has_finished: false,
     };
     coordinator.nodes.spawn(keeper.run());
@@ -49,18 +49,18 @@ pub(super) fn keep(lease: &Arc<HeldLease>, keep: Keep) -> Result<(), LockError> 
 }
 
 /// The state of the renewer task. It does not keep its client alive.
-struct Keeper {
-    schedule: Arc<Schedule<Arc<HeldLease>>>,
-    ambient: Arc<dyn Ambient>,
+struct Renewer {
+    schedule: Arc<Schedule<Arc<SharedLease>>>,
+    ambient: Arc<dyn Env>,
     /// Whether the task exited normally, because no leases were left.
     has_finished: bool,
 }
 
-impl Keeper {
+impl Renewer {
     async fn run(mut self) {
         let schedule = &self.schedule;
         let mut timer = self.ambient.timer();
-        let mut work = Work::default();
+        let mut work = InFlightRenewals::default();
         let mut idle = None;
         loop {
             let now = self.ambient.now();
@@ -72,7 +72,7 @@ impl Keeper {
             };
             tokio::select! {
                 biased;
-                () = work.next_answer() => {}
+                () = work.handle_next_reply() => {}
                 () = schedule.wake.notified() => {}
                 () = poll_fn(|cx| timer.poll_reached(alarm, cx)) => {}
             }
@@ -84,7 +84,7 @@ impl Keeper {
 
 /// Ends all leases if the task panics or is dropped with its runtime, because nothing would renew
 /// or end them afterwards.
-impl Drop for Keeper {
+impl Drop for Renewer {
     fn drop(&mut self) {
         if self.has_finished {
             return;
@@ -92,7 +92,7 @@ impl Drop for Keeper {
         let leases = if std::thread::panicking() {
             self.schedule.handle_panic()
         } else {
-            self.schedule.close(End::RuntimeEnded)
+            self.schedule.close(EndReason::RuntimeEnded)
         };
         if !leases.is_empty() {
             tracing::warn!(
@@ -100,7 +100,9 @@ impl Drop for Keeper {
                 "the client's runtime has ended under locks that are held; they are lost"
             );
         }
-        leases.iter().for_each(|lease| lease.end(End::RuntimeEnded));
+        leases
+            .iter()
+            .for_each(|lease| lease.end(EndReason::RuntimeEnded));
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::protocol::End;
+use crate::protocol::EndReason;
 use crate::types::Moment;
 use crate::types::sync::{AtomicBool, AtomicU64, Mutex, Notify};
 
@@ -48,15 +48,15 @@ struct Timers<L> {
     /// Whether all leases are due now, because their deadlines may have moved.
     are_all_due: bool,
     /// Set once the client accepts no more leases: the reason with which all leases end.
-    closed: Option<End>,
+    closed: Option<EndReason>,
 }
 
 /// Whether the renewer task is running.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Task {
-    Runs,
+pub(super) enum RenewerStatus {
+    Running,
     /// The renewer is not running, and the caller must start it.
-    Missing,
+    NotRunning,
 }
 
 impl<L: Clone> Schedule<L> {
@@ -78,7 +78,7 @@ impl<L: Clone> Schedule<L> {
     }
 
     /// Returns why the schedule was closed; `None` while it accepts leases.
-    pub(super) fn closed(&self) -> Option<End> {
+    pub(super) fn closed(&self) -> Option<EndReason> {
         self.timers.lock().closed
     }
 
@@ -92,7 +92,12 @@ impl<L: Clone> Schedule<L> {
     /// # Errors
     ///
     /// The reason why the schedule was [`closed`](Self::closed).
-    pub(super) fn add(&self, check_at: Moment, number: u64, lease: L) -> Result<Task, End> {
+    pub(super) fn add(
+        &self,
+        check_at: Moment,
+        number: u64,
+        lease: L,
+    ) -> Result<RenewerStatus, EndReason> {
         let mut timers = self.timers.lock();
         if let Some(end) = timers.closed {
             return Err(end);
@@ -100,10 +105,10 @@ impl<L: Clone> Schedule<L> {
         timers.leases.insert((check_at, number), lease);
         if timers.alarm.is_none() {
             timers.alarm = Some(check_at);
-            return Ok(Task::Missing);
+            return Ok(RenewerStatus::NotRunning);
         }
         self.wake_before(check_at, &timers);
-        Ok(Task::Runs)
+        Ok(RenewerStatus::Running)
     }
 
     /// Returns the number of scheduled leases, which excludes leases being checked right now.
@@ -113,12 +118,12 @@ impl<L: Clone> Schedule<L> {
 
     /// Whether any scheduled lease matches the predicate. Leases being checked right now are
     /// missed.
-    pub(super) fn has(&self, predicate: impl Fn(&L) -> bool) -> bool {
+    pub(super) fn any(&self, predicate: impl Fn(&L) -> bool) -> bool {
         self.timers.lock().leases.values().any(predicate)
     }
 
     /// Removes lease `number`, which has ended and was scheduled for `check_at`.
-    pub(super) fn forget(&self, check_at: Moment, number: u64, now: Moment) {
+    pub(super) fn remove(&self, check_at: Moment, number: u64, now: Moment) {
         let mut timers = self.timers.lock();
         timers.leases.remove(&(check_at, number));
         if timers.leases.is_empty() {
@@ -156,7 +161,7 @@ impl<L: Clone> Schedule<L> {
 
     /// Refuses further leases and tells the renewer to exit. Removes and returns all leases, except
     /// those being checked right now.
-    pub(super) fn close(&self, end: End) -> Vec<L> {
+    pub(super) fn close(&self, end: EndReason) -> Vec<L> {
         let mut timers = self.timers.lock();
         timers.closed.get_or_insert(end);
         let leases = take_due(&mut timers.leases, Moment::NEVER, usize::MAX);
@@ -175,7 +180,7 @@ impl<L: Clone> Schedule<L> {
 
     /// Blocks until the renewer's current check has finished and its renewals are queued. Do not
     /// hold a lease's mutex when calling this.
-    pub(super) fn until_checked(&self) {
+    pub(super) fn wait_for_check(&self) {
         drop(self.checking.lock());
     }
 

@@ -13,18 +13,20 @@ use tokio_util::sync::CancellationToken;
 
 use super::Coordinator;
 use super::loss::loss;
-use super::release::{send_releases, unconfirmed};
-use crate::clock::Sleeper;
-use crate::config::{Keep, LeaseTerms, Settings};
+use super::release::{send_releases, unconfirmed_error};
+use crate::clock::TokioTimer;
+use crate::config::{HoldOptions, LeaseTerms, Settings};
 use crate::error::{Loss, NodeVote, ReleaseError, Released};
-use crate::group::{Acquiring, Fanout, Reply, arrived_answer, vote_of};
+use crate::group::{Fanout, PendingAcquire, Reply, take_ready_reply, vote_of};
 use crate::node::{Acquired, DeleteReply, Pending, Release};
-use crate::protocol::{End, Fence, Hold, NodeSet, Raise, Renewal, Vote, spread};
+use crate::protocol::{
+    EndReason, Fence, LeaseState, NodeSet, Raise, Renewal, Vote, stagger_fraction,
+};
 use crate::types::sync::{Mutex, MutexGuard, OnceLock};
 use crate::types::{
     Claim, FencingToken, KeySet, Moment, NodeId, Timer as _, Token, Ttl, is_thread_muted,
 };
-use crate::wait::Notifying;
+use crate::wait::NotifyTargets;
 
 /// The delay between the acquisition of a lease and the renewer's first check. That check handles
 /// the replies that arrived after the attempt was decided, and frees their memory: pending replies
@@ -36,13 +38,13 @@ const FIRST_CHECK: Duration = Duration::from_millis(20);
 /// Each pending reply takes 300 bytes, and a hung or lagging node may owe very many after a burst
 /// of locks. After this time, a command that has not left the process is withdrawn, and a later
 /// renewal restores the key on that node.
-const LATE_MAX: Duration = Duration::from_millis(250);
+const LATE_REPLY_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A lease that is being acquired or is held.
 ///
 /// One mutex orders the end of the lease and every command that sets one of its keys. So no key is
 /// set after the end, and the end releases every key that was set before.
-pub(crate) struct HeldLease {
+pub(crate) struct SharedLease {
     /// The number of the lease, unique within this client.
     pub(super) number: u64,
     pub(crate) coordinator: Arc<Coordinator>,
@@ -52,24 +54,24 @@ pub(crate) struct HeldLease {
     pub(super) token: Token,
     /// The TTL that renewals request.
     pub(super) ttl: Ttl,
-    state: Mutex<LeaseState>,
+    inner: Mutex<LeaseInner>,
     /// Cancelled when the lease ends. Created lazily, because most holders never wait for that.
     ended: OnceLock<CancellationToken>,
 }
 
-pub(super) struct LeaseState {
-    pub(super) hold: Hold,
+pub(super) struct LeaseInner {
+    pub(super) state: LeaseState,
     /// The replies that were still pending when the attempt was decided. They are kept because they
     /// still count for the lease, and because dropping one would withdraw a command that has not
     /// left the process.
-    pub(super) late_answers: Vec<(NodeId, Acquiring)>,
+    pub(super) late_replies: Vec<(NodeId, PendingAcquire)>,
     /// When the renewer checks the lease next.
     check_at: Moment,
     /// Why the lease was lost. Boxed, because most leases are released and never need it.
     loss: Option<Box<Loss>>,
 }
 
-impl HeldLease {
+impl SharedLease {
     /// Creates the lease for an attempt whose acquire request is about to be sent.
     pub(super) fn new(
         coordinator: &Arc<Coordinator>,
@@ -81,10 +83,10 @@ impl HeldLease {
         let nodes = &coordinator.nodes;
         let quorum = nodes.settings.quorum;
         let drift = nodes.settings.values.drift;
-        let gains = Arc::clone(&nodes.roster.clocks.gains);
-        let state = LeaseState {
-            hold: Hold::new(quorum, drift, gains, terms, fence, nodes.now()),
-            late_answers: Vec::new(),
+        let gains = Arc::clone(&nodes.tracker.clock_guard.clock_jumps);
+        let state = LeaseInner {
+            state: LeaseState::new(quorum, drift, gains, terms, fence, nodes.now()),
+            late_replies: Vec::new(),
             check_at: Moment::NEVER,
             loss: None,
         };
@@ -95,21 +97,25 @@ impl HeldLease {
             downgraded: OnceLock::new(),
             token,
             ttl: terms.ttl,
-            state: Mutex::new(state),
+            inner: Mutex::new(state),
             ended: OnceLock::new(),
         })
     }
 
     /// Starts the holding phase of a lock that was just won. Returns the time of the renewer's
     /// first check.
-    pub(super) fn handle_won(&self, keep: Keep) -> Moment {
-        self.coordinator.nodes.counts.observe_held();
+    pub(super) fn handle_won(&self, keep: HoldOptions) -> Moment {
+        self.coordinator.nodes.counters.record_lease_start();
         let now = self.coordinator.nodes.now();
         let mut state = self.lock();
-        let renewal = keep
-            .alive
-            .then(|| Renewal::new(self.ttl, state.hold.sent_at(), spread(self.number)));
-        state.hold.keep(renewal, keep.max_hold, now);
+        let renewal = keep.alive.then(|| {
+            Renewal::new(
+                self.ttl,
+                state.state.sent_at(),
+                stagger_fraction(self.number),
+            )
+        });
+        state.state.start_holding(renewal, keep.max_hold, now);
         state.check_at = state.next_check(now).min(now + FIRST_CHECK);
         state.check_at
     }
@@ -125,7 +131,7 @@ impl HeldLease {
     }
 
     pub(crate) fn fencing_token(&self) -> FencingToken {
-        FencingToken::new(self.lock().hold.fence().unwrap_or(0))
+        FencingToken::new(self.lock().state.fence().unwrap_or(0))
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -139,7 +145,7 @@ impl HeldLease {
         // Read the clock under the mutex. A renewal may have been counted while we waited for the
         // mutex, and its grants count only from the time it was sent.
         let now = self.coordinator.nodes.now();
-        Some((now, state.hold.deadline(now)?))
+        Some((now, state.state.deadline(now)?))
     }
 
     /// Time left until the deadline; zero once the lease has ended.
@@ -151,7 +157,7 @@ impl HeldLease {
     /// Returns why the lease was lost; `None` while it is held or if it was released. The first
     /// call after the deadline ends the lease.
     pub(crate) fn loss(&self) -> Option<Loss> {
-        if self.unless_over(self.lock()).is_some() {
+        if self.check_held(self.lock()).is_some() {
             return None;
         }
         self.lock().loss.as_deref().cloned()
@@ -171,7 +177,7 @@ impl HeldLease {
     pub(crate) async fn ended(&self) -> Option<Loss> {
         let ended = self.cancellation_token();
         let mut ended = pin!(ended.cancelled());
-        let mut alarm = Sleeper::new(Arc::clone(&self.coordinator.nodes.ambient));
+        let mut alarm = TokioTimer::new(Arc::clone(&self.coordinator.nodes.env));
         poll_fn(|cx| {
             loop {
                 // Checked first, so that the first poll after a process pause or a suspend reports
@@ -192,8 +198,8 @@ impl HeldLease {
         .await
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, LeaseState> {
-        self.state.lock()
+    pub(super) fn lock(&self) -> MutexGuard<'_, LeaseInner> {
+        self.inner.lock()
     }
 
     // While the lock is held
@@ -205,14 +211,14 @@ impl HeldLease {
         let schedule = &self.coordinator.schedule;
         let mut state = self.lock();
         let now = self.coordinator.nodes.now();
-        state.handle_late_answers(now);
-        let Some(mut state) = self.unless_over(state) else {
+        state.handle_late_replies(now);
+        let Some(mut state) = self.check_held(state) else {
             return NodeSet::EMPTY;
         };
-        if state.hold.is_late(now) {
+        if state.state.is_renewal_overdue(now) {
             schedule.is_any_late.store(true, Ordering::Relaxed);
         }
-        let asked = state.hold.renew(live, sent_at);
+        let asked = state.state.renew(live, sent_at);
         state.check_at = state.next_check(now);
         let scheduled = schedule.add(state.check_at, self.number, Arc::clone(self));
         drop(state);
@@ -224,20 +230,20 @@ impl HeldLease {
     }
 
     /// Whether the renewal of this lease is long overdue.
-    pub(super) fn is_late(&self, now: Moment) -> bool {
-        self.lock().hold.is_late(now)
+    pub(super) fn is_renewal_overdue(&self, now: Moment) -> bool {
+        self.lock().state.is_renewal_overdue(now)
     }
 
     /// Returns the subset of the `live` nodes to which the watchdog sends a renewal over its side
     /// connections.
-    pub(super) fn renew_again(&self, live: NodeSet) -> NodeSet {
-        self.update(|hold, now| hold.renew_again(live, now))
+    pub(super) fn renew_on_takeover(&self, live: NodeSet) -> NodeSet {
+        self.update(|hold, now| hold.renew_on_takeover(live, now))
     }
 
     /// Returns the TTL for a renewal that is sent now, capped by `max_hold`.
-    pub(super) fn renewed_for(&self) -> Ttl {
+    pub(super) fn renewal_ttl(&self) -> Ttl {
         let now = self.coordinator.nodes.now();
-        self.lock().hold.allowed(self.ttl, now)
+        self.lock().state.cap_ttl(self.ttl, now)
     }
 
     /// Handles the reply of `node` to a renewal. Returns the nodes on which the key may be
@@ -254,15 +260,15 @@ impl HeldLease {
         &self,
         node: NodeId,
         vote: Vote,
-        handle: impl FnOnce(&mut Hold, Moment) -> T,
+        handle: impl FnOnce(&mut LeaseState, Moment) -> T,
     ) -> T {
         let forgot = match vote {
-            Vote::Denied => self.coordinator.nodes.filter.forgot(node),
+            Vote::Denied => self.coordinator.nodes.filter.state_lost_at(node),
             Vote::Granted | Vote::Unknown => None,
         };
         self.update(|hold, now| {
             if let Some(forgot) = forgot {
-                hold.handle_forgotten(node, forgot);
+                hold.handle_state_loss(node, forgot);
             }
             handle(hold, now)
         })
@@ -270,15 +276,15 @@ impl HeldLease {
 
     /// Applies an event, such as a node's reply or a call by the holder, to the lease state. Then
     /// ends the lease if it is lost, and otherwise reschedules its next check.
-    pub(super) fn update<T>(&self, handle: impl FnOnce(&mut Hold, Moment) -> T) -> T {
+    pub(super) fn update<T>(&self, handle: impl FnOnce(&mut LeaseState, Moment) -> T) -> T {
         let mut state = self.lock();
         // Read the clock under the mutex. A reply that had to wait for the mutex must not extend a
         // lease that other threads have already seen end.
         let now = self.coordinator.nodes.now();
         // Handle the replies to the acquire request first, because they precede this event.
-        state.handle_late_answers(now);
-        let handled = handle(&mut state.hold, now);
-        if let Some(mut state) = self.unless_over(state) {
+        state.handle_late_replies(now);
+        let handled = handle(&mut state.state, now);
+        if let Some(mut state) = self.check_held(state) {
             let schedule = &self.coordinator.schedule;
             state.check_at =
                 schedule.reschedule(state.check_at, state.next_check(now), self.number);
@@ -295,11 +301,11 @@ impl HeldLease {
     ///
     /// When the future is dropped after its first poll, the release continues in the background.
     pub(crate) async fn release(&self) -> Result<Released, ReleaseError> {
-        if !self.end_in_time() {
+        if !self.end_by_holder() {
             return Ok(Released::AlreadyExpired);
         }
         let nodes = &self.coordinator.nodes;
-        let mut fanout = self.pass_on(End::Released);
+        let mut fanout = self.release_and_wake(EndReason::Released);
         let round = fanout.confirm(nodes.settings.node_timeout(), |_, _| {});
         let round = nodes.with_timers(round).await;
         if round.is_denied() {
@@ -307,71 +313,71 @@ impl HeldLease {
             // the loss here.
             self.handle_denied(fanout.votes);
             Ok(Released::AlreadyExpired)
-        } else if round.is_answered() {
+        } else if round.has_quorum_of_replies() {
             Ok(Released::InTime)
         } else {
-            Err(unconfirmed(nodes, self.claim(), fanout.votes))
+            Err(unconfirmed_error(nodes, self.claim(), fanout.votes))
         }
     }
 
     /// Ends the lease for the given `reason`, and releases its keys in the background. Never
     /// blocks. Does nothing if the lease has already ended.
-    pub(crate) fn end(&self, reason: End) {
-        if let Some(end) = self.close(reason) {
-            self.pass_on(end);
+    pub(crate) fn end(&self, reason: EndReason) {
+        if let Some(end) = self.end_locally(reason) {
+            self.release_and_wake(end);
         }
     }
 
     /// Ends the lease on behalf of its holder. If this returns `true`, the caller is responsible
     /// for the keys. Returns `false` if the lease had already ended or was lost.
-    pub(super) fn end_in_time(&self) -> bool {
-        let end = self.close(End::Released);
-        if let Some(lost) = end.filter(|end| *end != End::Released) {
-            self.pass_on(lost);
+    pub(super) fn end_by_holder(&self) -> bool {
+        let end = self.end_locally(EndReason::Released);
+        if let Some(lost) = end.filter(|end| *end != EndReason::Released) {
+            self.release_and_wake(lost);
         }
-        end == Some(End::Released)
+        end == Some(EndReason::Released)
     }
 
     /// Ends the lease locally, without releasing its keys. Returns the actual reason; `None` if the
     /// lease had already ended.
-    fn close(&self, reason: End) -> Option<End> {
+    fn end_locally(&self, reason: EndReason) -> Option<EndReason> {
         let mut state = self.lock();
-        let end = state.hold.end(reason, self.coordinator.nodes.now())?;
+        let end = state.state.end(reason, self.coordinator.nodes.now())?;
         self.handle_end(state, end);
         Some(end)
     }
 
     /// Returns `state` if the lease is still held. If the lease turns out to be lost, ends it and
     /// releases its keys.
-    fn unless_over<'a>(
+    fn check_held<'a>(
         &self,
-        mut state: MutexGuard<'a, LeaseState>,
-    ) -> Option<MutexGuard<'a, LeaseState>> {
-        let Some(end) = state.hold.poll_end(self.coordinator.nodes.now()) else {
-            return state.hold.is_held().then_some(state);
+        mut state: MutexGuard<'a, LeaseInner>,
+    ) -> Option<MutexGuard<'a, LeaseInner>> {
+        let Some(end) = state.state.poll_end(self.coordinator.nodes.now()) else {
+            return state.state.is_held().then_some(state);
         };
         self.handle_end(state, end);
-        self.pass_on(end);
+        self.release_and_wake(end);
         None
     }
 
     /// Publishes the end of the lease within this process: to the log, the counters, the renewer's
     /// schedule and the cancellation token. On the watchdog thread, logging and counting are
     /// delegated to the client's runtime.
-    fn handle_end(&self, mut state: MutexGuard<'_, LeaseState>, end: End) {
+    fn handle_end(&self, mut state: MutexGuard<'_, LeaseInner>, end: EndReason) {
         let coordinator = &*self.coordinator;
         let now = coordinator.nodes.now();
         let claim = self.claim();
-        let held = state.hold.held_since().until(now);
-        let loss = loss(coordinator, claim, &state.hold, end, state.check_at);
+        let held = state.state.held_since().until(now);
+        let loss = loss(coordinator, claim, &state.state, end, state.check_at);
         state.loss = loss.clone().map(Box::new);
-        let counts = &coordinator.nodes.counts;
+        let counts = &coordinator.nodes.counters;
         if !is_thread_muted() {
-            counts.observe_end(loss.as_ref(), held);
+            counts.record_lease_end(loss.as_ref(), held);
         }
         coordinator
             .schedule
-            .forget(state.check_at, self.number, now);
+            .remove(state.check_at, self.number, now);
         state.withdraw(now);
         // Unlock first, because loggers and wakers run foreign code that may block.
         drop(state);
@@ -379,7 +385,7 @@ impl HeldLease {
             let counts = Arc::clone(counts);
             let claim = claim.clone();
             coordinator.nodes.spawn(async move {
-                counts.observe_end(loss.as_ref(), held);
+                counts.record_lease_end(loss.as_ref(), held);
                 log_end(&claim, loss.as_ref(), held);
             });
         } else {
@@ -396,30 +402,30 @@ impl HeldLease {
         let nodes = &self.coordinator.nodes;
         let loss = Loss::Denied {
             resource: self.claim().name().to_owned(),
-            votes: nodes.votes(votes),
+            votes: nodes.named_votes(votes),
             quarantined: Vec::new(),
         };
         tracing::warn!(resource = self.claim().name(), %loss, "lease lost");
-        nodes.counts.observe_lost_before_release(&loss);
+        nodes.counters.record_lost_before_release(&loss);
         self.lock().loss = Some(Box::new(loss));
     }
 
     /// Releases the keys of a lease that has ended, and wakes the next waiters. The releases
     /// continue even if the returned fan-out is dropped.
-    fn pass_on(&self, end: End) -> Fanout<Pending<DeleteReply>> {
+    fn release_and_wake(&self, end: EndReason) -> Fanout<Pending<DeleteReply>> {
         let queues = &self.coordinator.queues;
         let claim = self.claim();
-        let handed_over = if end == End::Released {
-            queues.change(|local| local.promise(claim))
+        let handed_over = if end == EndReason::Released {
+            queues.update(|local| local.promise_hand_over(claim))
         } else {
             KeySet::EMPTY
         };
-        let notifying = queues.notifying(claim, claim.all().without(handed_over));
+        let notifying = queues.notify_targets(claim, claim.all_keys().without(handed_over));
         let fanout = self.release_keys(&self.token, &notifying, handed_over);
         // Wake the waiters only now, so that the next local attempt is queued behind the releases.
         // Nodes that got no release are notified separately, because other clients may be waiting
         // there.
-        queues.handle_released(claim, handed_over, &notifying.without(fanout.asked));
+        queues.handle_released(claim, handed_over, &notifying.without(fanout.targets));
         fanout
     }
 
@@ -428,10 +434,10 @@ impl HeldLease {
     pub(super) fn roll_back(&self, notified: KeySet) {
         let Coordinator { nodes, queues, .. } = &*self.coordinator;
         let mut state = self.lock();
-        if state.hold.is_attempt() {
+        if state.state.is_attempt() {
             state.withdraw(nodes.now());
             drop(state);
-            let notifying = queues.notifying(&self.claim, notified);
+            let notifying = queues.notify_targets(&self.claim, notified);
             self.release_keys(&self.token, &notifying, KeySet::EMPTY);
         }
     }
@@ -440,11 +446,11 @@ impl HeldLease {
     pub(super) fn release_keys(
         &self,
         value: &Token,
-        notifying: &Notifying,
+        notifying: &NotifyTargets,
         handed_over: KeySet,
     ) -> Fanout<Pending<DeleteReply>> {
         let nodes = &self.coordinator.nodes;
-        let hold = &mut self.lock().hold;
+        let hold = &mut self.lock().state;
         let ttl = hold.longest_ttl();
         let expires = nodes.now() + ttl.as_duration();
         send_releases(nodes, handed_over, |node| {
@@ -461,43 +467,43 @@ impl HeldLease {
 }
 
 /// Rolls back an attempt that failed or was cancelled, by releasing its keys. Never blocks.
-impl Drop for HeldLease {
+impl Drop for SharedLease {
     fn drop(&mut self) {
-        self.roll_back(self.claim.all());
+        self.roll_back(self.claim.all_keys());
     }
 }
 
-impl LeaseState {
+impl LeaseInner {
     /// Handles the late replies to the acquire request that have arrived by now. Stops waiting for
-    /// the rest after [`LATE_MAX`].
-    fn handle_late_answers(&mut self, now: Moment) {
-        while let Some((node, reply)) = arrived_answer(&mut self.late_answers) {
-            handle_acquired(&mut self.hold, node, &reply, now);
+    /// the rest after [`LATE_REPLY_TIMEOUT`].
+    fn handle_late_replies(&mut self, now: Moment) {
+        while let Some((node, reply)) = take_ready_reply(&mut self.late_replies) {
+            handle_acquired(&mut self.state, node, &reply, now);
         }
-        if self.late_answers.is_empty() || LATE_MAX <= self.hold.sent_at().until(now) {
+        if self.late_replies.is_empty() || LATE_REPLY_TIMEOUT <= self.state.sent_at().until(now) {
             // Replace the vector, because `clear` would keep its allocation.
-            self.late_answers = Vec::new();
+            self.late_replies = Vec::new();
         }
     }
 
     /// Withdraws the acquire commands that have not left the process yet. Commands that were
     /// already sent are not sent again.
     fn withdraw(&mut self, now: Moment) {
-        self.handle_late_answers(now);
-        for (node, acquiring) in std::mem::take(&mut self.late_answers) {
-            if acquiring.answer.withdraw() {
-                self.hold.handle_withdrawn(node);
+        self.handle_late_replies(now);
+        for (node, acquiring) in std::mem::take(&mut self.late_replies) {
+            if acquiring.reply.withdraw() {
+                self.state.handle_withdrawn(node);
             }
         }
     }
 
     /// Returns when the renewer must check the lease again.
     fn next_check(&self, now: Moment) -> Moment {
-        let check_at = self.hold.next_look(now);
-        if self.late_answers.is_empty() {
+        let check_at = self.state.next_check(now);
+        if self.late_replies.is_empty() {
             check_at
         } else {
-            check_at.min(now + LATE_MAX)
+            check_at.min(now + LATE_REPLY_TIMEOUT)
         }
     }
 }
@@ -514,7 +520,12 @@ fn log_end(claim: &Claim, loss: Option<&Loss>, held: Duration) {
 }
 
 /// Passes the reply of `node` to the acquire request on to the lease state.
-pub(super) fn handle_acquired(hold: &mut Hold, node: NodeId, reply: &Reply<Acquired>, now: Moment) {
+pub(super) fn handle_acquired(
+    hold: &mut LeaseState,
+    node: NodeId,
+    reply: &Reply<Acquired>,
+    now: Moment,
+) {
     let raise = match reply {
         Ok(Acquired::Granted(raise)) => *raise,
         Ok(Acquired::Denied(_)) | Err(_) => Raise::Off,

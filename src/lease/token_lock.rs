@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use super::Coordinator;
 use super::attempt::{LockRequest, attempt};
-use super::loss::{not_extended, over};
-use super::release::{send_releases, unconfirmed};
+use super::loss::{already_ended_error, extend_error};
+use super::release::{send_releases, unconfirmed_error};
 use crate::config::LeaseTerms;
 use crate::error::{ExtendError, LockError, ReleaseError, Released};
-use crate::group::HUNG_AFTER_NODE_TIMEOUTS;
-use crate::node::{Command, KeyReply, Release, delete_of_value};
+use crate::group::STALL_AFTER_NODE_TIMEOUTS;
+use crate::node::{Command, KeyReply, Release, delete_by_value};
 use crate::protocol::{Attempt, Decision, Round, SetStatus};
-use crate::types::{Claim, FencingToken, FoundValue, KeySet, Token, Ttl};
+use crate::types::{Claim, FencingToken, KeySet, LockValue, Token, Ttl};
 
 /// Makes one attempt at a token lock. Returns the token, which is needed to extend or release the
 /// lock, and the fencing token.
@@ -21,17 +21,17 @@ use crate::types::{Claim, FencingToken, FoundValue, KeySet, Token, Ttl};
 /// # Cancel safety
 ///
 /// When the future is dropped, every node that may hold the key gets a release.
-pub(crate) async fn take(
+pub(crate) async fn acquire_token_lock(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
 ) -> Result<(Token, FencingToken), LockError> {
     let nodes = &coordinator.nodes;
     let single = Attempt {
-        names_holder: false,
+        reports_holder: false,
         ..Attempt::single(nodes.settings.node_timeout())
     };
     let lease = attempt(coordinator, request, single).await?;
-    nodes.see_through(std::mem::take(&mut lease.lock().late_answers));
+    nodes.detach(std::mem::take(&mut lease.lock().late_replies));
     Ok((lease.token().clone(), lease.fencing_token()))
 }
 
@@ -63,17 +63,19 @@ impl TokenKeys<'_> {
         let sent_at = nodes.now();
         let deadline = sent_at + nodes.settings.values.drift.validity(terms.ttl);
         // A token that consists of the value alone has no acquisition time, so assume the earliest.
-        let taken_ms = FoundValue::new(self.token.as_bytes()).since_ms();
-        let rolled_back = nodes.roster.rolled_back_since(taken_ms.unwrap_or(0) * 1000);
+        let taken_ms = LockValue::new(self.token.as_bytes()).since_ms();
+        let rolled_back = nodes
+            .tracker
+            .rolled_back_since(taken_ms.unwrap_or(0) * 1000);
         if !quorum.is_met_without(rolled_back) {
-            return Err(over(nodes, self.claim));
+            return Err(already_ended_error(nodes, self.claim));
         }
         let asked = quorum.all().without(rolled_back);
         let command = how(self.claim, &self.token, terms.ttl);
         let mut fanout = nodes.extend(asked, &command, sent_at, |_, _| {});
         let limit = sent_at.until(deadline).saturating_sub(terms.min_validity);
         let round = fanout.confirm(limit, |_, _| {}).await;
-        nodes.see_through(fanout.answers);
+        nodes.detach(fanout.pending);
         let left = nodes.now().until(deadline);
         let left = match round.decision() {
             Decision::Won if left >= terms.min_validity => return Ok(()),
@@ -82,7 +84,7 @@ impl TokenKeys<'_> {
             // lost.
             Decision::Failed | Decision::Pending => (!round.is_denied()).then_some(Duration::ZERO),
         };
-        Err(not_extended(nodes, self.claim, left, fanout.votes))
+        Err(extend_error(nodes, self.claim, left, fanout.votes))
     }
 
     /// Removes the keys. [`Released::InTime`] means that a quorum still had them.
@@ -92,12 +94,12 @@ impl TokenKeys<'_> {
     /// When the future is dropped after its first poll, the release continues in the background.
     pub(crate) async fn release(&self) -> Result<Released, ReleaseError> {
         let Coordinator { nodes, queues, .. } = self.coordinator;
-        let notifying = queues.notifying(self.claim, self.claim.all());
+        let notifying = queues.notify_targets(self.claim, self.claim.all_keys());
         let mut fanout = send_releases(nodes, KeySet::EMPTY, |node| {
-            Some(self.release_of(&self.token, notifying.on(node)))
+            Some(self.build_release(&self.token, notifying.on(node)))
         });
-        let round = fanout.confirm(self.release_limit(), |_, _| {}).await;
-        released(&round).ok_or_else(|| unconfirmed(nodes, self.claim, fanout.votes))
+        let round = fanout.confirm(self.release_timeout(), |_, _| {}).await;
+        release_outcome(&round).ok_or_else(|| unconfirmed_error(nodes, self.claim, fanout.votes))
     }
 
     /// Releases a lock by its value alone, when the random part of its token is unknown. Otherwise
@@ -107,23 +109,23 @@ impl TokenKeys<'_> {
     /// # Cancel safety
     ///
     /// When the future is dropped, some nodes may have removed the key.
-    pub(crate) async fn release_of_value(&self) -> Result<Released, ReleaseError> {
+    pub(crate) async fn release_by_value(&self) -> Result<Released, ReleaseError> {
         let Coordinator { nodes, queues, .. } = self.coordinator;
-        let notifying = queues.notifying(self.claim, self.claim.all());
-        let command = delete_of_value(self.claim, &self.token);
-        let mut fanout = nodes.ask(nodes.settings.quorum.all(), &command);
+        let notifying = queues.notify_targets(self.claim, self.claim.all_keys());
+        let command = delete_by_value(self.claim, &self.token);
+        let mut fanout = nodes.send_to(nodes.settings.quorum.all(), &command);
         let mut removed = Vec::new();
-        let round = fanout.confirm(self.release_limit(), |node, reply| {
+        let round = fanout.confirm(self.release_timeout(), |node, reply| {
             if let Ok(Some(token)) = reply {
                 removed.push((node, token.clone()));
             }
         });
-        let released = released(&round.await);
-        nodes.see_through(fanout.answers);
+        let released = release_outcome(&round.await);
+        nodes.detach(fanout.pending);
         let Some((_, token)) = removed.first() else {
             return released.ok_or_else(|| ReleaseError::UnknownToken {
                 resource: self.claim.name().to_owned(),
-                votes: nodes.votes(fanout.votes),
+                votes: nodes.named_votes(fanout.votes),
             });
         };
         // Release on the remaining nodes by the full token. Releases are retried until the node
@@ -132,13 +134,13 @@ impl TokenKeys<'_> {
             let notify = notifying.on(node);
             let is_removed = removed.iter().any(|(on, of)| *on == node && of == token);
             if !is_removed || !notify.is_empty() {
-                nodes.node(node).release(self.release_of(token, notify));
+                nodes.node(node).release(self.build_release(token, notify));
             }
         }
-        released.ok_or_else(|| unconfirmed(nodes, self.claim, fanout.votes))
+        released.ok_or_else(|| unconfirmed_error(nodes, self.claim, fanout.votes))
     }
 
-    fn release_of(&self, token: &Token, notify: KeySet) -> Release {
+    fn build_release(&self, token: &Token, notify: KeySet) -> Release {
         let nodes = &self.coordinator.nodes;
         let ttl = nodes.settings.max_ttl;
         Release {
@@ -155,14 +157,14 @@ impl TokenKeys<'_> {
 
     /// Returns the timeout for a release. It is generous because the caller cannot usefully retry:
     /// a second release would find nothing to remove.
-    fn release_limit(&self) -> Duration {
-        self.coordinator.nodes.settings.node_timeout() * HUNG_AFTER_NODE_TIMEOUTS
+    fn release_timeout(&self) -> Duration {
+        self.coordinator.nodes.settings.node_timeout() * STALL_AFTER_NODE_TIMEOUTS
     }
 }
 
 /// Returns the outcome of a release round; `None` if too few nodes replied. A token lock has no
 /// deadline from which to infer that silent nodes still had the keys.
-fn released(round: &Round) -> Option<Released> {
+fn release_outcome(round: &Round) -> Option<Released> {
     if round.decision() == Decision::Won {
         return Some(Released::InTime);
     }

@@ -15,9 +15,9 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{sleep, timeout};
 
 use super::Coordinator;
-use super::renewal::{Work, by_node};
-use super::shared::HeldLease;
-use crate::group::{Nodes, SideRuntime};
+use super::renewal::{InFlightRenewals, group_by_node};
+use super::shared::SharedLease;
+use crate::group::{NodeGroup, SideRuntime};
 use crate::node::Node;
 use crate::types::sync::{AtomicBool, spawn_thread};
 use crate::types::{Moment, NodeId};
@@ -37,7 +37,7 @@ const LINGER: Duration = Duration::from_secs(2);
 const DEAD_AFTER: Duration = Duration::from_secs(10 * 60);
 
 /// Starts the client's watchdog unless it is running.
-pub(super) fn watch(coordinator: &Arc<Coordinator>) {
+pub(super) fn ensure_watchdog(coordinator: &Arc<Coordinator>) {
     let Some(side) = &coordinator.side_runtime else {
         return;
     };
@@ -67,11 +67,11 @@ async fn run(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
             give_up(&coordinator, blocked_for);
             break;
         }
-        let is_late = overdue.iter().any(|lease| lease.is_late(now));
+        let is_late = overdue.iter().any(|lease| lease.is_renewal_overdue(now));
         // The permit to start a takeover is held until the next tick.
         let mut permit = None;
         if let Some(takeover) = &mut takeover {
-            takeover.work.renew_again(&coordinator, &overdue);
+            takeover.renewals.renew_on_takeover(&coordinator, &overdue);
             if is_late || !blocked_for.is_zero() {
                 takeover.ends = now + LINGER;
             }
@@ -82,7 +82,7 @@ async fn run(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
             permit = side.takeovers().try_acquire().ok();
             takeover = (permit.is_some()).then(|| Takeover::start(&coordinator, &*side, &overdue));
         }
-        takeover.take_if(|takeover| takeover.ends <= now && takeover.work.len() == 0);
+        takeover.take_if(|takeover| takeover.ends <= now && takeover.renewals.len() == 0);
         drop(overdue);
         drop(coordinator);
         // Align the ticks, so that the thread wakes once for all clients of the process.
@@ -94,28 +94,31 @@ async fn run(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
         drop(permit);
     }
     // A key that is being restored may still need its release.
-    if let Some(Takeover { mut work, .. }) = takeover {
+    if let Some(Takeover {
+        renewals: mut work, ..
+    }) = takeover
+    {
         while work.len() > 0 {
-            work.next_answer().await;
+            work.handle_next_reply().await;
         }
     }
 }
 
 /// Returns the leases that the renewer has not checked or renewed in time; `None` if the renewer
 /// has ended.
-fn overdue(coordinator: &Coordinator, now: Moment) -> Option<Vec<Arc<HeldLease>>> {
+fn overdue(coordinator: &Coordinator, now: Moment) -> Option<Vec<Arc<SharedLease>>> {
     let schedule = &coordinator.schedule;
     // The renewer may be running while the connection tasks are stuck behind blocking work.
     if schedule.is_any_late.swap(false, Ordering::Relaxed) {
         schedule.due_before(now + RETRY_MAX)
     } else {
-        schedule.due_before(now.ago(TICK))
+        schedule.due_before(now.saturating_sub(TICK))
     }
 }
 
 /// Spawns a rate-limited warning on the client's runtime, which logs it once it is unblocked.
 fn warn_of_blocking(coordinator: &Coordinator, now: Moment) {
-    if coordinator.busy_warning.is_due(now) {
+    if coordinator.busy_warning.should_log(now) {
         let locks = coordinator.schedule.len();
         coordinator.nodes.spawn(async move {
             tracing::warn!(
@@ -153,7 +156,7 @@ struct Heartbeat {
 impl Heartbeat {
     /// Spawns the heartbeat task, unless the previous one is still pending. Returns how long the
     /// pending task has been waiting to run.
-    fn send(&mut self, nodes: &Nodes, now: Moment) -> Duration {
+    fn send(&mut self, nodes: &NodeGroup, now: Moment) -> Duration {
         if !self.is_pending.swap(true, Ordering::Relaxed) {
             self.sent_at = now;
             let is_pending = Arc::clone(&self.is_pending);
@@ -167,8 +170,8 @@ impl Heartbeat {
 struct Takeover {
     side_nodes: Arc<[Node]>,
     /// The first connection attempt to each node, with the leases that were overdue at the start.
-    connecting: FuturesUnordered<BoxFuture<'static, (NodeId, Vec<Arc<HeldLease>>)>>,
-    work: Work,
+    connecting: FuturesUnordered<BoxFuture<'static, (NodeId, Vec<Arc<SharedLease>>)>>,
+    renewals: InFlightRenewals,
     ends: Moment,
 }
 
@@ -176,23 +179,25 @@ impl Takeover {
     fn start(
         coordinator: &Coordinator,
         side: &dyn SideRuntime,
-        overdue: &[Arc<HeldLease>],
+        overdue: &[Arc<SharedLease>],
     ) -> Self {
         let nodes = &coordinator.nodes;
         let side_nodes = nodes.start_side_nodes(side);
         let all = nodes.settings.quorum.all();
-        let asked = by_node(overdue, side_nodes.len(), |lease| lease.renew_again(all));
+        let asked = group_by_node(overdue, side_nodes.len(), |lease| {
+            lease.renew_on_takeover(all)
+        });
         let connecting = nodes.ids().zip(asked).map(|(node, leases)| {
             let side_nodes = Arc::clone(&side_nodes);
             let tried = async move {
-                side_nodes[node.0].tried().await;
+                side_nodes[node.0].wait_first_attempt().await;
                 (node, leases)
             };
             tried.boxed()
         });
         Self {
             connecting: connecting.collect(),
-            work: Work::over(Arc::clone(&side_nodes)),
+            renewals: InFlightRenewals::with_side_nodes(Arc::clone(&side_nodes)),
             side_nodes,
             ends: nodes.now() + LINGER,
         }
@@ -204,11 +209,11 @@ impl Takeover {
         loop {
             tokio::select! {
                 biased;
-                () = self.work.next_answer() => {}
+                () = self.renewals.handle_next_reply() => {}
                 Some((node, mut leases)) = self.connecting.next() => {
                     leases.retain(|lease| lease.deadline().is_some());
                     if let (Ok(link), Some(lease)) = (self.side_nodes[node.0].link(), leases.first()) {
-                        self.work.renew(node, &link, &leases, lease.coordinator.nodes.now());
+                        self.renewals.renew(node, &link, &leases, lease.coordinator.nodes.now());
                     }
                 }
             }

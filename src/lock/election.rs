@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Guard;
 use super::guard::is_a_guard;
 use super::leader::{LeaderState, LeaderWatch};
-use super::options::{Locking, lock_settings};
+use super::options::{LockOptions, lock_settings};
 use super::run::until_lost;
 use crate::config::{Fencing, check};
 use crate::error::{LockError, SettingsError};
@@ -19,7 +19,7 @@ const VALUE_BYTES_MAX: usize = 256;
 
 /// The delay before a candidate retries after an error that an ordinary lock would return to its
 /// caller.
-const CAMPAIGN_AGAIN: Duration = Duration::from_secs(1);
+const CAMPAIGN_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// An election of one leader among many candidates. Created by
 /// [`Redlock::election`](crate::Redlock::election); cheap to create and to clone.
@@ -33,7 +33,7 @@ const CAMPAIGN_AGAIN: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 #[must_use = "an election does nothing until somebody campaigns"]
 pub struct Election {
-    locking: Locking,
+    locking: LockOptions,
 }
 
 lock_settings!(Election);
@@ -44,10 +44,10 @@ impl Election {
         let has_terms = settings.values.fencing == Fencing::On;
         let bound = "true for an election, whose terms are tokens";
         check("fencing", has_terms, has_terms, bound)?;
-        let claim = settings.exclusive(name)?;
+        let claim = settings.exclusive_claim(name)?;
         let owner = Arc::clone(&settings.owner);
-        let mut locking = Locking::new(coordinator, claim);
-        locking.leads_as = Some(owner);
+        let mut locking = LockOptions::new(coordinator, claim);
+        locking.leader_value = Some(owner);
         locking.max_wait = Duration::MAX;
         Ok(Self { locking })
     }
@@ -56,7 +56,7 @@ impl Election {
     /// most 256 bytes. The default is the client's [`owner`](crate::RedlockBuilder::owner) label.
     /// [`campaign`](Election::campaign) returns [`LockError::Invalid`] for a longer value.
     pub fn value(mut self, value: impl AsRef<str>) -> Self {
-        self.locking.leads_as = Some(value.as_ref().into());
+        self.locking.leader_value = Some(value.as_ref().into());
         self
     }
 
@@ -93,7 +93,7 @@ impl Election {
                         tracing::warn!(%error, "this candidate cannot lead");
                     }
                     let left = nodes.now().until(until);
-                    tokio::time::sleep(CAMPAIGN_AGAIN.min(left)).await;
+                    tokio::time::sleep(CAMPAIGN_RETRY_DELAY.min(left)).await;
                 }
                 Err(LockError::Timeout { last, .. }) => {
                     let max_wait = self.locking.max_wait;
@@ -122,7 +122,7 @@ impl Election {
     }
 
     fn check_value(&self) -> Result<(), SettingsError> {
-        let value = self.locking.leads_as.as_ref();
+        let value = self.locking.leader_value.as_ref();
         let bytes = value.map_or(0, |value| value.len());
         check(
             "value of a leader",
@@ -177,7 +177,7 @@ impl Election {
             let leadership = self.campaign().await?;
             // A loss needs no log message here: the code that ends the lease logs it.
             if let Ok(value) = until_lost(&leadership, body.clone()(&leadership)).await
-                && Guard::from(leadership).end().await.is_ok()
+                && Guard::from(leadership).release_checked().await.is_ok()
             {
                 return Ok(value);
             }
@@ -197,7 +197,11 @@ impl Election {
         let claim = self.locking.claim.clone();
         let mut state = LeaderState::Unknown;
         let reading = nodes.inspect_until(claim, |seen| {
-            state = LeaderState::of(seen.holders(), seen.silent(), seen.values());
+            state = LeaderState::from_node_values(
+                seen.active_quorums(),
+                seen.unknown_nodes(),
+                seen.values(),
+            );
             state != LeaderState::Unknown
         });
         reading.await;
@@ -205,8 +209,8 @@ impl Election {
     }
 
     /// Whether the client's runtime has ended, so that the nodes cannot be queried.
-    pub(super) fn has_ended(&self) -> bool {
-        self.locking.coordinator.nodes.have_ended()
+    pub(super) fn runtime_has_ended(&self) -> bool {
+        self.locking.coordinator.nodes.has_runtime_ended()
     }
 
     /// Returns a watch that reports changes of the leader.

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use super::Guard;
-use super::options::{Locking, setters};
+use super::options::{LockOptions, setters};
 use crate::error::{LockError, SettingsError};
 
 /// A future that acquires a lock. Returned by [`Redlock::lock`](crate::Redlock::lock) and similar
@@ -24,36 +24,36 @@ use crate::error::{LockError, SettingsError};
 /// As [`Mutex::lock`](crate::Mutex::lock): dropping the future leaves nothing behind.
 #[must_use = "the lock is taken when this is awaited"]
 pub struct Lock<T = Guard> {
-    locking: Result<Locking, SettingsError>,
-    begin: fn(Locking) -> Taking<T>,
-    taking: Option<Taking<T>>,
+    locking: Result<LockOptions, SettingsError>,
+    start_acquire: fn(LockOptions) -> AcquireFuture<T>,
+    acquiring: Option<AcquireFuture<T>>,
 }
 
-type Taking<T> = Pin<Box<dyn Future<Output = Result<T, LockError>> + Send>>;
+type AcquireFuture<T> = Pin<Box<dyn Future<Output = Result<T, LockError>> + Send>>;
 
 impl Lock {
-    pub(crate) fn new(lock: Result<impl Into<Locking>, SettingsError>) -> Self {
+    pub(crate) fn new(lock: Result<impl Into<LockOptions>, SettingsError>) -> Self {
         Self {
             locking: lock.map(Into::into),
-            begin: |locking| Box::pin(async move { locking.lock().await }),
-            taking: None,
+            start_acquire: |locking| Box::pin(async move { locking.lock().await }),
+            acquiring: None,
         }
     }
 
     /// Converts this future into one that does not wait, and returns `None` if another owner holds
     /// the lock.
-    pub(crate) fn if_free(self) -> Lock<Option<Guard>> {
+    pub(crate) fn into_try_lock(self) -> Lock<Option<Guard>> {
         let lock = Lock {
             locking: self.locking,
-            begin: |locking| Box::pin(async move { locking.lock_if_free().await }),
-            taking: None,
+            start_acquire: |locking| Box::pin(async move { locking.lock_if_free().await }),
+            acquiring: None,
         };
         lock.max_wait(Duration::ZERO)
     }
 }
 
 impl<T> Lock<T> {
-    fn set(mut self, set: impl FnOnce(&mut Locking)) -> Self {
+    fn set(mut self, set: impl FnOnce(&mut LockOptions)) -> Self {
         if let Ok(locking) = &mut self.locking {
             set(locking);
         }
@@ -67,11 +67,11 @@ impl<T> Future for Lock<T> {
     type Output = Result<T, LockError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        if self.taking.is_none() {
+        if self.acquiring.is_none() {
             let locking = self.locking.clone()?;
-            self.taking = Some((self.begin)(locking));
+            self.acquiring = Some((self.start_acquire)(locking));
         }
-        let taking = self.taking.as_mut().expect("it has just begun");
+        let taking = self.acquiring.as_mut().expect("it has just begun");
         taking.as_mut().poll(cx)
     }
 }

@@ -10,13 +10,13 @@ use tokio_util::sync::CancellationToken;
 use super::lease::{Lease, deadline};
 use crate::config::check;
 use crate::error::{ExtendError, LockError, Loss, ReleaseError, Released};
-use crate::lease::HeldLease;
-use crate::protocol::End;
+use crate::lease::SharedLease;
+use crate::protocol::EndReason;
 use crate::types::{FencingToken, Resource};
 
 /// The maximum time for which [`Guard::leave`] keeps a lock taken. No job has a longer period, and
 /// a lock that was left for too long by mistake has no holder to release it.
-const LEFT_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+const LEAVE_DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// The guard of a held lock. The lock is exclusive until the guard's [`deadline`](Guard::deadline).
 ///
@@ -29,7 +29,7 @@ const LEFT_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 /// protected step, and see docs/safety.md for the remaining risk.
 #[must_use = "the lock is released when its guard is dropped, and `let _ =` drops it at once: name it, as `_guard`"]
 pub struct Guard {
-    pub(super) held: Arc<HeldLease>,
+    pub(super) held: Arc<SharedLease>,
 }
 
 impl Guard {
@@ -87,7 +87,7 @@ impl Guard {
 
     /// The shared lease, which the simulation inspects.
     #[cfg(test)]
-    pub(crate) fn held(&self) -> &Arc<HeldLease> {
+    pub(crate) fn held(&self) -> &Arc<SharedLease> {
         &self.held
     }
 
@@ -154,11 +154,11 @@ impl Guard {
     ///
     /// When the future is dropped, the release continues in the background.
     pub async fn finish(self) -> Result<(), LockError> {
-        Ok(self.end().await?)
+        Ok(self.release_checked().await?)
     }
 
     /// Like [`finish`](Self::finish), but returns the [`Loss`] without wrapping it.
-    pub(crate) async fn end(self) -> Result<(), Loss> {
+    pub(crate) async fn release_checked(self) -> Result<(), Loss> {
         match self.held.release().await {
             Ok(Released::InTime) => {}
             Ok(Released::AlreadyExpired) => self.check()?,
@@ -232,7 +232,7 @@ impl Guard {
     /// # }
     /// ```
     pub async fn leave(self, at_least: Duration) -> Result<(), ExtendError> {
-        self.leave_ended(at_least, None).await
+        self.leave_inner(at_least, None).await
     }
 
     /// Like [`leave`](Self::leave), but also records the exit code of the command that ran under
@@ -251,10 +251,10 @@ impl Guard {
         at_least: Duration,
         exit_code: u8,
     ) -> Result<(), ExtendError> {
-        self.leave_ended(at_least, Some(exit_code)).await
+        self.leave_inner(at_least, Some(exit_code)).await
     }
 
-    async fn leave_ended(
+    async fn leave_inner(
         self,
         at_least: Duration,
         exit_code: Option<u8>,
@@ -263,8 +263,8 @@ impl Guard {
         check(
             "at_least",
             at_least,
-            at_least <= LEFT_MAX,
-            format_args!("at most {LEFT_MAX:?}"),
+            at_least <= LEAVE_DURATION_MAX,
+            format_args!("at most {LEAVE_DURATION_MAX:?}"),
         )?;
         self.held.leave(at_least, exit_code).await
     }
@@ -392,7 +392,7 @@ pub(super) use is_a_guard;
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        self.held.end(End::Released);
+        self.held.end(EndReason::Released);
     }
 }
 

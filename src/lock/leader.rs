@@ -5,11 +5,11 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use super::Election;
-use crate::protocol::{Holders, NodeSet};
-use crate::types::{FencingToken, FoundValue, LeaderLabel, NodeId};
+use crate::protocol::{ActiveQuorums, NodeSet};
+use crate::types::{FencingToken, LeaderLabel, LockValue, NodeId};
 
 /// The interval at which a [`LeaderWatch`] polls the nodes.
-const WATCH_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state of an election, as the nodes report it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -28,21 +28,23 @@ pub enum LeaderState {
 impl LeaderState {
     /// Derives the state from the values of the election's key on the nodes. `silent` is the set of
     /// nodes that did not reply.
-    pub(super) fn of<'a>(
-        holders: &Holders,
+    pub(super) fn from_node_values<'a>(
+        holders: &ActiveQuorums,
         silent: NodeSet,
-        values: impl Iterator<Item = (NodeId, &'a FoundValue)>,
+        values: impl Iterator<Item = (NodeId, &'a LockValue)>,
     ) -> Self {
-        let mut leaders: HashMap<&FoundValue, NodeSet> = HashMap::new();
-        for (node, value) in values.filter(|(_, value)| label(value).is_some()) {
+        let mut leaders: HashMap<&LockValue, NodeSet> = HashMap::new();
+        for (node, value) in values.filter(|(_, value)| leader_label(value).is_some()) {
             leaders.entry(value).or_default().insert(node);
         }
-        let leads = leaders.iter().find(|(_, nodes)| holders.hold_on(**nodes));
-        if let Some(leader) = leads.and_then(|(value, _)| label(value)) {
+        let leads = leaders
+            .iter()
+            .find(|(_, nodes)| holders.is_held_on(**nodes));
+        if let Some(leader) = leads.and_then(|(value, _)| leader_label(value)) {
             return Self::Leads(Leader::new(leader));
         }
         let mut all = leaders.values().chain([&NodeSet::EMPTY]);
-        if all.any(|nodes| holders.may_hold_on(nodes.union(silent))) {
+        if all.any(|nodes| holders.may_be_held_on(nodes.union(silent))) {
             Self::Unknown
         } else {
             Self::Vacant
@@ -50,7 +52,7 @@ impl LeaderState {
     }
 }
 
-fn label(value: &FoundValue) -> Option<LeaderLabel<'_>> {
+fn leader_label(value: &LockValue) -> Option<LeaderLabel<'_>> {
     value.label().and_then(LeaderLabel::parse)
 }
 
@@ -152,14 +154,14 @@ impl LeaderWatch {
     /// Cancel safe; no change is lost.
     pub async fn changed(&mut self) -> Option<Leader> {
         loop {
-            if self.told == Some(None) && self.election.has_ended() {
-                tokio::time::sleep(WATCH_EVERY).await;
+            if self.told == Some(None) && self.election.runtime_has_ended() {
+                tokio::time::sleep(POLL_INTERVAL).await;
                 return None;
             }
             let told = match self.next_state().await {
                 LeaderState::Leads(leader) => Some(leader),
                 LeaderState::Vacant => None,
-                LeaderState::Unknown if self.election.has_ended() => None,
+                LeaderState::Unknown if self.election.runtime_has_ended() => None,
                 LeaderState::Unknown => continue,
             };
             if self.told.as_ref() != Some(&told) {
@@ -184,11 +186,11 @@ impl LeaderWatch {
     pub async fn next_state(&mut self) -> LeaderState {
         loop {
             let state = self.election.leader().await;
-            if self.readings.is_news(&state) {
+            if self.readings.should_report(&state) {
                 return state;
             }
-            tokio::time::sleep(WATCH_EVERY).await;
-            if self.election.has_ended() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if self.election.runtime_has_ended() {
                 return LeaderState::Unknown;
             }
         }
@@ -197,7 +199,7 @@ impl LeaderWatch {
 
 impl Readings {
     /// Records a poll result, and returns whether to report it as a change.
-    fn is_news(&mut self, state: &LeaderState) -> bool {
+    fn should_report(&mut self, state: &LeaderState) -> bool {
         let is_seen_again = self.last.replace(state.clone()).as_ref() == Some(state);
         // Two states may be transient, and must be seen twice: a candidate with a stale term gives
         // up in a moment, and a reply that was late may arrive in time at the next poll.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use crate::error::Loss;
-use crate::lease::HeldLease;
+use crate::lease::SharedLease;
 use crate::types::FencingToken;
 
 /// A read-only handle to a lock's lease, with which a helper task can check whether the lock is
@@ -34,13 +34,13 @@ use crate::types::FencingToken;
 /// ```
 #[derive(Clone)]
 pub struct Lease {
-    held: Weak<HeldLease>,
+    held: Weak<SharedLease>,
     fencing_token: FencingToken,
     resource: Arc<str>,
 }
 
 impl Lease {
-    pub(super) fn new(held: &Arc<HeldLease>) -> Self {
+    pub(super) fn new(held: &Arc<SharedLease>) -> Self {
         Self {
             held: Arc::downgrade(held),
             fencing_token: held.fencing_token(),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::options::{Locking, lock_methods};
+use super::options::{LockOptions, lock_methods};
 use crate::config::check;
 use crate::error::SettingsError;
 use crate::lease::Coordinator;
@@ -24,7 +24,7 @@ use crate::types::{Claim, KEYS_MAX};
 #[derive(Clone)]
 #[must_use = "a multi does nothing until it is locked"]
 pub struct Multi {
-    locking: Locking,
+    locking: LockOptions,
 }
 
 impl Multi {
@@ -53,7 +53,7 @@ impl Multi {
             problem: "must not occur twice among the names",
         })?;
         Ok(Self {
-            locking: Locking::new(coordinator, claim),
+            locking: LockOptions::new(coordinator, claim),
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::options::{Locking, lock_methods};
+use super::options::{LockOptions, lock_methods};
 use crate::error::SettingsError;
 use crate::lease::Coordinator;
 
@@ -14,14 +14,14 @@ use crate::lease::Coordinator;
 #[derive(Clone)]
 #[must_use = "a mutex does nothing until it is locked"]
 pub struct Mutex {
-    locking: Locking,
+    locking: LockOptions,
 }
 
 impl Mutex {
     pub(crate) fn new(coordinator: Arc<Coordinator>, name: &str) -> Result<Self, SettingsError> {
-        let claim = coordinator.settings().exclusive(name)?;
+        let claim = coordinator.settings().exclusive_claim(name)?;
         Ok(Self {
-            locking: Locking::new(coordinator, claim),
+            locking: LockOptions::new(coordinator, claim),
         })
     }
 }

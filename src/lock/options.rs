@@ -6,30 +6,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Guard;
-use crate::config::Keep;
+use crate::config::HoldOptions;
 use crate::error::LockError;
 use crate::lease::{Coordinator, LockRequest, TokenLabel, lock, try_lock};
 use crate::protocol::Retry;
 use crate::types::Claim;
 
 /// The time limit, in node timeouts, for retrying while competing attempts collide.
-const IN_THE_WAY_FOR: u32 = 4;
+const COLLISION_LIMIT_NODE_TIMEOUTS: u32 = 4;
 
 /// A claim together with the options for acquiring and holding it.
 #[derive(Clone)]
-pub(crate) struct Locking {
+pub(crate) struct LockOptions {
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) claim: Claim,
     pub(super) ttl: Duration,
     pub(super) min_validity: Option<Duration>,
     pub(super) max_wait: Duration,
     pub(super) retry: Retry,
-    pub(super) keep: Keep,
+    pub(super) keep: HoldOptions,
     /// The value to publish as leader, if this lock is an election.
-    pub(super) leads_as: Option<Arc<str>>,
+    pub(super) leader_value: Option<Arc<str>>,
 }
 
-impl Locking {
+impl LockOptions {
     /// Creates options for `claim` from the client's defaults.
     pub(super) fn new(coordinator: Arc<Coordinator>, claim: Claim) -> Self {
         let settings = coordinator.settings();
@@ -40,7 +40,7 @@ impl Locking {
             max_wait: settings.values.max_wait,
             retry: settings.values.retry,
             keep: settings.values.keep,
-            leads_as: None,
+            leader_value: None,
             coordinator,
         }
     }
@@ -57,13 +57,13 @@ impl Locking {
     }
 
     pub(super) async fn lock(&self) -> Result<Guard, LockError> {
-        self.connected().await?;
+        self.wait_until_connected().await?;
         let held = lock(&self.coordinator, &self.request()?).await?;
         Ok(Guard { held })
     }
 
     pub(super) async fn try_lock(&self) -> Result<Guard, LockError> {
-        self.connected().await?;
+        self.wait_until_connected().await?;
         let held = try_lock(&self.coordinator, &self.request()?).await?;
         Ok(Guard { held })
     }
@@ -88,7 +88,7 @@ impl Locking {
             }
         }
         let timeouts = if self.max_wait.is_zero() {
-            IN_THE_WAY_FOR
+            COLLISION_LIMIT_NODE_TIMEOUTS
         } else {
             1
         };
@@ -105,16 +105,16 @@ impl Locking {
             if give_up <= nodes.now() {
                 return Err(refusal);
             }
-            nodes.pause(attempt).await;
+            nodes.backoff(attempt).await;
             attempt += 1;
         }
     }
 
     /// Waits for the initial connection attempts and observations of the nodes. Fails outside of a
     /// runtime, and after a fork.
-    async fn connected(&self) -> Result<(), LockError> {
+    async fn wait_until_connected(&self) -> Result<(), LockError> {
         self.coordinator.settings().check_runtime()?;
-        self.coordinator.nodes.observed().await;
+        self.coordinator.nodes.ensure_ready().await;
         Ok(())
     }
 
@@ -133,7 +133,7 @@ impl Locking {
             retry: self.retry,
             max_wait: self.max_wait,
             label: self
-                .leads_as
+                .leader_value
                 .as_deref()
                 .map_or(TokenLabel::Client, TokenLabel::Leader),
         })
@@ -151,7 +151,7 @@ impl Locking {
 }
 
 /// Defines the option setters that all locks have. The lock type must have a method `set`, which
-/// modifies its [`Locking`].
+/// modifies its [`LockOptions`].
 macro_rules! setters {
     () => {
         /// Sets the lease's time to live, overriding the client's default: 10 ms to `max_ttl`,
@@ -202,7 +202,7 @@ pub(super) use setters;
 macro_rules! lock_settings {
     ($lock:ident) => {
         impl $lock {
-            fn set(mut self, set: impl FnOnce(&mut super::options::Locking)) -> Self {
+            fn set(mut self, set: impl FnOnce(&mut super::options::LockOptions)) -> Self {
                 set(&mut self.locking);
                 self
             }
@@ -210,7 +210,7 @@ macro_rules! lock_settings {
             super::options::setters!();
         }
 
-        impl From<$lock> for super::options::Locking {
+        impl From<$lock> for super::options::LockOptions {
             fn from(lock: $lock) -> Self {
                 lock.locking
             }

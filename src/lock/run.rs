@@ -22,7 +22,10 @@ where
             released: held.into().release().await,
         }),
         Ok(Ok(value)) => {
-            held.into().end().await.map_err(RunError::Lost)?;
+            held.into()
+                .release_checked()
+                .await
+                .map_err(RunError::Lost)?;
             Ok(value)
         }
     }

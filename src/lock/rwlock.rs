@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Guard;
 use super::guard::is_a_guard;
-use super::options::{Locking, lock_settings};
+use super::options::{LockOptions, lock_settings};
 use crate::error::{LockError, SettingsError};
 use crate::lease::Coordinator;
 
@@ -32,21 +32,21 @@ use crate::lease::Coordinator;
 #[derive(Clone)]
 #[must_use = "a lock does nothing until it is locked"]
 pub struct RwLock {
-    locking: Locking,
+    locking: LockOptions,
 }
 
 lock_settings!(RwLock);
 
 impl RwLock {
     pub(crate) fn new(coordinator: Arc<Coordinator>, name: &str) -> Result<Self, SettingsError> {
-        let claim = coordinator.settings().exclusive(name)?;
+        let claim = coordinator.settings().exclusive_claim(name)?;
         Ok(Self {
-            locking: Locking::new(coordinator, claim),
+            locking: LockOptions::new(coordinator, claim),
         })
     }
 
     /// Returns the options for acquiring this lock as a reader.
-    pub(crate) fn for_reader(&self) -> Locking {
+    pub(crate) fn for_reader(&self) -> LockOptions {
         self.locking.for_reader()
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Guard;
 use super::guard::is_a_guard;
-use super::options::{Locking, lock_settings};
+use super::options::{LockOptions, lock_settings};
 use crate::config::check;
 use crate::error::{LockError, SettingsError};
 use crate::lease::Coordinator;
@@ -26,7 +26,7 @@ use crate::types::{Claim, KEYS_MAX, Resource};
 #[derive(Clone)]
 #[must_use = "a semaphore does nothing until a permit is acquired"]
 pub struct Semaphore {
-    locking: Locking,
+    locking: LockOptions,
 }
 
 lock_settings!(Semaphore);
@@ -49,7 +49,7 @@ impl Semaphore {
         )?;
         let claim = Claim::slot(&plain.semaphore(0..permits), 0);
         Ok(Self {
-            locking: Locking::new(coordinator, claim),
+            locking: LockOptions::new(coordinator, claim),
         })
     }
 

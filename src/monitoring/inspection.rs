@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use crate::error::NodeFailure;
 use crate::node::{FoundKey, KeySnapshot};
-use crate::protocol::{Holders, NodeSet, Quorum};
-use crate::types::{Claim, EndedLabel, FoundValue, NodeId};
+use crate::protocol::{ActiveQuorums, NodeSet, Quorum};
+use crate::types::{Claim, EndedLabel, LockValue, NodeId};
 
 /// A snapshot of a resource's holders on each node, taken by
 /// [`Redlock::inspect`](crate::Redlock::inspect).
@@ -15,7 +15,7 @@ use crate::types::{Claim, EndedLabel, FoundValue, NodeId};
 pub struct Inspection {
     claim: Claim,
     quorum: Quorum,
-    holders: Holders,
+    holders: ActiveQuorums,
     pub(super) nodes: Vec<NodeInspection>,
 }
 
@@ -61,7 +61,7 @@ pub enum LockState {
 /// The holder of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
-    value: FoundValue,
+    value: LockValue,
     owner: String,
     remaining: Option<Duration>,
     held: Option<Duration>,
@@ -84,7 +84,7 @@ pub struct Waiter {
 
 impl Holder {
     /// Creates a holder from a key's value. `clock_ms` is the clock of a node that has the value.
-    fn new(value: &FoundValue, remaining: Option<Duration>, clock_ms: u64) -> Self {
+    fn new(value: &LockValue, remaining: Option<Duration>, clock_ms: u64) -> Self {
         let since = value.since_ms();
         Self {
             value: value.clone(),
@@ -106,7 +106,7 @@ impl Holder {
     /// locks.
     #[must_use]
     pub fn value(&self) -> Option<&str> {
-        self.value.given()
+        self.value.custom_value()
     }
 
     /// The key's whole value, with which a [`TokenLock`](crate::TokenLock) extends or releases the
@@ -140,7 +140,7 @@ impl Holder {
     /// while the work is running, and for readers and holders that do not record it.
     #[must_use]
     pub fn ended(&self) -> Option<WorkEnd> {
-        self.value.ended().map(WorkEnd::new)
+        self.value.ended_label().map(WorkEnd::new)
     }
 }
 
@@ -186,7 +186,7 @@ impl Inspection {
     pub(super) fn new(
         claim: Claim,
         quorum: Quorum,
-        holders: Holders,
+        holders: ActiveQuorums,
         nodes: Vec<NodeInspection>,
     ) -> Self {
         Self {
@@ -203,8 +203,8 @@ impl Inspection {
     }
 
     /// Whether any node had `owner` as the key's value or among its readers.
-    pub(crate) fn has(&self, owner: &FoundValue) -> bool {
-        self.answers().any(|(_, seen)| match &seen.key {
+    pub(crate) fn has_owner(&self, owner: &LockValue) -> bool {
+        self.snapshots().any(|(_, seen)| match &seen.key {
             FoundKey::Plain(value) => value == owner,
             FoundKey::Readers(readers) => readers.iter().any(|(reader, _)| reader == owner),
             FoundKey::Absent | FoundKey::Other => false,
@@ -212,31 +212,31 @@ impl Inspection {
     }
 
     /// Returns the key's value on each node where the key is a string.
-    pub(crate) fn values(&self) -> impl Iterator<Item = (NodeId, &FoundValue)> {
-        self.answers().filter_map(|(node, seen)| match &seen.key {
+    pub(crate) fn values(&self) -> impl Iterator<Item = (NodeId, &LockValue)> {
+        self.snapshots().filter_map(|(node, seen)| match &seen.key {
             FoundKey::Plain(value) => Some((node, value)),
             FoundKey::Absent | FoundKey::Readers(_) | FoundKey::Other => None,
         })
     }
 
     /// The active quorums, which decide whether an owner's keys amount to holding the lock.
-    pub(crate) fn holders(&self) -> &Holders {
+    pub(crate) fn active_quorums(&self) -> &ActiveQuorums {
         &self.holders
     }
 
-    pub(crate) fn answers(&self) -> impl Iterator<Item = (NodeId, &KeySnapshot)> {
+    pub(crate) fn snapshots(&self) -> impl Iterator<Item = (NodeId, &KeySnapshot)> {
         let nodes = self.nodes.iter().enumerate();
         nodes.filter_map(|(i, node)| Some((NodeId(i), node.seen.as_ref().ok()?)))
     }
 
     /// Returns the nodes whose state is unknown: they did not reply, or they lack the key but may
     /// have lost it.
-    pub(crate) fn silent(&self) -> NodeSet {
+    pub(crate) fn unknown_nodes(&self) -> NodeSet {
         let known = self
-            .answers()
-            .filter(|(_, seen)| !seen.is_forgetful)
+            .snapshots()
+            .filter(|(_, seen)| !seen.may_have_lost_key)
             .map(|(node, _)| node);
-        NodeSet::first(self.nodes.len()).without(known.collect())
+        NodeSet::first_n(self.nodes.len()).without(known.collect())
     }
 
     /// The name of the resource.
@@ -263,7 +263,7 @@ impl Inspection {
     #[must_use]
     pub fn permits(&self) -> Option<usize> {
         self.holders
-            .hold_for(|node| self.nodes[node.0].seen.as_ref().ok()?.permits)
+            .remaining_hold_time(|node| self.nodes[node.0].seen.as_ref().ok()?.permits)
     }
 
     /// The clients that wait for the lock, or for a permit of the semaphore with this name, longest
@@ -275,7 +275,7 @@ impl Inspection {
     #[must_use]
     pub fn waiters(&self) -> Vec<Waiter> {
         let mut clients: HashMap<&str, Waiter> = HashMap::new();
-        for waiting in self.answers().flat_map(|(_, seen)| &seen.waiters) {
+        for waiting in self.snapshots().flat_map(|(_, seen)| &seen.waiters) {
             let client = clients.entry(&waiting.channel).or_insert_with(|| Waiter {
                 owner: waiting.owner.clone(),
                 waited: Duration::ZERO,
@@ -294,7 +294,7 @@ impl Inspection {
     #[must_use]
     pub fn is_other_data(&self) -> bool {
         let others = self
-            .answers()
+            .snapshots()
             .filter(|(_, seen)| seen.key == FoundKey::Other);
         !self
             .quorum
@@ -304,10 +304,10 @@ impl Inspection {
     /// Whether the resource is held, derived from the replies of all nodes.
     #[must_use]
     pub fn state(&self) -> LockState {
-        let mut keys: HashMap<&FoundValue, OnNodes> = HashMap::new();
-        let mut reading: HashMap<&FoundValue, OnNodes> = HashMap::new();
+        let mut keys: HashMap<&LockValue, NodeTtls> = HashMap::new();
+        let mut reading: HashMap<&LockValue, NodeTtls> = HashMap::new();
         // A node that may have lost the key contributes neither a value nor readers.
-        for (node, seen) in self.answers() {
+        for (node, seen) in self.snapshots() {
             match &seen.key {
                 FoundKey::Plain(value) => {
                     let left = ttl(seen).unwrap_or(Duration::MAX);
@@ -337,7 +337,7 @@ impl Inspection {
         {
             return LockState::Held(holder);
         }
-        let nowhere = OnNodes::new();
+        let nowhere = NodeTtls::new();
         let mut all = keys.values().chain(reading.values()).chain([&nowhere]);
         if all.any(|nodes| self.may_be_held_on(nodes)) {
             LockState::Unknown
@@ -348,15 +348,16 @@ impl Inspection {
 
     /// Whether a value found on `nodes` could be on a quorum, counting the nodes whose state is
     /// unknown.
-    fn may_be_held_on(&self, nodes: &OnNodes) -> bool {
+    fn may_be_held_on(&self, nodes: &NodeTtls) -> bool {
         let nodes: NodeSet = nodes.iter().map(|(node, _)| *node).collect();
-        self.holders.may_hold_on(nodes.union(self.silent()))
+        self.holders
+            .may_be_held_on(nodes.union(self.unknown_nodes()))
     }
 
     /// Returns the holder of `value` if `nodes` form a quorum. The holder's remaining time is how
     /// long the value stays on a quorum.
-    fn holder(&self, value: &FoundValue, nodes: &OnNodes) -> Option<Holder> {
-        let remaining = self.holders.hold_for(|node| {
+    fn holder(&self, value: &LockValue, nodes: &NodeTtls) -> Option<Holder> {
+        let remaining = self.holders.remaining_hold_time(|node| {
             let (_, left) = nodes.iter().find(|(on, _)| *on == node)?;
             Some(*left)
         })?;
@@ -368,7 +369,7 @@ impl Inspection {
 }
 
 /// The nodes that have a given value, each with the value's remaining time there.
-type OnNodes = Vec<(NodeId, Duration)>;
+type NodeTtls = Vec<(NodeId, Duration)>;
 
 impl NodeInspection {
     /// The node's name.

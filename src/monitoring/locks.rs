@@ -10,11 +10,11 @@ use futures::stream::FuturesUnordered;
 
 use super::{Inspection, LockState, NodeInspection, NodeResult, vote};
 use crate::error::{NodeFailure, Votes};
-use crate::group::Nodes;
+use crate::group::NodeGroup;
 use crate::node::{
     FoundKey, KeyReply, KeySnapshot, Link, delete_key, inspect_holder, inspect_key, scan_keys,
 };
-use crate::types::{Claim, FoundValue, NodeId, name_of};
+use crate::types::{Claim, LockValue, NodeId, name_of_key};
 
 /// The number of names at which a search stops. The result is meant for people to read.
 const NAMES_MAX: usize = 10_000;
@@ -36,7 +36,7 @@ pub enum Removal {
     NoLock,
 }
 
-impl Nodes {
+impl NodeGroup {
     /// Reads the state of a claim's key from every node.
     pub(crate) async fn inspect(&self, claim: Claim) -> Inspection {
         self.inspect_until(claim, |_| false).await
@@ -50,11 +50,11 @@ impl Nodes {
         claim: Claim,
         mut is_decided: impl FnMut(&Inspection) -> bool,
     ) -> Inspection {
-        self.refresh().await;
-        let ask = |link| self.ask_one(link, inspect_key(&claim));
+        self.refresh_observations().await;
+        let ask = |link| self.send_to_node(link, inspect_key(&claim));
         let mut pending: FuturesUnordered<_> = self
             .ids()
-            .map(|node| async move { (node, self.of_one(node, ask).await) })
+            .map(|node| async move { (node, self.on_node(node, ask).await) })
             .collect();
         let after = Duration::ZERO;
         let mut replies = vec![Err(NodeFailure::NoAnswer { after }); pending.len()];
@@ -80,8 +80,8 @@ impl Nodes {
         replies: &[Result<KeySnapshot, NodeFailure>],
     ) -> Inspection {
         let replies = self.ids().zip(replies);
-        let nodes = replies.map(|(node, reply)| self.seen(node, reply.clone()));
-        let holders = self.roster.holders();
+        let nodes = replies.map(|(node, reply)| self.node_inspection(node, reply.clone()));
+        let holders = self.tracker.active_quorums();
         Inspection::new(
             claim.clone(),
             self.settings.quorum,
@@ -90,11 +90,15 @@ impl Nodes {
         )
     }
 
-    fn seen(&self, node: NodeId, mut seen: Result<KeySnapshot, NodeFailure>) -> NodeInspection {
+    fn node_inspection(
+        &self,
+        node: NodeId,
+        mut seen: Result<KeySnapshot, NodeFailure>,
+    ) -> NodeInspection {
         if let Ok(seen) = &mut seen
             && seen.key == FoundKey::Absent
         {
-            seen.is_forgetful = self.filter.usual_refusal(node, self.now()).is_some();
+            seen.may_have_lost_key = self.filter.default_refusal(node, self.now()).is_some();
         }
         NodeInspection {
             name: Arc::clone(self.node(node).name()),
@@ -108,19 +112,19 @@ impl Nodes {
         let mut answers = FuturesUnordered::new();
         for (node, link) in self.ids().zip(self.links()) {
             if let Ok(link) = link {
-                let answer = link.wire.send(inspect_holder(&claim.keys()[0]));
+                let answer = link.mux.send(inspect_holder(&claim.keys()[0]));
                 answers.push(async move { (node, answer.await) });
             }
         }
         let silent = self
             .ids()
-            .map(|node| self.seen(node, Err(NodeFailure::NoAnswer { after: limit })));
-        let holders = self.roster.holders();
+            .map(|node| self.node_inspection(node, Err(NodeFailure::NoAnswer { after: limit })));
+        let holders = self.tracker.active_quorums();
         let mut inspection =
             Inspection::new(claim, self.settings.quorum, holders, silent.collect());
         let reading = async {
             while let Some((node, answer)) = answers.next().await {
-                inspection.nodes[node.0] = self.seen(node, answer);
+                inspection.nodes[node.0] = self.node_inspection(node, answer);
                 let state = inspection.state();
                 if state != LockState::Unknown {
                     return state;
@@ -136,8 +140,8 @@ impl Nodes {
     /// Whether any key of a claim is held or, for a semaphore, whether all its permits are held.
     pub(crate) async fn is_taken(&self, claim: &Claim) -> bool {
         let parts: Vec<Claim> = match claim.as_slot() {
-            Some(slot) => (0..slot.of.slots().len())
-                .map(|number| Claim::slot(&slot.of, number))
+            Some(slot) => (0..slot.semaphore.slots().len())
+                .map(|number| Claim::slot(&slot.semaphore, number))
                 .collect(),
             None => claim
                 .keys()
@@ -160,25 +164,30 @@ impl Nodes {
     /// Returns a vote for each node, with the failure of each node that did not reply to the
     /// inspection or whose vote does not count.
     pub(crate) fn votes_of(&self, seen: &Inspection) -> Votes {
-        let known = self.known().into_iter().zip(seen.nodes());
+        let known = self.statuses().into_iter().zip(seen.nodes());
         let votes = known.map(|(known, seen)| vote(seen.failure().cloned().or(known.failure)));
-        self.votes(votes.collect())
+        self.named_votes(votes.collect())
     }
 
     /// Lists, for each node, the locks and semaphores that have keys there and whose names start
     /// with `beginning`.
-    pub(crate) async fn names(&self, beginning: &str) -> Vec<NodeResult<BTreeSet<String>>> {
+    pub(crate) async fn list_lock_names(
+        &self,
+        beginning: &str,
+    ) -> Vec<NodeResult<BTreeSet<String>>> {
         let prefix = &self.settings.key_prefix;
         let part = format!("{}{beginning}", prefix.as_str());
-        self.of_each(|link| {
+        self.on_each_node(|link| {
             let part = &part;
             async move {
                 let mut names = BTreeSet::new();
                 let mut cursor = 0;
                 loop {
-                    let (next, keys) = self.ask_one(link.clone(), scan_keys(part, cursor)).await?;
+                    let (next, keys) = self
+                        .send_to_node(link.clone(), scan_keys(part, cursor))
+                        .await?;
                     let keys = keys.iter().filter_map(|key| std::str::from_utf8(key).ok());
-                    let found = keys.filter_map(|key| name_of(key, prefix));
+                    let found = keys.filter_map(|key| name_of_key(key, prefix));
                     names.extend(
                         found
                             .filter(|name| name.starts_with(beginning))
@@ -200,11 +209,11 @@ impl Nodes {
     pub(crate) async fn break_lock(
         &self,
         claim: &Claim,
-        is_meant: impl Fn(&FoundValue) -> bool,
+        is_meant: impl Fn(&LockValue) -> bool,
     ) -> Vec<NodeResult<Removal>> {
         let is_meant = &is_meant;
-        self.of_each(|link| async {
-            let seen = self.ask_one(link.clone(), inspect_key(claim)).await?;
+        self.on_each_node(|link| async {
+            let seen = self.send_to_node(link.clone(), inspect_key(claim)).await?;
             match seen.key {
                 FoundKey::Absent => Ok(Removal::Absent),
                 FoundKey::Other => Ok(Removal::NoLock),
@@ -235,11 +244,11 @@ impl Nodes {
         &self,
         link: Arc<Link>,
         claim: &Claim,
-        owner: &FoundValue,
+        owner: &LockValue,
     ) -> Result<Removal, NodeFailure> {
         let grace = self.settings.node_timeout();
-        let remove = delete_key(claim, owner.as_bytes(), claim.all(), grace);
-        Ok(match self.ask_one(link, remove).await?.key {
+        let remove = delete_key(claim, owner.as_bytes(), claim.all_keys(), grace);
+        Ok(match self.send_to_node(link, remove).await?.key {
             KeyReply::Yes => Removal::Removed,
             KeyReply::No => Removal::TooLate,
         })

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 
 use crate::error::{NodeFailure, NodeVote};
-use crate::group::Nodes;
+use crate::group::NodeGroup;
 use crate::node::{Command, Link};
 use crate::types::NodeId;
 
@@ -28,14 +28,18 @@ fn vote(failure: Option<NodeFailure>) -> NodeVote {
     failure.map_or(NodeVote::Granted, NodeVote::Unknown)
 }
 
-impl Nodes {
+impl NodeGroup {
     /// Sends a command to one node. Waits for `connect_timeout` instead of the shorter
     /// `node_timeout`, because operators want to see how slow a node is.
-    async fn ask_one<R>(&self, link: Arc<Link>, command: Command<R>) -> Result<R, NodeFailure> {
-        self.in_time(link.wire.send(command)).await
+    async fn send_to_node<R>(
+        &self,
+        link: Arc<Link>,
+        command: Command<R>,
+    ) -> Result<R, NodeFailure> {
+        self.with_connect_timeout(link.mux.send(command)).await
     }
 
-    async fn in_time<T>(
+    async fn with_connect_timeout<T>(
         &self,
         answer: impl Future<Output = Result<T, NodeFailure>>,
     ) -> Result<T, NodeFailure> {
@@ -47,22 +51,22 @@ impl Nodes {
 
     /// Runs `ask` on all nodes concurrently, each after its first connection attempt has finished.
     /// A node that is not connected yields its failure instead.
-    async fn of_each<T, F: Future<Output = Result<T, NodeFailure>>>(
+    async fn on_each_node<T, F: Future<Output = Result<T, NodeFailure>>>(
         &self,
         ask: impl Fn(Arc<Link>) -> F,
     ) -> Vec<NodeResult<T>> {
-        let all = join_all(self.ids().map(|node| self.of_one(node, &ask)));
+        let all = join_all(self.ids().map(|node| self.on_node(node, &ask)));
         self.with_timers(all).await
     }
 
-    /// Runs `ask` on one node, as described for [`of_each`](Self::of_each).
-    async fn of_one<T, F: Future<Output = Result<T, NodeFailure>>>(
+    /// Runs `ask` on one node, as described for [`on_each_node`](Self::on_each_node).
+    async fn on_node<T, F: Future<Output = Result<T, NodeFailure>>>(
         &self,
         node: NodeId,
         ask: impl FnOnce(Arc<Link>) -> F,
     ) -> NodeResult<T> {
         let node = self.node(node);
-        node.tried().await;
+        node.wait_first_attempt().await;
         NodeResult {
             name: Arc::clone(node.name()),
             result: match node.link() {

@@ -13,9 +13,9 @@ use super::status::{Measured, NodeResult, NodeStatus, NodeSurvey};
 use super::vote;
 use crate::config::Fencing;
 use crate::error::{NodeFailure, NodeVote, Votes};
-use crate::group::Nodes;
+use crate::group::NodeGroup;
 use crate::node::{Declared, Link, count_clients, declare, list_clients, read_clock, try_write};
-use crate::protocol::{ClockReading, ORDINARY_TTL};
+use crate::protocol::{ANNOUNCED_TTL_MAX, ClockReading};
 use crate::types::micros;
 
 /// The number of `TIME` requests per node in a survey: enough for a median and a rough maximum of
@@ -29,26 +29,26 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of test writes per node in a survey.
 const WRITES: usize = 5;
 
-impl Nodes {
+impl NodeGroup {
     /// Returns the last known status of each node. Sends nothing.
-    pub(crate) fn known(&self) -> Vec<NodeStatus> {
+    pub(crate) fn statuses(&self) -> Vec<NodeStatus> {
         let links = self.links();
         let now = self.now();
-        let latest_start = self.filter.usual_start(now);
+        let latest_start = self.filter.default_latest_start(now);
         let nodes = self.ids().map(|node| {
             let link = links[node.0].as_ref();
             NodeStatus {
                 name: Arc::clone(self.node(node).name()),
                 failure: match link {
-                    Ok(_) if self.roster.has_left() => Some(NodeFailure::ShutDown),
+                    Ok(_) if self.tracker.has_stopped_announcing() => Some(NodeFailure::ShutDown),
                     Ok(_) => self.refusal(node, &links, now, latest_start),
                     Err(failure) => Some(failure.clone()),
                 },
                 facts: self.node(node).facts(),
-                id: self.roster.id(node),
-                others: self.roster.others(node),
-                lists: self.roster.lists(node),
-                master: link.ok().and_then(|link| link.chosen.clone()),
+                id: self.tracker.id(node),
+                others: self.tracker.other_clients(node),
+                lists: self.tracker.recorded_memberships(node),
+                master: link.ok().and_then(|link| link.discovered_address.clone()),
                 certificates: link.map_or_else(|_| Vec::new(), |link| link.certificates.clone()),
             }
         });
@@ -56,19 +56,19 @@ impl Nodes {
     }
 
     /// Returns the votes that the nodes would have in a round now. Sends nothing.
-    pub(crate) fn present_votes(&self) -> Votes {
-        let votes = self.known().into_iter().map(|known| vote(known.failure));
-        self.votes(votes.collect())
+    pub(crate) fn current_votes(&self) -> Votes {
+        let votes = self.statuses().into_iter().map(|known| vote(known.failure));
+        self.named_votes(votes.collect())
     }
 
-    /// Like [`present_votes`](Self::present_votes), but sends `TIME` to each voting node, and
+    /// Like [`current_votes`](Self::current_votes), but sends `TIME` to each voting node, and
     /// reports a failure for any that does not reply. A node may have died since the client last
     /// heard from it.
-    pub(crate) async fn answering_votes(&self) -> Votes {
-        let known = self.known();
+    pub(crate) async fn votes_after_ping(&self) -> Votes {
+        let known = self.statuses();
         let votes: Vec<_> = known.into_iter().map(|known| vote(known.failure)).collect();
         let voting = self.ids().filter(|node| votes[node.0] == NodeVote::Granted);
-        let mut round = self.ask(voting.collect(), &read_clock());
+        let mut round = self.send_to(voting.collect(), &read_clock());
         let _ = round.decide(self.settings.node_timeout(), |_, _| {}).await;
         let answered = votes.into_iter().zip(round.votes);
         let votes = answered.map(|(vote, answer)| match answer {
@@ -77,19 +77,22 @@ impl Nodes {
                 vote
             }
         });
-        self.votes(votes.collect())
+        self.named_votes(votes.collect())
     }
 
     /// Measures every connected node, and learns which nodes its other clients use.
     pub(crate) async fn survey(&self) -> Vec<NodeSurvey> {
-        self.refresh().await;
+        self.refresh_observations().await;
         let addresses = join_all(self.ids().map(|node| self.node(node).addresses()));
-        let measured = self.of_each(|link| self.measure(link));
+        let measured = self.on_each_node(|link| self.measure(link));
         let (addresses, measured) = join(addresses, measured).await;
-        let heard = join_all(self.ids().map(|node| self.roster.heard(node)));
+        let heard = join_all(
+            self.ids()
+                .map(|node| self.tracker.wait_for_other_clients_check(node)),
+        );
         // If a node does not reply in time, its other clients stay unknown.
         let _ = tokio::time::timeout(self.settings.node_timeout(), heard).await;
-        let surveys = self.known().into_iter().zip(measured).zip(addresses);
+        let surveys = self.statuses().into_iter().zip(measured).zip(addresses);
         surveys
             .map(|((status, measured), addresses)| NodeSurvey {
                 status,
@@ -101,9 +104,9 @@ impl Nodes {
 
     /// Returns the longest lease duration that any client of the nodes has announced.
     pub(crate) fn longest_max_ttl(&self) -> Duration {
-        let longest = self.roster.max_ttl().as_duration();
-        // Above `ORDINARY_TTL`, the milliseconds only identify the announcing client, so drop them.
-        if longest <= ORDINARY_TTL {
+        let longest = self.tracker.max_ttl().as_duration();
+        // Above `ANNOUNCED_TTL_MAX`, the milliseconds only identify the announcing client, so drop them.
+        if longest <= ANNOUNCED_TTL_MAX {
             longest
         } else {
             Duration::from_secs(longest.as_secs())
@@ -124,7 +127,7 @@ impl Nodes {
             .iter()
             .map(|(reading, _)| reading.round_trip())
             .collect();
-        let clients = self.ask_one(link.clone(), count_clients()).await?;
+        let clients = self.send_to_node(link.clone(), count_clients()).await?;
         let writes = self.probe_writes(&link).await?;
         Ok(Measured {
             round_trips,
@@ -159,7 +162,7 @@ impl Nodes {
         let write = try_write(self.settings.values.fencing == Fencing::On);
         for _ in 0..WRITES {
             let began = self.now();
-            match self.ask_one(link.clone(), write.clone()).await {
+            match self.send_to_node(link.clone(), write.clone()).await {
                 Ok(()) => writes.push(began.until(self.now())),
                 // A monitoring user may lack write permission.
                 Err(NodeFailure::Permission { .. }) => return Ok(Vec::new()),
@@ -178,8 +181,8 @@ impl Nodes {
     /// Reads a node's clock. Also returns our wall clock from just before the request.
     async fn read_clock(&self, link: &Arc<Link>) -> Result<(ClockReading, u64), NodeFailure> {
         let sent = self.now();
-        let wall = self.ambient.wall_micros();
-        let clock = self.ask_one(link.clone(), read_clock()).await?;
+        let wall = self.env.wall_micros();
+        let clock = self.send_to_node(link.clone(), read_clock()).await?;
         let received = self.now();
         let reading = ClockReading {
             sent,
@@ -191,19 +194,20 @@ impl Nodes {
 
     /// Lists this library's clients that are connected to each node.
     pub(crate) async fn clients(&self) -> Vec<NodeResult<BTreeSet<String>>> {
-        self.of_each(|link| self.ask_one(link, list_clients()))
+        self.on_each_node(|link| self.send_to_node(link, list_clients()))
             .await
     }
 
     /// Declares every node new, on an operator's request.
     pub(crate) async fn declare_new(&self) -> Vec<NodeResult<Declared>> {
-        self.of_each(|link| self.ask_one(link, declare())).await
+        self.on_each_node(|link| self.send_to_node(link, declare()))
+            .await
     }
 
     /// Deletes the clients' announcements from every node: their node lists, quorums and longest
     /// leases.
     pub(crate) async fn forget_clients(&self) -> Vec<NodeResult<()>> {
-        self.of_each(|link| self.in_time(link.forget_clients()))
+        self.on_each_node(|link| self.with_connect_timeout(link.forget_clients()))
             .await
     }
 }

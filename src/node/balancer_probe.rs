@@ -12,12 +12,12 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use redis::Value;
 
-use super::NodeConfig;
+use super::NodeContext;
 use super::commands::RECORD;
-use super::connection::{Pipeline, Question, Shape, read_time};
+use super::connection::{Pipeline, ReplyShape, Request, read_time};
 use super::dial::Dialer;
 use super::facts::NodeFacts;
-use super::multiplexer::Wire;
+use super::multiplexer::Multiplexer;
 use crate::types::{Login, Moment, internal_key};
 
 /// How many connections a probe opens, all at once. If a balancer picks one of two masters at
@@ -80,13 +80,13 @@ impl Dialer {
     pub(super) async fn has_several_masters(
         &self,
         login: &Login,
-        connection: &Wire,
+        connection: &Multiplexer,
         facts: &NodeFacts,
         last: Option<&LastServer>,
         began: Moment,
     ) -> bool {
-        let NodeConfig {
-            roster,
+        let NodeContext {
+            tracker: roster,
             node,
             connector,
             connect_timeout,
@@ -99,8 +99,8 @@ impl Dialer {
             return false;
         }
         let key = result_key(&address);
-        let only_looks = roster.terms.only_looks;
-        let took = began.until(self.config.ambient.now());
+        let only_looks = roster.settings.is_read_only;
+        let took = began.until(self.config.env.now());
         let is_suspicious = self.clean_probes_needed.load(Ordering::Relaxed) > 0;
         if !only_looks
             && !is_suspicious
@@ -151,14 +151,14 @@ impl Dialer {
     /// node.
     async fn is_probed_by_another_client(
         &self,
-        connection: &Wire,
+        connection: &Multiplexer,
         key: &str,
         facts: &NodeFacts,
         last: Option<&LastServer>,
         began: Moment,
     ) -> bool {
         if let Some(last) = last {
-            return last.may_have_restarted_as(facts, self.config.ambient.now())
+            return last.may_have_restarted_as(facts, self.config.env.now())
                 && claim_probe(connection, key).await != ProbeState::Ours;
         }
         loop {
@@ -168,7 +168,7 @@ impl Dialer {
                 ProbeState::Running => {}
             }
             // A probe takes about as long as this connection has taken so far.
-            let interval = began.until(self.config.ambient.now()) / 2;
+            let interval = began.until(self.config.env.now()) / 2;
             tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
         }
     }
@@ -177,13 +177,13 @@ impl Dialer {
     /// `id`; `None` if the connection or the request fails.
     async fn reaches_another_master(&self, login: &Login, id: &str) -> Option<bool> {
         let dialed = self.dial(login).await.ok()?;
-        let ask = Question::new("HMGET", Shape::ListOf(1)).arg(internal_key(RECORD));
-        let reply = dialed.connection.ask(&ask.arg("id")).await;
+        let ask = Request::new("HMGET", ReplyShape::ListOf(1)).arg(internal_key(RECORD));
+        let reply = dialed.connection.request(&ask.arg("id")).await;
         let Ok(Value::Array(ids)) = reply else {
             return None;
         };
         let is_another = !matches!(&ids[..], [Value::BulkString(other)] if other == id.as_bytes());
-        if is_another && !self.config.roster.terms.only_looks {
+        if is_another && !self.config.tracker.settings.is_read_only {
             store(&dialed.connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
         }
         Some(is_another)
@@ -199,18 +199,20 @@ fn result_key(address: &str) -> String {
 /// Waits for `limit`, and then for as many round trips as a probe takes. A fixed timeout is too
 /// short when many clients start at once: the first client connects quickly, but its probe
 /// connections queue up behind all other clients.
-async fn probe_timeout(connection: &Wire, limit: Duration) {
+async fn probe_timeout(connection: &Multiplexer, limit: Duration) {
     tokio::time::sleep(limit).await;
     for _ in 0..ROUND_TRIPS {
-        let _ = connection.ask(&read_time()).await;
+        let _ = connection.request(&read_time()).await;
     }
 }
 
 /// Stores a value for the other clients of this server. An error is ignored: it only changes how
 /// often other clients probe.
-async fn store(connection: &Wire, key: &str, value: &str, ttl_ms: u32) {
-    let set = Question::new("SET", Shape::Okay).arg(internal_key(key));
-    let _ = connection.ask(&set.arg(value).arg("PX").arg(ttl_ms)).await;
+async fn store(connection: &Multiplexer, key: &str, value: &str, ttl_ms: u32) {
+    let set = Request::new("SET", ReplyShape::Okay).arg(internal_key(key));
+    let _ = connection
+        .request(&set.arg(value).arg("PX").arg(ttl_ms))
+        .await;
 }
 
 /// The state of the probe of one address, as stored on one server.
@@ -227,16 +229,16 @@ enum ProbeState {
 }
 
 /// Reads the state of a probe, and claims the probe for this client if there is none.
-async fn claim_probe(connection: &Wire, key: &str) -> ProbeState {
-    let read = |key| Question::new("GET", Shape::TextOrNil).arg(internal_key(key));
-    let claim = Question::new("SET", Shape::OkayOrNil).arg(internal_key(key));
+async fn claim_probe(connection: &Multiplexer, key: &str) -> ProbeState {
+    let read = |key| Request::new("GET", ReplyShape::TextOrNil).arg(internal_key(key));
+    let claim = Request::new("SET", ReplyShape::OkayOrNil).arg(internal_key(key));
     let claim = claim.arg("").arg("NX").arg("PX").arg(RUNNING_TTL_MS);
     let mut pipeline = Pipeline::default();
     pipeline
-        .ask(&read(SUSPICION_KEY))
-        .ask(&claim)
-        .ask(&read(key));
-    match &connection.ask_all(pipeline).await.unwrap_or_default()[..] {
+        .push(&read(SUSPICION_KEY))
+        .push(&claim)
+        .push(&read(key));
+    match &connection.request_all(pipeline).await.unwrap_or_default()[..] {
         [Value::BulkString(_), ..] | [_, Value::Okay, _] => ProbeState::Ours,
         [Value::Nil, _, Value::BulkString(found)] if found == ONE_MASTER.as_bytes() => {
             ProbeState::OneMaster

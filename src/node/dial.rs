@@ -6,33 +6,33 @@ use std::sync::atomic::AtomicU32;
 use redis::ProtocolVersion;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::connection::{CLUSTER, WatchedStream};
+use super::connection::{CLUSTER, MonitoredStream};
 use super::facts::not_standalone;
-use super::multiplexer::Wire;
-use super::reconnect::Peer;
-use super::transport::{Certificate, MemberOfCluster, Opened, TaggedStream, log_in};
-use super::{NodeConfig, failure};
+use super::multiplexer::Multiplexer;
+use super::reconnect::PeerResponse;
+use super::transport::{Certificate, MemberOfCluster, OpenedStream, TaggedStream, log_in};
+use super::{NodeContext, failure};
 use crate::error::{FailureCause, NodeFailure};
 use crate::types::sync::Mutex;
 use crate::types::{Login, Moment};
 
 /// The error detail for a timeout that fired long before that much time had passed on the system
 /// clock. Only tokio's paused time has that effect.
-const PAUSED: &str = "tokio's time is paused, and that of a server goes on: test with nodes of InProcessCluster, \
+const PAUSED_TIME_DETAIL: &str = "tokio's time is paused, and that of a server goes on: test with nodes of InProcessCluster, \
                       or without start_paused";
 
 /// Opens the successive connections to one node, and keeps state between the attempts.
 pub(super) struct Dialer {
-    pub(super) config: Arc<NodeConfig>,
+    pub(super) config: Arc<NodeContext>,
     /// The step that the latest connection attempt has reached.
-    pub(super) step: Mutex<Step>,
+    pub(super) step: Mutex<ConnectStep>,
     /// How many more consecutive probes must find a single master, after a probe has found several.
     pub(super) clean_probes_needed: AtomicU32,
 }
 
 /// The step of a connection attempt: what the attempt is currently waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ConnectStep {
     Credentials,
     Connection,
     Greeting,
@@ -42,45 +42,47 @@ pub(super) enum Step {
 
 /// A connection after the login, before the first observation.
 pub(super) struct Dialed {
-    pub(super) connection: Wire,
+    pub(super) connection: Multiplexer,
     pub(super) driver: AbortOnDropHandle<()>,
     pub(super) certificates: Vec<Certificate>,
     pub(super) protocol: ProtocolVersion,
-    is_member: bool,
+    is_cluster_member: bool,
 }
 
 impl Dialer {
-    pub(super) fn new(config: Arc<NodeConfig>) -> Self {
+    pub(super) fn new(config: Arc<NodeContext>) -> Self {
         Self {
             config,
-            step: Mutex::new(Step::Credentials),
+            step: Mutex::new(ConnectStep::Credentials),
             clean_probes_needed: AtomicU32::new(0),
         }
     }
 
     /// Whether a server has responded to the latest connection attempt.
-    pub(super) fn peer(&self) -> Peer {
+    pub(super) fn peer_response(&self) -> PeerResponse {
         match *self.step.lock() {
-            Step::Credentials | Step::Connection => Peer::Silent,
-            Step::Greeting | Step::Observation => Peer::Answered,
+            ConnectStep::Credentials | ConnectStep::Connection => PeerResponse::Silent,
+            ConnectStep::Greeting | ConnectStep::Observation => PeerResponse::Answered,
         }
     }
 
     /// The failure to report when the attempt that started at `began` exceeds the connect timeout.
     /// The failure names the step at which the attempt is stuck.
-    pub(super) fn lateness(&self, began: Moment) -> NodeFailure {
+    pub(super) fn timeout_failure(&self, began: Moment) -> NodeFailure {
         let limit = self.config.connect_timeout;
-        if began.until(self.config.ambient.now()) < limit / 2 {
-            return failure::unreachable(PAUSED);
+        if began.until(self.config.env.now()) < limit / 2 {
+            return failure::unreachable(PAUSED_TIME_DETAIL);
         }
         let detail = match *self.step.lock() {
-            Step::Credentials => {
+            ConnectStep::Credentials => {
                 let detail = format!("none within {limit:?}");
                 return NodeFailure::Credentials { detail };
             }
-            Step::Connection => format!("{} {limit:?}", FailureCause::NoConnection),
-            Step::Greeting => format!("{} {limit:?} of connecting", FailureCause::NoGreeting),
-            Step::Observation => format!("{} {limit:?}", FailureCause::TooSlow),
+            ConnectStep::Connection => format!("{} {limit:?}", FailureCause::NoConnection),
+            ConnectStep::Greeting => {
+                format!("{} {limit:?} of connecting", FailureCause::NoGreeting)
+            }
+            ConnectStep::Observation => format!("{} {limit:?}", FailureCause::TooSlow),
         };
         failure::unreachable(detail)
     }
@@ -99,10 +101,10 @@ impl Dialer {
     }
 
     /// Records the step of the connection attempt. Probe connections, which are dialed during
-    /// [`Step::Observation`], do not change it.
-    fn enter(&self, step: Step) {
+    /// [`ConnectStep::Observation`], do not change it.
+    fn set_step(&self, step: ConnectStep) {
         let mut present = self.step.lock();
-        if *present != Step::Observation {
+        if *present != ConnectStep::Observation {
             *present = step;
         }
     }
@@ -111,17 +113,20 @@ impl Dialer {
     /// not serve our keys, connects to the member that does.
     pub(super) async fn dial(&self, login: &Login) -> Result<Dialed, NodeFailure> {
         loop {
-            let dialed = match self.dial_by(ProtocolVersion::RESP3, login).await {
+            let dialed = match self.dial_with_protocol(ProtocolVersion::RESP3, login).await {
                 // Retry without `HELLO`, which the server may not know. That would not help with an
                 // unreachable server or a wrong password.
                 Err(
                     NodeFailure::Refused { .. }
                     | NodeFailure::Permission { .. }
                     | NodeFailure::Unexpected { .. },
-                ) => self.dial_by(ProtocolVersion::RESP2, login).await?,
+                ) => {
+                    self.dial_with_protocol(ProtocolVersion::RESP2, login)
+                        .await?
+                }
                 dialed => dialed?,
             };
-            if !dialed.is_member {
+            if !dialed.is_cluster_member {
                 return Ok(dialed);
             }
             match self.config.connector.handle_member() {
@@ -132,22 +137,22 @@ impl Dialer {
         }
     }
 
-    async fn dial_by(
+    async fn dial_with_protocol(
         &self,
         protocol: ProtocolVersion,
         login: &Login,
     ) -> Result<Dialed, NodeFailure> {
-        self.enter(Step::Connection);
+        self.set_step(ConnectStep::Connection);
         let opened = self.config.connector.connect().await;
         // A TLS failure also shows that a server has responded.
         if let Ok(_) | Err(NodeFailure::Tls { .. }) = opened {
-            self.enter(Step::Greeting);
+            self.set_step(ConnectStep::Greeting);
         }
-        let Opened {
+        let OpenedStream {
             stream,
             certificates,
         } = opened?;
-        let mut stream = WatchedStream::new(stream);
+        let mut stream = MonitoredStream::new(stream);
         let greeting = log_in(&mut stream, protocol, login, self.config.db);
         let is_member = self.unless_superseded(greeting).await;
         // Prefer the fault that the stream has recorded, which is more precise.
@@ -158,14 +163,14 @@ impl Dialer {
         if is_member {
             stream.wrap(TaggedStream::new);
         }
-        let (connection, driver) = Wire::new(stream, self.config.clone());
+        let (connection, driver) = Multiplexer::new(stream, self.config.clone());
         let driver = AbortOnDropHandle::new(self.config.spawn(driver));
         Ok(Dialed {
             connection,
             driver,
             certificates,
             protocol,
-            is_member,
+            is_cluster_member: is_member,
         })
     }
 }

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use tracing::debug;
 
-use super::NodeConfig;
+use super::NodeContext;
 use super::commands::RECORD;
 use super::commands::command::Command;
-use super::commands::fencing::{FENCES, FLOOR, STEP};
-use super::commands::script_call::Part;
+use super::commands::fencing::{FENCES, FLOOR, GC_STEP_SIZE};
+use super::commands::script_call::ScriptCall;
 use super::commands::scripts::TRIM;
-use super::connection::{Question, Shape};
-use super::multiplexer::Wire;
+use super::connection::{ReplyShape, Request};
+use super::multiplexer::Multiplexer;
 use crate::types::{internal_key, micros};
 
 /// The maximum pause between two garbage collection steps.
@@ -25,7 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const PAUSE_UNIT: Duration = Duration::from_millis(1);
 
 /// The settings and state of the garbage collection of fencing tokens on one node.
-pub(crate) struct Trimming {
+pub(crate) struct FenceGc {
     /// How long the fencing token of an unused resource is kept.
     retention: Duration,
     /// The maximum skew between the client's and the node's clock at which tokens are still
@@ -35,7 +35,7 @@ pub(crate) struct Trimming {
     is_behind: AtomicBool,
 }
 
-impl Trimming {
+impl FenceGc {
     pub(crate) fn new(retention: Duration, max_clock_skew: Duration) -> Arc<Self> {
         Arc::new(Self {
             retention,
@@ -45,27 +45,28 @@ impl Trimming {
     }
 
     /// Builds the script call for one step. A quorum of nodes must have confirmed `wall_micros`.
-    fn step(&self, wall_micros: u64) -> Part {
-        Part::new(&TRIM, 256)
+    fn step(&self, wall_micros: u64) -> ScriptCall {
+        ScriptCall::new(&TRIM, 256)
             .key(&internal_key(FENCES))
             .key(&internal_key(RECORD))
             .arg(wall_micros)
             .arg(micros(self.retention))
             .arg(micros(self.max_clock_skew))
-            .arg(STEP)
+            .arg(GC_STEP_SIZE)
             .arg(&internal_key(FLOOR))
     }
 
     /// Returns a step to send along with new fencing tokens, if the node has a backlog of old
     /// tokens and a quorum confirms our wall clock.
-    pub(super) fn step_along(&self, config: &NodeConfig) -> Option<Part> {
+    pub(super) fn piggyback_step(&self, config: &NodeContext) -> Option<ScriptCall> {
         if !self.is_behind.load(Ordering::Relaxed) {
             return None;
         }
-        let ours = config.ambient.wall_micros();
-        let is_confirmed = config
-            .roster
-            .confirms(ours, config.ambient.now(), self.max_clock_skew);
+        let ours = config.env.wall_micros();
+        let is_confirmed =
+            config
+                .tracker
+                .quorum_confirms_clock(ours, config.env.now(), self.max_clock_skew);
         is_confirmed.then(|| self.step(ours))
     }
 }
@@ -73,8 +74,8 @@ impl Trimming {
 /// Runs the garbage collection on one connection. The first step runs right after connecting, so
 /// that short-lived clients do their share. Further steps follow every ten seconds, or more often
 /// while there are old tokens.
-pub(super) async fn keep_trimming(wire: &Wire, config: &NodeConfig) -> Infallible {
-    let Some(trimming) = &config.trimming else {
+pub(super) async fn run_fence_gc(wire: &Multiplexer, config: &NodeContext) -> Infallible {
+    let Some(trimming) = &config.fence_gc else {
         return std::future::pending().await;
     };
     let mut pause = PAUSE_MAX;
@@ -82,8 +83,8 @@ pub(super) async fn keep_trimming(wire: &Wire, config: &NodeConfig) -> Infallibl
         // Confirmation by a single node is not enough: a node and a client on the same host agree
         // even if that host's clock is wrong.
         let ours = config
-            .roster
-            .confirmed_wall_clock(trimming.max_clock_skew, &*config.ambient)
+            .tracker
+            .confirmed_wall_clock(trimming.max_clock_skew, &*config.env)
             .await;
         let step = Command::new(trimming.step(ours), |replies| replies.parse("EVALSHA"));
         let connections: u32 = wire.send(step).await.unwrap_or_else(|failure| {
@@ -118,8 +119,8 @@ fn next_pause(last: Duration, connections: u32) -> Duration {
 /// A server rehashes incrementally, on each lookup of a member. The removal of old tokens ends
 /// before the rehashing does: Redis 7.0 kept 9 MB after a million names were removed.
 fn shrink_table() -> Command<()> {
-    let remove = Question::new("ZREM", Shape::Number(0, 1)).arg(internal_key(FENCES));
-    let remove = (0..STEP).fold(remove, |remove, _| remove.arg(""));
+    let remove = Request::new("ZREM", ReplyShape::Number(0, 1)).arg(internal_key(FENCES));
+    let remove = (0..GC_STEP_SIZE).fold(remove, |remove, _| remove.arg(""));
     Command::new(&remove, |_| Ok(()))
 }
 

@@ -7,27 +7,27 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::facts::NodeFacts;
-use super::multiplexer::Wire;
+use super::multiplexer::Multiplexer;
 use super::transport::Certificate;
-use super::{NodeConfig, record_codec};
+use super::{NodeContext, record_codec};
 use crate::error::NodeFailure;
-use crate::protocol::Record;
+use crate::protocol::NodeRecord;
 use crate::types::{Epoch, Subscription};
 
 /// The initial backoff before a failed subscription is retried.
-const SUBSCRIBE_FIRST: Duration = Duration::from_secs(2);
+const SUBSCRIBE_BACKOFF_MIN: Duration = Duration::from_secs(2);
 /// The maximum backoff between subscription retries. A server counts each refusal, and operators
 /// may forbid notifications permanently.
-const SUBSCRIBE_LAST: Duration = Duration::from_secs(60);
+const SUBSCRIBE_BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// A live connection to a node. The server executes the commands of one link in the order in which
 /// they were sent.
 pub(crate) struct Link {
-    pub(crate) wire: Wire,
+    pub(crate) mux: Multiplexer,
     pub(crate) epoch: Epoch,
     pub(super) facts: Arc<NodeFacts>,
     /// The host and port of the server, if it was found by discovery.
-    pub(crate) chosen: Option<String>,
+    pub(crate) discovered_address: Option<String>,
     pub(crate) certificates: Vec<Certificate>,
     /// Whether this connection supports notifications, provided that the server permits the
     /// subscription.
@@ -52,20 +52,23 @@ impl Link {
 
     /// Retries a failed subscription with backoff: a missing permission may be granted later, and
     /// full memory may be freed. Never returns.
-    pub(super) async fn keep_subscribing(&self, config: &NodeConfig) -> Infallible {
-        let mut pause = SUBSCRIBE_FIRST;
+    pub(super) async fn retry_subscription(&self, config: &NodeContext) -> Infallible {
+        let mut pause = SUBSCRIBE_BACKOFF_MIN;
         while self.can_subscribe && self.subscription() == Subscription::Absent {
             tokio::time::sleep(pause).await;
-            let subscription = config.notifications.listen(&self.wire, &config.name).await;
+            let subscription = config
+                .notifications
+                .subscribe(&self.mux, &config.name)
+                .await;
             self.is_subscribed
                 .store(subscription == Subscription::Active, Ordering::Relaxed);
-            pause = SUBSCRIBE_LAST.min(pause * 2);
+            pause = SUBSCRIBE_BACKOFF_MAX.min(pause * 2);
         }
         pending().await
     }
 
     /// Removes the clients' announcements from the node's record.
     pub(crate) async fn forget_clients(self: Arc<Self>) -> Result<(), NodeFailure> {
-        record_codec::change(&self.wire, Record::without_clients).await
+        record_codec::update_record(&self.mux, NodeRecord::without_announcements).await
     }
 }

@@ -7,8 +7,8 @@ use futures::future::join;
 use redis::{PushInfo, PushKind, Value};
 use tracing::warn;
 
-use super::connection::{Question, Shape, failure};
-use super::multiplexer::Wire;
+use super::connection::{ReplyShape, Request, failure};
+use super::multiplexer::Multiplexer;
 use crate::types::{Channel, Claim, KeySet, NodeId, Subscription};
 
 /// The receiver of the nodes' events about waiters.
@@ -49,16 +49,16 @@ impl Notifications {
 
     /// Subscribes to our channel, after a test message has checked that we may publish on it. Logs
     /// a warning once per client if either command fails.
-    pub(super) async fn listen(&self, connection: &Wire, node: &str) -> Subscription {
+    pub(super) async fn subscribe(&self, connection: &Multiplexer, node: &str) -> Subscription {
         let channel = self.channel.as_str();
-        let subscribe = Question::new("SUBSCRIBE", Shape::Subscribed).arg(channel);
-        let publish = Question::new("PUBLISH", Shape::Number(0, i64::MAX))
+        let subscribe = Request::new("SUBSCRIBE", ReplyShape::Subscribed).arg(channel);
+        let publish = Request::new("PUBLISH", ReplyShape::Number(0, i64::MAX))
             .arg(channel)
             .arg("");
         // The server receives `PUBLISH` before `SUBSCRIBE`, so the test message is not delivered to
         // us.
         let (published, subscribed) =
-            join(connection.ask(&publish), connection.ask(&subscribe)).await;
+            join(connection.request(&publish), connection.request(&subscribe)).await;
         match subscribed.and(published) {
             Ok(_) => Subscription::Active,
             Err(error) => {

@@ -11,13 +11,13 @@ use crate::types::Moment;
 pub(super) const STEADY_AFTER: Duration = Duration::from_secs(5);
 
 /// The initial backoff. Each further attempt doubles the backoff, until a connection is steady.
-const FIRST: Duration = Duration::from_millis(50);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The maximum backoff while no server responds at the address. A node that comes back is used
 /// again within about this time.
-const LONGEST: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The maximum backoff while a server responds, but is unusable or closes the connection again.
 /// Each connection costs such a server work, and all clients of a service reconnect at once.
-const LONGEST_WHEN_ANSWERED: Duration = Duration::from_secs(3);
+const BACKOFF_MAX_IF_RESPONDING: Duration = Duration::from_secs(3);
 
 /// The initial and the maximum [`HandshakeTimeout`], as multiples of the connect timeout.
 const HANDSHAKE_FACTOR_MIN: u32 = 2;
@@ -54,28 +54,28 @@ impl HandshakeTimeout {
 
 /// Whether a server responded to a connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Peer {
+pub(super) enum PeerResponse {
     Silent,
     Answered,
 }
 
 /// The exponential backoff between connection attempts to one node.
 #[derive(Debug)]
-pub(super) struct Pauses {
+pub(super) struct ReconnectBackoff {
     next: Duration,
     up_since: Option<Moment>,
 }
 
-impl Default for Pauses {
+impl Default for ReconnectBackoff {
     fn default() -> Self {
         Self {
-            next: FIRST,
+            next: BACKOFF_MIN,
             up_since: None,
         }
     }
 }
 
-impl Pauses {
+impl ReconnectBackoff {
     /// Records that a usable connection has been established.
     pub(super) fn handle_up(&mut self, now: Moment) {
         self.up_since = Some(now);
@@ -85,21 +85,21 @@ impl Pauses {
     pub(super) fn handle_lost(&mut self, now: Moment, random: u128) -> Duration {
         match self.up_since.take() {
             Some(since) if since.until(now) >= STEADY_AFTER => {
-                self.next = FIRST;
+                self.next = BACKOFF_MIN;
                 Duration::ZERO
             }
-            Some(_) | None => self.handle_failed(Peer::Answered, random),
+            Some(_) | None => self.handle_failed(PeerResponse::Answered, random),
         }
     }
 
     /// Records a failed connection attempt, and returns the backoff before the next one.
-    pub(super) fn handle_failed(&mut self, peer: Peer, random: u128) -> Duration {
+    pub(super) fn handle_failed(&mut self, peer: PeerResponse, random: u128) -> Duration {
         let longest = match peer {
-            Peer::Silent => LONGEST,
-            Peer::Answered => LONGEST_WHEN_ANSWERED,
+            PeerResponse::Silent => BACKOFF_MAX,
+            PeerResponse::Answered => BACKOFF_MAX_IF_RESPONDING,
         };
         let pause = self.next.min(longest);
-        self.next = (self.next * 2).min(LONGEST_WHEN_ANSWERED);
+        self.next = (self.next * 2).min(BACKOFF_MAX_IF_RESPONDING);
         // A quarter of the backoff is jitter, so that clients that lost a node together do not
         // reconnect together.
         let jitter = u32::try_from(random >> 118).unwrap_or(0);
@@ -111,9 +111,9 @@ impl Pauses {
 /// repetitions.
 const REASONS_MAX: usize = 8;
 /// The interval after which a repeated failure is logged again, with the number of suppressed
-/// lines. The interval doubles after each such line, up to `REPEATED_AFTER_MAX`.
-const REPEATED_AFTER: Duration = Duration::from_secs(10);
-const REPEATED_AFTER_MAX: Duration = Duration::from_secs(60 * 60);
+/// lines. The interval doubles after each such line, up to `REPEAT_LOG_INTERVAL_MAX`.
+const REPEAT_LOG_INTERVAL: Duration = Duration::from_secs(10);
+const REPEAT_LOG_INTERVAL_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// The rate limiter for log lines about a node's connection. A new event is logged immediately;
 /// repetitions are summarized with their count. The state is reset when a connection becomes
@@ -132,7 +132,7 @@ pub(super) struct ConnectionLog {
 
 /// The decision whether to write a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LogLine {
+pub(super) enum LogDecision {
     /// Write the line. `repeated` is the number of failures suppressed since the last line, if any.
     Write {
         repeated: Option<u64>,
@@ -142,47 +142,51 @@ pub(super) enum LogLine {
 
 impl ConnectionLog {
     /// Decides whether to log that the node is unusable or its connection is lost.
-    pub(super) fn handle_failure(&mut self, failure: &NodeFailure, now: Moment) -> LogLine {
+    pub(super) fn handle_failure(&mut self, failure: &NodeFailure, now: Moment) -> LogDecision {
         let is_news = !self.logged.contains(failure) && self.logged.len() < REASONS_MAX;
         let is_time = self.next.is_some_and(|(at, _)| at <= now);
         if is_news {
             self.logged.push(failure.clone());
         }
         if self.next.is_none() || is_time {
-            let after = self.next.map_or(REPEATED_AFTER, |(_, after)| {
-                (after * 2).min(REPEATED_AFTER_MAX)
+            let after = self.next.map_or(REPEAT_LOG_INTERVAL, |(_, after)| {
+                (after * 2).min(REPEAT_LOG_INTERVAL_MAX)
             });
             self.next = Some((now + after, after));
         }
         if is_news || is_time {
             self.is_down_logged = true;
-            return self.line();
+            return self.emit();
         }
         self.skipped += 1;
-        LogLine::Skip
+        LogDecision::Skip
     }
 
     /// Decides whether to log that the node has become usable.
-    pub(super) fn handle_up(&mut self) -> LogLine {
+    pub(super) fn handle_up(&mut self) -> LogDecision {
         if self.is_up_logged {
-            return LogLine::Skip;
+            return LogDecision::Skip;
         }
         (self.is_up_logged, self.is_down_logged) = (true, false);
-        self.line()
+        self.emit()
     }
 
     /// Resets the limiter because the connection has become steady, and decides whether to log that
     /// the node is up.
-    pub(super) fn handle_steady(&mut self) -> LogLine {
+    pub(super) fn handle_steady(&mut self) -> LogDecision {
         let is_news = self.skipped > 0 || self.is_down_logged;
-        let line = if is_news { self.line() } else { LogLine::Skip };
+        let line = if is_news {
+            self.emit()
+        } else {
+            LogDecision::Skip
+        };
         *self = Self::default();
         line
     }
 
-    fn line(&mut self) -> LogLine {
+    fn emit(&mut self) -> LogDecision {
         let skipped = std::mem::take(&mut self.skipped);
-        LogLine::Write {
+        LogDecision::Write {
             repeated: (skipped > 0).then_some(skipped),
         }
     }

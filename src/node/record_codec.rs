@@ -9,62 +9,62 @@ use redis::Value;
 
 use super::commands::RECORD;
 use super::commands::command::{Command, Replies};
-use super::commands::script_call::Part;
+use super::commands::script_call::ScriptCall;
 use super::commands::scripts::{DECLARE, WRITE_RECORD};
-use super::connection::{self, Question, Shape};
+use super::connection::{self, ReplyShape, Request};
 use super::failure;
-use super::multiplexer::Wire;
+use super::multiplexer::Multiplexer;
 use crate::error::NodeFailure;
 use crate::protocol::{
-    ChangeProgress, ListUse, MemoryBreak, MetNode, NamedNodes, PeerClock, Record, RecordChange,
-    Span,
+    AnnouncementTimes, ChangeProgress, ClockOffset, KnownPeer, Membership, MembershipUsage,
+    NodeRecord, RecordVersion, StateLoss,
 };
 use crate::types::internal_key;
 
 /// How many times an update of the record is tried when other clients write first. Each failed try
 /// means that another client has succeeded, so when many clients connect at once, most of them soon
 /// find nothing left to write.
-pub(super) const TRIES: usize = 32;
+pub(super) const WRITE_TRIES_MAX: usize = 32;
 
-const TTL: &str = "ttl:";
-const LIST: &str = "list:";
-const MET: &str = "met:";
-const CLOCK: &str = "clock:";
+const TTL_PREFIX: &str = "ttl:";
+const LIST_PREFIX: &str = "list:";
+const PEER_PREFIX: &str = "met:";
+const CLOCK_PREFIX: &str = "clock:";
 
 /// The names of a record's optional fields.
-const OPTIONAL: [&str; 5] = ["durable", "declared", "unused", "evicted", "retention"];
+const OPTIONAL_FIELDS: [&str; 5] = ["durable", "declared", "unused", "evicted", "retention"];
 
 /// A record as it was read from a node, with the version that a compare-and-set needs.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Stored {
+pub(super) struct StoredRecord {
     /// The record's `id` and `sequence` fields; empty strings if the hash lacks them.
     version: [String; 2],
     /// The parsed record; `None` if it is absent or incomplete. An incomplete record proves
     /// nothing.
-    pub(super) record: Option<Record>,
+    pub(super) record: Option<NodeRecord>,
     /// Whether an operator has declared the node new. Can be true before a record exists.
     pub(super) is_declared: bool,
     /// The leftover fields of an incomplete record, which the next write replaces.
-    remains: Texts,
+    leftover_fields: EncodedFields,
 }
 
-pub(super) fn read() -> Question {
-    Question::new("HGETALL", Shape::Map).arg(internal_key(RECORD))
+pub(super) fn read_request() -> Request {
+    Request::new("HGETALL", ReplyShape::Map).arg(internal_key(RECORD))
 }
 
-impl Stored {
+impl StoredRecord {
     pub(super) fn parse(reply: &Value) -> Result<Self, NodeFailure> {
-        let fields = fields(connection::answer(reply)?);
-        let fields = fields.ok_or_else(|| failure::of_reply("HGETALL", reply))?;
+        let fields = fields(connection::check_reply(reply)?);
+        let fields = fields.ok_or_else(|| failure::unexpected_reply("HGETALL", reply))?;
         let version =
             ["id", "sequence"].map(|name| get(&fields, name).unwrap_or_default().to_owned());
-        let record = record(&fields);
+        let record = decode_record(&fields);
         let is_declared = get(&fields, "declared").is_some();
         let remains = match &record {
-            Some(_) => Texts::new(),
+            Some(_) => EncodedFields::new(),
             None => fields
                 .into_iter()
-                .filter(|(name, _)| is_ours(name))
+                .filter(|(name, _)| is_known_optional_field(name))
                 .map(|(name, text)| (name.to_owned(), text.to_owned()))
                 .collect(),
         };
@@ -72,7 +72,7 @@ impl Stored {
             version,
             record,
             is_declared,
-            remains,
+            leftover_fields: remains,
         })
     }
 }
@@ -101,12 +101,15 @@ fn get<'a>(fields: &Fields<'a>, name: &str) -> Option<&'a str> {
     Some(*text).filter(|text| !text.is_empty())
 }
 
-fn one<T: Text>(fields: &Fields<'_>, name: &str) -> Option<T> {
+fn parse_field<T: FieldCodec>(fields: &Fields<'_>, name: &str) -> Option<T> {
     T::from_text(get(fields, name)?)
 }
 
 /// Parses all fields whose names have the prefix `kind`, into a map keyed by the rest of the name.
-fn all<N: Text + Ord, T: Text>(fields: &Fields<'_>, kind: &str) -> BTreeMap<N, T> {
+fn parse_prefixed_fields<N: FieldCodec + Ord, T: FieldCodec>(
+    fields: &Fields<'_>,
+    kind: &str,
+) -> BTreeMap<N, T> {
     let all = fields.iter().filter_map(|(name, text)| {
         let name = name.strip_prefix(kind)?;
         Some((N::from_text(name)?, T::from_text(text)?))
@@ -114,92 +117,99 @@ fn all<N: Text + Ord, T: Text>(fields: &Fields<'_>, kind: &str) -> BTreeMap<N, T
     all.collect()
 }
 
-fn record(fields: &Fields<'_>) -> Option<Record> {
+fn decode_record(fields: &Fields<'_>) -> Option<NodeRecord> {
     let past = get(fields, "past").unwrap_or_default().split(' ');
-    Some(Record {
-        id: one(fields, "id")?,
-        sequence: one(fields, "sequence")?,
-        run: one(fields, "run")?,
-        past: past.filter_map(RecordChange::from_text).collect(),
-        replication_id: one(fields, "replication_id")?,
+    Some(NodeRecord {
+        id: parse_field(fields, "id")?,
+        sequence: parse_field(fields, "sequence")?,
+        run: parse_field(fields, "run")?,
+        past_runs: past.filter_map(RecordVersion::from_text).collect(),
+        replication_id: parse_field(fields, "replication_id")?,
         is_durable: get(fields, "durable").is_some(),
-        made: one(fields, "made")?,
-        memory_since: one(fields, "whole")?,
-        broken_by: one(fields, "broken_by")?,
-        is_declared: get(fields, "declared").is_some(),
-        unused_since: one(fields, "unused")
-            .filter(|Span { last, .. }| Some(*last) == one(fields, "whole"))
-            .map(|Span { first, .. }| first),
-        evicted_keys: one(fields, "evicted_keys")?,
-        evicted: one(fields, "evicted"),
-        announced: all(fields, TTL),
-        lists: all(fields, LIST),
-        met: all(fields, MET),
-        clocks: all(fields, CLOCK),
-        retention: one(fields, "retention").map(|Span { first, last }| (first, last)),
+        created_at: parse_field(fields, "made")?,
+        intact_since: parse_field(fields, "whole")?,
+        state_loss: parse_field(fields, "broken_by")?,
+        is_declared_new: get(fields, "declared").is_some(),
+        unused_since: parse_field(fields, "unused")
+            .filter(|AnnouncementTimes { last, .. }| Some(*last) == parse_field(fields, "whole"))
+            .map(|AnnouncementTimes { first, .. }| first),
+        evicted_keys: parse_field(fields, "evicted_keys")?,
+        last_eviction: parse_field(fields, "evicted"),
+        announced_ttls: parse_prefixed_fields(fields, TTL_PREFIX),
+        memberships: parse_prefixed_fields(fields, LIST_PREFIX),
+        peers: parse_prefixed_fields(fields, PEER_PREFIX),
+        clock_offsets: parse_prefixed_fields(fields, CLOCK_PREFIX),
+        retention: parse_field(fields, "retention")
+            .map(|AnnouncementTimes { first, last }| (first, last)),
     })
 }
 
-type Texts = BTreeMap<String, String>;
+type EncodedFields = BTreeMap<String, String>;
 
 /// Encodes a record as the fields of its hash.
-fn texts(record: &Record) -> Texts {
-    let past: Vec<_> = record.past.iter().map(Text::to_text).collect();
+fn encode_record(record: &NodeRecord) -> EncodedFields {
+    let past: Vec<_> = record.past_runs.iter().map(FieldCodec::to_text).collect();
     let always = [
         ("id", record.id.clone()),
         ("sequence", record.sequence.to_text()),
         ("run", record.run.clone()),
         ("past", past.join(" ")),
         ("replication_id", record.replication_id.clone()),
-        ("made", record.made.to_text()),
+        ("made", record.created_at.to_text()),
         // The field keeps the name that it has in storage format 1.
-        ("whole", record.memory_since.to_text()),
-        ("broken_by", record.broken_by.to_text()),
+        ("whole", record.intact_since.to_text()),
+        ("broken_by", record.state_loss.to_text()),
         ("evicted_keys", record.evicted_keys.to_text()),
     ];
-    let retention = record.retention.map(|(first, last)| Span { first, last });
+    let retention = record
+        .retention
+        .map(|(first, last)| AnnouncementTimes { first, last });
     let optional = [
         ("durable", record.is_durable.then(|| "1".to_owned())),
-        ("declared", record.is_declared.then(|| "1".to_owned())),
+        ("declared", record.is_declared_new.then(|| "1".to_owned())),
         // Stored together with the `memory_since` to which it applies, because clients of 0.1.0 and
         // 0.1.1 update `memory_since` without updating this field.
         (
             "unused",
             record.unused_since.map(|first| {
-                let last = record.memory_since;
-                Span { first, last }.to_text()
+                let last = record.intact_since;
+                AnnouncementTimes { first, last }.to_text()
             }),
         ),
-        ("evicted", record.evicted.map(|at| at.to_text())),
+        ("evicted", record.last_eviction.map(|at| at.to_text())),
         ("retention", retention.map(|span| span.to_text())),
     ];
     let optional = optional
         .into_iter()
         .filter_map(|(name, text)| Some((name, text?)));
     let single = always.into_iter().chain(optional);
-    let mut texts: Texts = single.map(|(name, text)| (name.to_owned(), text)).collect();
-    add_all(&mut texts, TTL, &record.announced);
-    add_all(&mut texts, LIST, &record.lists);
-    add_all(&mut texts, MET, &record.met);
-    add_all(&mut texts, CLOCK, &record.clocks);
+    let mut texts: EncodedFields = single.map(|(name, text)| (name.to_owned(), text)).collect();
+    add_prefixed_fields(&mut texts, TTL_PREFIX, &record.announced_ttls);
+    add_prefixed_fields(&mut texts, LIST_PREFIX, &record.memberships);
+    add_prefixed_fields(&mut texts, PEER_PREFIX, &record.peers);
+    add_prefixed_fields(&mut texts, CLOCK_PREFIX, &record.clock_offsets);
     texts
 }
 
-fn add_all<N: Text, T: Text>(texts: &mut Texts, kind: &str, values: &BTreeMap<N, T>) {
+fn add_prefixed_fields<N: FieldCodec, T: FieldCodec>(
+    texts: &mut EncodedFields,
+    kind: &str,
+    values: &BTreeMap<N, T>,
+) {
     for (name, value) in values {
         texts.insert(kind.to_owned() + &name.to_text(), value.to_text());
     }
 }
 
 /// The text encoding of a value in a record's field or field name.
-trait Text: Sized {
+trait FieldCodec: Sized {
     /// Decodes a value; `None` if the text is malformed.
     fn from_text(text: &str) -> Option<Self>;
     fn to_text(&self) -> String;
 }
 
 /// Numbers and strings use their standard text form.
-impl<T: FromStr + ToString> Text for T {
+impl<T: FromStr + ToString> FieldCodec for T {
     fn from_text(text: &str) -> Option<Self> {
         text.parse().ok()
     }
@@ -210,7 +220,7 @@ impl<T: FromStr + ToString> Text for T {
 }
 
 /// Encoded as `FIRST LAST`.
-impl Text for Span {
+impl FieldCodec for AnnouncementTimes {
     fn from_text(text: &str) -> Option<Self> {
         let mut numbers = text.split(' ');
         Some(Self {
@@ -225,7 +235,7 @@ impl Text for Span {
 }
 
 /// Encoded as `AT LEAST MOST`: the values of the fields `at`, `least` and `most`.
-impl Text for PeerClock {
+impl FieldCodec for ClockOffset {
     fn from_text(text: &str) -> Option<Self> {
         let mut numbers = text.split(' ');
         Some(Self {
@@ -241,7 +251,7 @@ impl Text for PeerClock {
 }
 
 /// Encoded as `RUN:SEQUENCE`.
-impl Text for RecordChange {
+impl FieldCodec for RecordVersion {
     fn from_text(text: &str) -> Option<Self> {
         let (run, sequence) = text.split_once(':')?;
         Some(Self {
@@ -256,24 +266,24 @@ impl Text for RecordChange {
 }
 
 /// Encoded as `FIRST RUN:SEQUENCE`.
-impl Text for MetNode {
+impl FieldCodec for KnownPeer {
     fn from_text(text: &str) -> Option<Self> {
         let (first, change) = text.split_once(' ')?;
         Some(Self {
-            first: first.parse().ok()?,
-            change: RecordChange::from_text(change)?,
+            first_announced: first.parse().ok()?,
+            version: RecordVersion::from_text(change)?,
         })
     }
 
     fn to_text(&self) -> String {
-        format!("{} {}", self.first, self.change.to_text())
+        format!("{} {}", self.first_announced, self.version.to_text())
     }
 }
 
 /// Encoded as `FIRST LAST`, optionally followed by `left`, and by `closed` or `done`.
-impl Text for ListUse {
+impl FieldCodec for MembershipUsage {
     fn from_text(text: &str) -> Option<Self> {
-        let Span { first, last } = Span::from_text(text)?;
+        let AnnouncementTimes { first, last } = AnnouncementTimes::from_text(text)?;
         let marks: Vec<_> = text.split(' ').skip(2).collect();
         let progress = if marks.contains(&"done") {
             ChangeProgress::Done
@@ -301,7 +311,7 @@ impl Text for ListUse {
     }
 }
 
-impl Text for NamedNodes {
+impl FieldCodec for Membership {
     fn from_text(text: &str) -> Option<Self> {
         Self::parse(text)
     }
@@ -311,10 +321,10 @@ impl Text for NamedNodes {
     }
 }
 
-impl Text for MemoryBreak {
+impl FieldCodec for StateLoss {
     fn from_text(text: &str) -> Option<Self> {
         match text {
-            "made" => Some(Self::Made),
+            "made" => Some(Self::NoRecord),
             "restarted" => Some(Self::Restarted),
             "promoted" => Some(Self::Promoted),
             "rolled back" => Some(Self::RolledBack),
@@ -324,7 +334,7 @@ impl Text for MemoryBreak {
 
     fn to_text(&self) -> String {
         let text = match self {
-            Self::Made => "made",
+            Self::NoRecord => "made",
             Self::Restarted => "restarted",
             Self::Promoted => "promoted",
             Self::RolledBack => "rolled back",
@@ -335,7 +345,7 @@ impl Text for MemoryBreak {
 
 /// Compares two encoded records. Returns the names of the removed fields, and the fields that are
 /// new or changed.
-fn changes(old: &Texts, mut new: Texts) -> (Vec<&String>, Texts) {
+fn diff_fields(old: &EncodedFields, mut new: EncodedFields) -> (Vec<&String>, EncodedFields) {
     let gone = old.keys().filter(|name| !new.contains_key(*name)).collect();
     new.retain(|name, text| old.get(name) != Some(text));
     (gone, new)
@@ -343,11 +353,11 @@ fn changes(old: &Texts, mut new: Texts) -> (Vec<&String>, Texts) {
 
 /// Whether `name` is an optional or prefixed field that this version of the library writes. Fields
 /// that only other versions know must be preserved.
-fn is_ours(name: &str) -> bool {
-    [TTL, LIST, MET, CLOCK]
+fn is_known_optional_field(name: &str) -> bool {
+    [TTL_PREFIX, LIST_PREFIX, PEER_PREFIX, CLOCK_PREFIX]
         .iter()
         .any(|kind| name.starts_with(kind))
-        || OPTIONAL.contains(&name)
+        || OPTIONAL_FIELDS.contains(&name)
 }
 
 /// The result of a compare-and-set of the record.
@@ -358,23 +368,25 @@ pub(super) enum RecordWrite {
     Outdated,
 }
 
-impl Stored {
+impl StoredRecord {
     /// Writes `record`, unless the stored record has changed since it was read. Sends nothing if
     /// the two are equal.
     pub(super) async fn write(
         &self,
-        record: &Record,
-        connection: &Wire,
+        record: &NodeRecord,
+        connection: &Multiplexer,
     ) -> Result<RecordWrite, NodeFailure> {
         if self.record.as_ref() == Some(record) {
             return Ok(RecordWrite::Written);
         }
-        let replaced = self.record.as_ref().map(texts);
-        let replaced = replaced.as_ref().unwrap_or(&self.remains);
-        let (gone, changed) = changes(replaced, texts(record));
-        let part = Part::new(&WRITE_RECORD, 256).key(&internal_key(RECORD));
-        let part = self.version.iter().fold(part, Part::arg);
-        let part = gone.iter().fold(part.arg(gone.len() as u64), Part::arg);
+        let replaced = self.record.as_ref().map(encode_record);
+        let replaced = replaced.as_ref().unwrap_or(&self.leftover_fields);
+        let (gone, changed) = diff_fields(replaced, encode_record(record));
+        let part = ScriptCall::new(&WRITE_RECORD, 256).key(&internal_key(RECORD));
+        let part = self.version.iter().fold(part, ScriptCall::arg);
+        let part = gone
+            .iter()
+            .fold(part.arg(gone.len() as u64), ScriptCall::arg);
         let part = changed
             .iter()
             .fold(part, |part, (name, text)| part.arg(name).arg(text));
@@ -389,13 +401,13 @@ impl Stored {
 
 /// Applies `change` to the node's record, retrying on conflicts. Does nothing if the node has no
 /// record.
-pub(super) async fn change(
-    connection: &Wire,
-    change: impl Fn(&Record) -> Record,
+pub(super) async fn update_record(
+    connection: &Multiplexer,
+    change: impl Fn(&NodeRecord) -> NodeRecord,
 ) -> Result<(), NodeFailure> {
-    for _ in 0..TRIES {
-        let reply = connection.ask(&read()).await;
-        let stored = Stored::parse(&reply.map_err(failure::of_command)?)?;
+    for _ in 0..WRITE_TRIES_MAX {
+        let reply = connection.request(&read_request()).await;
+        let stored = StoredRecord::parse(&reply.map_err(failure::of_command)?)?;
         let Some(record) = &stored.record else {
             return Ok(());
         };
@@ -404,10 +416,10 @@ pub(super) async fn change(
             RecordWrite::Outdated => {}
         }
     }
-    Err(changes_all_the_time())
+    Err(too_many_conflicts())
 }
 
-pub(super) fn changes_all_the_time() -> NodeFailure {
+pub(super) fn too_many_conflicts() -> NodeFailure {
     failure::unexpected("its record changes all the time")
 }
 
@@ -438,13 +450,13 @@ pub enum Declared {
 /// The command by which an operator declares that a node is new and that no client holds a lock on
 /// it.
 pub(crate) fn declare() -> Command<Declared> {
-    let part = Part::new(&DECLARE, 256)
+    let part = ScriptCall::new(&DECLARE, 256)
         .key(&internal_key(RECORD))
         .arg(&internal_key(""));
-    Command::new(part.arg(u64::from(DECLARED_KEYS_MAX)), declared)
+    Command::new(part.arg(u64::from(DECLARED_KEYS_MAX)), parse_declare_reply)
 }
 
-fn declared(replies: Replies) -> Result<Declared, NodeFailure> {
+fn parse_declare_reply(replies: Replies) -> Result<Declared, NodeFailure> {
     let answer: String = replies.parse("EVALSHA")?;
     match answer.as_str() {
         "declared" => Ok(Declared::Now),
@@ -452,7 +464,10 @@ fn declared(replies: Replies) -> Result<Declared, NodeFailure> {
         "older" => Ok(Declared::Older),
         "held" => Ok(Declared::HoldsLocks),
         "large" => Ok(Declared::TooManyKeys),
-        _ => Err(failure::of_reply("EVALSHA", &Value::SimpleString(answer))),
+        _ => Err(failure::unexpected_reply(
+            "EVALSHA",
+            &Value::SimpleString(answer),
+        )),
     }
 }
 

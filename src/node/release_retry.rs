@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::NodeConfig;
+use super::NodeContext;
 use super::commands::batch::BATCH_MAX;
 use super::commands::command::Command;
 use super::commands::lock::{DeleteReply, delete_key};
@@ -53,7 +53,7 @@ impl Release {
 
     /// Whether a reply completes the release, on the connection for which it was prepared. A stray
     /// `SET` may still run after the reply, so its release has to be repeated.
-    pub(crate) fn is_settled_by_an_answer(&self) -> bool {
+    pub(crate) fn is_settled_by_reply(&self) -> bool {
         match self.set_status {
             SetStatus::Answered | SetStatus::Unanswered(_) => true,
             SetStatus::Stray => false,
@@ -86,47 +86,45 @@ pub(super) struct Releases {
     /// The releases that have to be sent or resent.
     pub(super) backlog: Mutex<Backlog>,
     /// The number of releases in flight.
-    sent: AtomicUsize,
+    in_flight: AtomicUsize,
     /// Whether the supervisor wants to be woken when no release is in flight any more.
     is_awaited: AtomicBool,
     /// Wakes the supervisor.
     changed: Notify,
     /// The number of replies so far, by which a flush detects progress.
-    pub(super) answers: AtomicU64,
-    config: Arc<NodeConfig>,
+    pub(super) reply_count: AtomicU64,
+    config: Arc<NodeContext>,
 }
 
 impl Releases {
-    pub(super) fn new(config: Arc<NodeConfig>) -> Self {
+    pub(super) fn new(config: Arc<NodeContext>) -> Self {
         Self {
             backlog: Mutex::default(),
-            sent: AtomicUsize::new(0),
+            in_flight: AtomicUsize::new(0),
             is_awaited: AtomicBool::new(false),
             changed: Notify::new(),
-            answers: AtomicU64::new(0),
+            reply_count: AtomicU64::new(0),
             config,
         }
     }
 
     /// Adds a release that cannot be sent now to the backlog.
     pub(super) fn postpone(&self, release: Release) {
-        self.backlog
-            .lock()
-            .push(0, release, self.config.ambient.now());
+        self.backlog.lock().push(0, release, self.config.env.now());
         self.changed.notify_one();
     }
 
     /// Registers a release that is about to be sent on the connection of `epoch`. `level` is its
     /// backoff level, 0 for the first transmission. The release is retried until the node has
     /// replied, whether or not the caller awaits the reply.
-    pub(super) fn handle_sending(
+    pub(super) fn track_in_flight(
         self: &Arc<Self>,
         mut release: Release,
         level: usize,
         epoch: Epoch,
     ) -> SentRelease {
-        release.prepare(epoch, self.config.ambient.now());
-        self.sent.fetch_add(1, Ordering::SeqCst);
+        release.prepare(epoch, self.config.env.now());
+        self.in_flight.fetch_add(1, Ordering::SeqCst);
         SentRelease {
             release,
             level,
@@ -134,7 +132,7 @@ impl Releases {
         }
     }
 
-    /// Waits until a release is added to the backlog. If [`await_all`](Self::await_all) is set,
+    /// Waits until a release is added to the backlog. If [`set_wake_when_drained`](Self::set_wake_when_drained) is set,
     /// also returns when the last release in flight completes. Cancel safe.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
@@ -142,26 +140,26 @@ impl Releases {
 
     /// Sets whether [`changed`](Self::changed) also returns when the last release in flight
     /// completes.
-    pub(super) fn await_all(&self, is_awaited: bool) {
+    pub(super) fn set_wake_when_drained(&self, is_awaited: bool) {
         self.is_awaited.store(is_awaited, Ordering::SeqCst);
     }
 
     /// Waits until no release is in flight.
-    pub(super) async fn answered(&self) {
-        self.await_all(true);
-        while self.are_sent() {
+    pub(super) async fn wait_drained(&self) {
+        self.set_wake_when_drained(true);
+        while self.has_in_flight() {
             self.changed().await;
         }
     }
 
     /// The number of outstanding releases: in flight or in the backlog.
     pub(super) fn len(&self) -> usize {
-        self.sent.load(Ordering::SeqCst) + self.backlog.lock().len()
+        self.in_flight.load(Ordering::SeqCst) + self.backlog.lock().len()
     }
 
     /// Whether any release is in flight.
-    pub(super) fn are_sent(&self) -> bool {
-        self.sent.load(Ordering::SeqCst) > 0
+    pub(super) fn has_in_flight(&self) -> bool {
+        self.in_flight.load(Ordering::SeqCst) > 0
     }
 }
 
@@ -176,13 +174,13 @@ pub(super) struct SentRelease {
 impl SentRelease {
     /// Handles the node's reply or the loss of the connection, and returns the release to the
     /// backlog if it has to be retried.
-    pub(super) fn handle_answer(self, answer: &Result<DeleteReply, NodeFailure>) {
+    pub(super) fn handle_reply(self, answer: &Result<DeleteReply, NodeFailure>) {
         let Self {
             mut release,
             level,
             releases,
         } = self;
-        releases.answers.fetch_add(1, Ordering::Relaxed);
+        releases.reply_count.fetch_add(1, Ordering::Relaxed);
         let again = match answer {
             Ok(DeleteReply { notified, .. }) => {
                 if !notified.is_empty()
@@ -190,20 +188,20 @@ impl SentRelease {
                 {
                     listener.handle_wanted(&release.claim, *notified);
                 }
-                let is_settled = release.is_settled_by_an_answer();
-                (!is_settled).then_some((level + 1).min(REPEATED))
+                let is_settled = release.is_settled_by_reply();
+                (!is_settled).then_some((level + 1).min(REPEATED_LEVEL_MAX))
             }
             Err(NodeFailure::ConnectionLost { .. }) => Some(0),
             Err(_) => {
-                release.handle_refusal(releases.config.ambient.now());
-                Some((level + 1).min(REFUSED))
+                release.handle_refusal(releases.config.env.now());
+                Some((level + 1).min(REFUSED_LEVEL_MAX))
             }
         };
         if let Some(level) = again {
-            let now = releases.config.ambient.now();
+            let now = releases.config.env.now();
             releases.backlog.lock().push(level, release, now);
         }
-        let is_last = releases.sent.fetch_sub(1, Ordering::SeqCst) == 1;
+        let is_last = releases.in_flight.fetch_sub(1, Ordering::SeqCst) == 1;
         if again.is_some() || is_last && releases.is_awaited.load(Ordering::SeqCst) {
             releases.changed.notify_one();
         }
@@ -216,13 +214,13 @@ impl SentRelease {
 const RELEASES_MAX: usize = 131_072;
 /// The minimum interval between two batches from the backlog, because a server to which many
 /// clients have just reconnected has other work to do. This still allows 6,400 releases per second.
-const PACE: Duration = Duration::from_millis(20);
+const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// The backoff before a release is sent for the second time, the third time, and so on.
 ///
 /// A `SET` from an abandoned connection runs soon after the node resumes, if at all, and its key
 /// then survives for at most one backoff. The last entry is for a release that the node refuses,
 /// which it will keep doing until an operator acts.
-const PAUSES: [Duration; LEVELS - 1] = [
+const RETRY_BACKOFFS: [Duration; LEVELS - 1] = [
     Duration::from_secs(1),
     Duration::from_secs(2),
     Duration::from_secs(4),
@@ -232,8 +230,8 @@ const PAUSES: [Duration; LEVELS - 1] = [
 const LEVELS: usize = 6;
 /// The highest backoff level of a release that is repeated because of a stray `SET`, and (below) of
 /// a release that the node refuses.
-const REPEATED: usize = LEVELS - 2;
-const REFUSED: usize = LEVELS - 1;
+const REPEATED_LEVEL_MAX: usize = LEVELS - 2;
+const REFUSED_LEVEL_MAX: usize = LEVELS - 1;
 
 /// The releases of one node that are waiting to be sent or resent.
 #[derive(Default)]
@@ -258,7 +256,7 @@ impl Backlog {
         }
         let due = level
             .checked_sub(1)
-            .map_or(now, |pause| now + PAUSES[pause]);
+            .map_or(now, |pause| now + RETRY_BACKOFFS[pause]);
         self.levels[level].push_back((due, release));
     }
 
@@ -270,7 +268,7 @@ impl Backlog {
     }
 
     /// Returns the time until the next batch is due; `None` if the backlog is empty.
-    pub(super) fn wait(&self, now: Moment) -> Option<Duration> {
+    pub(super) fn time_until_due(&self, now: Moment) -> Option<Duration> {
         let due = self
             .levels
             .iter()
@@ -290,7 +288,7 @@ impl Backlog {
 
     /// Takes the next batch of due releases, as many as fit into one command; empty if none is due.
     /// Discards releases that have become unnecessary.
-    pub(super) fn take(&mut self, now: Moment) -> Vec<PendingRelease> {
+    pub(super) fn take_due(&mut self, now: Moment) -> Vec<PendingRelease> {
         let mut taken = Vec::new();
         let mut keys = 0;
         if self.next.is_some_and(|next| now < next) {
@@ -309,7 +307,7 @@ impl Backlog {
             }
         }
         if !taken.is_empty() {
-            self.next = Some(now + PACE);
+            self.next = Some(now + BATCH_INTERVAL);
         }
         taken
     }

@@ -11,23 +11,31 @@ mod wait;
 pub(crate) use crate::types::NodeSet;
 pub use eligibility::membership::ChangeProgress;
 pub(crate) use eligibility::{
-    active_quorums::Holders,
-    clock_history::{ClockHistory, ClockReading, ClockRule},
-    clock_jumps::{Delay, Gains},
-    clock_offsets::{PeerClock, ahead},
-    intervals::{LONGEST_LEASE, ORDINARY_TTL, observation_lasts, observe_every, span, used_for},
-    membership::{ListRefusal, ListUse, NamedNodes, NodeList, taken_over, whole_of},
-    quarantine::{
-        NodeView, Purpose, Quarantine, RestartGuard, Standing, is_introduced, lacking,
-        longest_lease,
+    active_quorums::ActiveQuorums,
+    clock_history::{ClockHistory, ClockReading, DriftAllowance},
+    clock_jumps::{ClockJumps, GrantDelay},
+    clock_offsets::{ClockOffset, jump_against_peers},
+    intervals::{
+        ANNOUNCED_TTL_MAX, LONGEST_LEASE, lease_horizon, observation_interval,
+        observation_validity, quarantine_length,
     },
-    record::{Durability, MemoryBreak, MetNode, Observation, Record, RecordChange, Span},
+    membership::{
+        Membership, MembershipRefusal, MembershipUsage, VoterSet, membership_to_adopt,
+        superset_in_use,
+    },
+    quarantine::{
+        Eligibility, NodeView, Quarantine, RestartGuard, VotePurpose, is_announced_to_all,
+        longest_lease, missing_versions,
+    },
+    record::{
+        AnnouncementTimes, Durability, KnownPeer, NodeRecord, Observation, RecordVersion, StateLoss,
+    },
 };
 pub(crate) use lease::{
     drift::Drift,
-    fencing::{Raise, ScoreTooHigh, TOKEN_MAX, next_token, proposal},
-    renewal::{Renewal, spread},
-    state::{End, Fence, Hold, LeaseTerms, Next, SetStatus},
+    fencing::{Raise, ScoreTooHigh, TOKEN_MAX, next_token, propose_token},
+    renewal::{Renewal, stagger_fraction},
+    state::{AttemptStep, EndReason, Fence, LeaseState, LeaseTerms, SetStatus},
     wall_clock,
 };
 pub(crate) use votes::{
@@ -35,10 +43,10 @@ pub(crate) use votes::{
     round::{Decision, Round, RoundFailure, Vote},
 };
 pub use wait::backoff::Retry;
-pub(crate) use wait::backoff::{LOOK_AGAIN, Pause, Strategy};
+pub(crate) use wait::backoff::{POLL_INTERVAL, Pause, Strategy};
 pub(crate) use wait::polling::{QUEUE_TTL, SLOW_QUEUE_TTL, SLOW_RANK};
-pub(crate) use wait::queue_node::{Health, nodes_to_notify, queue_rank};
+pub(crate) use wait::queue_node::{Health, nodes_to_notify, rendezvous_hash};
 pub(crate) use wait::queues::{Message, WaitQueues};
 pub(crate) use wait::state::{
-    Attempt, Failure, Manner, QueueAnswer, Registration, Step, Wait, WaitTerms, Watch,
+    Attempt, Failure, RegisterOutcome, Registration, SleepWatch, Step, Wait, WaitMode, WaitTerms,
 };

@@ -6,15 +6,15 @@ use super::NodeId;
 
 /// A set of indices of type `T`, each below 64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Set<T>(u64, PhantomData<T>);
+pub(crate) struct BitSet<T>(u64, PhantomData<T>);
 
 /// A subset of the nodes of one client.
-pub(crate) type NodeSet = Set<NodeId>;
+pub(crate) type NodeSet = BitSet<NodeId>;
 
-impl<T: Copy + From<usize> + Into<usize>> Set<T> {
+impl<T: Copy + From<usize> + Into<usize>> BitSet<T> {
     pub(crate) const EMPTY: Self = Self(0, PhantomData);
 
-    pub(crate) fn first(positions: usize) -> Self {
+    pub(crate) fn first_n(positions: usize) -> Self {
         (0..positions).map(T::from).collect()
     }
 
@@ -65,7 +65,7 @@ impl<T: Copy + From<usize> + Into<usize>> Set<T> {
     }
 }
 
-impl<T: Copy + From<usize> + Into<usize>> FromIterator<T> for Set<T> {
+impl<T: Copy + From<usize> + Into<usize>> FromIterator<T> for BitSet<T> {
     fn from_iter<I: IntoIterator<Item = T>>(positions: I) -> Self {
         let mut set = Self::EMPTY;
         positions

@@ -4,7 +4,7 @@
 use std::slice;
 use std::sync::Arc;
 
-use super::{Resource, Set};
+use super::{BitSet, Resource};
 
 /// The resources that an attempt asks for, and the mode in which it locks them. `node/` chooses its
 /// commands by the claim; the protocol rules are independent of it.
@@ -29,7 +29,7 @@ pub(crate) enum Claim {
 pub(crate) struct Slot {
     /// The semaphore to which the slot belongs. The wait queue and the fencing tokens are those of
     /// the semaphore.
-    pub(crate) of: Resource,
+    pub(crate) semaphore: Resource,
     pub(crate) number: usize,
     pub(crate) key: Resource,
 }
@@ -58,7 +58,7 @@ impl Claim {
 
     /// Returns an equivalent claim whose denial reports the current holder, which a plain `SET`
     /// does not. Used by callers that do not retry repeatedly.
-    pub(crate) fn naming_the_holder(&self) -> Self {
+    pub(crate) fn with_holder_in_denial(&self) -> Self {
         match self {
             Self::Exclusive { key } => Self::Many {
                 keys: [key.clone()].into(),
@@ -71,7 +71,7 @@ impl Claim {
     /// Creates a claim on slot `number` of the semaphore `of`.
     pub(crate) fn slot(of: &Resource, number: usize) -> Self {
         Self::Slot(Arc::new(Slot {
-            of: of.clone(),
+            semaphore: of.clone(),
             number,
             key: of.slot(number),
         }))
@@ -82,7 +82,7 @@ impl Claim {
         match self {
             Self::Exclusive { key } | Self::Shared { key } => key.name(),
             Self::Many { name, .. } => name,
-            Self::Slot(slot) => slot.of.name(),
+            Self::Slot(slot) => slot.semaphore.name(),
         }
     }
 
@@ -100,7 +100,7 @@ impl Claim {
     pub(crate) fn resources(&self) -> &[Resource] {
         match self {
             Self::Exclusive { .. } | Self::Shared { .. } | Self::Many { .. } => self.keys(),
-            Self::Slot(slot) => slice::from_ref(&slot.of),
+            Self::Slot(slot) => slice::from_ref(&slot.semaphore),
         }
     }
 
@@ -126,18 +126,18 @@ impl Claim {
     }
 
     /// The set of all keys of this claim.
-    pub(crate) fn all(&self) -> KeySet {
-        KeySet::first(self.keys().len())
+    pub(crate) fn all_keys(&self) -> KeySet {
+        KeySet::first_n(self.keys().len())
     }
 
     /// The resources that `keys` selects, in the order of the claim.
-    pub(crate) fn of(&self, keys: KeySet) -> impl Iterator<Item = &Resource> {
+    pub(crate) fn resources_in(&self, keys: KeySet) -> impl Iterator<Item = &Resource> {
         keys.iter().filter_map(|key| self.resources().get(key))
     }
 }
 
 /// A subset of the keys of one claim, by index.
-pub(crate) type KeySet = Set<usize>;
+pub(crate) type KeySet = BitSet<usize>;
 
 #[cfg(test)]
 mod tests;

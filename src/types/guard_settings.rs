@@ -4,7 +4,7 @@ use std::fmt;
 
 /// Whether the restart guard or the clock guard is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Guarding {
+pub(crate) enum GuardMode {
     On,
     Off,
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::{EndedLabel, LeaderLabel};
 
-/// The UUID versions that begin with a timestamp: `DATED` marks a token with an owner label, and
-/// `GIVEN` a token with a caller-supplied value.
-const DATED: usize = uuid::Version::SortRand as usize;
-const GIVEN: usize = uuid::Version::Custom as usize;
+/// The UUID versions that begin with a timestamp: `UUID_VERSION_TIMESTAMPED` marks a token with an owner label, and
+/// `UUID_VERSION_CUSTOM_VALUE` a token with a caller-supplied value.
+const UUID_VERSION_TIMESTAMPED: usize = uuid::Version::SortRand as usize;
+const UUID_VERSION_CUSTOM_VALUE: usize = uuid::Version::Custom as usize;
 /// The start of the year 2200 in milliseconds since 1970: the bound for a plausible timestamp in a
 /// token.
 const YEAR_2200_MS: u128 = 7_258_118_400_000;
@@ -16,9 +16,9 @@ const YEAR_2200_MS: u128 = 7_258_118_400_000;
 /// The value of a lock's key. This library writes text, but some implementations write random
 /// bytes, so two values that print alike may still belong to different owners.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct FoundValue(Arc<[u8]>);
+pub(crate) struct LockValue(Arc<[u8]>);
 
-impl FoundValue {
+impl LockValue {
     pub(crate) fn new(value: &[u8]) -> Self {
         Self(value.into())
     }
@@ -35,16 +35,18 @@ impl FoundValue {
     }
 
     /// The custom value that the owner supplied; `None` for a lock without one.
-    pub(crate) fn given(&self) -> Option<&str> {
-        self.label()
-            .filter(|_| self.id().is_some_and(|id| id.get_version_num() == GIVEN))
+    pub(crate) fn custom_value(&self) -> Option<&str> {
+        self.label().filter(|_| {
+            self.id()
+                .is_some_and(|id| id.get_version_num() == UUID_VERSION_CUSTOM_VALUE)
+        })
     }
 
     /// How the work under the lock ended, if the holder has left the keys to expire; `None` while
     /// the work continues.
-    pub(crate) fn ended(&self) -> Option<EndedLabel<'_>> {
+    pub(crate) fn ended_label(&self) -> Option<EndedLabel<'_>> {
         // A custom value may be any text, even one that looks like an `ended:` label.
-        let is_ours = self.given().is_none();
+        let is_ours = self.custom_value().is_none();
         self.label().filter(|_| is_ours).and_then(EndedLabel::parse)
     }
 
@@ -60,9 +62,9 @@ impl FoundValue {
     /// When the owner requested the lock, in milliseconds since 1970 by the owner's clock; `None`
     /// if the value has no timestamp.
     pub(crate) fn since_ms(&self) -> Option<u64> {
-        let id = self
-            .id()
-            .filter(|id| [DATED, GIVEN].contains(&id.get_version_num()))?;
+        let id = self.id().filter(|id| {
+            [UUID_VERSION_TIMESTAMPED, UUID_VERSION_CUSTOM_VALUE].contains(&id.get_version_num())
+        })?;
         u64::try_from(id.as_u128() >> 80).ok()
     }
 
@@ -75,7 +77,7 @@ impl FoundValue {
     pub(crate) fn owner(&self) -> String {
         match std::str::from_utf8(&self.0) {
             Ok(text) if !text.chars().any(char::is_control) => {
-                if let Some(ended) = self.ended() {
+                if let Some(ended) = self.ended_label() {
                     return ended.owner.to_owned();
                 }
                 let label = self.label().unwrap_or(text);

@@ -110,15 +110,15 @@ impl Resource {
 
 /// Extracts the name of a lock or semaphore from a key, without the client's prefix. Returns `None`
 /// for other internal keys, and for keys with another prefix.
-pub(crate) fn name_of<'a>(key: &'a str, prefix: &KeyPrefix) -> Option<&'a str> {
-    let key = slot_of(key).map_or(key, |(_, key)| key);
+pub(crate) fn name_of_key<'a>(key: &'a str, prefix: &KeyPrefix) -> Option<&'a str> {
+    let key = parse_slot_key(key).map_or(key, |(_, key)| key);
     key.strip_prefix(prefix.as_str())
         .filter(|name| !name.is_empty() && !key.starts_with(INTERNAL_PREFIX))
 }
 
 /// Parses a slot's key into the slot number and the key that a mutex with the semaphore's name
 /// would have. Returns `None` for other keys.
-pub(crate) fn slot_of(key: &str) -> Option<(usize, &str)> {
+pub(crate) fn parse_slot_key(key: &str) -> Option<(usize, &str)> {
     let (number, key) = key
         .strip_prefix(INTERNAL_PREFIX)?
         .strip_prefix(SLOT)?

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Claim, FoundValue, internal_key};
+use super::{Claim, LockValue, internal_key};
 
 /// A client's position in the wait queue of a lock: the time of its registration, assigned by the
 /// node.
@@ -22,36 +22,36 @@ impl Ticket {
 
 /// Whether a reader may bypass waiting writers. Other claims ignore this setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Precedence {
+pub(crate) enum ReaderPrecedence {
     /// The reader is new, and must not bypass waiting writers.
     New,
     /// The reader's turn has come, and it bypasses the writers, which arrived later.
     Due,
     /// The reader already holds the lock, and bypasses writers to restore its key on a node that
     /// has lost it.
-    Back,
+    Restore,
 }
 
 /// The state of a lock, as a node reports it to a client that registers in the wait queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum QueueReply {
     /// The lock is free on this node, and no waiter is ahead of the client.
-    Ours,
-    /// The lock is free on this node, but the client registered as [`Notifies::Nobody`].
+    OurTurn,
+    /// The lock is free on this node, but the client registered as [`NotifyTarget::Nobody`].
     Free,
     /// The lock is free, but another client was notified and is expected to acquire it within this
     /// time.
-    Expected(Duration),
+    OtherNotified(Duration),
     /// Another client holds the lock for this long, unless the lock is renewed or released.
-    Others(Duration),
+    HeldFor(Duration),
     /// Another client holds the lock with a key that does not expire.
-    Endless,
+    HeldWithoutExpiry,
 }
 
 /// Whom a node notifies when a client releases a lock, or registers for it, and the lock is free on
 /// that node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Notifies {
+pub(crate) enum NotifyTarget {
     /// Notify the first subscribed waiter, which may be the client that has just registered.
     Next,
     /// Notify no waiter. A release uses this when the client has a local waiter for the lock. A
@@ -62,37 +62,37 @@ pub(crate) enum Notifies {
 
 /// The access that a waiter wants, which determines when the lock counts as free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ForWhom {
+pub(crate) enum AccessMode {
     /// Exclusive access: the lock is free only if it has no holder.
-    Owner,
+    Exclusive,
     /// Shared access: the lock is also free while other readers hold it.
-    Reader,
+    Shared,
 }
 
-impl ForWhom {
+impl AccessMode {
     pub(crate) fn of(claim: &Claim) -> Self {
         if claim.is_shared() {
-            Self::Reader
+            Self::Shared
         } else {
-            Self::Owner
+            Self::Exclusive
         }
     }
 }
 
 /// A node's complete reply to a registration in the wait queue.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Registered {
+pub(crate) struct RegisterReply {
     pub(crate) reply: QueueReply,
     pub(crate) ticket: Ticket,
     /// For a semaphore, a slot that is free or will be the first to expire.
     pub(crate) slot: Option<usize>,
     /// The client's rank: how many clients are ahead of it, up to 30; `None` if the lock is free.
-    pub(crate) ahead: Option<usize>,
+    pub(crate) rank: Option<usize>,
     /// The value of the lock's key, which identifies the holder; `None` if the lock is free, and
     /// for a semaphore.
-    pub(crate) holder: Option<FoundValue>,
+    pub(crate) holder: Option<LockValue>,
     /// Whether the holder is a reader.
-    pub(crate) is_read: bool,
+    pub(crate) is_held_by_reader: bool,
 }
 
 /// Whether this client receives notifications on a connection.
@@ -105,7 +105,7 @@ pub(crate) enum Subscription {
 }
 
 /// The prefix of the names of notification channels.
-const WAKE: &str = "wake:";
+const CHANNEL_PREFIX: &str = "wake:";
 
 /// The pub/sub channel on which a client is notified, the same on all nodes. Its name ends with the
 /// owner label, for people who inspect a queue.
@@ -114,12 +114,14 @@ pub(crate) struct Channel(Arc<str>);
 
 impl Channel {
     pub(crate) fn new(random: u128, owner: &str) -> Self {
-        Self(internal_key(&format!("{WAKE}{random:032x}:{owner}")).into())
+        Self(internal_key(&format!("{CHANNEL_PREFIX}{random:032x}:{owner}")).into())
     }
 
     /// The owner label in a channel's name; `None` if the name has none.
     pub(crate) fn owner_of(name: &str) -> Option<&str> {
-        let (_, owner) = name.strip_prefix(&internal_key(WAKE))?.split_once(':')?;
+        let (_, owner) = name
+            .strip_prefix(&internal_key(CHANNEL_PREFIX))?
+            .split_once(':')?;
         // Text that another client wrote must not control a terminal.
         Some(owner).filter(|owner| !owner.chars().any(char::is_control))
     }

@@ -7,9 +7,9 @@ use std::net::TcpStream;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::clock::{Machine, Sleeper};
+use crate::clock::{SystemEnv, TokioTimer};
 use crate::testing::{LocalCluster, Reply};
-use crate::types::{Ambient, Moment, Timer};
+use crate::types::{Env, Moment, Timer};
 
 /// A single server.
 pub(crate) struct Server(pub(crate) LocalCluster);
@@ -97,10 +97,10 @@ impl Subscriber {
 
 /// The clock of a client's machine, which is wrong, or stands still for a while.
 #[derive(Clone, Default)]
-pub(crate) struct WrongClock(Arc<Mutex<Wrong>>);
+pub(crate) struct WrongClock(Arc<Mutex<ClockError>>);
 
 #[derive(Clone, Copy, Default)]
-struct Wrong {
+struct ClockError {
     /// How far the wall clock is ahead, in seconds.
     ahead: i64,
     jumped: Duration,
@@ -122,33 +122,33 @@ impl WrongClock {
     }
 
     pub(crate) fn stop(&self) {
-        self.0.lock().unwrap().stands_since = Some(Machine.now());
+        self.0.lock().unwrap().stands_since = Some(SystemEnv.now());
     }
 
     pub(crate) fn go_on(&self) {
         let mut wrong = self.0.lock().unwrap();
         let since = wrong.stands_since.take().unwrap();
-        wrong.has_stood += since.until(Machine.now());
+        wrong.has_stood += since.until(SystemEnv.now());
     }
 }
 
-impl Ambient for WrongClock {
+impl Env for WrongClock {
     fn now(&self) -> Moment {
         let wrong = *self.0.lock().unwrap();
-        let now = wrong.stands_since.unwrap_or_else(|| Machine.now());
-        now.ago(wrong.has_stood) + wrong.jumped
+        let now = wrong.stands_since.unwrap_or_else(|| SystemEnv.now());
+        now.saturating_sub(wrong.has_stood) + wrong.jumped
     }
 
     fn wall_micros(&self) -> u64 {
         let ahead = self.0.lock().unwrap().ahead * 1_000_000;
-        Machine.wall_micros().saturating_add_signed(ahead)
+        SystemEnv.wall_micros().saturating_add_signed(ahead)
     }
 
     fn random(&self) -> u128 {
-        Machine.random()
+        SystemEnv.random()
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        Box::new(Sleeper::new(Arc::new(self.clone())))
+        Box::new(TokioTimer::new(Arc::new(self.clone())))
     }
 }

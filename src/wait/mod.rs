@@ -9,25 +9,25 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::error::LockError;
-use crate::group::{HUNG_AFTER_NODE_TIMEOUTS, Nodes};
-use crate::node::{Link, Listener, intend, leave, notify_next, pass_on};
+use crate::group::{NodeGroup, STALL_AFTER_NODE_TIMEOUTS};
+use crate::node::{Link, Listener, leave, notify_behind, notify_next, set_intent};
 use crate::protocol::{
-    Health, Message, NODES_MAX, NodeSet, WaitQueues, nodes_to_notify, queue_rank,
+    Health, Message, NODES_MAX, NodeSet, WaitQueues, nodes_to_notify, rendezvous_hash,
 };
 use crate::types::sync::{AtomicU64, Mutex, Notify};
 use crate::types::{
-    Claim, ForWhom, KeySet, Moment, NodeId, Resource, Subscription, Token, slot_of,
+    AccessMode, Claim, KeySet, Moment, NodeId, Resource, Subscription, Token, parse_slot_key,
 };
 
 pub(crate) use waiter::Waiter;
 
 /// A node is late if its round trip exceeds that of a quorum by more than this. A late node is not
 /// used as a queue node.
-const LATE_BY: Duration = Duration::from_millis(30);
+const LATE_MARGIN: Duration = Duration::from_millis(30);
 
 /// All wait queues of a client.
 pub(crate) struct Queues {
-    pub(crate) nodes: Arc<Nodes>,
+    pub(crate) nodes: Arc<NodeGroup>,
     local: Mutex<Local>,
     /// Combined with an intent's number to form the token of that intent.
     random: u128,
@@ -39,10 +39,10 @@ pub(crate) struct Queues {
 type Local = WaitQueues<Arc<Notify>, LockError>;
 
 impl Queues {
-    pub(crate) fn new(nodes: Arc<Nodes>) -> Self {
+    pub(crate) fn new(nodes: Arc<NodeGroup>) -> Self {
         let avoided = nodes.ids().map(|_| AtomicU64::new(0)).collect();
         Self {
-            random: nodes.ambient.random(),
+            random: nodes.env.random(),
             nodes,
             local: Mutex::new(Local::new()),
             avoided,
@@ -51,7 +51,7 @@ impl Queues {
 
     /// Runs `change` on the wait queues under their mutex, then sends the resulting messages and
     /// wakes the affected waiters.
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Local) -> T) -> T {
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Local) -> T) -> T {
         let mut local = self.local.lock();
         let changed = change(&mut local);
         for (resource, message) in local.messages.drain(..) {
@@ -74,7 +74,7 @@ impl Queues {
                 [node].into_iter().collect(),
                 leave(resource, for_whom, channel, grace),
             ),
-            Message::LeaveAll => (all, leave(resource, ForWhom::Reader, channel, grace)),
+            Message::LeaveAll => (all, leave(resource, AccessMode::Shared, channel, grace)),
             Message::NotifyNext(for_whom) => (
                 self.nodes_to_notify(resource),
                 notify_next(resource, for_whom, grace),
@@ -86,12 +86,12 @@ impl Queues {
                 let slot = plain.semaphore(slot..slot + 1);
                 (
                     self.nodes_to_notify(resource),
-                    pass_on(&slot, channel, ticket.as_ref(), grace),
+                    notify_behind(&slot, channel, ticket.as_ref(), grace),
                 )
             }
             Message::Intend(wait, lasts) => {
                 let token = Token::new(&settings.owner, self.random ^ u128::from(wait));
-                (all, intend(resource, &token, lasts))
+                (all, set_intent(resource, &token, lasts))
             }
         };
         for node in nodes.iter() {
@@ -100,8 +100,8 @@ impl Queues {
     }
 
     /// Returns on which nodes the release of `claim` notifies the next waiters of `keys`.
-    pub(crate) fn notifying(&self, claim: &Claim, keys: KeySet) -> Notifying {
-        let mut notifying = Notifying::NOBODY;
+    pub(crate) fn notify_targets(&self, claim: &Claim, keys: KeySet) -> NotifyTargets {
+        let mut notifying = NotifyTargets::NOBODY;
         for key in keys.iter() {
             for node in self.nodes_to_notify(&claim.resources()[key]).iter() {
                 notifying.0[node.0].insert(key);
@@ -116,8 +116,8 @@ impl Queues {
         let are_near = self
             .nodes
             .ids()
-            .all(|node| self.nodes.counts.node(node).round_trip() <= LATE_BY / 2);
-        let health = if are_near && self.is_notified_by_all() {
+            .all(|node| self.nodes.counters.node(node).round_trip() <= LATE_MARGIN / 2);
+        let health = if are_near && self.can_all_nodes_notify() {
             Health::All
         } else {
             Health::Partial
@@ -126,16 +126,18 @@ impl Queues {
         let mut nodes = NodeSet::EMPTY;
         for list in self.nodes.settings.quorum.lists() {
             let listed = list.nodes().iter();
-            let live = listed.filter(|node| self.nodes.node(*node).of_live(|_| ()).is_some());
-            let ranked = live.map(|node| (self.rank(resource, node), node));
+            let live = listed.filter(|node| self.nodes.node(*node).with_link(|_| ()).is_some());
+            let ranked = live.map(|node| (self.rendezvous_hash(resource, node), node));
             nodes = nodes.union(nodes_to_notify(list, health, ranked));
         }
         nodes
     }
 
-    fn rank(&self, resource: &Resource, node: NodeId) -> u64 {
+    fn rendezvous_hash(&self, resource: &Resource, node: NodeId) -> u64 {
         let key = resource.key();
-        self.nodes.roster.with_id(node, |id| queue_rank(key, id))
+        self.nodes
+            .tracker
+            .with_id(node, |id| rendezvous_hash(key, id))
     }
 
     /// Wakes the next waiters after the releases of a lock were queued: local waiters for the keys
@@ -144,16 +146,19 @@ impl Queues {
         &self,
         claim: &Claim,
         handed_over: KeySet,
-        notifying: &Notifying,
+        notifying: &NotifyTargets,
     ) {
-        for resource in claim.of(handed_over) {
+        for resource in claim.resources_in(handed_over) {
             let slot = claim.as_slot().map(|slot| slot.number);
-            self.change(|local| local.handle_released(resource, slot, self.nodes.now()));
+            self.update(|local| local.handle_released(resource, slot, self.nodes.now()));
         }
         for node in self.nodes.ids() {
-            for resource in claim.of(notifying.on(node)) {
-                let notify =
-                    notify_next(resource, ForWhom::Owner, self.nodes.settings.node_timeout());
+            for resource in claim.resources_in(notifying.on(node)) {
+                let notify = notify_next(
+                    resource,
+                    AccessMode::Exclusive,
+                    self.nodes.settings.node_timeout(),
+                );
                 self.nodes.node(node).send_and_forget(notify);
             }
         }
@@ -162,52 +167,53 @@ impl Queues {
     /// Returns the current queue node for `resource`, preferring nodes that can notify us. `None`
     /// if no node is usable.
     fn queue_node(&self, resource: &Resource) -> Option<(NodeId, Arc<Link>)> {
-        let nodes = self.nodes.roster.waiting_nodes();
-        let prompt = nodes.iter().filter(|id| self.is_prompt(*id));
+        let nodes = self.nodes.tracker.queue_node_candidates();
+        let prompt = nodes.iter().filter(|id| self.is_responsive(*id));
         let links = prompt.filter_map(|id| Some((id, self.nodes.node(id).link().ok()?)));
         // Skip links that cannot subscribe. A release on such a node would find no subscriber, and
         // would remove us from the queue.
         let links = links.filter(|(_, link)| link.can_subscribe);
         links.max_by_key(|(node, link)| {
             let can_notify = link.subscription() == Subscription::Active;
-            (can_notify, self.rank(resource, *node))
+            (can_notify, self.rendezvous_hash(resource, *node))
         })
     }
 
     /// Whether every node is connected, responsive and able to notify us, as far as we know.
-    pub(crate) fn is_notified_by_all(&self) -> bool {
+    pub(crate) fn can_all_nodes_notify(&self) -> bool {
         self.nodes.ids().all(|node| {
-            let subscription = self.nodes.node(node).of_live(Link::subscription);
-            subscription == Some(Subscription::Active) && self.is_prompt(node)
+            let subscription = self.nodes.node(node).with_link(Link::subscription);
+            subscription == Some(Subscription::Active) && self.is_responsive(node)
         })
     }
 
     /// Whether `node` is responsive enough to host a queue: it is not being avoided, and is not
     /// much slower than a quorum. A late queue node would delay every change of holder.
-    fn is_prompt(&self, node: NodeId) -> bool {
+    fn is_responsive(&self, node: NodeId) -> bool {
         let avoided_until = self.avoided[node.0].load(Ordering::Relaxed);
         // Zero is the common case, and avoids reading the clock.
         if avoided_until != 0 && self.nodes.now() < Moment::from_nanos(avoided_until) {
             return false;
         }
-        let round_trip = self.nodes.counts.node(node).round_trip();
+        let round_trip = self.nodes.counters.node(node).round_trip();
         // Usually no node is late, and the first test avoids computing the quorum's round trip.
-        round_trip <= LATE_BY || round_trip <= self.late_after()
+        round_trip <= LATE_MARGIN || round_trip <= self.late_threshold()
     }
 
-    /// Returns the time after which a reply is late: the round trip of a quorum, plus [`LATE_BY`].
-    pub(crate) fn late_after(&self) -> Duration {
+    /// Returns the time after which a reply is late: the round trip of a quorum, plus [`LATE_MARGIN`].
+    pub(crate) fn late_threshold(&self) -> Duration {
         let nodes = self.nodes.settings.quorum;
-        let of_quorum = nodes
-            .highest_of_enough(|node| Some(Reverse(self.nodes.counts.node(node).round_trip())));
-        of_quorum.unwrap_or_default().0 + LATE_BY
+        let of_quorum = nodes.highest_reached_by_quorum(|node| {
+            Some(Reverse(self.nodes.counters.node(node).round_trip()))
+        });
+        of_quorum.unwrap_or_default().0 + LATE_MARGIN
     }
 
     /// Stops using `node` as a queue node for a while, because a registration on it failed or timed
     /// out. The period is long enough for the connection of a hung node to be closed.
     fn avoid(&self, node: NodeId) {
         let until =
-            self.nodes.now() + self.nodes.settings.node_timeout() * HUNG_AFTER_NODE_TIMEOUTS * 2;
+            self.nodes.now() + self.nodes.settings.node_timeout() * STALL_AFTER_NODE_TIMEOUTS * 2;
         self.avoided[node.0].store(until.as_nanos(), Ordering::Relaxed);
     }
 }
@@ -216,10 +222,10 @@ impl Listener for Queues {
     /// Handles a notification from `node`. The message is the key of a lock that we may now
     /// acquire. A newline before the key means instead that we are now first in line.
     fn handle_notified(&self, node: NodeId, message: &str) {
-        let Nodes { settings, .. } = &*self.nodes;
+        let NodeGroup { settings, .. } = &*self.nodes;
         let told = message.strip_prefix('\n');
         let key = told.unwrap_or(message);
-        let (slot, key) = slot_of(key).map_or((None, key), |(slot, key)| (Some(slot), key));
+        let (slot, key) = parse_slot_key(key).map_or((None, key), |(slot, key)| (Some(slot), key));
         let name = key
             .strip_prefix(settings.key_prefix.as_str())
             .unwrap_or(key);
@@ -229,22 +235,28 @@ impl Listener for Queues {
         let resource = slot.map_or(resource.clone(), |slot| resource.semaphore(slot..slot + 1));
         let name = self.nodes.node(node).name();
         tracing::debug!(resource = resource.name(), node = %name, is_free = told.is_none(), "notified");
-        self.change(|local| match told {
+        self.update(|local| match told {
             None => local.handle_notified(&resource, node, slot),
-            Some(_) => local.handle_first(&resource, node, self.nodes.now(), self.nodes.random()),
+            Some(_) => {
+                local.handle_first_in_line(&resource, node, self.nodes.now(), self.nodes.random())
+            }
         });
     }
 
     fn handle_wanted(&self, claim: &Claim, keys: KeySet) {
-        self.change(|local| claim.of(keys).for_each(|key| local.handle_wanted(key)));
+        self.update(|local| {
+            claim
+                .resources_in(keys)
+                .for_each(|key| local.handle_wanted(key))
+        });
     }
 }
 
 /// For each node, the keys of a claim for which the node notifies the next waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Notifying([KeySet; NODES_MAX]);
+pub(crate) struct NotifyTargets([KeySet; NODES_MAX]);
 
-impl Notifying {
+impl NotifyTargets {
     pub(crate) const NOBODY: Self = Self([KeySet::EMPTY; NODES_MAX]);
 
     pub(crate) fn on(&self, node: NodeId) -> KeySet {

@@ -123,7 +123,7 @@ impl Place {
         };
         coordinator
             .queues
-            .handle_released(&self.claim, handed_over, &Notifying::NOBODY);
+            .handle_released(&self.claim, handed_over, &NotifyTargets::NOBODY);
         if is_notified {
             coordinator
                 .queues

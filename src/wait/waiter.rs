@@ -8,9 +8,11 @@ use tokio::time::{sleep, timeout};
 use super::Queues;
 use crate::error::{LockError, NodeFailure};
 use crate::node::register;
-use crate::protocol::{Attempt, Failure, QueueAnswer, Registration, Step, Wait, WaitTerms, Watch};
+use crate::protocol::{
+    Attempt, Failure, RegisterOutcome, Registration, SleepWatch, Step, Wait, WaitTerms,
+};
 use crate::types::sync::Notify;
-use crate::types::{Claim, ForWhom, FoundValue, Moment, Resource};
+use crate::types::{AccessMode, Claim, LockValue, Moment, Resource};
 
 /// One call that waits for a lock. Dropping it leaves the wait queue at once: the next waiter
 /// becomes head, or other clients are notified if no local waiter remains.
@@ -33,12 +35,12 @@ impl<'a> Waiter<'a> {
     }
 
     pub(crate) fn next(&mut self, now: Moment) -> Step {
-        self.queues.change(|local| self.wait.next(local, now))
+        self.queues.update(|local| self.wait.next(local, now))
     }
 
     pub(crate) fn handle_acquired(&mut self) {
         if self.wait.is_waiting() {
-            self.queues.change(|local| self.wait.handle_acquired(local));
+            self.queues.update(|local| self.wait.handle_acquired(local));
         }
     }
 
@@ -51,22 +53,24 @@ impl<'a> Waiter<'a> {
     ) -> Result<(), LockError> {
         let now = self.queues.nodes.now();
         let random = self.queues.nodes.random();
-        self.queues.change(|local| {
+        self.queues.update(|local| {
             self.wait
                 .handle_failed(local, attempt, (failure, error), now, random)
         })
     }
 
-    pub(super) fn handle_answer(&mut self, answer: QueueAnswer) {
+    pub(super) fn handle_register_outcome(&mut self, answer: RegisterOutcome) {
         let now = self.queues.nodes.now();
         let random = self.queues.nodes.random();
-        self.queues
-            .change(|local| self.wait.handle_answer(local, answer, now, random));
+        self.queues.update(|local| {
+            self.wait
+                .handle_register_outcome(local, answer, now, random)
+        });
     }
 
-    /// Returns why the waiter did not get the lock. See [`Wait::reason`].
-    pub(crate) fn reason(&self) -> (Option<LockError>, Option<FoundValue>) {
-        self.queues.change(|local| self.wait.reason(local))
+    /// Returns why the waiter did not get the lock. See [`Wait::give_up_reason`].
+    pub(crate) fn give_up_reason(&self) -> (Option<LockError>, Option<LockValue>) {
+        self.queues.update(|local| self.wait.give_up_reason(local))
     }
 
     pub(crate) fn resource(&self) -> &'a Resource {
@@ -74,7 +78,7 @@ impl<'a> Waiter<'a> {
     }
 
     /// Executes a [`Step::Sleep`]. Cancel safe.
-    pub(crate) async fn sleep(&mut self, until: Moment, watch: Watch) {
+    pub(crate) async fn sleep(&mut self, until: Moment, watch: SleepWatch) {
         let began = self.queues.nodes.now();
         let answer = tokio::select! {
             biased;
@@ -82,30 +86,35 @@ impl<'a> Waiter<'a> {
             answer = self.watch(began, until, watch) => answer,
         };
         if let Some(answer) = answer {
-            self.handle_answer(answer);
+            self.handle_register_outcome(answer);
         }
         tracing::trace!(elapsed = ?began.until(self.queues.nodes.now()), "woken");
     }
 
-    /// Sleeps until `until`. Returns [`QueueAnswer::Lost`] if the connection to the watched queue
+    /// Sleeps until `until`. Returns [`RegisterOutcome::Lost`] if the connection to the watched queue
     /// node closes, or if the queue has moved to another node by the end of the sleep.
-    async fn watch(&self, began: Moment, until: Moment, watch: Watch) -> Option<QueueAnswer> {
+    async fn watch(
+        &self,
+        began: Moment,
+        until: Moment,
+        watch: SleepWatch,
+    ) -> Option<RegisterOutcome> {
         let nodes = &self.queues.nodes;
         let timer = sleep(began.until(until));
         match watch {
-            Watch::Nothing => {
+            SleepWatch::Nothing => {
                 timer.await;
                 None
             }
-            Watch::QueueNode(node, epoch) => tokio::select! {
+            SleepWatch::QueueNode(node, epoch) => tokio::select! {
                 biased;
                 () = timer => {
                     // Check whether the queue has moved: releases notify on the node that ranks
                     // highest now.
                     let (best, _) = self.queues.queue_node(self.resource())?;
-                    (best != node).then_some(QueueAnswer::Lost)
+                    (best != node).then_some(RegisterOutcome::Lost)
                 }
-                () = nodes.node(node).left(epoch) => Some(QueueAnswer::Lost),
+                () = nodes.node(node).wait_disconnected(epoch) => Some(RegisterOutcome::Lost),
             },
         }
     }
@@ -116,11 +125,11 @@ impl<'a> Waiter<'a> {
     ///
     /// Cancel safe. Dropping the future has the same effect as a lost reply.
     pub(crate) async fn register(&mut self, registration: Registration) {
-        let answer = self.ask(registration).await;
-        self.handle_answer(answer);
+        let answer = self.send_registration(registration).await;
+        self.handle_register_outcome(answer);
     }
 
-    async fn ask(&self, registration: Registration) -> QueueAnswer {
+    async fn send_registration(&self, registration: Registration) -> RegisterOutcome {
         let Registration {
             ticket,
             notifies,
@@ -130,16 +139,16 @@ impl<'a> Waiter<'a> {
         let queues = self.queues;
         let resource = self.resource();
         let Some((node, link)) = queues.queue_node(resource) else {
-            return QueueAnswer::NoNode;
+            return RegisterOutcome::NoNode;
         };
-        if !queues.change(|local| self.wait.handle_queue_node(local, node, link.epoch)) {
-            return QueueAnswer::Missing;
+        if !queues.update(|local| self.wait.handle_queue_node(local, node, link.epoch)) {
+            return RegisterOutcome::Missing;
         }
         if is_first {
-            limit = limit.min(queues.late_after());
+            limit = limit.min(queues.late_threshold());
         }
         let node_timeout = queues.nodes.settings.node_timeout();
-        let for_whom = ForWhom::of(self.claim);
+        let for_whom = AccessMode::of(self.claim);
         let command = register(
             resource,
             for_whom,
@@ -151,17 +160,17 @@ impl<'a> Waiter<'a> {
         );
         let answer = tokio::select! {
             biased;
-            answer = timeout(limit, link.wire.send(command)) => answer,
+            answer = timeout(limit, link.mux.send(command)) => answer,
             // If the lock is released to us meanwhile, attempt without waiting for the reply.
-            () = self.notified() => return QueueAnswer::Missing,
+            () = self.notified() => return RegisterOutcome::Missing,
         };
         let name = queues.nodes.node(node).name();
         let failure = match answer {
             Ok(Ok(registered)) => {
                 tracing::debug!(resource = resource.name(), node = %name, turn = ?registered.reply, "registered");
-                return QueueAnswer::Registered(registered, link.subscription());
+                return RegisterOutcome::Registered(registered, link.subscription());
             }
-            Err(_) if limit < node_timeout => return QueueAnswer::Missing,
+            Err(_) if limit < node_timeout => return RegisterOutcome::Missing,
             Err(_) => NodeFailure::NoAnswer { after: limit },
             Ok(Err(failure)) => failure,
         };
@@ -170,12 +179,12 @@ impl<'a> Waiter<'a> {
         }
         tracing::debug!(resource = resource.name(), node = %name, turn = %failure, "registered");
         queues.avoid(node);
-        QueueAnswer::Lost
+        RegisterOutcome::Lost
     }
 
     /// Waits until a release has notified the head. Cancel safe.
     async fn notified(&self) {
-        while !self.queues.change(|local| self.wait.is_notified(local)) {
+        while !self.queues.update(|local| self.wait.is_notified(local)) {
             self.woken.notified().await;
         }
     }
@@ -184,7 +193,7 @@ impl<'a> Waiter<'a> {
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         if self.wait.is_waiting() {
-            self.queues.change(|local| self.wait.leave(local));
+            self.queues.update(|local| self.wait.leave(local));
         }
     }
 }

@@ -30,7 +30,7 @@ impl RedlockBuilder {
             let (name, value) = variable.split_once('=').unwrap();
             (OsString::from(name), OsString::from(value))
         });
-        self.variables(prefix, variables.into_iter())
+        self.apply_variables(prefix, variables.into_iter())
     }
 
     fn mistakes_told(self) -> Vec<String> {
@@ -400,7 +400,7 @@ fn variables_may_have_a_prefix_of_ones_own() {
         "BILLING_LOCK_TTTL=5s",
     ];
     let mut builder = toml(NODES).with_prefix("BILLING_LOCK_", given);
-    let unknown = builder.mistakes.pop().unwrap().to_string();
+    let unknown = builder.errors.pop().unwrap().to_string();
     let told = "BILLING_LOCK_TTTL: no such setting; did you mean BILLING_LOCK_TTL?";
     assert_eq!(unknown, told);
     let settings = builder.settings().unwrap();

@@ -4,11 +4,11 @@ use super::*;
 /// notified it.
 #[test]
 fn a_node_that_stood_still_is_not_slow() {
-    let counts = NodeCounts::new(&"n".into());
+    let counts = NodeCounters::new(&"n".into());
     let ask = |at: u64, took: u64| {
         let at = Moment::from_nanos(at * 1_000_000);
-        counts.observe_written(at);
-        counts.observe_read(at + Duration::from_millis(took));
+        counts.record_write(at);
+        counts.record_read(at + Duration::from_millis(took));
         counts.round_trip().as_millis()
     };
     assert_eq!(ask(1, 8), 8);

@@ -1,41 +1,45 @@
 //! Which lists a client announces, and which it takes for those of others.
 
 use super::*;
-use crate::eligibility::{Clocks, Terms};
+use crate::eligibility::{AnnouncedSettings, ClockGuard};
 use crate::protocol::{ClockReading, Drift, Observation, Quorum, QuorumSize, RestartGuard};
 use crate::types::{Eviction, NewNodes, Ttl};
 
 /// A client that has not met its three nodes.
-pub(in crate::eligibility) fn client_of_three(max_ttl: Ttl, now: Moment) -> Roster {
+pub(in crate::eligibility) fn client_of_three(max_ttl: Ttl, now: Moment) -> EligibilityTracker {
     let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
-    let terms = Terms {
+    let terms = AnnouncedSettings {
         retention: 0,
-        only_looks: false,
+        is_read_only: false,
         new_nodes: NewNodes::Free,
     };
     let guard = RestartGuard {
-        guarding: Guarding::On,
+        guarding: GuardMode::On,
         clock_drift_factor: Drift::USUAL.factor,
         eviction: Eviction::Refused,
         max_ttl,
-        are_here: true,
+        all_nodes_local: true,
     };
-    let clocks = Clocks::new(Guarding::On, Drift::USUAL, guard.max_ttl, quorum, || ());
+    let clocks = ClockGuard::new(GuardMode::On, Drift::USUAL, guard.max_ttl, quorum, || ());
     let names = ["a", "b", "c"].map(Into::into).to_vec();
-    Roster::new(names, quorum, terms, guard, now, clocks)
+    EligibilityTracker::new(names, quorum, terms, guard, now, clocks)
 }
 
 /// Observes the node, which has lost its record unless that has this id.
-fn observe(roster: &Roster, node: usize, id: &str) {
+fn observe(roster: &EligibilityTracker, node: usize, id: &str) {
     let reading = ClockReading::at(Moment::default(), 0);
-    let known = roster.known().swap_remove(node);
+    let known = roster.node_views().swap_remove(node);
     let old = known.as_ref().map(|known| &*known.record);
     let old = old.filter(|record| record.id == id);
     let look = Observation {
         new_id: id.to_owned(),
         ..roster.announcement(NodeId(node), old, reading)
     };
-    let seen = NodeView::new(Record::after(old, &look), reading, look.list.clone());
+    let seen = NodeView::new(
+        NodeRecord::after_observation(old, &look),
+        reading,
+        look.membership.clone(),
+    );
     roster.handle_observed(NodeId(node), seen, &look);
 }
 
@@ -49,7 +53,7 @@ fn a_node_learns_that_the_list_is_left_which_it_was_told() {
     for (node, id) in before.into_iter().chain(after) {
         observe(&roster, node, id);
     }
-    let lists = roster.lists(NodeId(0));
+    let lists = roster.recorded_memberships(NodeId(0));
     assert!(lists.iter().any(|list| list.list == "2 of b c x"));
     assert!(lists.iter().all(|list| !list.misses_ours), "{lists:#?}");
 }
@@ -59,13 +63,13 @@ fn a_node_learns_that_the_list_is_left_which_it_was_told() {
 #[test]
 fn a_list_without_the_node_is_that_of_its_former_id() {
     let misses = |list: &str| {
-        let record = Record {
+        let record = NodeRecord {
             id: "a".to_owned(),
-            ..Record::default()
+            ..NodeRecord::default()
         };
         let reading = ClockReading::at(Moment::default(), 0);
         let known = NodeView::new(record, reading, "2 of a b c");
-        let used = ListUse {
+        let used = MembershipUsage {
             first: 0,
             last: 0,
             is_left: false,

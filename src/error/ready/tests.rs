@@ -26,9 +26,9 @@ fn both_lists_need_a_quorum_while_the_node_list_changes() {
         };
         Votes::new(quorum, (0..5).map(vote))
     };
-    assert!(votes(&[0, 2, 3]).are_enough());
-    assert!(!votes(&[0, 1, 2]).are_enough());
-    assert!(!votes(&[0, 3, 4]).are_enough());
+    assert!(votes(&[0, 2, 3]).has_quorum());
+    assert!(!votes(&[0, 1, 2]).has_quorum());
+    assert!(!votes(&[0, 3, 4]).has_quorum());
     let left = Duration::from_secs(9);
     let cause = QuarantineCause::Restarted;
     let restarted = || {

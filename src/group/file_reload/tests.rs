@@ -11,7 +11,7 @@ async fn a_file_that_hangs_holds_up_one_thread_and_is_named() {
     let (go_on, gone_on) = mpsc::channel::<usize>();
     let gone_on = Arc::new(std::sync::Mutex::new(gone_on));
     let counted = Arc::clone(&started);
-    let reread = Reread::new(("password_file", "/slow"), LIMIT, move || {
+    let reread = FileReloader::new(("password_file", "/slow"), LIMIT, move || {
         counted.fetch_add(1, Ordering::SeqCst);
         Ok(gone_on.lock().unwrap().recv().unwrap())
     });
@@ -30,7 +30,7 @@ async fn a_file_that_hangs_holds_up_one_thread_and_is_named() {
     go_on.send(1).unwrap();
     go_on.send(2).unwrap();
     // The first read may have finished by now; its result is then outdated and not used.
-    let reread = Reread {
+    let reread = FileReloader {
         limit: Duration::from_secs(10),
         ..reread
     };

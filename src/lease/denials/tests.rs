@@ -19,11 +19,11 @@ fn error(nodes: &[Says]) -> LockError {
     let denials = nodes.iter().map(|node| {
         let taken = node.iter().map(|(key, value)| TakenKey {
             key: *key,
-            value: FoundValue::new(value.as_bytes()),
+            value: LockValue::new(value.as_bytes()),
         });
         Denial::Taken(taken.collect())
     });
-    let taken = taken(&claim(), &denials.collect::<Vec<_>>(), |_| false);
+    let taken = taken_resources(&claim(), &denials.collect::<Vec<_>>(), |_| false);
     LockError::Contended {
         resource: "a, b, c".into(),
         votes: no_votes(),
@@ -50,22 +50,22 @@ fn the_first_that_most_nodes_denied_is_waited_for() {
     ];
     for (nodes, expected) in table {
         let error = error(nodes);
-        assert_eq!(to_wait_for(&claim(), &error), expected, "{error}");
-        let others = claim().all().without(expected.into_iter().collect());
-        assert_eq!(to_notify(&claim(), &error.into()), others);
+        assert_eq!(resource_to_wait_for(&claim(), &error), expected, "{error}");
+        let others = claim().all_keys().without(expected.into_iter().collect());
+        assert_eq!(keys_to_notify(&claim(), &error.into()), others);
     }
 }
 
 #[test]
 fn one_resource_notifies_nobody_while_it_is_waited_for() {
     let one = Claim::Exclusive { key: resource("a") };
-    assert_eq!(to_notify(&one, &error(&[]).into()), KeySet::EMPTY);
+    assert_eq!(keys_to_notify(&one, &error(&[]).into()), KeySet::EMPTY);
     let no_quorum = LockError::NoQuorum {
         resource: "a".into(),
         needed: 2,
         votes: no_votes(),
     };
-    assert_eq!(to_notify(&one, &no_quorum.into()), keys(&[0]));
+    assert_eq!(keys_to_notify(&one, &no_quorum.into()), keys(&[0]));
 }
 
 #[test]

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use crate::clock::Machine;
+use crate::clock::SystemEnv;
 use crate::error::LockError;
 use crate::testing::support::eventually;
 use crate::testing::{ClockStep, ClusterMode, Data, InProcessCluster, LocalCluster, NodeState};
-use crate::types::Ambient as _;
+use crate::types::Env as _;
 use crate::verification::support::{WrongClock, calls, run};
 use crate::{Fencing, Redlock, RedlockBuilder, Retry};
 
@@ -228,7 +228,7 @@ async fn a_removed_score_is_gone_for_a_client_that_has_met_it() {
         run(&cluster, node, "ZREM redlock-quorum:fences once");
     }
     let token = lock_once(&redlock).await;
-    assert!(token < Machine.wall_micros() + SECOND, "{token}");
+    assert!(token < SystemEnv.wall_micros() + SECOND, "{token}");
 }
 
 #[tokio::test]
@@ -263,7 +263,7 @@ async fn a_floor_that_cannot_be_exceeded_is_named_as_well() {
         );
     }
     let token = lock_once(&redlock).await;
-    assert!(token < Machine.wall_micros() + SECOND, "{token}");
+    assert!(token < SystemEnv.wall_micros() + SECOND, "{token}");
 }
 
 #[tokio::test]
@@ -290,7 +290,7 @@ async fn the_repair_that_an_error_names_works_on_a_redis_cluster() {
 #[tokio::test]
 async fn a_client_that_has_met_a_floor_exceeds_it_at_once() {
     let cluster = LocalCluster::start(3).unwrap();
-    let floor = Machine.wall_micros() + 60 * 60 * SECOND;
+    let floor = SystemEnv.wall_micros() + 60 * 60 * SECOND;
     (0..3).for_each(|node| set_score(&cluster, node, "redlock-quorum:floor", floor));
     let redlock = connect(&cluster, 0).await;
     assert!(lock_once(&redlock).await > floor);
@@ -374,7 +374,7 @@ async fn a_client_and_a_node_that_agree_on_a_wrong_time_forget_no_token() {
 async fn old_tokens_are_forgotten_once_a_quorum_of_nodes_is_met() {
     const RETENTION: u64 = 2 * 60 * 60;
     let cluster = LocalCluster::start(3).unwrap();
-    let oldest = Machine.wall_micros() - RETENTION * SECOND;
+    let oldest = SystemEnv.wall_micros() - RETENTION * SECOND;
     set_scores(&cluster, 0, "old", oldest - 60 * SECOND);
     // Old only by the clock of the client, which is 50 s ahead.
     set_scores(&cluster, 0, "young", oldest + 40 * SECOND);

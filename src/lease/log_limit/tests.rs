@@ -3,8 +3,8 @@ use super::*;
 /// A thousand waits for one quarantine logged a thousand lines.
 #[test]
 fn a_quarantine_is_told_by_one_of_those_who_wait() {
-    let told = Warning::default();
+    let told = LogLimiter::default();
     let at = |seconds: u64| Moment::from_nanos(seconds * 1_000_000_000);
-    let lines = |second| (0..1000).filter(|_| told.is_due(at(second))).count();
+    let lines = |second| (0..1000).filter(|_| told.should_log(at(second))).count();
     assert_eq!([0, 59, 60, 119, 120].map(lines), [1, 0, 1, 0, 1]);
 }

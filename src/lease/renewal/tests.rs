@@ -1,5 +1,5 @@
 use super::*;
-use crate::clock::Machine;
+use crate::clock::SystemEnv;
 use crate::lease::shared::tests::{unconnected, won};
 
 #[test]
@@ -19,10 +19,10 @@ fn one_key_that_is_not_ours_is_a_no_for_its_lock_alone() {
 /// of mutexes.
 #[test]
 fn a_downgrade_while_renewals_are_written_concerns_no_other_lock() {
-    let (_home, coordinator) = unconnected(Machine);
+    let (_home, coordinator) = unconnected(SystemEnv);
     let leases = ["written", "mutex"].map(|name| won(&coordinator, name));
     let claim_before_the_downgrade = |lease| {
-        let claim = HeldLease::claim(lease);
+        let claim = SharedLease::claim(lease);
         if claim.name() == "written" {
             let _ = leases[0].downgraded.set(Claim::Shared {
                 key: claim.first().clone(),
@@ -31,7 +31,7 @@ fn a_downgrade_while_renewals_are_written_concerns_no_other_lock() {
         claim
     };
     let mut renewed = Vec::new();
-    each_command(
+    for_each_batch(
         &leases,
         claim_before_the_downgrade,
         |Batch { leases, is_shared }, _| {

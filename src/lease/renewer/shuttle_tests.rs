@@ -13,7 +13,7 @@ use crate::verification::shuttle_harness::{explore, finds, with_client};
 fn a_lease_that_is_taken_as_the_task_ends_is_kept_all_the_same() {
     explore(|| {
         with_client(|coordinator, clock| {
-            hold(&coordinator).unwrap().end(End::Released);
+            hold(&coordinator).unwrap().end(EndReason::Released);
             let time = Arc::clone(&clock);
             let idle = thread::spawn(move || (0..3).for_each(|_| time.advance(IDLE)));
             let lease = hold(&coordinator).unwrap();
@@ -62,8 +62,10 @@ fn no_lease_outlives_the_shutdown() {
 fn a_shutdown_that_forgets_leases_under_check_is_found() {
     finds("a lease outlives the shutdown", || {
         shut_down_beside_a_check(|coordinator| {
-            let leases = coordinator.schedule.close(End::ShutDown);
-            leases.iter().for_each(|lease| lease.end(End::ShutDown));
+            let leases = coordinator.schedule.close(EndReason::ShutDown);
+            leases
+                .iter()
+                .for_each(|lease| lease.end(EndReason::ShutDown));
         });
     });
 }

@@ -1,16 +1,16 @@
 //! A keeper whose runtime has ended.
 
 use super::*;
-use crate::clock::Machine;
+use crate::clock::SystemEnv;
 use crate::lease::shared::tests::{unconnected, won};
 
 /// The bug: the runtime dropped the task before its first poll, but the keeper took the task for running.
 #[test]
 fn a_lease_that_is_won_as_the_runtime_ends_is_refused() {
-    let (home, coordinator) = unconnected(Machine);
+    let (home, coordinator) = unconnected(SystemEnv);
     drop(home);
     for _ in 0..2 {
-        let held = keep(
+        let held = register_lease(
             &won(&coordinator, "job"),
             coordinator.nodes.settings.values.keep,
         );
@@ -19,7 +19,7 @@ fn a_lease_that_is_won_as_the_runtime_ends_is_refused() {
     assert_eq!(
         coordinator
             .nodes
-            .counts
+            .counters
             .stats(std::iter::empty())
             .leases_held,
         0

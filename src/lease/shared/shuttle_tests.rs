@@ -40,7 +40,7 @@ fn a_lease_ends_once_and_all_who_watch_learn_of_it() {
             let token = lease.cancellation_token();
             let [dropped, asked] = [(); 2].map(|()| Arc::clone(&lease));
             for thread in [
-                thread::spawn(move || dropped.end(End::Released)),
+                thread::spawn(move || dropped.end(EndReason::Released)),
                 thread::spawn(move || future::block_on(asked.cancellation_token().cancelled())),
                 thread::spawn(move || clock.advance(ttl)),
                 watch(&lease),

@@ -1,37 +1,38 @@
 use super::*;
 use crate::config::RedlockBuilder;
-use crate::group::Unwatched;
-use crate::protocol::Next;
-use crate::types::{Ambient, Epoch};
+use crate::group::NetworkWithoutWatchdog;
+use crate::protocol::AttemptStep;
+use crate::types::{Env, Epoch};
 use tokio::runtime::{Builder, Runtime};
 
 /// A client of one node in a runtime that does not run.
-pub(in crate::lease) fn unconnected(
-    ambient: impl Ambient + 'static,
-) -> (Runtime, Arc<Coordinator>) {
+pub(in crate::lease) fn unconnected(ambient: impl Env + 'static) -> (Runtime, Arc<Coordinator>) {
     let home = Builder::new_current_thread().enable_all().build().unwrap();
     let settings = RedlockBuilder::new().nodes(["redis://127.0.0.1:1"]);
     let _entered = home.enter();
-    let coordinator =
-        Coordinator::start(settings.validate().unwrap(), Arc::new(ambient), &Unwatched);
+    let coordinator = Coordinator::start(
+        settings.validate().unwrap(),
+        Arc::new(ambient),
+        &NetworkWithoutWatchdog,
+    );
     (home, coordinator)
 }
 
 /// A lock that the only node has granted.
-pub(in crate::lease) fn won(coordinator: &Arc<Coordinator>, name: &str) -> Arc<HeldLease> {
+pub(in crate::lease) fn won(coordinator: &Arc<Coordinator>, name: &str) -> Arc<SharedLease> {
     let nodes = &coordinator.nodes;
     let claim = Claim::Exclusive {
         key: nodes.settings.resource(name).unwrap(),
     };
     let ttl = nodes.settings.ttl.as_duration();
     let terms = nodes.settings.lease_terms(ttl, None).unwrap();
-    let token = Token::new("me", nodes.ambient.random());
-    let lease = HeldLease::new(coordinator, &claim, token, terms, Fence::Off);
+    let token = Token::new("me", nodes.env.random());
+    let lease = SharedLease::new(coordinator, &claim, token, terms, Fence::Off);
     let mut state = lease.lock();
-    let hold = &mut state.hold;
+    let hold = &mut state.state;
     hold.handle_queued(NodeId(0), Epoch::FIRST);
     hold.handle_acquired(NodeId(0), Vote::Granted, Raise::Off, nodes.now());
-    assert_eq!(hold.next(nodes.now()), Next::Held);
+    assert_eq!(hold.next_step(nodes.now()), AttemptStep::Held);
     drop(state);
     lease
 }

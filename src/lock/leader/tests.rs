@@ -4,20 +4,20 @@ use crate::types::{Token, leader_label};
 
 #[test]
 fn a_quorum_of_one_token_names_the_leader() {
-    let value = |label: &str, random| FoundValue::new(Token::new(label, random).as_bytes());
+    let value = |label: &str, random| LockValue::new(Token::new(label, random).as_bytes());
     let (a, b) = (
         value(&leader_label(7, 1500, "a"), 1),
         value(&leader_label(8, 1500, "a"), 2),
     );
     let mutex = value("host:12", 3);
     let quorum = Quorum::new(5, QuorumSize::Majority).unwrap();
-    let state = |silent: usize, values: &[&FoundValue]| {
+    let state = |silent: usize, values: &[&LockValue]| {
         let silent = (5 - silent..5).map(NodeId).collect();
         let values = values
             .iter()
             .enumerate()
             .map(|(i, value)| (NodeId(i), *value));
-        LeaderState::of(&Holders::of(quorum), silent, values)
+        LeaderState::from_node_values(&ActiveQuorums::from_own_quorum(quorum), silent, values)
     };
     let leads = |term| {
         let since = SystemTime::UNIX_EPOCH + Duration::from_millis(1500);
@@ -27,7 +27,7 @@ fn a_quorum_of_one_token_names_the_leader() {
             since,
         })
     };
-    let table: [(usize, &[&FoundValue], LeaderState); 9] = [
+    let table: [(usize, &[&LockValue], LeaderState); 9] = [
         (0, &[], LeaderState::Vacant),
         (2, &[], LeaderState::Vacant),
         (3, &[], LeaderState::Unknown),
@@ -93,7 +93,7 @@ fn a_lower_term_is_news_when_it_is_read_twice() {
         (leads(8), false),
         (leads(8), true),
     ] {
-        assert_eq!(readings.is_news(&state), is_news, "{state:?}");
+        assert_eq!(readings.should_report(&state), is_news, "{state:?}");
     }
 }
 
@@ -101,15 +101,15 @@ fn a_lower_term_is_news_when_it_is_read_twice() {
 /// one of them held.
 #[test]
 fn a_quorum_of_either_list_leads() {
-    let value = FoundValue::new(Token::new(&leader_label(7, 0, "a"), 1).as_bytes());
+    let value = LockValue::new(Token::new(&leader_label(7, 0, "a"), 1).as_bytes());
     let nodes = |nodes: [usize; 3]| nodes.map(NodeId).into_iter().collect();
     let quorum = Quorum::of(nodes([0, 1, 2]), QuorumSize::Majority).unwrap();
     let quorum = quorum
         .with_next(nodes([2, 3, 4]), QuorumSize::Majority)
         .unwrap();
     let state = |on: [usize; 2]| {
-        LeaderState::of(
-            &Holders::of(quorum),
+        LeaderState::from_node_values(
+            &ActiveQuorums::from_own_quorum(quorum),
             NodeSet::EMPTY,
             on.into_iter().map(|node| (NodeId(node), &value)),
         )

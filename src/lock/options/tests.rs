@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use crate::clock::Machine;
+use crate::clock::SystemEnv;
 use crate::error::SettingsError;
 use crate::testing::InProcessCluster;
 use crate::{LockError, Redlock};
@@ -11,9 +11,9 @@ use crate::{LockError, Redlock};
 async fn a_client_of_another_process_is_refused() {
     let nodes = ["redis://a", "redis://b", "redis://c"];
     let mut settings = Redlock::builder().nodes(nodes).settings().unwrap();
-    settings.process = std::process::id() + 1;
+    settings.pid = std::process::id() + 1;
     let redlock = settings
-        .connect_by(Arc::new(Machine), &InProcessCluster::new())
+        .connect_via(Arc::new(SystemEnv), &InProcessCluster::new())
         .await;
     let mutex = redlock.mutex("job").unwrap();
     for refused in [mutex.lock().await, mutex.try_lock().await] {

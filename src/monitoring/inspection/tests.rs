@@ -1,5 +1,5 @@
 use super::*;
-use crate::node::Waiting;
+use crate::node::QueuedClient;
 use crate::protocol::QuorumSize;
 use crate::types::{KeyPrefix, Resource};
 
@@ -10,7 +10,7 @@ fn claim() -> Claim {
 }
 
 fn seen(token: &str, ttl_ms: u64) -> Result<KeySnapshot, NodeFailure> {
-    let value = FoundValue::new(token.as_bytes());
+    let value = LockValue::new(token.as_bytes());
     Ok(KeySnapshot {
         ttl_ms: Some(ttl_ms),
         ..saw(FoundKey::Plain(value))
@@ -25,7 +25,7 @@ fn saw(key: FoundKey) -> KeySnapshot {
         permits: None,
         waiters: Vec::new(),
         clock_ms: 0,
-        is_forgetful: false,
+        may_have_lost_key: false,
     }
 }
 
@@ -34,7 +34,7 @@ fn state(nodes: Vec<Result<KeySnapshot, NodeFailure>>) -> LockState {
     Inspection::new(
         claim(),
         quorum,
-        Holders::of(quorum),
+        ActiveQuorums::from_own_quorum(quorum),
         nodes
             .into_iter()
             .map(|seen| NodeInspection {
@@ -48,11 +48,7 @@ fn state(nodes: Vec<Result<KeySnapshot, NodeFailure>>) -> LockState {
 
 fn held(owner: &str, remaining: u64) -> LockState {
     let remaining = Some(Duration::from_millis(remaining));
-    LockState::Held(Holder::new(
-        &FoundValue::new(owner.as_bytes()),
-        remaining,
-        0,
-    ))
+    LockState::Held(Holder::new(&LockValue::new(owner.as_bytes()), remaining, 0))
 }
 
 #[test]
@@ -68,7 +64,7 @@ fn only_a_quorum_makes_a_holder_and_for_as_long_as_it_is_one() {
 #[test]
 fn a_client_in_several_queues_waits_once_and_the_longest_is_first() {
     let in_queue = |waiters: &[(&str, u64)]| {
-        let waiter = |(name, millis): &(&str, u64)| Waiting {
+        let waiter = |(name, millis): &(&str, u64)| QueuedClient {
             channel: (*name).to_owned(),
             owner: Some((*name).to_owned()),
             waited: Duration::from_millis(*millis),
@@ -87,7 +83,7 @@ fn a_client_in_several_queues_waits_once_and_the_longest_is_first() {
     let waiters = Inspection::new(
         claim(),
         quorum,
-        Holders::of(quorum),
+        ActiveQuorums::from_own_quorum(quorum),
         nodes
             .map(|seen| NodeInspection {
                 name: "n".into(),
@@ -108,7 +104,7 @@ fn each_reader_needs_a_quorum() {
     let read = |readers: &[(&str, u64)]| {
         let reader = |(token, left): &(&str, u64)| {
             (
-                FoundValue::new(token.as_bytes()),
+                LockValue::new(token.as_bytes()),
                 Duration::from_millis(*left),
             )
         };
@@ -118,7 +114,7 @@ fn each_reader_needs_a_quorum() {
     let silent = || Err(NodeFailure::Connecting);
     let holder = |owner: &str, left| {
         Holder::new(
-            &FoundValue::new(owner.as_bytes()),
+            &LockValue::new(owner.as_bytes()),
             Some(Duration::from_millis(left)),
             0,
         )
@@ -156,7 +152,13 @@ fn a_node_that_did_not_answer_may_make_the_difference() {
                 seen,
             })
             .collect();
-        Inspection::new(claim(), quorum, Holders::of(quorum), seen).is_other_data()
+        Inspection::new(
+            claim(),
+            quorum,
+            ActiveQuorums::from_own_quorum(quorum),
+            seen,
+        )
+        .is_other_data()
     };
     assert!(is_other_data(vec![other(), other(), absent()]));
     assert!(

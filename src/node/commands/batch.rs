@@ -21,13 +21,14 @@ use std::vec;
 
 use redis::{RedisError, ServerErrorKind, Value};
 
-use super::command::{CompareAndDelete, Packed, Replies, SetKeys};
-use super::fencing::{FENCES, STEP, make_skip_list, read_floor, score};
-use super::script_call::{Part, push_call};
-use super::scripts::{Lua, Uncached};
+use super::command::{CompareAndDelete, EncodedCall, Replies, SetKeys};
+use super::fencing::{FENCES, GC_STEP_SIZE, make_skip_list, read_floor, score};
+use super::script_call::{ScriptCall, push_call};
+use super::scripts::{Lua, UncachedScripts};
 use crate::error::NodeFailure;
 use crate::node::connection::{
-    Argument, Pipeline, Shape, answer, malformed, misplaced, start, wall_micros,
+    Argument, Pipeline, ReplyShape, check_reply, malformed, mismatched_reply, push_command_header,
+    wall_micros,
 };
 use crate::protocol::{ClockReading, Raise};
 use crate::types::{Moment, internal_key};
@@ -43,11 +44,11 @@ pub(crate) const BATCH_MAX: usize = 128;
 /// our user may not access one key, because the server then refuses the whole script. The other
 /// calls in the batch need extra round trips. The cause may recur, for example with a busy lock
 /// while our clock lags, and must not keep slowing down other locks.
-const UNMERGED: usize = 1000;
+const UNBATCHED_CALLS: usize = 1000;
 
 /// Batches calls into the bytes of a write, and splits the replies into results for each call.
 #[derive(Default)]
-pub(crate) struct Merger {
+pub(crate) struct Batcher {
     /// The bytes of the latest write. `sent` is the time at which they were encoded.
     pub(crate) bytes: Vec<u8>,
     sent: Moment,
@@ -58,12 +59,12 @@ pub(crate) struct Merger {
     /// The encoded request that reads the node's floor.
     floor: Vec<u8>,
     /// The outstanding replies, in order.
-    awaited: VecDeque<Awaited>,
+    awaited: VecDeque<ExpectedReply>,
     /// The calls that receive the outstanding replies, in the order of `awaited`. Each entry is a
     /// call's slot and its number of keys.
     calls: VecDeque<(usize, usize)>,
     /// The releases and acquires of the current batch, each with its slot.
-    removes: Vec<(usize, Arc<Part>)>,
+    removes: Vec<(usize, Arc<ScriptCall>)>,
     sets: Vec<(usize, Arc<SetKeys>)>,
     /// The total number of keys in `removes` and `sets`.
     keys: usize,
@@ -73,23 +74,23 @@ pub(crate) struct Merger {
     /// when the first garbage collection step is due.
     has_skip_list: bool,
     /// How many more fencing tokens are sent unbatched.
-    fences_unmerged: usize,
+    fences_unbatched: usize,
     /// How many more script calls are sent unbatched.
-    scripts_unmerged: usize,
-    pub(crate) uncached: Uncached,
+    scripts_unbatched: usize,
+    pub(crate) uncached: UncachedScripts,
 }
 
 /// An outstanding reply.
-struct Awaited {
-    kind: Kind,
-    shape: Shape,
+struct ExpectedReply {
+    kind: CommandKind,
+    shape: ReplyShape,
     /// The number of calls that share the reply.
     calls: usize,
 }
 
 /// The kind of command to which an outstanding reply belongs.
 #[derive(Clone, Copy)]
-enum Kind {
+enum CommandKind {
     /// An unbatched command, whose reply is passed on unchanged.
     Plain,
     /// A native compare-and-delete command.
@@ -103,14 +104,14 @@ enum Kind {
     Clock(Moment),
 }
 
-impl Merger {
+impl Batcher {
     pub(crate) fn new() -> Self {
         let mut zadd = Vec::new();
         for arg in ["ZADD", &internal_key(FENCES), "GT", "CH"] {
             arg.encode(&mut zadd);
         }
         let mut floor = Pipeline::default();
-        floor.ask(&read_floor());
+        floor.push(&read_floor());
         Self {
             zadd,
             floor: floor.bytes,
@@ -125,9 +126,9 @@ impl Merger {
     /// 100 old ones, so that removal keeps pace at any rate.
     pub(crate) fn encode(
         &mut self,
-        calls: impl Iterator<Item = (usize, Packed)>,
+        calls: impl Iterator<Item = (usize, EncodedCall)>,
         now: Moment,
-        step: impl Fn() -> Option<Part>,
+        step: impl Fn() -> Option<ScriptCall>,
     ) {
         self.bytes.clear();
         self.sent = now;
@@ -135,8 +136,8 @@ impl Merger {
             self.add(slot, packed);
         }
         self.flush();
-        while self.fenced >= STEP / 2 {
-            self.fenced -= STEP / 2;
+        while self.fenced >= GC_STEP_SIZE / 2 {
+            self.fenced -= GC_STEP_SIZE / 2;
             if !std::mem::replace(&mut self.has_skip_list, true) {
                 self.add_plain(&make_skip_list(), None);
             }
@@ -144,40 +145,40 @@ impl Merger {
                 let by = self.uncached.next_call(step.script(1));
                 push_call(&mut self.bytes, [&step].into_iter(), by);
                 // No caller awaits this reply.
-                self.expect(Kind::Plain, Shape::Number(0, i64::MAX), []);
+                self.expect(CommandKind::Plain, ReplyShape::Number(0, i64::MAX), []);
             }
         }
     }
 
-    fn add(&mut self, slot: usize, packed: Packed) {
+    fn add(&mut self, slot: usize, packed: EncodedCall) {
         match packed {
-            Packed::Plain(plain) => {
+            EncodedCall::Plain(plain) => {
                 self.flush();
                 self.add_plain(&plain, Some((slot, 0)));
             }
-            Packed::Script(part) => {
+            EncodedCall::Script(part) => {
                 self.flush();
                 self.call([(slot, &*part)].into_iter());
             }
-            Packed::Delete { claim, part } => {
+            EncodedCall::Delete { claim, part } => {
                 // A batch writes its releases first, but this release must follow its own `SET`. A
                 // hash collision with another claim only splits the batch.
                 if self.sets.iter().any(|(_, set)| set.hash == claim) {
                     self.flush();
                 }
                 let Some(([key, owner], (name, condition))) =
-                    part.key_and_owner().zip(self.delete.words())
+                    part.key_and_owner().zip(self.delete.encoded_parts())
                 else {
-                    self.make_room(part.keys());
+                    self.reserve_keys(part.key_count());
                     return self.removes.push((slot, part));
                 };
                 for word in [name, key, condition, owner] {
                     self.bytes.extend_from_slice(word);
                 }
-                self.expect(Kind::Deletion, Shape::Number(0, 1), [(slot, 1)]);
+                self.expect(CommandKind::Deletion, ReplyShape::Number(0, 1), [(slot, 1)]);
             }
-            Packed::Set(set) => {
-                self.make_room(set.script.as_ref().map_or(1, Part::keys));
+            EncodedCall::Set(set) => {
+                self.reserve_keys(set.script.as_ref().map_or(1, ScriptCall::key_count));
                 self.sets.push((slot, set));
             }
         }
@@ -185,13 +186,13 @@ impl Merger {
 
     fn add_plain(&mut self, plain: &Pipeline, call: Option<(usize, usize)>) {
         self.bytes.extend_from_slice(&plain.bytes);
-        for answer in &plain.answers {
-            self.expect(Kind::Plain, *answer, call);
+        for answer in &plain.shapes {
+            self.expect(CommandKind::Plain, *answer, call);
         }
     }
 
     /// Counts `keys` more keys in the current batch, after flushing it if they would not fit.
-    fn make_room(&mut self, keys: usize) {
+    fn reserve_keys(&mut self, keys: usize) {
         if self.keys + keys > BATCH_MAX {
             self.flush();
         }
@@ -204,19 +205,19 @@ impl Merger {
         self.call_all(&mut removes, |part| Some(part));
         for (slot, set) in sets.iter().filter(|(_, set)| set.set_end > 0) {
             self.bytes.extend_from_slice(set.command());
-            self.expect(Kind::Plain, Shape::OkayOrNil, [(*slot, 1)]);
+            self.expect(CommandKind::Plain, ReplyShape::OkayOrNil, [(*slot, 1)]);
         }
         self.call_all(&mut sets, |set| set.script.as_ref());
         // Threads may queue tokens out of order. Sort them, or a reader's token would be refused
         // after another reader's higher token.
         sets.sort_unstable_by_key(|(_, set)| set.fence);
-        self.raise(&sets);
+        self.raise_fences(&sets);
         if sets.iter().any(|(_, set)| set.reads_clock) {
             self.bytes.extend_from_slice(b"*1\r\n$4\r\nTIME\r\n");
             let clocked = sets.iter().filter(|(_, set)| set.reads_clock);
             self.expect(
-                Kind::Clock(self.sent),
-                Shape::Time,
+                CommandKind::Clock(self.sent),
+                ReplyShape::Time,
                 clocked.map(|(slot, _)| (*slot, 0)),
             );
         }
@@ -230,39 +231,47 @@ impl Merger {
 
     /// Appends the commands that raise the fencing tokens of `sets` and read the floor that the
     /// tokens must exceed.
-    fn raise(&mut self, sets: &[(usize, Arc<SetKeys>)]) {
-        for sets in sets.chunks(together(self.fences_unmerged)) {
+    fn raise_fences(&mut self, sets: &[(usize, Arc<SetKeys>)]) {
+        for sets in sets.chunks(batch_size(self.fences_unbatched)) {
             let tokens: usize = fenced(sets).map(|(_, set)| set.fenced).sum();
             if tokens > 0 {
-                start(&mut self.bytes, 4 + 2 * tokens);
+                push_command_header(&mut self.bytes, 4 + 2 * tokens);
                 self.bytes.extend_from_slice(&self.zadd);
                 fenced(sets).for_each(|(_, set)| self.bytes.extend_from_slice(set.scores()));
                 self.fenced += tokens as u64;
                 let tokens = i64::try_from(tokens).unwrap_or(i64::MAX);
                 let calls = fenced(sets).map(|(slot, _)| (*slot, 0));
-                self.expect(Kind::Fences(tokens), Shape::Number(0, tokens), calls);
+                self.expect(
+                    CommandKind::Fences(tokens),
+                    ReplyShape::Number(0, tokens),
+                    calls,
+                );
             }
         }
-        self.fences_unmerged = self.fences_unmerged.saturating_sub(sets.len());
+        self.fences_unbatched = self.fences_unbatched.saturating_sub(sets.len());
         if let Some(lowest) = fenced(sets).map(|(_, set)| set.fence).min() {
             self.bytes.extend_from_slice(&self.floor);
             let calls = fenced(sets).map(|(slot, _)| (*slot, 0));
-            self.expect(Kind::Floor(lowest), Shape::Score, calls);
+            self.expect(CommandKind::Floor(lowest), ReplyShape::Score, calls);
         }
     }
 
     /// Appends as few script invocations as possible for `calls`. Entries for which `part` returns
     /// `None` are skipped.
-    fn call_all<T>(&mut self, calls: &mut [(usize, Arc<T>)], part: impl Fn(&T) -> Option<&Part>) {
+    fn call_all<T>(
+        &mut self,
+        calls: &mut [(usize, Arc<T>)],
+        part: impl Fn(&T) -> Option<&ScriptCall>,
+    ) {
         calls.sort_by(|(_, one), (_, other)| {
             part(one)
-                .map(Part::group)
-                .cmp(&part(other).map(Part::group))
+                .map(ScriptCall::batch_key)
+                .cmp(&part(other).map(ScriptCall::batch_key))
         });
         for alike in calls.chunk_by(|(_, one), (_, other)| {
-            part(one).map(Part::group) == part(other).map(Part::group)
+            part(one).map(ScriptCall::batch_key) == part(other).map(ScriptCall::batch_key)
         }) {
-            for calls in alike.chunks(together(self.scripts_unmerged)) {
+            for calls in alike.chunks(batch_size(self.scripts_unbatched)) {
                 self.call(
                     calls
                         .iter()
@@ -274,7 +283,7 @@ impl Merger {
 
     /// Appends one script invocation for all `parts`, if there are any. They must have the same
     /// batching key.
-    fn call<'a>(&mut self, parts: impl Iterator<Item = (usize, &'a Part)> + Clone) {
+    fn call<'a>(&mut self, parts: impl Iterator<Item = (usize, &'a ScriptCall)> + Clone) {
         let Some((_, first)) = parts.clone().next() else {
             return;
         };
@@ -282,24 +291,27 @@ impl Merger {
         let script = first.script(callers);
         let by = self.uncached.next_call(script);
         push_call(&mut self.bytes, parts.clone().map(|(_, part)| part), by);
-        let answer = script.answer(callers, parts.clone().map(|(_, part)| part.keys()).sum());
-        self.expect(
-            Kind::Script(script),
-            answer,
-            parts.map(|(slot, part)| (slot, part.keys())),
+        let answer = script.reply_shape(
+            callers,
+            parts.clone().map(|(_, part)| part.key_count()).sum(),
         );
-        self.scripts_unmerged = self.scripts_unmerged.saturating_sub(callers);
+        self.expect(
+            CommandKind::Script(script),
+            answer,
+            parts.map(|(slot, part)| (slot, part.key_count())),
+        );
+        self.scripts_unbatched = self.scripts_unbatched.saturating_sub(callers);
     }
 
     fn expect(
         &mut self,
-        kind: Kind,
-        shape: Shape,
+        kind: CommandKind,
+        shape: ReplyShape,
         calls: impl IntoIterator<Item = (usize, usize)>,
     ) {
         let before = self.calls.len();
         self.calls.extend(calls);
-        self.awaited.push_back(Awaited {
+        self.awaited.push_back(ExpectedReply {
             kind,
             shape,
             calls: self.calls.len() - before,
@@ -309,7 +321,7 @@ impl Merger {
     /// Whether the outstanding reply at index `behind` is a reply to `TIME`.
     pub(crate) fn awaits_time(&self, behind: usize) -> bool {
         let awaited = self.awaited.get(behind);
-        awaited.is_some_and(|awaited| matches!(awaited.kind, Kind::Clock(_)))
+        awaited.is_some_and(|awaited| matches!(awaited.kind, CommandKind::Clock(_)))
     }
 
     /// Validates the shapes of the replies from one read, before any of them is handled.
@@ -324,7 +336,7 @@ impl Merger {
         }
         let mut expected = replies.iter().zip(&self.awaited);
         let wrong = expected.find(|(reply, awaited)| !awaited.shape.fits(reply));
-        wrong.map_or(Ok(()), |(reply, _)| Err(misplaced(reply)))
+        wrong.map_or(Ok(()), |(reply, _)| Err(mismatched_reply(reply)))
     }
 
     /// Returns the readings of the node's clock that are among `replies`.
@@ -337,7 +349,7 @@ impl Merger {
             .iter()
             .zip(&self.awaited)
             .filter_map(move |(reply, awaited)| {
-                let Kind::Clock(sent) = awaited.kind else {
+                let CommandKind::Clock(sent) = awaited.kind else {
                     return None;
                 };
                 reading(reply, sent, received).ok()
@@ -350,64 +362,71 @@ impl Merger {
         &mut self,
         reply: Value,
         received: Moment,
-    ) -> (Answers, impl Iterator<Item = (usize, usize)>) {
-        let Awaited { kind, shape, calls } =
+    ) -> (BatchReply, impl Iterator<Item = (usize, usize)>) {
+        let ExpectedReply { kind, shape, calls } =
             self.awaited.pop_front().expect("the reply was checked");
         let answers = match kind {
-            Kind::Plain => Answers::One(reply),
-            Kind::Deletion if matches!(reply, Value::Int(_)) => Answers::One(reply),
-            Kind::Deletion => {
+            CommandKind::Plain => BatchReply::One(reply),
+            CommandKind::Deletion if matches!(reply, Value::Int(_)) => BatchReply::One(reply),
+            CommandKind::Deletion => {
                 // The user may lack the permission, or the key may have another type. Fall back to
                 // the script, which distinguishes the two.
                 self.delete = CompareAndDelete::Script;
-                Answers::Missing
+                BatchReply::Missing
             }
-            Kind::Script(script) => self.answers(reply, script, shape, calls),
-            Kind::Fences(tokens) => Answers::Raised(self.raised(&reply, tokens, calls)),
-            Kind::Floor(lowest) => Answers::Raised(is_above(lowest, &reply)),
-            Kind::Clock(sent) => Answers::Clock(reading(&reply, sent, received)),
+            CommandKind::Script(script) => self.split_script_reply(reply, script, shape, calls),
+            CommandKind::Fences(tokens) => {
+                BatchReply::Raised(self.parse_raise(&reply, tokens, calls))
+            }
+            CommandKind::Floor(lowest) => BatchReply::Raised(compare_with_floor(lowest, &reply)),
+            CommandKind::Clock(sent) => BatchReply::Clock(reading(&reply, sent, received)),
         };
         (answers, self.calls.drain(..calls))
     }
 
     /// Interprets the reply to the `ZADD` of fencing tokens. The reply says how many tokens were
     /// raised but not which, so all count as stale unless all were raised.
-    fn raised(&mut self, reply: &Value, tokens: i64, calls: usize) -> Result<Raise, NodeFailure> {
-        if *answer(reply)? == Value::Int(tokens) {
+    fn parse_raise(
+        &mut self,
+        reply: &Value,
+        tokens: i64,
+        calls: usize,
+    ) -> Result<Raise, NodeFailure> {
+        if *check_reply(reply)? == Value::Int(tokens) {
             return Ok(Raise::Raised);
         }
         if calls > 1 {
-            self.fences_unmerged = UNMERGED;
+            self.fences_unbatched = UNBATCHED_CALLS;
         }
         Ok(Raise::Stale)
     }
 
-    fn answers(
+    fn split_script_reply(
         &mut self,
         reply: Value,
         script: &'static Lua,
-        shape: Shape,
+        shape: ReplyShape,
         calls: usize,
-    ) -> Answers {
+    ) -> BatchReply {
         match (reply, shape) {
             (Value::ServerError(error), _) if error.kind() == Some(ServerErrorKind::NoScript) => {
                 self.uncached.handle_missing(script);
-                Answers::Missing
+                BatchReply::Missing
             }
-            (Value::Array(each), Shape::OneOrEach(_)) => Answers::Each(each.into_iter()),
-            (reply, _) if calls == 1 => Answers::One(reply),
-            (Value::Int(_), _) => Answers::AllDone,
-            (Value::BulkString(digits), _) => Answers::Digits(digits.into_iter()),
+            (Value::Array(each), ReplyShape::OneOrEach(_)) => BatchReply::Each(each.into_iter()),
+            (reply, _) if calls == 1 => BatchReply::One(reply),
+            (Value::Int(_), _) => BatchReply::AllDone,
+            (Value::BulkString(digits), _) => BatchReply::Digits(digits.into_iter()),
             _ => {
-                self.scripts_unmerged = UNMERGED;
-                Answers::Missing
+                self.scripts_unbatched = UNBATCHED_CALLS;
+                BatchReply::Missing
             }
         }
     }
 }
 
 /// A reply, ready to be distributed to the calls that share it.
-pub(crate) enum Answers {
+pub(crate) enum BatchReply {
     One(Value),
     AllDone,
     Each(vec::IntoIter<Value>),
@@ -420,9 +439,9 @@ pub(crate) enum Answers {
     Clock(Result<ClockReading, NodeFailure>),
 }
 
-impl Answers {
+impl BatchReply {
     /// Adds the next call's result to that call's `replies`. `keys` is the call's number of keys.
-    pub(crate) fn give(&mut self, keys: usize, replies: &mut Replies) {
+    pub(crate) fn deliver_next(&mut self, keys: usize, replies: &mut Replies) {
         match self {
             Self::One(reply) => replies.push(std::mem::replace(reply, Value::Nil)),
             Self::AllDone => replies.push(Value::Int(1)),
@@ -431,7 +450,7 @@ impl Answers {
                 .into_iter()
                 .for_each(|answer| replies.push(answer)),
             Self::Digits(digits) => replies.push(Value::BulkString(digits.take(keys).collect())),
-            Self::Missing => replies.is_unanswered = true,
+            Self::Missing => replies.needs_retry = true,
             Self::Raised(Ok(Raise::Raised)) if replies.raised.is_some() => {}
             Self::Raised(raised) => replies.raised = Some(raised.clone()),
             Self::Clock(clock) => replies.clock = Some(clock.clone()),
@@ -453,7 +472,7 @@ fn reading(time: &Value, sent: Moment, received: Moment) -> Result<ClockReading,
 }
 
 /// Compares a fencing token with the node's floor. The token is stale unless it is higher.
-fn is_above(token: u64, floor: &Value) -> Result<Raise, NodeFailure> {
+fn compare_with_floor(token: u64, floor: &Value) -> Result<Raise, NodeFailure> {
     #[expect(clippy::cast_precision_loss, reason = "no token is above 2^52")]
     let is_above = token as f64 > score(floor)?;
     Ok(if is_above {
@@ -465,6 +484,6 @@ fn is_above(token: u64, floor: &Value) -> Result<Raise, NodeFailure> {
 
 /// Returns the batch size: 1 while `unmerged` calls remain to be sent unbatched, otherwise the
 /// maximum.
-fn together(unmerged: usize) -> usize {
+fn batch_size(unmerged: usize) -> usize {
     if unmerged > 0 { 1 } else { BATCH_MAX }
 }

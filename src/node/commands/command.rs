@@ -8,24 +8,24 @@ use std::sync::Arc;
 use redis::{FromRedisValue, RedisResult, Value};
 
 use super::ABSENT_KEY;
-use super::script_call::{Part, push_call};
-use super::scripts::Uncached;
+use super::script_call::{ScriptCall, push_call};
+use super::scripts::UncachedScripts;
 use crate::error::NodeFailure;
 use crate::node::connection::{
-    Argument as _, Pipeline, Question, Shape, answer, closed, failure, parse,
+    Argument as _, Pipeline, ReplyShape, Request, check_reply, closed, failure, parse,
 };
 use crate::protocol::{ClockReading, Raise};
 use crate::types::{Claim, FencingToken, internal_key};
 
 /// An encoded command that can be sent to every node, and the function that parses its replies.
 pub(crate) struct Command<R> {
-    pub(crate) packed: Packed,
+    pub(crate) packed: EncodedCall,
     pub(crate) read: fn(Replies) -> Result<R, NodeFailure>,
 }
 
 impl<R> Command<R> {
     pub(crate) fn new(
-        packed: impl Into<Packed>,
+        packed: impl Into<EncodedCall>,
         read: fn(Replies) -> Result<R, NodeFailure>,
     ) -> Self {
         Self {
@@ -46,55 +46,55 @@ impl<R> Clone for Command<R> {
 
 /// The commands of one call, encoded once for all nodes.
 #[derive(Clone)]
-pub(crate) enum Packed {
+pub(crate) enum EncodedCall {
     Plain(Arc<Pipeline>),
     /// A script call that is never batched.
-    Script(Arc<Part>),
+    Script(Arc<ScriptCall>),
     Set(Arc<SetKeys>),
     /// The release of a claim's keys, which may notify waiters.
     Delete {
         /// The [`hash`] of the claim.
         claim: u64,
-        part: Arc<Part>,
+        part: Arc<ScriptCall>,
     },
 }
 
-impl From<&Question> for Packed {
-    fn from(request: &Question) -> Self {
+impl From<&Request> for EncodedCall {
+    fn from(request: &Request) -> Self {
         let mut pipeline = Pipeline::default();
-        pipeline.ask(request);
+        pipeline.push(request);
         Self::from(pipeline)
     }
 }
 
-impl From<Pipeline> for Packed {
+impl From<Pipeline> for EncodedCall {
     fn from(pipeline: Pipeline) -> Self {
         Self::Plain(Arc::new(pipeline))
     }
 }
 
-impl From<Part> for Packed {
-    fn from(part: Part) -> Self {
+impl From<ScriptCall> for EncodedCall {
+    fn from(part: ScriptCall) -> Self {
         Self::Script(Arc::new(part))
     }
 }
 
-impl Packed {
+impl EncodedCall {
     /// Whether this call releases locks. A release is written even if its caller has dropped it.
     pub(crate) fn is_release(&self) -> bool {
         matches!(self, Self::Delete { .. })
     }
 
     /// Whether this call may be retried if the node did not run its script.
-    pub(crate) fn may_go_again(&self) -> bool {
+    pub(crate) fn is_retryable(&self) -> bool {
         match self {
             Self::Plain(_) | Self::Script(_) | Self::Delete { .. } => true,
-            Self::Set(one) => one.may_go_again,
+            Self::Set(one) => one.is_retryable,
         }
     }
 
     /// Appends a release to `out` as an unbatched script call. Does nothing for other calls.
-    pub(crate) fn write_alone(&self, out: &mut Vec<u8>, uncached: &mut Uncached) {
+    pub(crate) fn write_unbatched(&self, out: &mut Vec<u8>, uncached: &mut UncachedScripts) {
         if let Self::Delete { part, .. } = self {
             let by = uncached.next_call(part.script(1));
             push_call(out, [&**part].into_iter(), by);
@@ -102,9 +102,9 @@ impl Packed {
     }
 
     /// Returns the number of replies that this call expects.
-    pub(crate) fn replies(&self) -> usize {
+    pub(crate) fn reply_count(&self) -> usize {
         match self {
-            Self::Plain(plain) => plain.answers.len(),
+            Self::Plain(plain) => plain.shapes.len(),
             Self::Script(_) | Self::Delete { .. } => 1,
             Self::Set(one) => {
                 let has = [
@@ -125,7 +125,7 @@ impl Packed {
         match self {
             Self::Plain(plain) => plain.bytes.len(),
             Self::Script(part) | Self::Delete { part, .. } => part.len(),
-            Self::Set(one) => one.encoded.len() + one.script.as_ref().map_or(0, Part::len),
+            Self::Set(one) => one.encoded.len() + one.script.as_ref().map_or(0, ScriptCall::len),
         }
     }
 }
@@ -141,7 +141,7 @@ pub(crate) struct Replies {
     pub(crate) clock: Option<Result<ClockReading, NodeFailure>>,
     /// Whether the call needs a retry: the node did not have the script cached, or refused the
     /// batch because of another call.
-    pub(crate) is_unanswered: bool,
+    pub(crate) needs_retry: bool,
 }
 
 impl Replies {
@@ -154,29 +154,29 @@ impl Replies {
 
     /// Borrows the first reply. Fails if it is an error reply, if the script did not run, or if the
     /// connection closed before the reply.
-    pub(crate) fn look(&self) -> Result<&Value, NodeFailure> {
+    pub(crate) fn peek(&self) -> Result<&Value, NodeFailure> {
         match &self.first {
-            Some(reply) => answer(reply),
-            None if self.is_unanswered => Err(failure::unexpected("it does not run a script")),
+            Some(reply) => check_reply(reply),
+            None if self.needs_retry => Err(failure::unexpected("it does not run a script")),
             None => Err(failure::of_command(closed())),
         }
     }
 
     /// Takes the first reply, which may be an error reply.
-    pub(crate) fn one(&mut self) -> RedisResult<Value> {
+    pub(crate) fn take_first(&mut self) -> RedisResult<Value> {
         self.first.take().ok_or_else(closed)
     }
 
-    /// Like [`look`](Self::look), but takes the reply.
-    pub(crate) fn answer(&mut self) -> Result<Value, NodeFailure> {
-        self.look()?;
-        self.one().map_err(failure::of_command)
+    /// Like [`peek`](Self::peek), but takes the reply.
+    pub(crate) fn take_checked(&mut self) -> Result<Value, NodeFailure> {
+        self.peek()?;
+        self.take_first().map_err(failure::of_command)
     }
 
     /// Takes the first reply and converts it to `R`. `command` names the command in the failure
     /// message.
     pub(crate) fn parse<R: FromRedisValue>(mut self, command: &str) -> Result<R, NodeFailure> {
-        parse(command, &self.answer()?)
+        parse(command, &self.take_checked()?)
     }
 
     /// Returns the replies to all commands of a pipeline.
@@ -196,14 +196,14 @@ pub(crate) struct SetKeys {
     /// The offset in `encoded` at which `SET` ends.
     pub(crate) set_end: usize,
     /// The script call that sets the keys, for claims that a plain `SET` cannot acquire.
-    pub(crate) script: Option<Part>,
+    pub(crate) script: Option<ScriptCall>,
     /// The number of resources whose score is raised.
     pub(crate) fenced: usize,
     /// The fencing token to which the scores are raised.
     pub(crate) fence: u64,
     pub(crate) reads_clock: bool,
     /// Whether the call is retried if the node did not run the script.
-    pub(crate) may_go_again: bool,
+    pub(crate) is_retryable: bool,
 }
 
 impl SetKeys {
@@ -262,19 +262,19 @@ impl CompareAndDelete {
     /// Builds a request whose reply is 1 if our user may run the native command. Returns `None` for
     /// `Script`. Simply trying the command would add an entry to `ACL LOG` if it is refused, and
     /// operators monitor that log.
-    pub(crate) fn is_permitted(self) -> Option<Question> {
+    pub(crate) fn permission_request(self) -> Option<Request> {
         let script = match self {
             Self::Script => return None,
             Self::Delex => "return redis.acl_check_cmd('DELEX', KEYS[1], 'IFEQ', '') and 1 or 0",
             Self::Delifeq => "return redis.acl_check_cmd('DELIFEQ', KEYS[1], '') and 1 or 0",
         };
-        let eval = Question::new("EVAL", Shape::Number(0, 1));
+        let eval = Request::new("EVAL", ReplyShape::Number(0, 1));
         Some(eval.arg(script).arg(1).arg(internal_key(ABSENT_KEY)))
     }
 
     /// Returns the encoded parts of the native command: the bytes before the key, and the bytes
     /// between key and value. Returns `None` for `Script`.
-    pub(crate) fn words(self) -> Option<(&'static [u8], &'static [u8])> {
+    pub(crate) fn encoded_parts(self) -> Option<(&'static [u8], &'static [u8])> {
         match self {
             Self::Script => None,
             Self::Delex => Some((b"*4\r\n$5\r\nDELEX\r\n", b"$4\r\nIFEQ\r\n")),

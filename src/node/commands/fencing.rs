@@ -8,7 +8,7 @@ use redis::Value;
 
 use super::command::Command;
 use crate::error::NodeFailure;
-use crate::node::connection::{self, Pipeline, Question, Shape, read_time, wall_micros};
+use crate::node::connection::{self, Pipeline, ReplyShape, Request, read_time, wall_micros};
 use crate::types::{Claim, Resource, internal_key};
 
 /// The internal key of the sorted set in which a node stores each lock's highest fencing token. The
@@ -35,10 +35,10 @@ pub(crate) struct Score {
 pub(crate) fn read_fence(claim: &Claim) -> Command<Score> {
     let mut pipeline = Pipeline::default();
     for key in claim.resources() {
-        pipeline.ask(&read_score(key));
+        pipeline.push(&read_score(key));
     }
     // Read the floor last, because garbage collection may just have moved a score into it.
-    pipeline.ask(&read_floor());
+    pipeline.push(&read_floor());
     Command::new(pipeline, |replies| {
         let scores: Result<Vec<f64>, NodeFailure> = replies.all().iter().map(score).collect();
         let mut scores = scores?;
@@ -57,15 +57,15 @@ pub(crate) fn read_fence(claim: &Claim) -> Command<Score> {
 }
 
 /// Builds a request for a lock's highest fencing token. Parse the reply with [`score`].
-pub(crate) fn read_score(key: &Resource) -> Question {
-    Question::new("ZSCORE", Shape::Score)
+pub(crate) fn read_score(key: &Resource) -> Request {
+    Request::new("ZSCORE", ReplyShape::Score)
         .arg(internal_key(FENCES))
         .arg(key.key())
 }
 
 /// Builds a request for the node's floor. Parse the reply with [`score`].
-pub(crate) fn read_floor() -> Question {
-    Question::new("ZSCORE", Shape::Score)
+pub(crate) fn read_floor() -> Request {
+    Request::new("ZSCORE", ReplyShape::Score)
         .arg(internal_key(FENCES))
         .arg(internal_key(FLOOR))
 }
@@ -78,12 +78,12 @@ pub(crate) fn read_floor() -> Question {
 pub(super) fn make_skip_list() -> Pipeline {
     let fences = internal_key(FENCES);
     let long = internal_key(&"-".repeat(64));
-    let add = Question::new("ZADD", Shape::Number(0, 1))
+    let add = Request::new("ZADD", ReplyShape::Number(0, 1))
         .arg(&fences)
         .arg(0);
-    let remove = Question::new("ZREM", Shape::Number(0, 1)).arg(&fences);
+    let remove = Request::new("ZREM", ReplyShape::Number(0, 1)).arg(&fences);
     let mut pipeline = Pipeline::default();
-    pipeline.ask(&add.arg(&long)).ask(&remove.arg(&long));
+    pipeline.push(&add.arg(&long)).push(&remove.arg(&long));
     pipeline
 }
 
@@ -95,9 +95,11 @@ pub(crate) fn score(reply: &Value) -> Result<f64, NodeFailure> {
 
 /// Reads the node's wall clock, in microseconds since 1970.
 pub(crate) fn read_clock() -> Command<u64> {
-    Command::new(&read_time(), |mut replies| wall_micros(&replies.answer()?))
+    Command::new(&read_time(), |mut replies| {
+        wall_micros(&replies.take_checked()?)
+    })
 }
 
 /// The number of fencing tokens that one garbage collection step removes. A step blocks the server
 /// for about 0.1 ms.
-pub(crate) const STEP: u64 = 100;
+pub(crate) const GC_STEP_SIZE: u64 = 100;

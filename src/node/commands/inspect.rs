@@ -10,10 +10,10 @@ use super::fencing::{FENCES, read_score, score};
 use super::wait_queue::queue_key;
 use crate::error::NodeFailure;
 use crate::node::connection::{
-    self, Info, Pipeline, Question, Shape, failure, read_time, wall_micros,
+    self, Info, Pipeline, ReplyShape, Request, failure, read_time, wall_micros,
 };
-use crate::node::transport::CLIENT;
-use crate::types::{Channel, Claim, FoundValue, Resource, internal_key};
+use crate::node::transport::CLIENT_NAME_PREFIX;
+use crate::types::{Channel, Claim, LockValue, Resource, internal_key};
 
 /// Maximum number of readers in a snapshot. The readers that expire last are included.
 const READERS_MAX: usize = 64;
@@ -33,17 +33,17 @@ pub(crate) struct KeySnapshot {
     /// recently.
     pub(crate) permits: Option<usize>,
     /// The clients in the node's queues for the lock and for the semaphore of this name.
-    pub(crate) waiters: Vec<Waiting>,
+    pub(crate) waiters: Vec<QueuedClient>,
     /// The node's clock, in milliseconds since 1970.
     pub(crate) clock_ms: u64,
     /// Whether the key is absent on a node whose vote does not count. Such an absence proves
     /// nothing: the node may have lost the key, or the clients may use other nodes.
-    pub(crate) is_forgetful: bool,
+    pub(crate) may_have_lost_key: bool,
 }
 
 /// A client's entry in the wait queue of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Waiting {
+pub(crate) struct QueuedClient {
     /// The name of the client's channel, which is the same on all nodes.
     pub(crate) channel: String,
     /// The client's owner label; `None` if its channel name has none.
@@ -56,9 +56,9 @@ pub(crate) struct Waiting {
 pub(crate) enum FoundKey {
     Absent,
     /// A string, which is how an exclusive lock is stored.
-    Plain(FoundValue),
+    Plain(LockValue),
     /// At least one reader, each with its remaining time on the node.
-    Readers(Vec<(FoundValue, Duration)>),
+    Readers(Vec<(LockValue, Duration)>),
     /// A key of another type. It is not a lock, and prevents acquiring a lock with its name.
     Other,
 }
@@ -74,20 +74,20 @@ pub(crate) fn inspect_holder(resource: &Resource) -> Command<KeySnapshot> {
 pub(crate) fn inspect_key(claim: &Claim) -> Command<KeySnapshot> {
     let resource = &claim.keys()[0];
     let semaphore = match claim.as_slot() {
-        Some(slot) => slot.of.clone(),
+        Some(slot) => slot.semaphore.clone(),
         None => resource.semaphore(0..0),
     };
     let mut pipeline = key_and_readers(resource);
     pipeline
-        .ask(&read_score(resource))
-        .ask(&get(semaphore.key()));
+        .push(&read_score(resource))
+        .push(&get(semaphore.key()));
     for waited_for in [resource, &semaphore] {
         // Skip clients that have been notified, which have a negative score.
-        let waiters = Question::new("ZRANGEBYSCORE", Shape::List)
+        let waiters = Request::new("ZRANGEBYSCORE", ReplyShape::List)
             .arg(queue_key(waited_for))
             .arg("(0")
             .arg("+inf");
-        pipeline.ask(
+        pipeline.push(
             &waiters
                 .arg("WITHSCORES")
                 .arg("LIMIT")
@@ -100,29 +100,29 @@ pub(crate) fn inspect_key(claim: &Claim) -> Command<KeySnapshot> {
 
 fn key_and_readers(resource: &Resource) -> Pipeline {
     let key = resource.key();
-    let last = Question::new("ZREVRANGE", Shape::List)
+    let last = Request::new("ZREVRANGE", ReplyShape::List)
         .arg(key)
         .arg(0)
         .arg(READERS_MAX - 1)
         .arg("WITHSCORES");
     let mut pipeline = Pipeline::default();
     pipeline
-        .ask(&get(key))
-        .ask(&Question::new("PTTL", Shape::Number(-2, i64::MAX)).arg(key));
-    pipeline.ask(&last).ask(&read_time());
+        .push(&get(key))
+        .push(&Request::new("PTTL", ReplyShape::Number(-2, i64::MAX)).arg(key));
+    pipeline.push(&last).push(&read_time());
     pipeline
 }
 
-fn get(key: &str) -> Question {
-    Question::new("GET", Shape::TextOrNil).arg(key)
+fn get(key: &str) -> Request {
+    Request::new("GET", ReplyShape::TextOrNil).arg(key)
 }
 
 /// The number of replies in a full snapshot. Replies that were not requested are padded with nil.
-const ANSWERS: usize = 8;
+const SNAPSHOT_REPLIES: usize = 8;
 
 fn snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
     let mut replies = replies.all();
-    replies.resize(ANSWERS.max(replies.len()), Value::Nil);
+    replies.resize(SNAPSHOT_REPLIES.max(replies.len()), Value::Nil);
     let [
         value,
         ttl,
@@ -132,9 +132,9 @@ fn snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
         permits,
         waiting,
         waiting_for_slots,
-    ] = <[Value; ANSWERS]>::try_from(replies).map_err(|replies| {
+    ] = <[Value; SNAPSHOT_REPLIES]>::try_from(replies).map_err(|replies| {
         let commands = "GET, PTTL, ZREVRANGE, TIME, ZSCORE, GET, ZRANGEBYSCORE and ZRANGEBYSCORE";
-        failure::of_reply(commands, &Value::Array(replies))
+        failure::unexpected_reply(commands, &Value::Array(replies))
     })?;
     let mut key = plain_key(value)?;
     let ttl_ms = u64::try_from(connection::parse::<i64>("PTTL", &ttl)?).ok();
@@ -154,7 +154,7 @@ fn snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
         permits: connection::parse("GET", &permits).ok(),
         waiters: waiters.collect(),
         clock_ms: clock / 1000,
-        is_forgetful: false,
+        may_have_lost_key: false,
     })
 }
 
@@ -162,8 +162,8 @@ fn snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
 fn plain_key(reply: Value) -> Result<FoundKey, NodeFailure> {
     match reply.extract_error() {
         Ok(Value::Nil) => Ok(FoundKey::Absent),
-        Ok(Value::BulkString(value)) => Ok(FoundKey::Plain(FoundValue::new(&value))),
-        Ok(other) => Err(failure::of_reply("GET", &other)),
+        Ok(Value::BulkString(value)) => Ok(FoundKey::Plain(LockValue::new(&value))),
+        Ok(other) => Err(failure::unexpected_reply("GET", &other)),
         Err(error) if error.code() == Some("WRONGTYPE") => Ok(FoundKey::Other),
         Err(error) => Err(failure::of_command(error)),
     }
@@ -174,7 +174,7 @@ fn plain_key(reply: Value) -> Result<FoundKey, NodeFailure> {
 fn readers_of(
     reply: Result<Value, RedisError>,
     now_micros: u64,
-) -> Result<Vec<(FoundValue, Duration)>, NodeFailure> {
+) -> Result<Vec<(LockValue, Duration)>, NodeFailure> {
     let readers: Vec<(Vec<u8>, f64)> = match reply {
         Ok(reply) => redis::from_redis_value_ref(&reply).unwrap_or_default(),
         Err(error) if error.code() == Some("WRONGTYPE") => Vec::new(),
@@ -183,7 +183,7 @@ fn readers_of(
     let now = Duration::from_micros(now_micros);
     let readers = readers.into_iter().filter_map(|(token, until_ms)| {
         let until = Duration::try_from_secs_f64(until_ms / 1000.0).ok()?;
-        let token = FoundValue::new(&token);
+        let token = LockValue::new(&token);
         token.label()?;
         Some((token, until.checked_sub(now)?))
     });
@@ -192,11 +192,11 @@ fn readers_of(
 
 /// Parses the waiting clients from a reply to `ZRANGEBYSCORE`. Returns none if the user may not
 /// read the queue.
-fn waiters_of(reply: &Value, now_micros: u64) -> Vec<Waiting> {
+fn waiters_of(reply: &Value, now_micros: u64) -> Vec<QueuedClient> {
     let waiters: Vec<(String, f64)> = connection::parse("ZRANGEBYSCORE", reply).unwrap_or_default();
     let waiters = waiters.into_iter().map(|(channel, ticket)| {
         let since = Duration::try_from_secs_f64(ticket / 1e6).unwrap_or_default();
-        Waiting {
+        QueuedClient {
             owner: Channel::owner_of(&channel).map(str::to_owned),
             channel,
             waited: Duration::from_micros(now_micros).saturating_sub(since),
@@ -206,7 +206,7 @@ fn waiters_of(reply: &Value, now_micros: u64) -> Vec<Waiting> {
 }
 
 /// The `COUNT` for `SCAN`: how many keys the server examines in one step.
-const SCANNED: usize = 1000;
+const SCAN_COUNT: usize = 1000;
 
 /// Builds one `SCAN` step for keys whose names contain `part`. A step blocks the server only
 /// briefly.
@@ -222,11 +222,11 @@ pub(crate) fn scan_keys(part: &str, cursor: u64) -> Command<(u64, Vec<Vec<u8>>)>
         }
         pattern.push(c);
     }
-    let scan = Question::new("SCAN", Shape::ListOf(2))
+    let scan = Request::new("SCAN", ReplyShape::ListOf(2))
         .arg(cursor)
         .arg("MATCH")
         .arg(pattern + "*");
-    Command::new(&scan.arg("COUNT").arg(SCANNED), |replies| {
+    Command::new(&scan.arg("COUNT").arg(SCAN_COUNT), |replies| {
         replies.parse("SCAN")
     })
 }
@@ -236,8 +236,8 @@ pub(crate) fn scan_keys(part: &str, cursor: u64) -> Command<(u64, Vec<Vec<u8>>)>
 /// fencing tokens is tested too.
 pub(crate) fn try_write(has_tokens: bool) -> Command<()> {
     let mut pipeline = Pipeline::default();
-    pipeline.ask(
-        &Question::new("SET", Shape::Okay)
+    pipeline.push(
+        &Request::new("SET", ReplyShape::Okay)
             .arg(internal_key("probe"))
             .arg("")
             .arg("PX")
@@ -245,8 +245,8 @@ pub(crate) fn try_write(has_tokens: bool) -> Command<()> {
     );
     if has_tokens {
         // This `ZADD XX` changes nothing, because no lock has an empty name.
-        let zadd = Question::new("ZADD", Shape::Number(0, 0)).arg(internal_key(FENCES));
-        pipeline.ask(&zadd.arg("XX").arg(0).arg(""));
+        let zadd = Request::new("ZADD", ReplyShape::Number(0, 0)).arg(internal_key(FENCES));
+        pipeline.push(&zadd.arg("XX").arg(0).arg(""));
     }
     Command::new(pipeline, |replies| {
         let mut replies = replies.all().into_iter();
@@ -258,12 +258,12 @@ pub(crate) fn try_write(has_tokens: bool) -> Command<()> {
 /// Counts the clients that are connected to the server.
 pub(crate) fn count_clients() -> Command<u64> {
     Command::new(
-        &Question::new("INFO", Shape::Text).arg("clients"),
+        &Request::new("INFO", ReplyShape::Text).arg("clients"),
         |replies| {
             let text: String = replies.parse("INFO")?;
             let count = Info::new(&text).get("connected_clients");
             let count = count.and_then(|count| count.parse().ok());
-            count.ok_or_else(|| failure::of_reply("INFO", &Value::SimpleString(text)))
+            count.ok_or_else(|| failure::unexpected_reply("INFO", &Value::SimpleString(text)))
         },
     )
 }
@@ -272,10 +272,10 @@ pub(crate) fn count_clients() -> Command<u64> {
 /// program, process id and host. Needs the permission for `CLIENT LIST`, which locks do not need.
 pub(crate) fn list_clients() -> Command<BTreeSet<String>> {
     Command::new(
-        &Question::new("CLIENT", Shape::Text).arg("LIST"),
+        &Request::new("CLIENT", ReplyShape::Text).arg("LIST"),
         |replies| {
             let text: String = replies.parse("CLIENT LIST")?;
-            Ok(text.lines().filter_map(client).collect())
+            Ok(text.lines().filter_map(describe_client).collect())
         },
     )
 }
@@ -283,14 +283,14 @@ pub(crate) fn list_clients() -> Command<BTreeSet<String>> {
 /// Describes a line of `CLIENT LIST`, if it is a connection of this library. For example,
 /// `addr=10.0.0.7:40123 ... name=redlock-quorum:web:812 ...` becomes `web, process 812, at
 /// 10.0.0.7`.
-fn client(line: &str) -> Option<String> {
+fn describe_client(line: &str) -> Option<String> {
     let name = line
         .split(' ')
         .find_map(|field| field.strip_prefix("name="))?;
     let address = line
         .split(' ')
         .find_map(|field| field.strip_prefix("addr="))?;
-    let (program, process) = name.strip_prefix(CLIENT)?.rsplit_once(':')?;
+    let (program, process) = name.strip_prefix(CLIENT_NAME_PREFIX)?.rsplit_once(':')?;
     let (host, _) = address.rsplit_once(':')?;
     Some(format!("{program}, process {process}, at {host}"))
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use redis::Value;
 
-use super::command::{Command, Packed, Replies, SetKeys, hash};
-use super::script_call::Part;
+use super::command::{Command, EncodedCall, Replies, SetKeys, hash};
+use super::script_call::ScriptCall;
 use super::scripts::{
     ACQUIRE_MANY, ACQUIRE_SHARED, ACQUIRE_SLOT, EXTEND, EXTEND_SHARED, LEAVE_TAKEN, OF_VALUE,
     RELEASE, RELEASE_MANY, RELEASE_SHARED,
@@ -16,7 +16,7 @@ use crate::error::NodeFailure;
 use crate::node::connection::{Argument, failure};
 use crate::protocol::{ClockReading, Raise};
 use crate::types::{
-    Claim, FencingToken, FoundValue, KEYS_MAX, KeySet, Precedence, Token, Ttl, millis,
+    Claim, FencingToken, KEYS_MAX, KeySet, LockValue, ReaderPrecedence, Token, Ttl, millis,
 };
 
 /// Builds the command that acquires a claim on one node.
@@ -30,7 +30,7 @@ use crate::types::{
 /// `TIME` is treated like a step before `SET`.
 pub(crate) fn acquire(
     claim: &Claim,
-    precedence: Precedence,
+    precedence: ReaderPrecedence,
     token: &Token,
     ttl: Ttl,
     fence: Option<FencingToken>,
@@ -39,13 +39,13 @@ pub(crate) fn acquire(
     let mut set = SetKeys {
         hash: hash(claim),
         reads_clock,
-        may_go_again: match precedence {
+        is_retryable: match precedence {
             // An attempt drops this call before it queues its releases, so no retry can follow
             // them.
-            Precedence::New | Precedence::Due => true,
+            ReaderPrecedence::New | ReaderPrecedence::Due => true,
             // The renewer awaits a restore beyond the end of the lease, so a retry could set the
             // keys after their release.
-            Precedence::Back => false,
+            ReaderPrecedence::Restore => false,
         },
         ..SetKeys::default()
     };
@@ -58,7 +58,7 @@ pub(crate) fn acquire(
     if let Some(fence) = fence {
         set.raise(claim, fence);
     }
-    Command::new(Packed::Set(Arc::new(set)), answered)
+    Command::new(EncodedCall::Set(Arc::new(set)), parse_acquire)
 }
 
 /// Encodes `SET key token NX PX ttl`, with spare capacity for the fencing token's `ZADD` arguments.
@@ -72,34 +72,39 @@ fn encode_set(key: &str, token: &[u8], ttl: Ttl) -> Vec<u8> {
     encoded
 }
 
-fn set_by_script(claim: &Claim, precedence: Precedence, token: &[u8], ttl: Ttl) -> Part {
+fn set_by_script(
+    claim: &Claim,
+    precedence: ReaderPrecedence,
+    token: &[u8],
+    ttl: Ttl,
+) -> ScriptCall {
     let keys = claim.keys();
     let lengths = keys.iter().map(|key| key.key().len() + 8);
     let bytes = 80 + token.len() + lengths.sum::<usize>();
     let ttl = ttl.as_millis();
     match claim {
-        Claim::Exclusive { .. } | Claim::Many { .. } => Part::new(&ACQUIRE_MANY, bytes)
+        Claim::Exclusive { .. } | Claim::Many { .. } => ScriptCall::new(&ACQUIRE_MANY, bytes)
             .keys_of(keys)
-            .common(ttl)
-            .common(keys.len() as u64)
+            .common_arg(ttl)
+            .common_arg(keys.len() as u64)
             .arg(token),
         Claim::Shared { key } => {
             let precedence = match precedence {
-                Precedence::New => "",
-                Precedence::Due => "due",
-                Precedence::Back => "back",
+                ReaderPrecedence::New => "",
+                ReaderPrecedence::Due => "due",
+                ReaderPrecedence::Restore => "back",
             };
-            Part::new(&ACQUIRE_SHARED, bytes + key.key().len())
+            ScriptCall::new(&ACQUIRE_SHARED, bytes + key.key().len())
                 .keys_of(keys)
-                .common(ttl)
-                .common(precedence)
+                .common_arg(ttl)
+                .common_arg(precedence)
                 .arg(token)
                 .arg(&intent_key(key))
         }
-        Claim::Slot(slot) => Part::new(&ACQUIRE_SLOT, bytes + slot.of.key().len())
-            .keys_of([&slot.of, &slot.key])
-            .common(ttl)
-            .common(slot.of.slots().len() as u64)
+        Claim::Slot(slot) => ScriptCall::new(&ACQUIRE_SLOT, bytes + slot.semaphore.key().len())
+            .keys_of([&slot.semaphore, &slot.key])
+            .common_arg(ttl)
+            .common_arg(slot.semaphore.slots().len() as u64)
             .arg(token),
     }
 }
@@ -113,7 +118,7 @@ pub(crate) fn raise_fence(claim: &Claim, fence: FencingToken) -> Command<KeyRepl
         ..SetKeys::default()
     };
     set.raise(claim, fence);
-    Command::new(Packed::Set(Arc::new(set)), |replies| {
+    Command::new(EncodedCall::Set(Arc::new(set)), |replies| {
         Ok(KeyReply::of(
             replies.raised.transpose()? == Some(Raise::Raised),
         ))
@@ -169,15 +174,15 @@ pub(crate) struct TakenKey {
     /// The index of the key in the claim.
     pub(crate) key: usize,
     /// The key's value. Empty if the key has another type and so is not a lock.
-    pub(crate) value: FoundValue,
+    pub(crate) value: LockValue,
 }
 
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "any other reply is none of the commands'"
 )]
-fn answered(mut replies: Replies) -> Result<AcquireReply, NodeFailure> {
-    let denial = match replies.answer()? {
+fn parse_acquire(mut replies: Replies) -> Result<AcquireReply, NodeFailure> {
+    let denial = match replies.take_checked()? {
         Value::Okay | Value::Int(1) => None,
         Value::Nil | Value::Int(0) => Some(Denial::Taken(Box::default())),
         Value::Array(taken) => Some(Denial::Taken(taken_keys(taken)?)),
@@ -187,7 +192,7 @@ fn answered(mut replies: Replies) -> Result<AcquireReply, NodeFailure> {
                 free: slots.filter(|slot| digits[*slot] == b'1').collect(),
             })
         }
-        other => return Err(failure::of_reply("EVAL", &other)),
+        other => return Err(failure::unexpected_reply("EVAL", &other)),
     };
     let fence = replies.raised.unwrap_or(Ok(Raise::Off))?;
     let acquired = denial.map_or(Acquired::Granted(fence), Acquired::Denied);
@@ -204,7 +209,7 @@ fn taken_keys(reply: Vec<Value>) -> Result<Box<[TakenKey]>, NodeFailure> {
     let taken: Option<Box<[_]>> = pairs.iter().map(taken_key).collect();
     match taken {
         Some(taken) if !taken.is_empty() && rest.is_empty() => Ok(taken),
-        Some(_) | None => Err(failure::of_reply("EVAL", &Value::Array(reply))),
+        Some(_) | None => Err(failure::unexpected_reply("EVAL", &Value::Array(reply))),
     }
 }
 
@@ -214,14 +219,14 @@ fn taken_key([position, value]: &[Value; 2]) -> Option<TakenKey> {
     };
     Some(TakenKey {
         key: usize::try_from(*position).ok()?.checked_sub(1)?,
-        value: FoundValue::new(value),
+        value: LockValue::new(value),
     })
 }
 
 /// Builds the command that extends the TTL of a claim's keys. The reply is `Yes` if all keys are
 /// ours and now live for at least `ttl`, and `No` if any key is not ours.
 pub(crate) fn extend(claim: &Claim, token: &Token, ttl: Ttl) -> Command<KeyReply> {
-    Command::new(extension(&[(claim, token, ttl)]), is_extended)
+    Command::new(extension(&[(claim, token, ttl)]), parse_extend)
 }
 
 /// Like [`extend`], but sets the TTL to exactly `ttl`, even if that shortens it.
@@ -238,20 +243,20 @@ pub(crate) fn leave_taken(
     ttl: Ttl,
 ) -> Command<KeyReply> {
     let slot = claim.as_slot();
-    let keys = claim.keys().iter().chain(slot.map(|slot| &slot.of));
-    let mut part = Part::new(&LEAVE_TAKEN, 256)
+    let keys = claim.keys().iter().chain(slot.map(|slot| &slot.semaphore));
+    let mut part = ScriptCall::new(&LEAVE_TAKEN, 256)
         .keys_of(keys)
         .arg(ttl.as_millis())
         .arg(token.as_bytes())
         .arg(stays.as_bytes());
     if let Some(slot) = slot {
-        part = part.arg(slot.of.slots().len() as u64);
+        part = part.arg(slot.semaphore.slots().len() as u64);
     }
-    Command::new(part, is_extended)
+    Command::new(part, parse_extend)
 }
 
 /// Builds the script call that extends `locks`. Either all of them or none must be read locks.
-fn extension(locks: &[(&Claim, &Token, Ttl)]) -> Part {
+fn extension(locks: &[(&Claim, &Token, Ttl)]) -> ScriptCall {
     let script = if locks.iter().any(|(claim, ..)| claim.is_shared()) {
         &EXTEND_SHARED
     } else {
@@ -261,10 +266,10 @@ fn extension(locks: &[(&Claim, &Token, Ttl)]) -> Part {
     // The semaphores' own keys follow the keys of all locks.
     let semaphores = locks
         .clone()
-        .filter_map(|(claim, _, ttl)| Some((&claim.as_slot()?.of, ttl)));
+        .filter_map(|(claim, _, ttl)| Some((&claim.as_slot()?.semaphore, ttl)));
     let keys = locks.clone().flat_map(|(claim, ..)| claim.keys());
     let keys = keys.chain(semaphores.clone().map(|(of, _)| of));
-    let mut part = Part::new(script, 160 * locks.len()).keys_of(keys);
+    let mut part = ScriptCall::new(script, 160 * locks.len()).keys_of(keys);
     for (claim, token, ttl) in locks {
         for _ in claim.keys() {
             part = part.arg(token.as_bytes()).arg(ttl.as_millis());
@@ -278,18 +283,18 @@ fn extension(locks: &[(&Claim, &Token, Ttl)]) -> Part {
     part
 }
 
-fn is_extended(replies: Replies) -> Result<KeyReply, NodeFailure> {
-    let answers = are_extended(replies)?;
+fn parse_extend(replies: Replies) -> Result<KeyReply, NodeFailure> {
+    let answers = parse_extend_many(replies)?;
     Ok(KeyReply::all(&answers))
 }
 
 /// Like [`extend`], but for several locks, of which either all or none must be read locks. The
 /// reply has one entry for each key, in order.
 pub(crate) fn extend_many(locks: &[(&Claim, &Token, Ttl)]) -> Command<Vec<KeyReply>> {
-    Command::new(extension(locks), are_extended)
+    Command::new(extension(locks), parse_extend_many)
 }
 
-fn are_extended(replies: Replies) -> Result<Vec<KeyReply>, NodeFailure> {
+fn parse_extend_many(replies: Replies) -> Result<Vec<KeyReply>, NodeFailure> {
     let digits: Vec<u8> = replies.parse("EVALSHA")?;
     let answers = digits.iter().map(|digit| KeyReply::of(*digit == b'1'));
     Ok(answers.collect())
@@ -310,22 +315,22 @@ pub(crate) fn delete_key(
     };
     let keys = claim.keys();
     let lengths = keys.iter().map(|key| key.key().len() + owner.len() + 32);
-    let mut part = Part::new(script, 32 + lengths.sum::<usize>())
+    let mut part = ScriptCall::new(script, 32 + lengths.sum::<usize>())
         .keys_of(keys)
-        .common(millis(grace));
+        .common_arg(millis(grace));
     for (i, resource) in claim.resources().iter().enumerate() {
         part = part.arg(owner);
         if let Claim::Exclusive { .. } | Claim::Slot(_) = claim {
-            part = part.alone_by(&RELEASE, !notify.is_empty());
+            part = part.with_single_call_script(&RELEASE, !notify.is_empty());
         }
         let queue = notify.contains(i).then(|| queue_key(resource));
         part = part.arg(&queue.unwrap_or_default());
     }
-    let delete = Packed::Delete {
+    let delete = EncodedCall::Delete {
         claim: hash(claim),
         part: Arc::new(part),
     };
-    Command::new(delete, |replies| deleted(&replies))
+    Command::new(delete, |replies| parse_delete(&replies))
 }
 
 /// A node's reply to a release.
@@ -337,20 +342,22 @@ pub(crate) struct DeleteReply {
     pub(crate) notified: KeySet,
 }
 
-pub(crate) fn deleted(replies: &Replies) -> Result<DeleteReply, NodeFailure> {
-    let reply = replies.look()?;
+pub(crate) fn parse_delete(replies: &Replies) -> Result<DeleteReply, NodeFailure> {
+    let reply = replies.peek()?;
     if let Value::Int(bits) = reply {
-        return Ok(removed([*bits].into_iter()));
+        return Ok(combine_delete_bits([*bits].into_iter()));
     }
     let Value::BulkString(digits) = reply else {
-        return Err(failure::of_reply("EVALSHA", reply));
+        return Err(failure::unexpected_reply("EVALSHA", reply));
     };
-    Ok(removed(digits.iter().map(|digit| i64::from(digit & 3))))
+    Ok(combine_delete_bits(
+        digits.iter().map(|digit| i64::from(digit & 3)),
+    ))
 }
 
 /// Combines the status bits of a lock's keys into one reply. Bit 0 means that the key was deleted,
 /// and bit 1 that a waiter was notified.
-fn removed(keys: impl Iterator<Item = i64>) -> DeleteReply {
+fn combine_delete_bits(keys: impl Iterator<Item = i64>) -> DeleteReply {
     let mut removed = DeleteReply {
         key: KeyReply::Yes,
         notified: KeySet::EMPTY,
@@ -369,27 +376,27 @@ fn removed(keys: impl Iterator<Item = i64>) -> DeleteReply {
 /// Builds the command that releases a lock identified only by the user-supplied value in `token`,
 /// without the token's random part. The reply is the key's full token, or `None` if there was no
 /// such lock.
-pub(crate) fn delete_of_value(claim: &Claim, token: &Token) -> Command<Option<Token>> {
-    Command::new(of_value(claim, token, 0), |replies| {
+pub(crate) fn delete_by_value(claim: &Claim, token: &Token) -> Command<Option<Token>> {
+    Command::new(by_value_call(claim, token, 0), |replies| {
         let token: String = replies.parse("EVALSHA")?;
-        Ok(Some(Token::stored(&token)).filter(|_| !token.is_empty()))
+        Ok(Some(Token::from_stored(&token)).filter(|_| !token.is_empty()))
     })
 }
 
 /// Like [`extend_exactly`], but for a lock identified only by the user-supplied value in `token`,
 /// without the token's random part. The reply is also `No` if the key's TTL is already longer.
-pub(crate) fn extend_of_value(claim: &Claim, token: &Token, ttl: Ttl) -> Command<KeyReply> {
-    Command::new(of_value(claim, token, ttl.as_millis()), |replies| {
+pub(crate) fn extend_by_value(claim: &Claim, token: &Token, ttl: Ttl) -> Command<KeyReply> {
+    Command::new(by_value_call(claim, token, ttl.as_millis()), |replies| {
         let token: String = replies.parse("EVALSHA")?;
         Ok(KeyReply::of(!token.is_empty()))
     })
 }
 
-fn of_value(claim: &Claim, token: &Token, ttl_ms: u64) -> Part {
+fn by_value_call(claim: &Claim, token: &Token, ttl_ms: u64) -> ScriptCall {
     let key = claim.first().key();
-    Part::new(&OF_VALUE, 64 + key.len() + token.as_bytes().len())
+    ScriptCall::new(&OF_VALUE, 64 + key.len() + token.as_bytes().len())
         .key(key)
-        .common(ttl_ms)
+        .common_arg(ttl_ms)
         .arg(token.as_bytes())
 }
 

@@ -2,18 +2,18 @@
 //! more caller, so several callers can share one invocation.
 
 use super::scripts::Lua;
-use crate::node::connection::{Argument, start};
+use crate::node::connection::{Argument, push_command_header};
 use crate::types::Resource;
 
 /// One caller's keys and arguments for a script. Some scripts serve all calls of one write in a
 /// single invocation.
-pub(crate) struct Part {
+pub(crate) struct ScriptCall {
     script: &'static Lua,
     /// The encoded arguments of all sections.
     encoded: Vec<u8>,
     /// For each section, the number of arguments and the end offset in `encoded`.
     sections: [(usize, usize); 3],
-    alone: Option<Alone>,
+    single_call: Option<SingleCallScript>,
 }
 
 /// The sections of a script call's arguments, in the order in which they are encoded.
@@ -28,14 +28,14 @@ enum Section {
 /// A faster script that is used when a batch has only one call. It receives the key and the
 /// caller's first argument. With `takes_rest`, it also receives the common and the remaining
 /// arguments.
-struct Alone {
+struct SingleCallScript {
     script: &'static Lua,
     /// The end offset of the caller's first argument, within the `Own` section.
     first_end: usize,
     takes_rest: bool,
 }
 
-impl Part {
+impl ScriptCall {
     /// Creates a call of `script` without arguments. `bytes` is the estimated size of the encoded
     /// arguments.
     pub(crate) fn new(script: &'static Lua, bytes: usize) -> Self {
@@ -43,7 +43,7 @@ impl Part {
             script,
             encoded: Vec::with_capacity(bytes),
             sections: [(0, 0); 3],
-            alone: None,
+            single_call: None,
         }
     }
 
@@ -56,7 +56,7 @@ impl Part {
     }
 
     /// Adds an argument that all calls in a batch share. Must be called after adding the keys.
-    pub(crate) fn common(self, arg: impl Argument) -> Self {
+    pub(crate) fn common_arg(self, arg: impl Argument) -> Self {
         self.push(Section::Common, arg)
     }
 
@@ -77,8 +77,12 @@ impl Part {
 
     /// Sets a faster script to use if this call is alone in its batch. At this point, the call must
     /// have exactly one key and one argument of its own.
-    pub(crate) fn alone_by(mut self, script: &'static Lua, takes_rest: bool) -> Self {
-        self.alone = Some(Alone {
+    pub(crate) fn with_single_call_script(
+        mut self,
+        script: &'static Lua,
+        takes_rest: bool,
+    ) -> Self {
+        self.single_call = Some(SingleCallScript {
             script,
             first_end: self.encoded(Section::Own).len(),
             takes_rest,
@@ -88,20 +92,23 @@ impl Part {
 
     /// Returns the script to run for a batch of `callers` calls.
     pub(crate) fn script(&self, callers: usize) -> &'static Lua {
-        match &self.alone {
+        match &self.single_call {
             Some(alone) if callers == 1 => alone.script,
             Some(_) | None => self.script,
         }
     }
 
-    pub(crate) fn keys(&self) -> usize {
+    pub(crate) fn key_count(&self) -> usize {
         self.args(Section::Keys)
     }
 
     /// Returns the encoded key and owner token, if a native compare-and-delete can replace this
     /// call. Returns `None` if the call needs a script.
     pub(crate) fn key_and_owner(&self) -> Option<[&[u8]; 2]> {
-        let alone = self.alone.as_ref().filter(|alone| !alone.takes_rest)?;
+        let alone = self
+            .single_call
+            .as_ref()
+            .filter(|alone| !alone.takes_rest)?;
         Some([
             self.encoded(Section::Keys),
             &self.encoded(Section::Own)[..alone.first_end],
@@ -124,7 +131,7 @@ impl Part {
 
     /// Returns the batching key. Calls with the same script and common arguments can go into one
     /// `EVALSHA`.
-    pub(crate) fn group(&self) -> (&str, &[u8]) {
+    pub(crate) fn batch_key(&self) -> (&str, &[u8]) {
         (self.script.hash(), self.encoded(Section::Common))
     }
 
@@ -137,24 +144,24 @@ impl Part {
 /// `EVALSHA` and the script's hash, or `EVAL` and its text.
 pub(crate) fn push_call<'a>(
     out: &mut Vec<u8>,
-    parts: impl Iterator<Item = &'a Part> + Clone,
+    parts: impl Iterator<Item = &'a ScriptCall> + Clone,
     by: [&str; 2],
 ) {
     let Some(first) = parts.clone().next() else {
         return;
     };
     let alone = first
-        .alone
+        .single_call
         .as_ref()
         .filter(|_| parts.clone().nth(1).is_none());
-    let keys: usize = parts.clone().map(Part::keys).sum();
+    let keys: usize = parts.clone().map(ScriptCall::key_count).sum();
     let own = parts.clone().map(|part| part.args(Section::Own));
     let rest = match alone {
         None => first.args(Section::Common) + own.sum::<usize>(),
         Some(alone) if alone.takes_rest => 3,
         Some(_) => 1,
     };
-    start(out, 3 + keys + rest);
+    push_command_header(out, 3 + keys + rest);
     by.iter().for_each(|word| word.encode(out));
     (keys as u64).encode(out);
     parts

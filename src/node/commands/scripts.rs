@@ -6,20 +6,20 @@ use std::sync::LazyLock;
 
 use redis::Script;
 
-use crate::node::connection::{Pipeline, Question, Shape};
+use crate::node::connection::{Pipeline, ReplyShape, Request};
 
 /// A Lua script, with its hash and the shape of its reply.
 pub(crate) struct Lua {
     text: String,
     hash: String,
     /// Computes the expected reply shape for a batch with this many callers and keys.
-    answer: fn(callers: usize, keys: usize) -> Shape,
+    reply_shape: fn(callers: usize, keys: usize) -> ReplyShape,
 }
 
 impl Lua {
     /// Creates a script, stripping its comment lines. They are more than half of the text, which is
     /// sent once on each connection.
-    fn new(text: &str, answer: fn(usize, usize) -> Shape) -> Self {
+    fn new(text: &str, answer: fn(usize, usize) -> ReplyShape) -> Self {
         let code = text
             .lines()
             .filter(|line| !line.trim_start().starts_with("--"));
@@ -27,7 +27,7 @@ impl Lua {
         Self {
             hash: Script::new(&text).get_hash().to_owned(),
             text,
-            answer,
+            reply_shape: answer,
         }
     }
 
@@ -51,17 +51,17 @@ impl Lua {
     }
 
     /// Returns the expected reply shape for a batch with this many callers and keys.
-    pub(crate) fn answer(&self, callers: usize, keys: usize) -> Shape {
-        (self.answer)(callers, keys)
+    pub(crate) fn reply_shape(&self, callers: usize, keys: usize) -> ReplyShape {
+        (self.reply_shape)(callers, keys)
     }
 }
 
 /// The scripts that a connection sends as text with their next call, because the server may lack
 /// them. A new connection assumes nothing about the server's script cache, so it sends each script
 /// that it uses once, and none that it does not use.
-pub(crate) struct Uncached(BTreeSet<&'static str>);
+pub(crate) struct UncachedScripts(BTreeSet<&'static str>);
 
-impl Default for Uncached {
+impl Default for UncachedScripts {
     /// Marks all scripts as uncached, except the one that the handshake uses. That script is called
     /// by hash first, so that a user who may not run `EVALSHA` is refused before taking a lock.
     fn default() -> Self {
@@ -71,7 +71,7 @@ impl Default for Uncached {
     }
 }
 
-impl Uncached {
+impl UncachedScripts {
     /// Marks no script as uncached, as for a server that has all of them.
     #[cfg(test)]
     pub(crate) fn none() -> Self {
@@ -99,15 +99,15 @@ impl Uncached {
 /// with [`PERMISSIONS`] the server then has two scripts, by which the restart guard recognizes a
 /// server that has been used as a node.
 pub(crate) fn mark_as_used() -> Pipeline {
-    let load = Question::new("SCRIPT", Shape::Text).arg("LOAD");
+    let load = Request::new("SCRIPT", ReplyShape::Text).arg("LOAD");
     let mut pipeline = Pipeline::default();
-    pipeline.ask(&load.arg(WRITE_RECORD.text()));
+    pipeline.push(&load.arg(WRITE_RECORD.text()));
     pipeline
 }
 
 /// Registers native stand-ins for all scripts, so that a simulated server can run them without Lua.
 #[cfg(feature = "testing")]
-pub(crate) fn stand_in(settings: &mut redlock_sim::Settings) {
+pub(crate) fn register_stand_ins(settings: &mut redlock_sim::Settings) {
     for (name, lua) in ALL.iter().chain([&("PERMISSIONS", &PERMISSIONS)]) {
         settings.stand_in(lua.text(), redlock_sim::lock_script(name));
     }
@@ -129,28 +129,31 @@ macro_rules! scripts {
 // In the release scripts, `notify.lua` comes second, so that a release without waiters returns
 // before its functions are defined. Defining them takes a server longer than the release itself.
 scripts! {
-    ACQUIRE_MANY = "acquire_many" => |callers, _| Shape::OneOrEach(callers);
-    ACQUIRE_SHARED = "acquire_shared" => |callers, _| Shape::OneOrEach(callers);
-    ACQUIRE_SLOT = "acquire_slot" => |callers, _| Shape::OneOrEach(callers);
-    RELEASE = "release" "notify" "release_notify" => |_, _| Shape::Number(0, 3);
-    RELEASE_MANY = "release_many" "notify" "release_many_notify" => |_, keys| Shape::OneOrDigits(keys);
-    RELEASE_SHARED = "release_shared" "notify" "release_many_notify" => |_, keys| Shape::OneOrDigits(keys);
-    REGISTER = "notify" "register" => |_, _| Shape::ListOf(6);
-    LEAVE = "notify" "leave" => |_, _| Shape::Number(0, 1);
-    LEAVE_TAKEN = "leave_taken" => |_, keys| Shape::Digits(keys);
-    OF_VALUE = "of_value" => |callers, _| Shape::OneOrEach(callers);
-    EXTEND = "extend" => |_, keys| Shape::Digits(keys);
-    EXTEND_SHARED = "extend_shared" => |_, keys| Shape::Digits(keys);
-    INTEND = "intend" => |_, _| Shape::Number(1, 1);
-    TRIM = "trim" => |_, _| Shape::Number(0, i64::MAX);
-    WRITE_RECORD = "write_record" => |_, _| Shape::Number(0, 1);
-    DECLARE = "declare" => |_, _| Shape::Text;
+    ACQUIRE_MANY = "acquire_many" => |callers, _| ReplyShape::OneOrEach(callers);
+    ACQUIRE_SHARED = "acquire_shared" => |callers, _| ReplyShape::OneOrEach(callers);
+    ACQUIRE_SLOT = "acquire_slot" => |callers, _| ReplyShape::OneOrEach(callers);
+    RELEASE = "release" "notify" "release_notify" => |_, _| ReplyShape::Number(0, 3);
+    RELEASE_MANY = "release_many" "notify" "release_many_notify" => |_, keys| ReplyShape::OneOrDigits(keys);
+    RELEASE_SHARED = "release_shared" "notify" "release_many_notify" => |_, keys| ReplyShape::OneOrDigits(keys);
+    REGISTER = "notify" "register" => |_, _| ReplyShape::ListOf(6);
+    LEAVE = "notify" "leave" => |_, _| ReplyShape::Number(0, 1);
+    LEAVE_TAKEN = "leave_taken" => |_, keys| ReplyShape::Digits(keys);
+    OF_VALUE = "of_value" => |callers, _| ReplyShape::OneOrEach(callers);
+    EXTEND = "extend" => |_, keys| ReplyShape::Digits(keys);
+    EXTEND_SHARED = "extend_shared" => |_, keys| ReplyShape::Digits(keys);
+    INTEND = "intend" => |_, _| ReplyShape::Number(1, 1);
+    TRIM = "trim" => |_, _| ReplyShape::Number(0, i64::MAX);
+    WRITE_RECORD = "write_record" => |_, _| ReplyShape::Number(0, 1);
+    DECLARE = "declare" => |_, _| ReplyShape::Text;
 }
 
 /// The script that checks the user's permissions. It is always sent as text, which also tests the
 /// permission for `EVAL`.
-pub(crate) static PERMISSIONS: LazyLock<Lua> =
-    LazyLock::new(|| Lua::new(include_str!("scripts/permissions.lua"), |_, _| Shape::Text));
+pub(crate) static PERMISSIONS: LazyLock<Lua> = LazyLock::new(|| {
+    Lua::new(include_str!("scripts/permissions.lua"), |_, _| {
+        ReplyShape::Text
+    })
+});
 
 /// Whether this is the hash or the text of a script that acquires locks.
 #[cfg(test)]

@@ -6,19 +6,19 @@ use std::time::Duration;
 use redis::Value;
 
 use super::command::{Command, Replies};
-use super::script_call::Part;
+use super::script_call::ScriptCall;
 use super::scripts::{INTEND, LEAVE, Lua, REGISTER};
 use crate::error::NodeFailure;
-use crate::node::connection::{Question, Shape, failure};
+use crate::node::connection::{ReplyShape, Request, failure};
 use crate::protocol::{QUEUE_TTL, SLOW_QUEUE_TTL, SLOW_RANK};
 use crate::types::{
-    Channel, ForWhom, FoundValue, INTERNAL_PREFIX, Notifies, QueueReply, Registered, Resource,
-    Subscription, Ticket, Token, millis, slot_of,
+    AccessMode, Channel, INTERNAL_PREFIX, LockValue, NotifyTarget, QueueReply, RegisterReply,
+    Resource, Subscription, Ticket, Token, millis, parse_slot_key,
 };
 
 /// Starts a script call whose keys are the lock, its queue and, for a semaphore, its slots.
-fn lock_call(script: &'static Lua, resource: &Resource) -> Part {
-    let part = Part::new(script, 256)
+fn lock_call(script: &'static Lua, resource: &Resource) -> ScriptCall {
+    let part = ScriptCall::new(script, 256)
         .key(resource.key())
         .key(&queue_key(resource));
     resource
@@ -31,23 +31,23 @@ fn lock_call(script: &'static Lua, resource: &Resource) -> Part {
 /// notified waiter has for its attempt.
 pub(crate) fn register(
     resource: &Resource,
-    for_whom: ForWhom,
+    for_whom: AccessMode,
     channel: &Channel,
     subscription: Subscription,
     ticket: Option<&Ticket>,
-    notifies: Notifies,
+    notifies: NotifyTarget,
     grace: Duration,
-) -> Command<Registered> {
+) -> Command<RegisterReply> {
     let notifies = match notifies {
-        Notifies::Next => "eager",
-        Notifies::Nobody => "patient",
+        NotifyTarget::Next => "eager",
+        NotifyTarget::Nobody => "patient",
     };
     let part = lock_call(&REGISTER, resource)
         .arg(channel.as_str())
         .arg(ticket.map_or("", Ticket::as_str));
     let intent = match for_whom {
-        ForWhom::Owner => String::new(),
-        ForWhom::Reader => intent_key(resource),
+        AccessMode::Exclusive => String::new(),
+        AccessMode::Shared => intent_key(resource),
     };
     let subscribed = match subscription {
         Subscription::Active => "subscribed",
@@ -61,11 +61,11 @@ pub(crate) fn register(
         .arg(SLOW_RANK)
         .arg(millis(SLOW_QUEUE_TTL))
         .arg(subscribed);
-    Command::new(part, registered)
+    Command::new(part, parse_register)
 }
 
-fn registered(mut replies: Replies) -> Result<Registered, NodeFailure> {
-    let reply = replies.answer()?;
+fn parse_register(mut replies: Replies) -> Result<RegisterReply, NodeFailure> {
+    let reply = replies.take_checked()?;
     if let Value::Array(parts) = &reply
         && let [
             Value::Int(wait),
@@ -77,68 +77,72 @@ fn registered(mut replies: Replies) -> Result<Registered, NodeFailure> {
         ] = parts.as_slice()
         && let Ok(ticket) = std::str::from_utf8(ticket)
     {
-        let slot = std::str::from_utf8(key).ok().and_then(slot_of);
+        let slot = std::str::from_utf8(key).ok().and_then(parse_slot_key);
         // A key that is not a lock (`readers == 2`) blocks the lock, but has no holder value.
         let is_held = !holder.is_empty() || *readers == 2;
-        return Ok(Registered {
+        return Ok(RegisterReply {
             reply: queue_reply(*wait, *ahead),
             ticket: Ticket::new(ticket),
             slot: slot.map(|(slot, _)| slot),
-            ahead: usize::try_from(*ahead).ok(),
-            holder: is_held.then(|| FoundValue::new(holder)),
-            is_read: *readers == 1,
+            rank: usize::try_from(*ahead).ok(),
+            holder: is_held.then(|| LockValue::new(holder)),
+            is_held_by_reader: *readers == 1,
         });
     }
-    Err(failure::of_reply("EVALSHA", &reply))
+    Err(failure::unexpected_reply("EVALSHA", &reply))
 }
 
 fn queue_reply(wait: i64, ahead: i64) -> QueueReply {
     match u64::try_from(wait) {
-        Ok(0) => QueueReply::Ours,
-        Ok(wait) if ahead < 0 => QueueReply::Expected(Duration::from_millis(wait)),
-        Ok(wait) => QueueReply::Others(Duration::from_millis(wait)),
+        Ok(0) => QueueReply::OurTurn,
+        Ok(wait) if ahead < 0 => QueueReply::OtherNotified(Duration::from_millis(wait)),
+        Ok(wait) => QueueReply::HeldFor(Duration::from_millis(wait)),
         Err(_) if wait == -2 => QueueReply::Free,
-        Err(_) => QueueReply::Endless,
+        Err(_) => QueueReply::HeldWithoutExpiry,
     }
 }
 
 /// Removes this client from the queue of a lock, and notifies the next waiter if the lock is free.
 pub(crate) fn leave(
     resource: &Resource,
-    for_whom: ForWhom,
+    for_whom: AccessMode,
     channel: &Channel,
     grace: Duration,
 ) -> Command<()> {
-    leave_for(resource, for_whom, channel.as_str(), None, grace)
+    dequeue_and_notify(resource, for_whom, channel.as_str(), None, grace)
 }
 
 /// Notifies the next waiter without changing our own entry. Used by a client that is not in the
 /// queue.
-pub(crate) fn notify_next(resource: &Resource, for_whom: ForWhom, grace: Duration) -> Command<()> {
-    leave_for(resource, for_whom, "", None, grace)
+pub(crate) fn notify_next(
+    resource: &Resource,
+    for_whom: AccessMode,
+    grace: Duration,
+) -> Command<()> {
+    dequeue_and_notify(resource, for_whom, "", None, grace)
 }
 
 /// Like [`leave`], but notifies only clients that are queued behind `ticket`. Used by a client that
 /// cannot use a free slot, and will register again with the same ticket.
-pub(crate) fn pass_on(
+pub(crate) fn notify_behind(
     slot: &Resource,
     channel: &Channel,
     ticket: Option<&Ticket>,
     grace: Duration,
 ) -> Command<()> {
-    leave_for(slot, ForWhom::Owner, channel.as_str(), ticket, grace)
+    dequeue_and_notify(slot, AccessMode::Exclusive, channel.as_str(), ticket, grace)
 }
 
-fn leave_for(
+fn dequeue_and_notify(
     resource: &Resource,
-    for_whom: ForWhom,
+    for_whom: AccessMode,
     channel: &str,
     behind: Option<&Ticket>,
     grace: Duration,
 ) -> Command<()> {
     let reads = match for_whom {
-        ForWhom::Owner => "",
-        ForWhom::Reader => "reads",
+        AccessMode::Exclusive => "",
+        AccessMode::Shared => "reads",
     };
     let part = lock_call(&LEAVE, resource)
         .arg(channel)
@@ -149,12 +153,12 @@ fn leave_for(
         behind
             .into_iter()
             .fold(part, |part, ticket| part.arg(ticket.as_str())),
-        is_done,
+        ignore_reply,
     )
 }
 
-fn is_done(mut replies: Replies) -> Result<(), NodeFailure> {
-    replies.answer().map(drop)
+fn ignore_reply(mut replies: Replies) -> Result<(), NodeFailure> {
+    replies.take_checked().map(drop)
 }
 
 /// Builds the command that sets or withdraws a writer's intent, which keeps new readers out.
@@ -162,17 +166,17 @@ fn is_done(mut replies: Replies) -> Result<(), NodeFailure> {
 /// `wait` is a token unique to this wait, so that a writer that withdraws does not let readers in
 /// while another writer still waits. The intent expires after `lasts`, which limits the delay if
 /// the writer dies. `None` withdraws the intent.
-pub(crate) fn intend(key: &Resource, wait: &Token, lasts: Option<Duration>) -> Command<()> {
+pub(crate) fn set_intent(key: &Resource, wait: &Token, lasts: Option<Duration>) -> Command<()> {
     let key = intent_key(key);
     let Some(lasts) = lasts else {
-        let withdraw = Question::new("HDEL", Shape::Number(0, 1));
-        return Command::new(&withdraw.arg(key).arg(wait.as_str()), is_done);
+        let withdraw = Request::new("HDEL", ReplyShape::Number(0, 1));
+        return Command::new(&withdraw.arg(key).arg(wait.as_str()), ignore_reply);
     };
     // Send the script as text: a call by hash would be retried after `NOSCRIPT`, and could then run
     // after the intent's withdrawal.
-    let eval = Question::new("EVAL", INTEND.answer(1, 1)).arg(INTEND.text());
+    let eval = Request::new("EVAL", INTEND.reply_shape(1, 1)).arg(INTEND.text());
     let eval = eval.arg(1).arg(key).arg(wait.as_str());
-    Command::new(&eval.arg(millis(lasts)), is_done)
+    Command::new(&eval.arg(millis(lasts)), ignore_reply)
 }
 
 /// Returns the key of a lock's queue.

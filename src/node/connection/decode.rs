@@ -8,7 +8,7 @@ use redis::{ErrorKind, FromRedisValue, RedisError, Value, VerbatimFormat};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::failure;
-use super::request::{Question, Shape, TIME_MIN};
+use super::request::{ReplyShape, Request, TIME_MIN};
 use crate::error::NodeFailure;
 
 /// Initial size of the read buffer. Almost all replies are short.
@@ -29,21 +29,21 @@ const DEPTH_MAX: u8 = 16;
 
 /// The read buffer of a connection: bytes that have been read but not yet decoded into replies.
 #[derive(Default)]
-pub(crate) struct Inbound {
+pub(crate) struct ReadBuffer {
     bytes: Vec<u8>,
     /// `bytes[from..until]` is the data that has been read but not yet decoded.
     from: usize,
     until: usize,
 }
 
-impl Inbound {
+impl ReadBuffer {
     /// Reads from the stream once into the buffer. End of stream is an error.
     pub(crate) fn poll_fill(
         &mut self,
         cx: &mut Context<'_>,
         stream: &mut (impl AsyncRead + Unpin),
     ) -> Poll<Result<(), RedisError>> {
-        self.make_room()?;
+        self.compact_and_grow()?;
         let mut buffer = ReadBuf::new(&mut self.bytes[self.until..]);
         ready!(Pin::new(stream).poll_read(cx, &mut buffer))?;
         match buffer.filled().len() {
@@ -55,7 +55,7 @@ impl Inbound {
         }
     }
 
-    fn make_room(&mut self) -> Result<(), RedisError> {
+    fn compact_and_grow(&mut self) -> Result<(), RedisError> {
         if self.from > 0 {
             self.bytes.copy_within(self.from..self.until, 0);
             self.until -= self.from;
@@ -142,7 +142,7 @@ fn decode<'a>(
             }
         }
         b'*' | b'%' | b'~' | b'>' | b'|' => {
-            let count = count(*kind, length(text)?);
+            let count = element_count(*kind, length(text)?);
             let Some((values, behind)) = decode_many(rest, count, depth, values_left)? else {
                 return Ok(None);
             };
@@ -170,7 +170,7 @@ fn plain_text(blob: &[u8]) -> Option<Value> {
 }
 
 /// Returns the number of values in an aggregate with this RESP type byte and declared length.
-fn count(kind: u8, length: usize) -> usize {
+fn element_count(kind: u8, length: usize) -> usize {
     match kind {
         b'%' => 2 * length,
         // An attribute map is followed by the value that it describes.
@@ -243,7 +243,7 @@ fn integer(line: &[u8]) -> Option<i64> {
 }
 
 /// Converts an error reply into a failure, and returns any other reply unchanged.
-pub(crate) fn answer(reply: &Value) -> Result<&Value, NodeFailure> {
+pub(crate) fn check_reply(reply: &Value) -> Result<&Value, NodeFailure> {
     if let Value::ServerError(error) = reply {
         return Err(failure::of_command(RedisError::from(error.clone())));
     }
@@ -252,12 +252,13 @@ pub(crate) fn answer(reply: &Value) -> Result<&Value, NodeFailure> {
 
 /// Converts a reply to `T`. `command` names the command in the failure message.
 pub(crate) fn parse<T: FromRedisValue>(command: &str, reply: &Value) -> Result<T, NodeFailure> {
-    redis::from_redis_value_ref(answer(reply)?).map_err(|_| failure::of_reply(command, reply))
+    redis::from_redis_value_ref(check_reply(reply)?)
+        .map_err(|_| failure::unexpected_reply(command, reply))
 }
 
 /// Builds the `TIME` request, which reads the server's wall clock.
-pub(crate) fn read_time() -> Question {
-    Question::new("TIME", Shape::Time)
+pub(crate) fn read_time() -> Request {
+    Request::new("TIME", ReplyShape::Time)
 }
 
 /// Parses the reply to [`read_time`] into microseconds since 1970.
@@ -265,14 +266,14 @@ pub(crate) fn wall_micros(time: &Value) -> Result<u64, NodeFailure> {
     if let Value::Int(micros @ TIME_MIN..) = time {
         return Ok(micros.unsigned_abs());
     }
-    if let Value::Array(parts) = answer(time)?
+    if let Value::Array(parts) = check_reply(time)?
         && let [Value::BulkString(seconds), Value::BulkString(micros)] = parts.as_slice()
         && let (Some(seconds), Some(micros)) = (integer(seconds), integer(micros))
         && let (Ok(seconds), Ok(micros)) = (u64::try_from(seconds), u64::try_from(micros))
     {
         return Ok(seconds.saturating_mul(1_000_000).saturating_add(micros));
     }
-    Err(failure::of_reply("TIME", time))
+    Err(failure::unexpected_reply("TIME", time))
 }
 
 /// Returns the error for a call on a closed connection: "broken pipe", as in redis-rs.
@@ -286,7 +287,7 @@ pub(crate) fn malformed(what: &'static str) -> RedisError {
 
 /// Returns the error for a reply whose shape does not match its command.
 #[cold]
-pub(crate) fn misplaced(reply: &Value) -> RedisError {
+pub(crate) fn mismatched_reply(reply: &Value) -> RedisError {
     RedisError::from((
         ErrorKind::Parse,
         "a reply that belongs to another command",

@@ -1,7 +1,7 @@
 //! The RESP encoder for commands.
 
 /// Appends the header of a command that has `args` arguments, counting the command name.
-pub(crate) fn start(out: &mut Vec<u8>, args: usize) {
+pub(crate) fn push_command_header(out: &mut Vec<u8>, args: usize) {
     push_line(out, b'*', args as u64);
 }
 

@@ -24,7 +24,7 @@ const ONE_DATABASE: &str =
     "it has no such database; let the URL end without /1, and the like, or with /0";
 
 /// The first two bytes of the TLS records that a server may send first: an alert or a handshake.
-const TLS_ANSWERS: [[u8; 2]; 2] = [[0x15, 3], [0x16, 3]];
+const TLS_RECORD_PREFIXES: [[u8; 2]; 2] = [[0x15, 3], [0x16, 3]];
 
 pub(crate) fn refused(detail: impl Display) -> NodeFailure {
     NodeFailure::Refused {
@@ -97,7 +97,10 @@ pub(crate) fn of_tls(_: &io::Error) -> Option<NodeFailure> {
 /// Recognises a refusal in the first bytes from a server, which may send them unprompted and then
 /// close: a TLS record, the client limit, or protected mode.
 pub(crate) fn of_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
-    if TLS_ANSWERS.iter().any(|answer| bytes.starts_with(answer)) {
+    if TLS_RECORD_PREFIXES
+        .iter()
+        .any(|answer| bytes.starts_with(answer))
+    {
         return Some(NodeFailure::Tls {
             cause: TlsCause::TlsOnly,
             detail: "closed at the first plain byte".to_owned(),
@@ -108,7 +111,7 @@ pub(crate) fn of_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
         .split(|byte| *byte == b'\r')
         .next()?;
     let message = String::from_utf8_lossy(line);
-    if is_full(&message) {
+    if is_client_limit(&message) {
         return Some(NodeFailure::TooManyClients);
     }
     // Use our own text: the server's would be truncated before the remedy at its end.
@@ -121,7 +124,7 @@ pub(crate) fn of_hung_connection(after: Duration) -> NodeFailure {
     }
 }
 
-pub(crate) fn of_reply(command: &str, reply: &Value) -> NodeFailure {
+pub(crate) fn unexpected_reply(command: &str, reply: &Value) -> NodeFailure {
     unexpected(detail(format_args!("{command} answered {reply:?}")))
 }
 
@@ -132,11 +135,14 @@ fn of_server(error: &RedisError) -> Option<NodeFailure> {
         return Some(unexpected(detail(error)));
     }
     let text = error.to_string();
-    Some(of_answer(error.code()?, error.detail().unwrap_or(&text)))
+    Some(of_error_reply(
+        error.code()?,
+        error.detail().unwrap_or(&text),
+    ))
 }
 
 /// Translates an error reply, given its code and message. The failure may quote the message.
-pub(crate) fn of_answer(code: &str, message: &str) -> NodeFailure {
+pub(crate) fn of_error_reply(code: &str, message: &str) -> NodeFailure {
     if code == "ERR" {
         of_plain_error(message)
     } else {
@@ -167,7 +173,7 @@ fn of_code(code: &str, message: String) -> NodeFailure {
 
 /// Translates a generic `ERR` reply, whose cause can be recognised only by its message.
 fn of_plain_error(message: &str) -> NodeFailure {
-    if is_full(message) {
+    if is_client_limit(message) {
         return NodeFailure::TooManyClients;
     }
     // An ACL refusal inside a script reaches us as the script's error. Redis uses the first text up
@@ -187,11 +193,14 @@ fn of_plain_error(message: &str) -> NodeFailure {
     {
         return refused(ONE_DATABASE);
     }
-    of_code(code_within(message).unwrap_or_default(), detail(message))
+    of_code(
+        inner_error_code(message).unwrap_or_default(),
+        detail(message),
+    )
 }
 
 /// Whether an error message says that the server has reached its connection limit.
-fn is_full(message: &str) -> bool {
+fn is_client_limit(message: &str) -> bool {
     // Match a substring: cluster members send a longer text, because their limit also counts the
     // connections between members.
     message.contains("max number of clients")
@@ -200,7 +209,7 @@ fn is_full(message: &str) -> bool {
 /// Extracts the code of a nested error. Redis 6.2 wraps a command's error in the error of its
 /// script: `ERR Error running script (call to f_...): @user_script:7: @user_script: 7: -OOM command
 /// not allowed ...`.
-fn code_within(message: &str) -> Option<&str> {
+fn inner_error_code(message: &str) -> Option<&str> {
     let (_, within) = message.split_once("Error running script")?;
     let (_, inner) = within.split_once(": -")?;
     inner

@@ -15,12 +15,13 @@ mod stream;
 mod tls_failure;
 
 pub(super) use decode::{
-    Inbound, REPLY_MAX, answer, closed, malformed, misplaced, parse, read_time, wall_micros,
+    REPLY_MAX, ReadBuffer, check_reply, closed, malformed, mismatched_reply, parse, read_time,
+    wall_micros,
 };
-pub(super) use encode::{Argument, push_line, start};
+pub(super) use encode::{Argument, push_command_header, push_line};
 pub(super) use info::{CLUSTER, Info, MODES};
-pub(super) use pending_calls::Calls;
-pub(super) use request::{Pipeline, Question, Shape};
-pub(super) use stall::Silence;
+pub(super) use pending_calls::PendingCalls;
+pub(super) use request::{Pipeline, ReplyShape, Request};
+pub(super) use stall::StallDetector;
 pub(crate) use stream::Stream;
-pub(super) use stream::{Activity, WatchedStream};
+pub(super) use stream::{ConnectionStatus, MonitoredStream};

@@ -8,7 +8,7 @@ use slab::Slab;
 /// The pending calls of one connection. A call occupies a slot until it is finished and its caller
 /// has either taken the result or dropped the call. `T` holds the request and the replies received
 /// so far.
-pub(crate) struct Calls<T> {
+pub(crate) struct PendingCalls<T> {
     slots: Slab<Slot<T>>,
     /// The slots of the calls that wait to be written, in order.
     queue: VecDeque<usize>,
@@ -17,19 +17,19 @@ pub(crate) struct Calls<T> {
 struct Slot<T> {
     call: T,
     is_written: bool,
-    caller: Caller,
+    caller: CallerState,
 }
 
-enum Caller {
+enum CallerState {
     /// The caller has not polled the call yet.
-    Sent,
-    Waits(Waker),
+    NotPolled,
+    Waiting(Waker),
     /// The call is finished, and the caller's next poll takes the result.
-    MayTake,
-    Gone,
+    Finished,
+    Dropped,
 }
 
-impl<T> Calls<T> {
+impl<T> PendingCalls<T> {
     pub(crate) fn new() -> Self {
         Self {
             slots: Slab::new(),
@@ -44,7 +44,7 @@ impl<T> Calls<T> {
         self.slots.insert(Slot {
             call,
             is_written: false,
-            caller: Caller::Sent,
+            caller: CallerState::NotPolled,
         })
     }
 
@@ -56,17 +56,21 @@ impl<T> Calls<T> {
     /// Removes and returns a call if it is finished; otherwise stores the caller's waker.
     pub(crate) fn poll(&mut self, slot: usize, cx: &Context<'_>) -> Poll<T> {
         match &mut self.slots[slot].caller {
-            Caller::MayTake => return Poll::Ready(self.slots.remove(slot).call),
-            Caller::Waits(waker) => waker.clone_from(cx.waker()),
-            caller @ (Caller::Sent | Caller::Gone) => *caller = Caller::Waits(cx.waker().clone()),
+            CallerState::Finished => return Poll::Ready(self.slots.remove(slot).call),
+            CallerState::Waiting(waker) => waker.clone_from(cx.waker()),
+            caller @ (CallerState::NotPolled | CallerState::Dropped) => {
+                *caller = CallerState::Waiting(cx.waker().clone())
+            }
         }
         Poll::Pending
     }
 
     /// Records that the caller has dropped the call. Returns whether the call was ever written.
-    pub(crate) fn handle_gone(&mut self, slot: usize) -> bool {
+    pub(crate) fn cancel(&mut self, slot: usize) -> bool {
         let is_written = self.slots[slot].is_written;
-        if let Caller::MayTake = std::mem::replace(&mut self.slots[slot].caller, Caller::Gone) {
+        if let CallerState::Finished =
+            std::mem::replace(&mut self.slots[slot].caller, CallerState::Dropped)
+        {
             self.slots.remove(slot);
         }
         is_written
@@ -84,7 +88,7 @@ impl<T> Calls<T> {
         loop {
             let at = self.queue.pop_front()?;
             let slot = &mut self.slots[at];
-            if goes_anyway(&slot.call) || !matches!(slot.caller, Caller::Gone) {
+            if goes_anyway(&slot.call) || !matches!(slot.caller, CallerState::Dropped) {
                 slot.is_written = true;
                 return Some((at, &self.slots[at].call));
             }
@@ -98,10 +102,10 @@ impl<T> Calls<T> {
 
     /// Marks a call as finished. Returns the caller's waker, if the caller is waiting.
     pub(crate) fn finish(&mut self, slot: usize) -> Option<Waker> {
-        match std::mem::replace(&mut self.slots[slot].caller, Caller::MayTake) {
-            Caller::Waits(waker) => return Some(waker),
-            Caller::Gone => drop(self.slots.remove(slot)),
-            Caller::Sent | Caller::MayTake => {}
+        match std::mem::replace(&mut self.slots[slot].caller, CallerState::Finished) {
+            CallerState::Waiting(waker) => return Some(waker),
+            CallerState::Dropped => drop(self.slots.remove(slot)),
+            CallerState::NotPolled | CallerState::Finished => {}
         }
         None
     }

@@ -8,19 +8,19 @@ pub(super) const TIME_MIN: i64 = 1_000_000_000_000_000;
 
 /// A command, and the expected shape of its reply.
 #[derive(Clone)]
-pub(crate) struct Question {
+pub(crate) struct Request {
     cmd: Cmd,
-    answer: Shape,
+    shape: ReplyShape,
 }
 
-impl Question {
+impl Request {
     /// Creates a request for the command `name`. `answer` is the shape of a successful reply.
-    pub(crate) fn new(name: &str, answer: Shape) -> Self {
+    pub(crate) fn new(name: &str, answer: ReplyShape) -> Self {
         // Preallocate for the usual arguments. A buffer that grows on demand is copied five times
         // before it holds a release.
         let mut cmd = Cmd::with_capacity(8, 256);
         cmd.arg(name);
-        Self { cmd, answer }
+        Self { cmd, shape: answer }
     }
 
     pub(crate) fn arg(mut self, arg: impl ToRedisArgs) -> Self {
@@ -34,13 +34,13 @@ impl Question {
 pub(crate) struct Pipeline {
     pub(crate) bytes: Vec<u8>,
     /// The expected reply shape of each command, in order.
-    pub(crate) answers: Vec<Shape>,
+    pub(crate) shapes: Vec<ReplyShape>,
 }
 
 impl Pipeline {
-    pub(crate) fn ask(&mut self, request: &Question) -> &mut Self {
+    pub(crate) fn push(&mut self, request: &Request) -> &mut Self {
         request.cmd.write_packed_command(&mut self.bytes);
-        self.answers.push(request.answer);
+        self.shapes.push(request.shape);
         self
     }
 }
@@ -51,7 +51,7 @@ impl Pipeline {
 /// out of sync. Valkey 9.0 gets into this state after it has torn a message. Later replies could
 /// then be mistaken for grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum ReplyShape {
     #[cfg(test)]
     Any,
     Okay,
@@ -82,7 +82,7 @@ pub(crate) enum Shape {
     OneOrEach(usize),
 }
 
-impl Shape {
+impl ReplyShape {
     /// Whether `reply` has this shape. An error reply fits every shape.
     pub(crate) fn fits(self, reply: &Value) -> bool {
         if let Value::ServerError(_) = reply {

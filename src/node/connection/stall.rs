@@ -15,7 +15,7 @@ use tokio::time::{Sleep, sleep};
 /// The number of intervals into which the stall timeout is split. While our own process is paused,
 /// replies may arrive and stay unread. A pause uses up only one interval, and the others leave time
 /// to read the replies.
-const PARTS: u32 = 4;
+const INTERVALS: u32 = 4;
 
 /// Detects a connection on which bytes were written but nothing has been read for too long.
 ///
@@ -23,36 +23,36 @@ const PARTS: u32 = 4;
 /// caller has dropped it. Any read counts as the reply to everything written before. If a server
 /// replies to only some commands and then stops, the stall is detected after the next write.
 #[derive(Default)]
-pub(crate) struct Silence {
-    is_unanswered: bool,
+pub(crate) struct StallDetector {
+    awaits_reply: bool,
     /// The number of intervals that have begun since the last read.
-    parts: u32,
+    intervals: u32,
     /// Fires at the end of the current interval. A reply does not cancel the timer, because a new
     /// timer for each write would cost too much.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl Silence {
+impl StallDetector {
     pub(crate) fn handle_written(&mut self) {
-        self.is_unanswered = true;
+        self.awaits_reply = true;
     }
 
     pub(crate) fn handle_read(&mut self) {
-        self.is_unanswered = false;
-        self.parts = 0;
+        self.awaits_reply = false;
+        self.intervals = 0;
     }
 
     /// Returns `Ready` once a write has been followed by no read for `limit`. Must always be polled
     /// by the same task.
-    pub(crate) fn poll_longer_than(&mut self, limit: Duration, cx: &mut Context<'_>) -> Poll<()> {
-        while self.is_unanswered && self.timer.as_ref().is_none_or(|timer| timer.is_elapsed()) {
-            if self.parts == PARTS {
+    pub(crate) fn poll_stalled(&mut self, limit: Duration, cx: &mut Context<'_>) -> Poll<()> {
+        while self.awaits_reply && self.timer.as_ref().is_none_or(|timer| timer.is_elapsed()) {
+            if self.intervals == INTERVALS {
                 return Poll::Ready(());
             }
-            self.parts += 1;
+            self.intervals += 1;
             // The timer is polled only once, so this poll must work even if the task has exhausted
             // its tokio budget.
-            let timer = self.timer.insert(Box::pin(sleep(limit / PARTS)));
+            let timer = self.timer.insert(Box::pin(sleep(limit / INTERVALS)));
             ready!(unconstrained(timer).poll_unpin(cx));
         }
         Poll::Pending

@@ -27,22 +27,22 @@ impl Stream for tokio::io::Empty {
 
 /// The status of one connection, shared by its supervisor, its driver and its callers.
 #[derive(Debug, Default)]
-pub(crate) struct Activity {
+pub(crate) struct ConnectionStatus {
     abandoned: AtomicBool,
     heard: AtomicBool,
     fault: OnceLock<NodeFailure>,
     distrusted: Notify,
 }
 
-impl Activity {
+impl ConnectionStatus {
     /// Signals the supervisor that a reply showed that the node has changed since we connected.
-    pub(crate) fn distrust(&self) {
+    pub(crate) fn signal_node_changed(&self) {
         self.distrusted.notify_one();
     }
 
-    /// Waits until [`distrust`](Self::distrust) is called, which means that the node must be
+    /// Waits until [`signal_node_changed`](Self::signal_node_changed) is called, which means that the node must be
     /// observed again. Cancel safe.
-    pub(crate) async fn distrusted(&self) {
+    pub(crate) async fn node_changed(&self) {
         self.distrusted.notified().await;
     }
 
@@ -77,14 +77,14 @@ impl Activity {
     }
 }
 
-/// A stream wrapper that records faults in an [`Activity`], and resets an abandoned connection on
+/// A stream wrapper that records faults in an [`ConnectionStatus`], and resets an abandoned connection on
 /// drop.
-pub(crate) struct WatchedStream {
+pub(crate) struct MonitoredStream {
     stream: Box<dyn Stream>,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionStatus>,
 }
 
-impl WatchedStream {
+impl MonitoredStream {
     pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
         Self {
             stream,
@@ -98,11 +98,11 @@ impl WatchedStream {
         self.stream = Box::new(wrap(stream));
     }
 
-    pub(crate) fn activity(&self) -> &Arc<Activity> {
+    pub(crate) fn activity(&self) -> &Arc<ConnectionStatus> {
         &self.activity
     }
 
-    /// Whether the connection was marked by [`Activity::abandon`].
+    /// Whether the connection was marked by [`ConnectionStatus::abandon`].
     pub(crate) fn is_abandoned(&self) -> bool {
         self.activity.abandoned.load(Ordering::Relaxed)
     }
@@ -114,7 +114,7 @@ impl WatchedStream {
     }
 }
 
-impl Drop for WatchedStream {
+impl Drop for MonitoredStream {
     fn drop(&mut self) {
         if self.is_abandoned() {
             self.stream.abandon();
@@ -122,7 +122,7 @@ impl Drop for WatchedStream {
     }
 }
 
-impl AsyncRead for WatchedStream {
+impl AsyncRead for MonitoredStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -138,7 +138,7 @@ impl AsyncRead for WatchedStream {
     }
 }
 
-impl AsyncWrite for WatchedStream {
+impl AsyncWrite for MonitoredStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -17,13 +17,13 @@ pub(super) fn of_error(error: &io::Error) -> Option<(TlsCause, String)> {
         TlsError::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
             format!(
                 "{} ago",
-                rounded(time.as_secs().saturating_sub(not_after.as_secs()))
+                format_hours_or_days(time.as_secs().saturating_sub(not_after.as_secs()))
             )
         }
         TlsError::InvalidCertificate(CertificateError::NotValidYetContext { time, not_before }) => {
             format!(
                 "for another {}",
-                rounded(not_before.as_secs().saturating_sub(time.as_secs()))
+                format_hours_or_days(not_before.as_secs().saturating_sub(time.as_secs()))
             )
         }
         _ => tls.to_string(),
@@ -32,7 +32,7 @@ pub(super) fn of_error(error: &io::Error) -> Option<(TlsCause, String)> {
 }
 
 /// Formats a number of seconds as whole hours or days.
-fn rounded(seconds: u64) -> String {
+fn format_hours_or_days(seconds: u64) -> String {
     match seconds / 3600 {
         0 => "less than an hour".to_owned(),
         hours @ 1..48 => format!("{hours} h"),

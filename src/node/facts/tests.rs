@@ -46,7 +46,10 @@ fn who_may_vote() {
     let replica = NodeFailure::NotMaster {
         role: "replica".into(),
     };
-    assert_eq!(facts("role:master", "role:slave").check(), Err(replica));
+    assert_eq!(
+        facts("role:master", "role:slave").check_can_vote(),
+        Err(replica)
+    );
     for (from, to, is_good) in [
         ("", "", true),
         ("standalone", "cluster", true),
@@ -57,11 +60,11 @@ fn who_may_vote() {
         ("redis_mode", "server_mode", true),
         ("redis_mode", "node_mode", false),
     ] {
-        assert_eq!(facts(from, to).check().is_ok(), is_good, "{to}");
+        assert_eq!(facts(from, to).check_can_vote().is_ok(), is_good, "{to}");
     }
     // Valkey 8 and 9 report a Redis version as well, for clients that read only that.
     let valkey = facts("run_id", "server_name:valkey\nvalkey_version:9.1.2\nrun_id");
-    assert_eq!(valkey.check(), Ok(()));
+    assert_eq!(valkey.check_can_vote(), Ok(()));
     assert_eq!((valkey.software(), valkey.version()), ("Valkey", "9.1.2"));
 }
 
@@ -72,10 +75,10 @@ fn a_server_that_tells_less_votes_if_it_tells_of_lost_locks() {
     let of =
         |from: &str, to: &str| NodeFacts::parse(vec![text(&INFO.replace(from, to)), Value::Nil]);
     let quiet = of("aof_", "no_").unwrap();
-    assert_eq!(quiet.check(), Ok(()));
+    assert_eq!(quiet.check_can_vote(), Ok(()));
     assert_eq!(quiet.persistence(), Persistence::NotTold);
-    assert!(!quiet.durability(Management::Direct).syncs);
-    for field in MARKS {
+    assert!(!quiet.durability(Management::Direct).syncs_every_write);
+    for field in REQUIRED_INFO_FIELDS {
         let detail = format!("INFO does not report {field}");
         let failure = of(&format!("{field}:"), "other:");
         assert_eq!(failure, Err(NodeFailure::Unexpected { detail }));
@@ -124,7 +127,7 @@ fn a_node_that_may_evict_or_is_copied_or_chosen_by_others_is_not_durable() {
         ("maxmemory:0", "maxmemory:1", Management::Direct, false),
     ] {
         let durability = facts(from, to).durability(management);
-        assert_eq!(durability.syncs, syncs, "{to} {management:?}");
+        assert_eq!(durability.syncs_every_write, syncs, "{to} {management:?}");
     }
     let rewriting = facts("in_progress:0", "in_progress:1").durability(Management::Direct);
     assert!(rewriting.is_rewriting && !rewriting.was_rewritten);
@@ -165,7 +168,7 @@ fn which_servers_tear_messages() {
         ("redis_version:9.0.1", false),
     ] {
         let facts = facts("redis_version:7.0.15", server);
-        assert_eq!(facts.tears_messages(), tears, "{server}");
+        assert_eq!(facts.corrupts_messages(), tears, "{server}");
     }
 }
 

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use super::{STEP, TRIM, next_pause};
-use crate::clock::Machine;
-use crate::types::Ambient as _;
+use super::{GC_STEP_SIZE, TRIM, next_pause};
+use crate::clock::SystemEnv;
+use crate::types::Env as _;
 use crate::verification::support::Server;
 
 const SECOND: u64 = 1_000_000;
@@ -15,7 +15,7 @@ const SKEW: u64 = 60 * SECOND;
 
 /// Adds as many names as one step removes; the last has this score, and those before it lower ones.
 fn add_step(server: &Server, name: &str, score: u64) {
-    let members = (0..STEP).map(|i| format!(" {} {name}-{i}", score - i));
+    let members = (0..GC_STEP_SIZE).map(|i| format!(" {} {name}-{i}", score - i));
     let members: String = members.collect();
     server.run(format!("ZADD redlock-quorum:fences{members}"));
 }
@@ -34,7 +34,7 @@ fn floor(server: &Server) -> Option<u64> {
 /// Runs one step of a client with this wall clock; returns the number of removed names.
 fn trim(server: &Server, client: u64) -> u64 {
     let keys = "redlock-quorum:fences redlock-quorum:node";
-    let arguments = format!("{client} {RETENTION} {SKEW} {STEP} redlock-quorum:floor");
+    let arguments = format!("{client} {RETENTION} {SKEW} {GC_STEP_SIZE} redlock-quorum:floor");
     let before = names(server);
     let connections = server.eval(TRIM.text(), keys, arguments).int().unwrap();
     let removed = before - names(server);
@@ -47,17 +47,21 @@ fn trim(server: &Server, client: u64) -> u64 {
 #[test]
 fn old_names_go_in_steps_and_leave_the_highest_token() {
     let server = Server::start();
-    let now = Machine.wall_micros();
+    let now = SystemEnv.wall_micros();
     let oldest = now - RETENTION;
     add_step(&server, "older", oldest - 2 * SECOND);
     add_step(&server, "old", oldest - SECOND);
     add_step(&server, "young", oldest + 60 * SECOND);
-    assert_eq!(trim(&server, now), STEP);
+    assert_eq!(trim(&server, now), GC_STEP_SIZE);
     assert_eq!(floor(&server), Some(oldest - 2 * SECOND));
-    assert_eq!(trim(&server, now), STEP - 1, "and the floor, which is new");
+    assert_eq!(
+        trim(&server, now),
+        GC_STEP_SIZE - 1,
+        "and the floor, which is new"
+    );
     assert_eq!(floor(&server), Some(oldest - SECOND - 1));
     assert_eq!(trim(&server, now), 0, "fewer than a step stay");
-    assert_eq!(names(&server), STEP + 1);
+    assert_eq!(names(&server), GC_STEP_SIZE + 1);
 }
 
 #[test]
@@ -78,19 +82,19 @@ fn clients_share_the_steps_and_rest_by_degrees() {
 #[test]
 fn the_floor_never_falls() {
     let server = Server::start();
-    let now = Machine.wall_micros();
+    let now = SystemEnv.wall_micros();
     let highest = now - RETENTION - SECOND;
     add_step(&server, "old", highest);
     trim(&server, now);
     add_step(&server, "late", highest - SECOND);
-    assert_eq!(trim(&server, now), STEP);
+    assert_eq!(trim(&server, now), GC_STEP_SIZE);
     assert_eq!(floor(&server), Some(highest));
 }
 
 #[test]
 fn the_clock_behind_decides() {
     let server = Server::start();
-    let now = Machine.wall_micros();
+    let now = SystemEnv.wall_micros();
     let oldest = now - RETENTION;
     // Old by the node's clock only, and then by the client's.
     for (client, score) in [
@@ -102,31 +106,35 @@ fn the_clock_behind_decides() {
         assert_eq!(trim(&server, client), 0);
     }
     add_step(&server, "name", oldest - 60 * SECOND);
-    assert_eq!(trim(&server, now - 50 * SECOND), STEP);
+    assert_eq!(trim(&server, now - 50 * SECOND), GC_STEP_SIZE);
 }
 
 #[test]
 fn nothing_is_removed_where_the_clocks_disagree() {
     let server = Server::start();
-    let now = Machine.wall_micros();
-    add_step(&server, "old", STEP);
+    let now = SystemEnv.wall_micros();
+    add_step(&server, "old", GC_STEP_SIZE);
     for client in [0, now - SKEW - SECOND, now + SKEW + 20 * SECOND, now * 2] {
         assert_eq!(trim(&server, client), 0, "{client}");
     }
-    assert_eq!(trim(&server, now), STEP, "and it is, where they agree");
+    assert_eq!(
+        trim(&server, now),
+        GC_STEP_SIZE,
+        "and it is, where they agree"
+    );
 }
 
 /// As clients of 0.1.1 to 0.1.3 want, for 7 days.
 #[test]
 fn tokens_are_kept_for_as_long_as_any_client_wants() {
     let server = Server::start();
-    let now = Machine.wall_micros();
+    let now = SystemEnv.wall_micros();
     add_step(&server, "old", now - RETENTION - SECOND);
     let longer = RETENTION / SECOND + 60;
     server.run(format!("HSET redlock-quorum:node retention {longer}"));
     assert_eq!(trim(&server, now), 0);
     server.run("HDEL redlock-quorum:node retention");
-    assert_eq!(trim(&server, now), STEP);
+    assert_eq!(trim(&server, now), GC_STEP_SIZE);
 }
 
 /// Names that were used once have filled the memory. The server then refuses all that adds, the floor as well, unless
@@ -134,10 +142,10 @@ fn tokens_are_kept_for_as_long_as_any_client_wants() {
 #[test]
 fn full_memory_is_freed() {
     let server = Server::start();
-    let now = Machine.wall_micros();
+    let now = SystemEnv.wall_micros();
     add_step(&server, "old", now - RETENTION - SECOND);
     server.run("CONFIG SET maxmemory 1");
-    assert_eq!(trim(&server, now), STEP);
+    assert_eq!(trim(&server, now), GC_STEP_SIZE);
     assert_eq!(floor(&server), Some(now - RETENTION - SECOND));
 }
 
@@ -148,11 +156,11 @@ fn the_first_rule_for_users_is_enough() {
                         +set +get +mget +del +exists +pttl +pexpire +eval +evalsha +hgetall +hmget +hset +hdel +zadd \
                         +zcount +zrank +zscore +zrangebyscore +zrem +zremrangebyscore +zrevrange +publish +subscribe";
     let server = Server::start();
-    let now = Machine.wall_micros();
+    let now = SystemEnv.wall_micros();
     add_step(&server, "old", now - RETENTION - SECOND);
     server.run(format!("ACL SETUSER default {RULE}"));
     let keys = "redlock-quorum:fences redlock-quorum:node";
-    let arguments = format!("{now} {RETENTION} {SKEW} {STEP} redlock-quorum:floor");
+    let arguments = format!("{now} {RETENTION} {SKEW} {GC_STEP_SIZE} redlock-quorum:floor");
     let connections = server.eval(TRIM.text(), keys, arguments).int();
     assert!(connections > Some(0), "{connections:?}");
     assert_eq!(floor(&server), Some(now - RETENTION - SECOND));

@@ -7,17 +7,19 @@ use futures::future::{FutureExt, JoinAll, join, join_all};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 use super::tests::{Still, connected, connected_by, wired};
-use super::{Client as _, Command, CompareAndDelete, Pending, Wire};
+use super::{Client as _, Command, CompareAndDelete, Multiplexer, Pending};
 use crate::error::NodeFailure;
 use crate::node::commands::lock::{
     self as commands, AcquireReply, Acquired, DeleteReply, Denial, KeyReply, TakenKey, delete_key,
 };
 use crate::protocol::{ClockReading, Raise};
-use crate::types::{Claim, FencingToken, FoundValue, KeySet, Precedence, Resource, Token, Ttl};
+use crate::types::{
+    Claim, FencingToken, KeySet, LockValue, ReaderPrecedence, Resource, Token, Ttl,
+};
 
 /// A node that the tests play, and the connection to it.
 struct Node {
-    wire: Wire,
+    wire: Multiplexer,
     peer: DuplexStream,
 }
 
@@ -32,7 +34,7 @@ impl Node {
 
     /// Asks for these locks, now.
     fn take(&self, claims: Vec<Claim>) -> JoinAll<Pending<AcquireReply>> {
-        let take = |claim: Claim| self.wire.send(acquire(&claim, Precedence::New));
+        let take = |claim: Claim| self.wire.send(acquire(&claim, ReaderPrecedence::New));
         join_all(claims.into_iter().map(take))
     }
 
@@ -88,7 +90,7 @@ fn many(names: &str) -> Claim {
     Claim::many(names.collect()).unwrap()
 }
 
-fn acquire(claim: &Claim, precedence: Precedence) -> Command<AcquireReply> {
+fn acquire(claim: &Claim, precedence: ReaderPrecedence) -> Command<AcquireReply> {
     let token = Token::new("me", 7);
     let fence = Some(FencingToken::new(5));
     commands::acquire(
@@ -141,7 +143,7 @@ async fn locks_of_several_names_share_a_call_of_their_script() {
     assert_eq!(sent, "EVALSHA EVALSHA ZADD ZSCORE TIME");
     let other = TakenKey {
         key: 1,
-        value: FoundValue::new(b"other"),
+        value: LockValue::new(b"other"),
     };
     let denied = Acquired::Denied(Denial::Taken([other].into()));
     let taken = taken.into_iter().map(|answer| answer.unwrap().acquired);
@@ -175,7 +177,7 @@ async fn an_attempt_is_made_again_where_the_node_has_forgotten_its_script() {
 #[tokio::test]
 async fn a_key_that_is_set_again_is_not_asked_for_twice() {
     let mut node = Node::new();
-    let again = acquire(&Claim::reader("a"), Precedence::Back);
+    let again = acquire(&Claim::reader("a"), ReaderPrecedence::Restore);
     let call = node.wire.send(again);
     let (lost, _) = node.play(call, &["-NOSCRIPT :1 _ TIME"]).await;
     let is_lost = matches!(lost, Err(NodeFailure::Unexpected { .. }));
@@ -210,7 +212,7 @@ async fn a_command_that_was_sent_before_is_not_withdrawn() {
     let mut node = Node::new();
     let take = |name| {
         node.wire
-            .send(acquire(&Claim::reader(name), Precedence::New))
+            .send(acquire(&Claim::reader(name), ReaderPrecedence::New))
     };
     let [mut again, _other] = ["a", "b"].map(take);
     let unsent = take("c");
@@ -289,7 +291,7 @@ async fn tokens_of_readers_that_overtook_each_other_go_out_in_order() {
     let (claim, token) = (Claim::reader("a"), Token::new("me", 7));
     let _calls = [6666, 5555].map(|fence| {
         let (ttl, fence) = (Ttl::from_millis(1000), Some(FencingToken::new(fence)));
-        let command = commands::acquire(&claim, Precedence::New, &token, ttl, fence, true);
+        let command = commands::acquire(&claim, ReaderPrecedence::New, &token, ttl, fence, true);
         node.wire.send(command)
     });
     let mut received = vec![0; 1 << 16];
@@ -324,7 +326,7 @@ async fn releases_go_out_again_where_the_node_has_forgotten_their_script() {
 #[tokio::test]
 async fn a_server_deletes_by_its_own_command_until_it_refuses() {
     let mut node = Node::new();
-    node.wire.delete_by(CompareAndDelete::Delex);
+    node.wire.set_delete_command(CompareAndDelete::Delex);
     for (replies, commands, is_ours) in [
         (&[":1"][..], "DELEX", true),
         (&["-NOPERM", ":0"], "DELEX EVALSHA", false),

@@ -8,9 +8,9 @@ use std::time::Duration;
 use redis::{ErrorKind, PushInfo, PushKind, RedisResult, Value};
 use tokio::io::AsyncWrite;
 
-use super::{Client, Packed, Ready, Shared};
-use crate::node::commands::batch::Merger;
-use crate::node::connection::{Inbound, Silence, WatchedStream, closed};
+use super::{Client, DeferredWake, EncodedCall, Shared};
+use crate::node::commands::batch::Batcher;
+use crate::node::connection::{MonitoredStream, ReadBuffer, StallDetector, closed};
 use crate::node::failure;
 
 /// Maximum number of read and write rounds in one poll before the driver yields. Without a limit, a
@@ -20,25 +20,25 @@ const TURNS_MAX: usize = 16;
 /// The size in bytes at which a write stops taking further commands. The rest stay queued, where
 /// their callers can still withdraw them. A node that hangs for a while must not receive a burst of
 /// cancelled commands afterwards.
-const OUT_MAX: usize = 64 * 1024;
+const WRITE_BYTES_MAX: usize = 64 * 1024;
 
 /// A future that performs a connection's IO until the connection closes. If runtime shutdown drops
 /// the driver earlier, the stream is kept for sending releases.
 pub(crate) struct Driver {
     shared: Arc<Shared>,
     client: Arc<dyn Client>,
-    merger: Merger,
+    batcher: Batcher,
     /// The stream; `None` once the connection has closed.
-    stream: Option<WatchedStream>,
-    reading: Inbound,
-    silence: Silence,
+    stream: Option<MonitoredStream>,
+    read_buffer: ReadBuffer,
+    stall_detector: StallDetector,
     /// A copy of the stall timeout in the shared state, taken at the last write.
-    hung_after: Option<Duration>,
+    stall_timeout: Option<Duration>,
     /// Scratch buffers for decoded replies and the resulting wake-ups. Empty between polls.
     replies: Vec<Value>,
-    ready: Vec<Ready>,
+    ready: Vec<DeferredWake>,
     /// Scratch buffer for the calls of the next write. Empty between polls.
-    calls: Vec<(usize, Packed)>,
+    calls: Vec<(usize, EncodedCall)>,
     /// How many of the batcher's bytes have been written.
     written: usize,
     is_flushed: bool,
@@ -51,7 +51,7 @@ impl Drop for Driver {
     /// Keeps the stream for releases, unless a write is incomplete: nothing can follow a partial
     /// command. A write that has not begun is discarded, because it may acquire locks.
     fn drop(&mut self) {
-        let is_between_writes = self.written == 0 || self.written == self.merger.bytes.len();
+        let is_between_writes = self.written == 0 || self.written == self.batcher.bytes.len();
         let stream = self
             .stream
             .take()
@@ -68,7 +68,7 @@ impl Future for Driver {
             return Poll::Ready(());
         };
         let advanced = self.advance(&mut stream, cx);
-        let Err(cause) = advanced.and_then(|()| self.check_silence(&stream, cx)) else {
+        let Err(cause) = advanced.and_then(|()| self.check_stall(&stream, cx)) else {
             self.stream = Some(stream);
             return Poll::Pending;
         };
@@ -81,15 +81,19 @@ impl Future for Driver {
 }
 
 impl Driver {
-    pub(super) fn new(shared: Arc<Shared>, stream: WatchedStream, client: Arc<dyn Client>) -> Self {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        stream: MonitoredStream,
+        client: Arc<dyn Client>,
+    ) -> Self {
         Self {
             shared,
             client,
-            merger: Merger::new(),
+            batcher: Batcher::new(),
             stream: Some(stream),
-            reading: Inbound::default(),
-            silence: Silence::default(),
-            hung_after: None,
+            read_buffer: ReadBuffer::default(),
+            stall_detector: StallDetector::default(),
+            stall_timeout: None,
             replies: Vec::new(),
             ready: Vec::new(),
             calls: Vec::new(),
@@ -102,12 +106,12 @@ impl Driver {
     /// Calls every script by its hash, as if the connection had already sent all of them.
     #[cfg(test)]
     pub(super) fn assume_cached_scripts(&mut self) {
-        self.merger.uncached = crate::node::commands::scripts::Uncached::none();
+        self.batcher.uncached = crate::node::commands::scripts::UncachedScripts::none();
     }
 
     /// Reads and writes as much as possible without blocking. The two alternate, because a peer may
     /// stop reading until we read its replies.
-    fn advance(&mut self, stream: &mut WatchedStream, cx: &mut Context<'_>) -> RedisResult<()> {
+    fn advance(&mut self, stream: &mut MonitoredStream, cx: &mut Context<'_>) -> RedisResult<()> {
         let mut reads = true;
         let mut writes = true;
         for _ in 0..TURNS_MAX {
@@ -122,9 +126,9 @@ impl Driver {
     }
 
     /// Abandons the connection if it has stalled.
-    fn check_silence(&mut self, stream: &WatchedStream, cx: &mut Context<'_>) -> RedisResult<()> {
-        if let Some(limit) = self.hung_after
-            && self.silence.poll_longer_than(limit, cx).is_ready()
+    fn check_stall(&mut self, stream: &MonitoredStream, cx: &mut Context<'_>) -> RedisResult<()> {
+        if let Some(limit) = self.stall_timeout
+            && self.stall_detector.poll_stalled(limit, cx).is_ready()
         {
             stream.handle_fault(failure::of_hung_connection(limit));
             stream.activity().abandon();
@@ -136,21 +140,21 @@ impl Driver {
     /// Reads once, and delivers the complete replies to their calls.
     fn poll_read(
         &mut self,
-        stream: &mut WatchedStream,
+        stream: &mut MonitoredStream,
         cx: &mut Context<'_>,
     ) -> Poll<RedisResult<()>> {
-        ready!(self.reading.poll_fill(cx, stream))?;
-        self.silence.handle_read();
+        ready!(self.read_buffer.poll_fill(cx, stream))?;
+        self.stall_detector.handle_read();
         let received = self.client.now();
-        self.client.counts().observe_read(received);
+        self.client.counts().record_read(received);
         loop {
-            if self.merger.awaits_time(self.replies.len())
-                && let Some(time) = self.reading.next_time()
+            if self.batcher.awaits_time(self.replies.len())
+                && let Some(time) = self.read_buffer.next_time()
             {
                 self.replies.push(time);
                 continue;
             }
-            match self.reading.next()? {
+            match self.read_buffer.next()? {
                 // The reply to `SUBSCRIBE` is also a push, but is handled as an ordinary reply.
                 Some(Value::Push { kind, data }) if kind != PushKind::Subscribe => {
                     self.client.handle_push(PushInfo { kind, data });
@@ -159,17 +163,17 @@ impl Driver {
                 None => break,
             }
         }
-        self.merger.check(&self.replies)?;
+        self.batcher.check(&self.replies)?;
         // Report clock readings before locking the state, because the handler may run other code.
-        for reading in self.merger.readings(&self.replies, received) {
+        for reading in self.batcher.readings(&self.replies, received) {
             self.client.handle_reading(reading);
         }
         let mut state = self.shared.state.lock();
         for reply in self.replies.drain(..) {
-            let (mut answers, calls) = self.merger.handle_reply(reply, received);
+            let (mut answers, calls) = self.batcher.handle_reply(reply, received);
             for (slot, keys) in calls {
                 let exchange = state.calls.get(slot);
-                answers.give(keys, &mut exchange.replies);
+                answers.deliver_next(keys, &mut exchange.replies);
                 exchange.missing -= 1;
                 if exchange.missing == 0 {
                     self.ready.push(state.handle_replied(slot));
@@ -177,7 +181,7 @@ impl Driver {
             }
         }
         drop(state);
-        self.ready.drain(..).for_each(Ready::hand_over);
+        self.ready.drain(..).for_each(DeferredWake::run);
         Poll::Ready(Ok(()))
     }
 
@@ -185,22 +189,22 @@ impl Driver {
     /// command.
     fn poll_write(
         &mut self,
-        stream: &mut WatchedStream,
+        stream: &mut MonitoredStream,
         cx: &mut Context<'_>,
     ) -> Poll<RedisResult<()>> {
-        if self.written == self.merger.bytes.len() {
+        if self.written == self.batcher.bytes.len() {
             if !self.is_flushed {
                 ready!(Pin::new(&mut *stream).poll_flush(cx))?;
                 self.is_flushed = true;
             }
             ready!(self.poll_commands(cx));
         }
-        match ready!(Pin::new(stream).poll_write(cx, &self.merger.bytes[self.written..]))? {
+        match ready!(Pin::new(stream).poll_write(cx, &self.batcher.bytes[self.written..]))? {
             0 => Poll::Ready(Err(closed())),
             written => {
                 self.written += written;
                 self.is_flushed = false;
-                self.silence.handle_written();
+                self.stall_detector.handle_written();
                 Poll::Ready(Ok(()))
             }
         }
@@ -221,7 +225,7 @@ impl Driver {
         }
         self.has_waited = false;
         let mut bytes = 0;
-        while bytes < OUT_MAX
+        while bytes < WRITE_BYTES_MAX
             && let Some((slot, exchange)) = state.calls.next(|call| call.packed.is_release())
         {
             bytes += exchange.packed.len();
@@ -232,13 +236,13 @@ impl Driver {
             return Poll::Pending;
         }
         state.waits_for_more = self.calls.len() > 1;
-        self.hung_after = state.hung_after;
-        self.merger.delete = state.delete.take().unwrap_or(self.merger.delete);
+        self.stall_timeout = state.stall_timeout;
+        self.batcher.delete = state.delete.take().unwrap_or(self.batcher.delete);
         drop(state);
         let sent = self.client.now();
-        self.client.counts().observe_written(sent);
+        self.client.counts().record_write(sent);
         self.written = 0;
-        self.merger
+        self.batcher
             .encode(self.calls.drain(..), sent, || self.client.step_along());
         Poll::Ready(())
     }

@@ -4,7 +4,7 @@
 //!
 //! The path of a command:
 //!
-//! 1. [`Wire::send`] queues the encoded command in [`Calls`], and wakes the driver.
+//! 1. [`Multiplexer::send`] queues the encoded command in [`PendingCalls`], and wakes the driver.
 //! 2. [`Driver`], the connection's task, takes all queued commands, batches them into as few as
 //!    possible (`commands/batch.rs`), and sends them in one write.
 //! 3. The driver decodes the replies (`connection/decode.rs`) and distributes them to the calls. A
@@ -25,30 +25,30 @@ use std::time::Duration;
 use futures::future::FutureExt as _;
 use redis::{PushInfo, RedisError, RedisResult, Value};
 
-use super::commands::command::{Command, CompareAndDelete, Packed, Replies};
-use super::commands::lock::{DeleteReply, deleted};
-use super::commands::script_call::Part;
-use super::connection::{Activity, Calls, Pipeline, Question, WatchedStream};
+use super::commands::command::{Command, CompareAndDelete, EncodedCall, Replies};
+use super::commands::lock::{DeleteReply, parse_delete};
+use super::commands::script_call::ScriptCall;
+use super::connection::{ConnectionStatus, MonitoredStream, PendingCalls, Pipeline, Request};
 use super::failure;
 use super::release_retry::SentRelease;
-use crate::counters::NodeCounts;
+use crate::counters::NodeCounters;
 use crate::error::NodeFailure;
 use crate::protocol::ClockReading;
 use crate::types::Moment;
 use crate::types::sync::Mutex;
 use driver::Driver;
-use shutdown::Orphan;
+use shutdown::DetachedStream;
 
 /// Maximum number of retries of a call whose script the node did not run. One retry is unbatched,
 /// because another call in the batch may be at fault. One has the script's text, because the node
 /// may have dropped the script from its cache.
-const AGAIN_MAX: u8 = 2;
+const RETRIES_MAX: u8 = 2;
 
 /// The callbacks through which a connection's driver reaches the client.
 pub(super) trait Client: Send + Sync + 'static {
     fn now(&self) -> Moment;
 
-    fn counts(&self) -> &NodeCounts;
+    fn counts(&self) -> &NodeCounters;
 
     /// Called once for each reading of the node's clock, before the calls that requested it
     /// complete.
@@ -59,27 +59,27 @@ pub(super) trait Client: Send + Sync + 'static {
 
     /// Returns a script call that garbage-collects old fencing tokens, if there are any. The call
     /// is piggybacked on a write of new tokens.
-    fn step_along(&self) -> Option<Part>;
+    fn step_along(&self) -> Option<ScriptCall>;
 }
 
 /// A cheaply cloneable handle through which callers send commands on a shared connection.
 #[derive(Clone)]
-pub(crate) struct Wire(Arc<Shared>);
+pub(crate) struct Multiplexer(Arc<Shared>);
 
 struct Shared {
     state: Mutex<State>,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionStatus>,
 }
 
 /// The state that callers and the driver share.
 struct State {
-    calls: Calls<Exchange>,
+    calls: PendingCalls<CallState>,
     /// The driver's waker. `None` unless the driver is waiting for commands.
     driver: Option<Waker>,
     /// A new compare-and-delete command, which the driver adopts at its next write.
     delete: Option<CompareAndDelete>,
     /// The stall timeout, after which the connection is abandoned. `None` waits indefinitely.
-    hung_after: Option<Duration>,
+    stall_timeout: Option<Duration>,
     /// Whether the driver yields before its next write, so that runnable tasks can queue their
     /// commands first. Set after a write of several calls. Without yielding, a runtime with two
     /// threads hardly batches, because an idle thread picks up the driver at once: 64 tasks got 5
@@ -88,34 +88,34 @@ struct State {
     /// Why the connection has closed; `None` while it is open.
     ended: Option<RedisError>,
     /// The detached stream, kept for releases after the driver was dropped.
-    orphan: Option<Orphan>,
+    detached: Option<DetachedStream>,
 }
 
 /// The commands of one call, and their replies.
-struct Exchange {
-    packed: Packed,
+struct CallState {
+    packed: EncodedCall,
     replies: Replies,
     /// The number of replies that are still outstanding.
     missing: usize,
     /// How often the call has been retried.
-    repeated: u8,
+    retries: u8,
     /// The release that this call performs, kept until the call is finished.
     release: Option<SentRelease>,
 }
 
 /// Work to do after unlocking the state: report the result of a release, and then wake a caller or
 /// the driver.
-struct Ready(
+struct DeferredWake(
     Option<(SentRelease, Result<DeleteReply, NodeFailure>)>,
     Option<Waker>,
 );
 
-impl Ready {
+impl DeferredWake {
     /// Reports the release's result and wakes the task. The state must not be locked, because this
     /// runs other code.
-    fn hand_over(self) {
+    fn run(self) {
         if let Some((release, answer)) = self.0 {
-            release.handle_answer(&answer);
+            release.handle_reply(&answer);
         }
         if let Some(waker) = self.1 {
             waker.wake();
@@ -123,18 +123,18 @@ impl Ready {
     }
 }
 
-impl Wire {
+impl Multiplexer {
     /// Creates a multiplexer for a logged-in stream. The returned driver is a future that performs
     /// the IO, and completes when the connection closes.
-    pub(super) fn new(stream: WatchedStream, client: Arc<dyn Client>) -> (Self, Driver) {
+    pub(super) fn new(stream: MonitoredStream, client: Arc<dyn Client>) -> (Self, Driver) {
         let state = State {
-            calls: Calls::new(),
+            calls: PendingCalls::new(),
             driver: None,
             delete: None,
-            hung_after: None,
+            stall_timeout: None,
             waits_for_more: false,
             ended: None,
-            orphan: None,
+            detached: None,
         };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
@@ -149,12 +149,12 @@ impl Wire {
     /// Queues a command. It is ordered before every command that is queued later on this
     /// connection.
     pub(crate) fn send<R>(&self, command: Command<R>) -> Pending<R> {
-        self.send_for(command, None)
+        self.send_with_release(command, None)
     }
 
     /// Like [`send`](Self::send), but also keeps `release` until the node replies or the connection
     /// closes, and then reports the result to it.
-    pub(super) fn send_for<R>(
+    pub(super) fn send_with_release<R>(
         &self,
         command: Command<R>,
         release: Option<SentRelease>,
@@ -170,9 +170,9 @@ impl Wire {
     /// # Cancel safety
     ///
     /// Dropping the future has the same effect as dropping a [`Pending`].
-    pub(super) async fn ask(&self, request: &Question) -> RedisResult<Value> {
+    pub(super) async fn request(&self, request: &Request) -> RedisResult<Value> {
         let mut replies = self.call(request.into(), None).await?;
-        replies.one()?.extract_error()
+        replies.take_first()?.extract_error()
     }
 
     /// Sends the commands of a pipeline, and awaits the replies to all of them.
@@ -180,23 +180,23 @@ impl Wire {
     /// # Cancel safety
     ///
     /// Dropping the future has the same effect as dropping a [`Pending`].
-    pub(super) async fn ask_all(&self, pipeline: Pipeline) -> RedisResult<Vec<Value>> {
+    pub(super) async fn request_all(&self, pipeline: Pipeline) -> RedisResult<Vec<Value>> {
         Ok(self.call(pipeline.into(), None).await?.all())
     }
 
-    pub(super) fn activity(&self) -> &Activity {
+    pub(super) fn activity(&self) -> &ConnectionStatus {
         &self.0.activity
     }
 
     /// Sets the compare-and-delete command for releases. It is used until the server refuses it.
-    pub(super) fn delete_by(&self, delete: CompareAndDelete) {
+    pub(super) fn set_delete_command(&self, delete: CompareAndDelete) {
         self.0.state.lock().delete = Some(delete);
     }
 
     /// Sets the stall timeout: from the next write on, the connection is abandoned if no reply
     /// arrives for this long.
-    pub(super) fn give_up_after(&self, silence: Duration) {
-        self.0.state.lock().hung_after = Some(silence);
+    pub(super) fn set_stall_timeout(&self, silence: Duration) {
+        self.0.state.lock().stall_timeout = Some(silence);
     }
 
     /// Hints that this process is about to queue more commands: another release, or an attempt on
@@ -208,15 +208,15 @@ impl Wire {
 
     /// Queues a call. On a closed connection the call fails at once, but a release is still written
     /// if the stream was detached during runtime shutdown.
-    fn call(&self, packed: Packed, release: Option<SentRelease>) -> Call {
+    fn call(&self, packed: EncodedCall, release: Option<SentRelease>) -> Call {
         let mut state = self.0.state.lock();
         let is_ended = state.ended.is_some();
         let late = (is_ended && packed.is_release()).then(|| packed.clone());
-        let slot = state.calls.insert(Exchange {
-            missing: packed.replies(),
+        let slot = state.calls.insert(CallState {
+            missing: packed.reply_count(),
             packed,
             replies: Replies::default(),
-            repeated: 0,
+            retries: 0,
             release,
         });
         let ready = if is_ended {
@@ -226,9 +226,9 @@ impl Wire {
         };
         drop(state);
         if late.is_some() {
-            self.0.attend(late);
+            self.0.drive_detached(late);
         }
-        ready.hand_over();
+        ready.run();
         Call {
             shared: Arc::clone(&self.0),
             slot: Some(slot),
@@ -263,7 +263,7 @@ impl<R> Future for Pending<R> {
         let answer = (self.read)(replies);
         if let Err(NodeFailure::ReadOnly { .. } | NodeFailure::Cluster { .. }) = answer {
             // The server has stopped being the master since we observed it.
-            self.call.shared.activity.distrust();
+            self.call.shared.activity.signal_node_changed();
         }
         Poll::Ready(answer)
     }
@@ -279,7 +279,7 @@ struct Call {
 impl Call {
     fn withdraw(&mut self) -> bool {
         let slot = self.slot.take();
-        slot.is_some_and(|slot| !self.shared.state.lock().calls.handle_gone(slot))
+        slot.is_some_and(|slot| !self.shared.state.lock().calls.cancel(slot))
     }
 }
 
@@ -311,31 +311,33 @@ impl Drop for Call {
 }
 
 impl State {
-    fn queue(&mut self, slot: usize) -> Ready {
+    fn queue(&mut self, slot: usize) -> DeferredWake {
         self.calls.queue(slot);
-        Ready(None, self.driver.take())
+        DeferredWake(None, self.driver.take())
     }
 
     /// Handles the last reply to a call: finishes the call, or queues it again if the node did not
     /// run its script.
-    fn handle_replied(&mut self, slot: usize) -> Ready {
+    fn handle_replied(&mut self, slot: usize) -> DeferredWake {
         let exchange = self.calls.get(slot);
-        let may_go_again = exchange.packed.may_go_again() && exchange.repeated < AGAIN_MAX;
-        if !exchange.replies.is_unanswered || !may_go_again {
+        let may_go_again = exchange.packed.is_retryable() && exchange.retries < RETRIES_MAX;
+        if !exchange.replies.needs_retry || !may_go_again {
             return self.finish(slot);
         }
-        exchange.repeated += 1;
+        exchange.retries += 1;
         exchange.replies = Replies::default();
-        exchange.missing = exchange.packed.replies();
+        exchange.missing = exchange.packed.reply_count();
         self.queue(slot)
     }
 
-    fn finish(&mut self, slot: usize) -> Ready {
-        let Exchange {
+    fn finish(&mut self, slot: usize) -> DeferredWake {
+        let CallState {
             release, replies, ..
         } = self.calls.get(slot);
-        let release = release.take().map(|release| (release, deleted(replies)));
-        Ready(release, self.calls.finish(slot))
+        let release = release
+            .take()
+            .map(|release| (release, parse_delete(replies)));
+        DeferredWake(release, self.calls.finish(slot))
     }
 }
 

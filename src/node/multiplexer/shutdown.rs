@@ -21,44 +21,44 @@ use redis::RedisError;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::unconstrained;
 
-use super::{Exchange, Packed, Ready, Shared};
-use crate::node::commands::scripts::Uncached;
-use crate::node::connection::{Calls, WatchedStream};
+use super::{CallState, DeferredWake, EncodedCall, Shared};
+use crate::node::commands::scripts::UncachedScripts;
+use crate::node::connection::{MonitoredStream, PendingCalls};
 
 /// `CLIENT REPLY OFF`, encoded. A reply would hit a closed connection, and the server would then
 /// drop the releases that it has not read yet. It reads 16 KB at a time, about 100 releases.
-const SILENCE: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$5\r\nREPLY\r\n$3\r\nOFF\r\n";
+const REPLY_OFF: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$5\r\nREPLY\r\n$3\r\nOFF\r\n";
 
 /// Maximum number of consecutive reads, of up to 1 KB each. If the peer sends more, the stream is
 /// closed.
 const READS_MAX: usize = 256;
 
 /// The stream of a connection whose driver was dropped, and the releases still to be written to it.
-pub(super) struct Orphan {
+pub(super) struct DetachedStream {
     /// The stream; `None` while a thread is doing IO on it.
-    stream: Option<WatchedStream>,
+    stream: Option<MonitoredStream>,
     /// The encoded releases that wait to be written.
     releases: Vec<u8>,
-    uncached: Uncached,
+    uncached: UncachedScripts,
     /// Whether new work has arrived since the thread that does the IO last checked.
-    has_news: bool,
+    has_work: bool,
 }
 
-impl Orphan {
-    fn new(stream: WatchedStream, calls: &mut Calls<Exchange>) -> Self {
+impl DetachedStream {
+    fn new(stream: MonitoredStream, calls: &mut PendingCalls<CallState>) -> Self {
         let mut releases = Vec::new();
-        let mut uncached = Uncached::default();
+        let mut uncached = UncachedScripts::default();
         for slot in calls.slots() {
             let call = calls.get(slot);
             if call.missing > 0 && call.packed.is_release() {
-                call.packed.write_alone(&mut releases, &mut uncached);
+                call.packed.write_unbatched(&mut releases, &mut uncached);
             }
         }
         Self {
             stream: Some(stream),
             releases,
             uncached,
-            has_news: false,
+            has_work: false,
         }
     }
 }
@@ -66,15 +66,15 @@ impl Orphan {
 impl Shared {
     /// Finishes all calls. If a usable `stream` is given, detaches it and sends the releases that
     /// have no reply yet.
-    pub(super) fn close(self: &Arc<Self>, cause: RedisError, stream: Option<WatchedStream>) {
+    pub(super) fn close(self: &Arc<Self>, cause: RedisError, stream: Option<MonitoredStream>) {
         let mut state = self.state.lock();
         state.ended.get_or_insert(cause);
-        state.orphan = stream.map(|stream| Orphan::new(stream, &mut state.calls));
+        state.detached = stream.map(|stream| DetachedStream::new(stream, &mut state.calls));
         let slots = state.calls.slots().into_iter();
         let ready: Vec<_> = slots.map(|slot| state.finish(slot)).collect();
         drop(state);
-        self.attend(None);
-        ready.into_iter().for_each(Ready::hand_over);
+        self.drive_detached(None);
+        ready.into_iter().for_each(DeferredWake::run);
     }
 
     /// Writes pending releases, including `release`, to the detached stream, and discards incoming
@@ -82,33 +82,33 @@ impl Shared {
     ///
     /// Does nothing if the stream is closed. If another thread is using the stream, that thread
     /// does the work. The state is unlocked during IO, because the stream calls other code.
-    pub(super) fn attend(self: &Arc<Self>, release: Option<Packed>) {
+    pub(super) fn drive_detached(self: &Arc<Self>, release: Option<EncodedCall>) {
         let mut state = self.state.lock();
-        let Some(orphan) = &mut state.orphan else {
+        let Some(orphan) = &mut state.detached else {
             return;
         };
         if let Some(release) = release {
-            release.write_alone(&mut orphan.releases, &mut orphan.uncached);
+            release.write_unbatched(&mut orphan.releases, &mut orphan.uncached);
         }
-        orphan.has_news = true;
+        orphan.has_work = true;
         let Some(mut stream) = orphan.stream.take() else {
             return;
         };
         drop(state);
-        let waker = Waker::from(Arc::new(Attendant(Arc::downgrade(self))));
+        let waker = Waker::from(Arc::new(DrainWaker(Arc::downgrade(self))));
         loop {
             let mut state = self.state.lock();
-            let Some(orphan) = &mut state.orphan else {
+            let Some(orphan) = &mut state.detached else {
                 return;
             };
-            if !std::mem::take(&mut orphan.has_news) {
+            if !std::mem::take(&mut orphan.has_work) {
                 orphan.stream = Some(stream);
                 return;
             }
             let releases = std::mem::take(&mut orphan.releases);
             drop(state);
-            if !exchange(&mut stream, &releases, &waker) {
-                self.state.lock().orphan = None;
+            if !write_and_drain(&mut stream, &releases, &waker) {
+                self.state.lock().detached = None;
                 return;
             }
         }
@@ -118,22 +118,22 @@ impl Shared {
 /// A waker that drains the detached stream, in place of a task. The runtime wakes it when data
 /// arrives, and finally when it closes all streams. A stream that stayed open would keep receiving
 /// notifications of free locks.
-struct Attendant(Weak<Shared>);
+struct DrainWaker(Weak<Shared>);
 
-impl Wake for Attendant {
+impl Wake for DrainWaker {
     fn wake(self: Arc<Self>) {
         if let Some(shared) = self.0.upgrade() {
-            shared.attend(None);
+            shared.drive_detached(None);
         }
     }
 }
 
 /// Writes releases and discards incoming bytes, without blocking. Returns whether the stream is
 /// still usable.
-fn exchange(stream: &mut WatchedStream, releases: &[u8], waker: &Waker) -> bool {
+fn write_and_drain(stream: &mut MonitoredStream, releases: &[u8], waker: &Waker) -> bool {
     let mut bytes = Vec::new();
     if !releases.is_empty() {
-        bytes.extend_from_slice(SILENCE);
+        bytes.extend_from_slice(REPLY_OFF);
         bytes.extend_from_slice(releases);
     }
     let exchange = poll_fn(|cx| Poll::Ready(write(stream, &bytes, cx) && read(stream, cx)));
@@ -147,7 +147,7 @@ fn exchange(stream: &mut WatchedStream, releases: &[u8], waker: &Waker) -> bool 
 }
 
 /// Writes and flushes `bytes` without blocking. Returns whether all were written.
-fn write(stream: &mut WatchedStream, mut bytes: &[u8], cx: &mut Context<'_>) -> bool {
+fn write(stream: &mut MonitoredStream, mut bytes: &[u8], cx: &mut Context<'_>) -> bool {
     while !bytes.is_empty() {
         let Poll::Ready(Ok(written @ 1..)) = Pin::new(&mut *stream).poll_write(cx, bytes) else {
             return false;
@@ -159,7 +159,7 @@ fn write(stream: &mut WatchedStream, mut bytes: &[u8], cx: &mut Context<'_>) -> 
 
 /// Discards all incoming bytes, and returns whether the stream is still open. Closing a socket with
 /// unread bytes resets the connection, which may make the peer lose what we have written.
-fn read(stream: &mut WatchedStream, cx: &mut Context<'_>) -> bool {
+fn read(stream: &mut MonitoredStream, cx: &mut Context<'_>) -> bool {
     for _ in 0..READS_MAX {
         let mut unread = [0; 1024];
         let mut unread = ReadBuf::new(&mut unread);

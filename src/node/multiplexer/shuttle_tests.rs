@@ -28,7 +28,7 @@ async fn call(wire: Wire, number: u8) -> RedisResult<Value> {
 
 /// Answers this many commands of [`call`].
 async fn answer(mut peer: DuplexStream, commands: usize) {
-    let mut command = vec![0; Packed::from(&echo("0")).len()];
+    let mut command = vec![0; EncodedCall::from(&echo("0")).len()];
     for _ in 0..commands {
         if peer.read_exact(&mut command).await.is_err() {
             return;
@@ -72,7 +72,7 @@ fn the_end_of_the_connection_ends_all_calls() {
 fn a_caller_that_is_not_woken_is_found() {
     finds(ALL_WAIT, || {
         let wire = answered();
-        let mut call = wire.call(Packed::from(&echo("1")), None);
+        let mut call = wire.call(EncodedCall::from(&echo("1")), None);
         let nobody = Waker::noop();
         let _ = future::block_on(std::future::poll_fn(|_| {
             call.poll_unpin(&mut Context::from_waker(nobody))

@@ -9,25 +9,25 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::node::commands::scripts::TRIM;
-use crate::node::connection::Shape;
+use crate::node::connection::ReplyShape;
 use crate::node::{acquire, delete_key};
-use crate::types::{Claim, KeySet, Precedence, Token, Ttl};
+use crate::types::{Claim, KeySet, ReaderPrecedence, Token, Ttl};
 
 /// The bytes that fit between us and the peer.
 const PIPE: usize = 64 * 1024;
 
 /// A wire, its driver, which does not run yet, and its peer.
-pub(super) fn wired(client: Arc<Still>) -> (Wire, Driver, DuplexStream) {
+pub(super) fn wired(client: Arc<Still>) -> (Multiplexer, Driver, DuplexStream) {
     let (ours, peer) = duplex(PIPE);
-    let (wire, driver) = Wire::new(WatchedStream::new(Box::new(ours)), client);
+    let (wire, driver) = Multiplexer::new(MonitoredStream::new(Box::new(ours)), client);
     (wire, driver, peer)
 }
 
-pub(super) fn connected() -> (Wire, DuplexStream) {
+pub(super) fn connected() -> (Multiplexer, DuplexStream) {
     connected_by(Arc::default())
 }
 
-pub(super) fn connected_by(client: Arc<Still>) -> (Wire, DuplexStream) {
+pub(super) fn connected_by(client: Arc<Still>) -> (Multiplexer, DuplexStream) {
     let (wire, driver, peer) = wired(client);
     tokio::spawn(driver);
     (wire, peer)
@@ -37,7 +37,7 @@ pub(super) fn connected_by(client: Arc<Still>) -> (Wire, DuplexStream) {
 #[derive(Default)]
 pub(super) struct Still {
     pub(super) has_old_tokens: bool,
-    pub(super) counts: NodeCounts,
+    pub(super) counts: NodeCounters,
     pub(super) pushes: std::sync::Mutex<Vec<PushKind>>,
 }
 
@@ -46,7 +46,7 @@ impl Client for Still {
         Moment::from_nanos(1)
     }
 
-    fn counts(&self) -> &NodeCounts {
+    fn counts(&self) -> &NodeCounters {
         &self.counts
     }
 
@@ -56,18 +56,18 @@ impl Client for Still {
         self.pushes.lock().unwrap().push(push.kind);
     }
 
-    fn step_along(&self) -> Option<Part> {
-        self.has_old_tokens.then(|| Part::new(&TRIM, 0))
+    fn step_along(&self) -> Option<ScriptCall> {
+        self.has_old_tokens.then(|| ScriptCall::new(&TRIM, 0))
     }
 }
 
 /// Any command, to which any reply belongs.
-pub(super) fn echo(text: &str) -> Question {
-    Question::new("ECHO", Shape::Any).arg(text)
+pub(super) fn echo(text: &str) -> Request {
+    Request::new("ECHO", ReplyShape::Any).arg(text)
 }
 
-fn packed(text: &str) -> Packed {
-    Packed::from(&echo(text))
+fn packed(text: &str) -> EncodedCall {
+    EncodedCall::from(&echo(text))
 }
 
 /// How many bytes the command has.
@@ -84,14 +84,14 @@ async fn answer(peer: &mut DuplexStream, bytes: usize, reply: &str) -> String {
 }
 
 /// Sends a command that the peer answers.
-async fn ask(wire: &Wire, peer: &mut DuplexStream, reply: &str) -> RedisResult<Value> {
+async fn ask(wire: &Multiplexer, peer: &mut DuplexStream, reply: &str) -> RedisResult<Value> {
     let question = echo("a");
     let answer = answer(peer, length("a"), reply);
-    join(wire.ask(&question), answer).await.0
+    join(wire.request(&question), answer).await.0
 }
 
-fn is_closed(wire: &Wire) -> bool {
-    let reply = wire.ask(&echo("a")).now_or_never();
+fn is_closed(wire: &Multiplexer) -> bool {
+    let reply = wire.request(&echo("a")).now_or_never();
     reply.is_some_and(|reply| reply.is_err())
 }
 
@@ -100,8 +100,8 @@ async fn commands_go_out_in_order_and_replies_come_back_in_order() {
     let (wire, mut peer) = connected();
     let first = echo("a");
     let mut pipeline = Pipeline::default();
-    pipeline.ask(&echo("b")).ask(&echo("c"));
-    let calls = join(wire.ask(&first), wire.ask_all(pipeline));
+    pipeline.push(&echo("b")).push(&echo("c"));
+    let calls = join(wire.request(&first), wire.request_all(pipeline));
     let answer = answer(&mut peer, 3 * length("a"), "+OK\r\n:1\r\n:2\r\n");
     let ((first, others), sent) = join(calls, answer).await;
     let order = ["\na\r", "\nb\r", "\nc\r"].map(|text| sent.find(text).unwrap());
@@ -167,18 +167,18 @@ async fn commands_that_have_not_left_are_withdrawn() {
     let kept = echo("kept");
     let bytes = length(&long) + length("kept");
     let answer = answer(&mut peer, bytes, ":1\r\n:2\r\n");
-    let (reply, sent) = join(wire.ask(&kept), answer).await;
+    let (reply, sent) = join(wire.request(&kept), answer).await;
     assert!(sent.ends_with("kept\r\n") && !sent.contains("withdrawn"));
     assert_eq!(reply.unwrap(), Value::Int(2));
     let first = under_way.await;
-    assert_eq!(first.unwrap().one().unwrap(), Value::Int(1));
+    assert_eq!(first.unwrap().take_first().unwrap(), Value::Int(1));
 }
 
 #[tokio::test]
 async fn the_end_of_the_stream_ends_all_calls() {
     let (wire, peer) = connected();
     let question = echo("a");
-    let calls = join(wire.ask(&question), wire.ask(&question));
+    let calls = join(wire.request(&question), wire.request(&question));
     let ((one, other), ()) = join(calls, async { drop(peer) }).await;
     assert!(one.is_err() && other.is_err() && is_closed(&wire));
 }
@@ -187,18 +187,18 @@ async fn the_end_of_the_stream_ends_all_calls() {
 async fn a_driver_that_is_dropped_with_its_runtime_ends_all_calls() {
     let (wire, driver, _peer) = wired(Arc::default());
     let question = echo("a");
-    let (reply, ()) = join(wire.ask(&question), async { drop(driver) }).await;
+    let (reply, ()) = join(wire.request(&question), async { drop(driver) }).await;
     assert!(reply.is_err());
 }
 
-fn set(name: &str) -> Packed {
+fn set(name: &str) -> EncodedCall {
     let claim = Claim::mutex(name);
     let token = Token::new("me", 7);
     let ttl = Ttl::from_millis(10_000);
-    acquire(&claim, Precedence::New, &token, ttl, None, false).packed
+    acquire(&claim, ReaderPrecedence::New, &token, ttl, None, false).packed
 }
 
-fn release(name: &str) -> Packed {
+fn release(name: &str) -> EncodedCall {
     delete_key(&Claim::mutex(name), b"me", KeySet::EMPTY, Duration::ZERO).packed
 }
 
@@ -309,13 +309,13 @@ async fn replies_are_decoded_wherever_they_are_cut() {
             let (wire, mut peer) = connected();
             let (before, after) = reply.split_at(cut);
             let mut pipeline = Pipeline::default();
-            pipeline.ask(&echo("a"));
+            pipeline.push(&echo("a"));
             let answers = async {
                 answer(&mut peer, length("a"), before).await;
                 tokio::task::yield_now().await;
                 peer.write_all(after.as_bytes()).await.unwrap();
             };
-            let (decoded, ()) = join(wire.ask_all(pipeline), answers).await;
+            let (decoded, ()) = join(wire.request_all(pipeline), answers).await;
             assert_eq!(decoded.unwrap(), expected, "{reply:?} at {cut}");
         }
     }
@@ -347,7 +347,7 @@ async fn nonsense_ends_the_connection() {
     ] {
         let (wire, mut peer) = connected();
         let question = echo("a");
-        let calls = join(wire.ask(&question), wire.ask(&question));
+        let calls = join(wire.request(&question), wire.request(&question));
         let answer = answer(&mut peer, 2 * length("a"), nonsense);
         let ((one, other), _) = join(calls, answer).await;
         for reply in [one, other] {
@@ -365,7 +365,7 @@ const LIMIT: Duration = Duration::from_secs(1);
 #[tokio::test(start_paused = true)]
 async fn a_single_unanswered_write_ends_the_connection_and_silence_after_an_answer_does_not() {
     let (wire, mut peer) = connected();
-    wire.give_up_after(LIMIT);
+    wire.set_stall_timeout(LIMIT);
     ask(&wire, &mut peer, "+OK\r\n").await.unwrap();
     sleep(LIMIT * 100).await;
     assert!(!is_closed(&wire));
@@ -381,7 +381,7 @@ async fn a_single_unanswered_write_ends_the_connection_and_silence_after_an_answ
 #[tokio::test(start_paused = true)]
 async fn slow_answers_keep_the_connection_and_their_end_is_noticed_soon() {
     let (wire, mut peer) = connected();
-    wire.give_up_after(LIMIT);
+    wire.set_stall_timeout(LIMIT);
     let _calls: Vec<_> = (0..50).map(|_| wire.call(packed("a"), None)).collect();
     let mut more = Vec::new();
     for _ in 0..50 {
@@ -399,7 +399,7 @@ async fn slow_answers_keep_the_connection_and_their_end_is_noticed_soon() {
 #[tokio::test(start_paused = true)]
 async fn a_driver_that_does_not_run_takes_no_server_for_hung() {
     let (wire, mut driver, mut peer) = wired(Arc::default());
-    wire.give_up_after(LIMIT);
+    wire.set_stall_timeout(LIMIT);
     let call = wire.call(packed("a"), None);
     for _ in 0..2 {
         assert!((&mut driver).now_or_never().is_none());

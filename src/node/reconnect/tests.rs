@@ -12,7 +12,7 @@ fn a_connection_that_is_lost_soon_is_made_ever_more_rarely() {
     for random in [0, u128::MAX / 2, u128::MAX] {
         // The first server refuses, and the others close each connection after this many milliseconds.
         for lived in [None, Some(0), Some(50), Some(999)] {
-            let mut pauses = Pauses::default();
+            let mut pauses = ReconnectBackoff::default();
             let mut now = at(1);
             let mut connections = 0;
             while now < at(11) {
@@ -22,7 +22,7 @@ fn a_connection_that_is_lost_soon_is_made_ever_more_rarely() {
                     now = now + Duration::from_millis(lived);
                     pauses.handle_lost(now, random)
                 } else {
-                    pauses.handle_failed(Peer::Answered, random)
+                    pauses.handle_failed(PeerResponse::Answered, random)
                 };
                 now = now + pause;
             }
@@ -33,23 +33,23 @@ fn a_connection_that_is_lost_soon_is_made_ever_more_rarely() {
 
 #[test]
 fn a_node_that_is_away_is_looked_for_every_second() {
-    let mut pauses = Pauses::default();
+    let mut pauses = ReconnectBackoff::default();
     for _ in 0..20 {
-        assert!(pauses.handle_failed(Peer::Silent, u128::MAX) <= LONGEST);
+        assert!(pauses.handle_failed(PeerResponse::Silent, u128::MAX) <= BACKOFF_MAX);
     }
-    assert!(pauses.handle_failed(Peer::Silent, 0) >= LONGEST / 2);
+    assert!(pauses.handle_failed(PeerResponse::Silent, 0) >= BACKOFF_MAX / 2);
 }
 
 #[test]
 fn a_steady_connection_that_is_lost_is_made_again_at_once() {
-    let mut pauses = Pauses::default();
+    let mut pauses = ReconnectBackoff::default();
     for _ in 0..20 {
-        pauses.handle_failed(Peer::Answered, 0);
+        pauses.handle_failed(PeerResponse::Answered, 0);
     }
     pauses.handle_up(at(1));
     let steady = at(1) + STEADY_AFTER;
     assert_eq!(pauses.handle_lost(steady, 0), Duration::ZERO);
-    assert!(pauses.handle_failed(Peer::Answered, 0) <= FIRST);
+    assert!(pauses.handle_failed(PeerResponse::Answered, 0) <= BACKOFF_MIN);
 }
 
 fn failure(detail: impl Into<String>) -> NodeFailure {
@@ -58,21 +58,21 @@ fn failure(detail: impl Into<String>) -> NodeFailure {
     }
 }
 
-const LOGGED: LogLine = LogLine::Write { repeated: None };
+const LOGGED: LogDecision = LogDecision::Write { repeated: None };
 
 #[test]
 fn an_outage_is_two_lines() {
     let mut log = ConnectionLog::default();
     assert_eq!(log.handle_up(), LOGGED);
-    assert_eq!(log.handle_steady(), LogLine::Skip);
+    assert_eq!(log.handle_steady(), LogDecision::Skip);
     assert_eq!(log.handle_failure(&failure("closed"), at(10)), LOGGED);
     assert_eq!(log.handle_failure(&failure("refused"), at(11)), LOGGED);
     for second in 12..18 {
         let again = log.handle_failure(&failure("refused"), at(second));
-        assert_eq!(again, LogLine::Skip);
+        assert_eq!(again, LogDecision::Skip);
     }
-    assert_eq!(log.handle_up(), LogLine::Write { repeated: Some(6) });
-    assert_eq!(log.handle_steady(), LogLine::Skip);
+    assert_eq!(log.handle_up(), LogDecision::Write { repeated: Some(6) });
+    assert_eq!(log.handle_steady(), LogDecision::Skip);
     // That is another outage.
     assert_eq!(log.handle_failure(&failure("closed"), at(30)), LOGGED);
 }
@@ -90,8 +90,8 @@ fn a_node_that_comes_and_goes_is_few_lines_however_often_it_does() {
     }
     lines.push(log.handle_steady());
     let written = lines.iter().filter_map(|line| match line {
-        LogLine::Write { repeated } => Some(repeated.unwrap_or(0)),
-        LogLine::Skip => None,
+        LogDecision::Write { repeated } => Some(repeated.unwrap_or(0)),
+        LogDecision::Skip => None,
     });
     let written: Vec<_> = written.collect();
     let count = written.len();

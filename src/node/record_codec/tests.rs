@@ -1,31 +1,31 @@
 use super::*;
 
-fn full() -> Record {
-    Record {
+fn full() -> NodeRecord {
+    NodeRecord {
         id: "aa".into(),
         sequence: 12,
         run: "r".into(),
-        past: vec![
-            RecordChange {
+        past_runs: vec![
+            RecordVersion {
                 run: "q".into(),
                 sequence: 9,
             },
-            RecordChange {
+            RecordVersion {
                 run: "p".into(),
                 sequence: 4,
             },
         ],
         replication_id: "p".into(),
         is_durable: true,
-        made: 1,
-        memory_since: 2,
-        broken_by: MemoryBreak::RolledBack,
-        is_declared: true,
+        created_at: 1,
+        intact_since: 2,
+        state_loss: StateLoss::RolledBack,
+        is_declared_new: true,
         unused_since: Some(2),
         evicted_keys: 3,
-        evicted: Some(4),
-        announced: [(20_000, Span { first: 5, last: 6 })].into(),
-        lists: [
+        last_eviction: Some(4),
+        announced_ttls: [(20_000, AnnouncementTimes { first: 5, last: 6 })].into(),
+        memberships: [
             ("2 of aa bb cc", false, ChangeProgress::Begun),
             (
                 "2 of aa bb cc > 2 of cc dd ee",
@@ -38,7 +38,7 @@ fn full() -> Record {
         .map(|(list, is_left, progress)| {
             (
                 list.into(),
-                ListUse {
+                MembershipUsage {
                     first: 7,
                     last: 8,
                     is_left,
@@ -47,20 +47,20 @@ fn full() -> Record {
             )
         })
         .into(),
-        met: [(
+        peers: [(
             "bb".to_owned(),
-            MetNode {
-                first: 11,
-                change: RecordChange {
+            KnownPeer {
+                first_announced: 11,
+                version: RecordVersion {
                     run: "s".into(),
                     sequence: 13,
                 },
             },
         )]
         .into(),
-        clocks: [(
+        clock_offsets: [(
             "bb".to_owned(),
-            PeerClock {
+            ClockOffset {
                 at: 14,
                 least: -15,
                 most: 16,
@@ -71,41 +71,41 @@ fn full() -> Record {
     }
 }
 
-fn record(fields: &Texts) -> Option<Record> {
+fn record(fields: &EncodedFields) -> Option<NodeRecord> {
     let fields = fields.iter().map(|(name, text)| (&**name, &**text));
-    super::record(&fields.collect::<Vec<_>>())
+    super::decode_record(&fields.collect::<Vec<_>>())
 }
 
 #[test]
 fn what_is_written_is_read_again() {
-    let plain = Record {
+    let plain = NodeRecord {
         is_durable: false,
-        is_declared: false,
-        evicted: None,
+        is_declared_new: false,
+        last_eviction: None,
         ..full()
     };
     for written in [full(), plain] {
-        assert_eq!(record(&texts(&written)), Some(written));
+        assert_eq!(record(&encode_record(&written)), Some(written));
     }
 }
 
 #[test]
 fn only_what_differs_is_written() {
-    let mut later = Record {
+    let mut later = NodeRecord {
         sequence: 13,
-        evicted: None,
+        last_eviction: None,
         ..full()
     };
-    later.met.clear();
-    later.announced.insert(
+    later.peers.clear();
+    later.announced_ttls.insert(
         30_000,
-        Span {
+        AnnouncementTimes {
             first: 18,
             last: 19,
         },
     );
-    let old = texts(&full());
-    let (gone, written) = changes(&old, texts(&later));
+    let old = encode_record(&full());
+    let (gone, written) = diff_fields(&old, encode_record(&later));
     assert_eq!(gone, ["evicted", "met:bb"]);
     assert_eq!(
         written.into_iter().collect::<Vec<_>>(),
@@ -126,21 +126,21 @@ fn half_a_record_is_none() {
         "broken_by",
         "evicted_keys",
     ] {
-        let mut fields = texts(&full());
+        let mut fields = encode_record(&full());
         fields.remove(name);
         assert_eq!(record(&fields), None, "{name}");
     }
-    assert_eq!(super::record(&[("declared", "1")]), None);
+    assert_eq!(super::decode_record(&[("declared", "1")]), None);
 }
 
 #[test]
 fn of_half_a_record_only_fields_of_later_versions_stay() {
     let text = |text: &str| Value::BulkString(text.into());
     let fields = ["declared", "ttl:5", "later"].map(|name| (text(name), text("1")));
-    let stored = Stored::parse(&Value::Map(fields.into())).unwrap();
+    let stored = StoredRecord::parse(&Value::Map(fields.into())).unwrap();
     assert!(stored.is_declared);
     assert_eq!(
-        stored.remains.into_keys().collect::<Vec<_>>(),
+        stored.leftover_fields.into_keys().collect::<Vec<_>>(),
         ["declared", "ttl:5"]
     );
 }

@@ -10,7 +10,7 @@ fn release(set_status: SetStatus, expires: Moment) -> Release {
         claim: Claim::mutex("r"),
         token: Token::new("me", 7),
         set_status,
-        notify: KeySet::first(1),
+        notify: KeySet::first_n(1),
         ttl: Ttl::from_millis(10_000),
         expires,
     }
@@ -25,7 +25,7 @@ fn at(seconds: u64) -> Moment {
 fn a_release_that_was_refused_ends_with_the_key() {
     let mut release = release(SetStatus::Unanswered(OLD), at(10));
     release.prepare(OLD, at(1));
-    assert!(release.is_settled_by_an_answer(), "on this connection");
+    assert!(release.is_settled_by_reply(), "on this connection");
     release.handle_refusal(at(2));
     assert!(release.is_needed(at(11)) && !release.is_needed(at(12)));
 }
@@ -40,7 +40,7 @@ impl Backlog {
 
     /// A release that was sent comes back.
     fn push_again(&mut self, sent: PendingRelease, now: Moment) {
-        let level = (sent.level + 1).min(REPEATED);
+        let level = (sent.level + 1).min(REPEATED_LEVEL_MAX);
         self.push(level, sent.release, now);
     }
 }
@@ -48,7 +48,7 @@ impl Backlog {
 #[test]
 fn an_answered_set_needs_no_release_after_its_ttl() {
     let mut backlog = Backlog::of(SetStatus::Answered, at(10));
-    assert!(backlog.take(at(10)).is_empty());
+    assert!(backlog.take_due(at(10)).is_empty());
     assert_eq!(backlog.len(), 0);
 }
 
@@ -56,12 +56,12 @@ fn an_answered_set_needs_no_release_after_its_ttl() {
 #[test]
 fn an_unanswered_set_is_remembered_until_a_ttl_after_the_reconnect() {
     let mut backlog = Backlog::of(SetStatus::Unanswered(OLD), at(10));
-    let mut sent = backlog.take(at(1000)).remove(0);
+    let mut sent = backlog.take_due(at(1000)).remove(0);
     sent.release.prepare(OLD.next(), at(1000));
-    assert!(!sent.release.is_settled_by_an_answer());
+    assert!(!sent.release.is_settled_by_reply());
     assert_eq!(sent.release.expires, at(1010));
     backlog.push_again(sent, at(1000));
-    assert_eq!(backlog.take(at(1009)).len(), 1);
+    assert_eq!(backlog.take_due(at(1009)).len(), 1);
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn the_number_kept_is_bounded() {
         backlog.push(0, release(SetStatus::Answered, at(10 + i)), at(0));
     }
     assert_eq!(backlog.len(), RELEASES_MAX);
-    let first = backlog.take(at(0)).remove(0);
+    let first = backlog.take_due(at(0)).remove(0);
     assert_eq!(first.release.expires, at(11), "the oldest is forgotten");
 }
 
@@ -85,7 +85,7 @@ fn strays_are_told_again_in_few_commands_ever_more_rarely() {
     let mut commands = [0; 100];
     for step in 0..20_000 {
         let now = Moment::from_nanos(step as u64 * 5_000_000);
-        let taken = backlog.take(now);
+        let taken = backlog.take_due(now);
         assert!(taken.len() <= BATCH_MAX);
         commands[step / 200] += usize::from(!taken.is_empty());
         for sent in taken {
@@ -109,7 +109,7 @@ fn several_keys_count_as_several() {
         several.claim = Claim::many(keys.collect()).unwrap();
         backlog.push(0, several, at(0));
     }
-    let taken = [0, 1, 2].map(|second| backlog.take(at(second)).len());
+    let taken = [0, 1, 2].map(|second| backlog.take_due(at(second)).len());
     assert_eq!(taken, [2, 2, 1]);
     assert_eq!(backlog.len(), 0);
 }
@@ -118,10 +118,13 @@ fn several_keys_count_as_several() {
 fn all_are_told_at_once_on_a_new_connection() {
     let mut backlog = Backlog::of(SetStatus::Stray, at(1000));
     for second in [0, 1, 3, 7, 15] {
-        let sent = backlog.take(at(second)).remove(0);
+        let sent = backlog.take_due(at(second)).remove(0);
         backlog.push_again(sent, at(second));
     }
-    assert_eq!(backlog.wait(at(15)), Some(PAUSES[REPEATED - 1]));
+    assert_eq!(
+        backlog.time_until_due(at(15)),
+        Some(RETRY_BACKOFFS[REPEATED_LEVEL_MAX - 1])
+    );
     backlog.handle_connected(at(16));
-    assert_eq!(backlog.take(at(16)).len(), 1);
+    assert_eq!(backlog.take_due(at(16)).len(), 1);
 }

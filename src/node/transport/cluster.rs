@@ -11,31 +11,32 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt as _};
 use redis::Value;
 
-use super::connector::{Connector, MemberOfCluster, Opened};
+use super::connector::{Connector, MemberOfCluster, OpenedStream};
 use super::hash_tag::SLOT;
-use super::login::{Ask, ask};
-use super::master_discovery::{Counts, Majority, Report, Server, Voters};
+use super::login::{AsyncSupplier, send_request};
+use super::master_discovery::{MasterDiscovery, MasterReport, Server, VoterTally, Voters};
 use super::tcp::{Tcp, Transport};
 use crate::error::NodeFailure;
 use crate::node::connection::{self, Stream, failure};
 use crate::types::Login;
 
 /// Part of the error with which a server outside a cluster rejects `CLUSTER` commands.
-const NO_MEMBER: &str = "cluster support disabled";
+const CLUSTER_DISABLED: &str = "cluster support disabled";
 
 /// The connector for a node that is configured by address. Connects directly to the server at that
 /// address or, if that server is a cluster member, to the master of our slot.
-pub(crate) struct AtAddress {
+pub(crate) struct DirectOrCluster {
     tcp: Tcp,
-    cluster: Majority<Members>,
+    cluster: MasterDiscovery<Members>,
     is_cluster: AtomicBool,
 }
 
-impl AtAddress {
+impl DirectOrCluster {
     /// Creates a connector that starts in direct mode. `limit` is the connect timeout.
-    pub(crate) fn new(tcp: Tcp, login: Ask<Login>, limit: Duration) -> Self {
+    pub(crate) fn new(tcp: Tcp, login: AsyncSupplier<Login>, limit: Duration) -> Self {
         let has_tls = !matches!(tcp.transport, Transport::Plain);
-        let cluster = Majority::new(Members::new(has_tls), tcp.transport.clone(), login, limit);
+        let cluster =
+            MasterDiscovery::new(Members::new(has_tls), tcp.transport.clone(), login, limit);
         Self {
             tcp,
             cluster,
@@ -44,7 +45,7 @@ impl AtAddress {
     }
 
     /// Returns the direct or the cluster connector, depending on what the node is known to be.
-    fn present(&self) -> &dyn Connector {
+    fn current_connector(&self) -> &dyn Connector {
         if self.is_cluster.load(Ordering::Relaxed) {
             &self.cluster
         } else {
@@ -54,9 +55,9 @@ impl AtAddress {
 
     /// Connects to the master of our slot. The server at the configured address supplies the list
     /// of members. If that server does not reply, the previous list is used.
-    async fn connect_to_master(&self) -> Result<Opened, NodeFailure> {
+    async fn connect_to_master(&self) -> Result<OpenedStream, NodeFailure> {
         // Try `CLUSTER SLOTS` again: the permission may have been granted in the meantime.
-        let may_ask_where = &self.cluster.voters.may_ask_where;
+        let may_ask_where = &self.cluster.voters.may_query_slots;
         may_ask_where.store(true, Ordering::Relaxed);
         let at_address = Server {
             id: String::new(),
@@ -64,10 +65,10 @@ impl AtAddress {
             port: self.tcp.port,
             certified_as: None,
         };
-        match self.cluster.ask_one(at_address).await {
+        match self.cluster.query_once(at_address).await {
             Ok(report) => self.cluster.set_voters(&report.members),
             // The address may now belong to a server that is not in a cluster.
-            Err(NodeFailure::Refused { detail }) if detail.contains(NO_MEMBER) => {
+            Err(NodeFailure::Refused { detail }) if detail.contains(CLUSTER_DISABLED) => {
                 self.is_cluster.store(false, Ordering::Relaxed);
                 return self.tcp.connect().await;
             }
@@ -78,8 +79,8 @@ impl AtAddress {
     }
 }
 
-impl Connector for AtAddress {
-    fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>> {
+impl Connector for DirectOrCluster {
+    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
         if self.is_cluster.load(Ordering::Relaxed) {
             self.connect_to_master().boxed()
         } else {
@@ -88,11 +89,11 @@ impl Connector for AtAddress {
     }
 
     fn superseded(&self) -> BoxFuture<'_, NodeFailure> {
-        self.present().superseded()
+        self.current_connector().superseded()
     }
 
     fn chosen(&self) -> Option<String> {
-        self.present().chosen()
+        self.current_connector().chosen()
     }
 
     fn addresses(&self) -> BoxFuture<'_, Vec<IpAddr>> {
@@ -100,7 +101,7 @@ impl Connector for AtAddress {
     }
 
     fn probed_address(&self) -> Option<String> {
-        self.present().probed_address()
+        self.current_connector().probed_address()
     }
 
     fn handle_member(&self) -> MemberOfCluster {
@@ -121,14 +122,14 @@ pub(crate) struct Members {
     has_tls: bool,
     /// Whether to send `CLUSTER SLOTS`, which reports the members' preferred endpoints. Cleared
     /// when that command fails, for example for lack of permission.
-    may_ask_where: AtomicBool,
+    may_query_slots: AtomicBool,
 }
 
 impl Members {
     fn new(has_tls: bool) -> Self {
         Self {
             has_tls,
-            may_ask_where: AtomicBool::new(true),
+            may_query_slots: AtomicBool::new(true),
         }
     }
 }
@@ -138,23 +139,23 @@ impl Voters for Members {
         &self,
         stream: &mut Box<dyn Stream>,
         voter: &Server,
-    ) -> Result<Report, NodeFailure> {
-        let reply = ask(stream, redis::cmd("CLUSTER").arg("NODES")).await;
+    ) -> Result<MasterReport, NodeFailure> {
+        let reply = send_request(stream, redis::cmd("CLUSTER").arg("NODES")).await;
         let reply = reply.map_err(failure::of_first_command)?;
         let mut report = self.parse(
             &connection::parse::<String>("CLUSTER NODES", &reply)?,
             voter,
         )?;
-        if self.may_ask_where.load(Ordering::Relaxed) {
-            match ask(stream, redis::cmd("CLUSTER").arg("SLOTS")).await {
+        if self.may_query_slots.load(Ordering::Relaxed) {
+            match send_request(stream, redis::cmd("CLUSTER").arg("SLOTS")).await {
                 Ok(slots) => {
                     let mut endpoints = endpoints(&slots, &voter.host);
                     // As in `parse`: a member may be wrong about its own address.
                     endpoints.remove(&voter.id);
-                    report.prefer(&endpoints);
+                    report.apply_endpoints(&endpoints);
                 }
                 // Do not retry with each check, because servers count refused commands.
-                Err(_) => self.may_ask_where.store(false, Ordering::Relaxed),
+                Err(_) => self.may_query_slots.store(false, Ordering::Relaxed),
             }
         }
         Ok(report)
@@ -162,12 +163,12 @@ impl Voters for Members {
 
     fn disagreement(
         &self,
-        Counts {
+        VoterTally {
             knowing,
             all,
             majority,
             ..
-        }: &Counts,
+        }: &VoterTally,
     ) -> String {
         if knowing < majority {
             format!("{knowing} of {all} members tell who serves our keys, {majority} have to")
@@ -183,9 +184,9 @@ impl Voters for Members {
     }
 }
 
-impl Report {
+impl MasterReport {
     /// Replaces each server's host with its preferred endpoint. `endpoints` is keyed by member id.
-    fn prefer(&mut self, endpoints: &HashMap<String, String>) {
+    fn apply_endpoints(&mut self, endpoints: &HashMap<String, String>) {
         for server in self.members.iter_mut().chain([&mut self.master]) {
             if let Some(endpoint) = endpoints.get(&server.id) {
                 server.host.clone_from(endpoint);
@@ -220,21 +221,21 @@ fn endpoints(slots: &Value, asked: &str) -> HashMap<String, String> {
 }
 
 /// A parsed line of the reply to `CLUSTER NODES`, which describes one member.
-struct Line<'a> {
+struct ClusterNodesLine<'a> {
     server: Server,
     flags: &'a str,
     epoch: u64,
     serves_our_slot: bool,
 }
 
-impl Line<'_> {
+impl ClusterNodesLine<'_> {
     fn has(&self, flag: &str) -> bool {
         self.flags.split(',').any(|word| word == flag)
     }
 }
 
 impl Members {
-    fn parse(&self, text: &str, voter: &Server) -> Result<Report, NodeFailure> {
+    fn parse(&self, text: &str, voter: &Server) -> Result<MasterReport, NodeFailure> {
         let lines: Option<Vec<_>> = text
             .lines()
             .map(|line| self.parse_line(line, voter))
@@ -252,7 +253,7 @@ impl Members {
         lines.retain(|line| !line.has("handshake"));
         let Some(this) = lines.iter().find(|line| line.has("myself")) else {
             let reply = Value::SimpleString(text.to_owned());
-            return Err(failure::of_reply("CLUSTER NODES", &reply));
+            return Err(failure::unexpected_reply("CLUSTER NODES", &reply));
         };
         if !voter.id.is_empty() && voter.id != this.server.id {
             return Err(self.failure("another server has taken the address of a member".to_owned()));
@@ -260,7 +261,7 @@ impl Members {
         let Some(master) = lines.iter().find(|line| line.serves_our_slot) else {
             return Err(self.failure(format!("no master serves slot {SLOT}, where our keys are")));
         };
-        Ok(Report {
+        Ok(MasterReport {
             master: master.server.clone(),
             epoch: master.epoch,
             voters: lines.len(),
@@ -269,7 +270,7 @@ impl Members {
     }
 
     /// Parses `ID HOST:PORT@BUS[,NAME] FLAGS MASTER PING PONG EPOCH LINK SLOTS...`.
-    fn parse_line<'a>(&self, line: &'a str, voter: &Server) -> Option<Line<'a>> {
+    fn parse_line<'a>(&self, line: &'a str, voter: &Server) -> Option<ClusterNodesLine<'a>> {
         let mut words = line.split(' ');
         let id = words.next()?;
         let address = words.next()?;
@@ -293,7 +294,7 @@ impl Members {
             // An entry such as `[2643->-ID]` is a migrating slot, and does not match.
             matches!((first.parse::<u16>(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&SLOT))
         });
-        Some(Line {
+        Some(ClusterNodesLine {
             server,
             flags,
             epoch,

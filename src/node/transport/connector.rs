@@ -11,13 +11,13 @@ use crate::error::NodeFailure;
 use crate::node::connection::Stream;
 
 /// A newly opened stream, with its TLS certificates.
-pub(crate) struct Opened {
+pub(crate) struct OpenedStream {
     pub(crate) stream: Box<dyn Stream>,
     /// The certificates on which the transport relies.
     pub(crate) certificates: Vec<Certificate>,
 }
 
-impl<S: Stream + 'static> From<S> for Opened {
+impl<S: Stream + 'static> From<S> for OpenedStream {
     fn from(stream: S) -> Self {
         Self {
             stream: Box::new(stream),
@@ -38,7 +38,7 @@ pub struct Certificate {
 
 /// Opens byte streams to one node.
 pub(crate) trait Connector: Send + Sync + 'static {
-    fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>>;
+    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>>;
 
     /// Waits until the most recently connected server is no longer confirmed as the node's master,
     /// and returns the reason. Never completes for a node that is defined by its address.

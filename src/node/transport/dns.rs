@@ -19,12 +19,12 @@ const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Connects to a host, using whichever of its addresses accepts first.
 pub(super) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
-    let addresses = of(host).await?.into_iter();
+    let addresses = addresses_of(host).await?.into_iter();
     connect_to_any(addresses.map(|address| SocketAddr::new(address, port))).await
 }
 
 /// Resolves a host, which may be a name or a literal IP address.
-pub(super) async fn of(host: &str) -> io::Result<Vec<IpAddr>> {
+pub(super) async fn addresses_of(host: &str) -> io::Result<Vec<IpAddr>> {
     match host.parse() {
         Ok(address) => Ok(vec![address]),
         Err(_) => look_up(host, resolve).await,
@@ -51,12 +51,12 @@ async fn connect_to_any(mut addresses: impl Iterator<Item = SocketAddr>) -> io::
 }
 
 /// The result of a DNS lookup: the addresses, or the kind and text of the error.
-type Found = Result<Vec<IpAddr>, (io::ErrorKind, String)>;
+type LookupResult = Result<Vec<IpAddr>, (io::ErrorKind, String)>;
 
 /// The DNS lookups in progress in this process, by host. A lookup blocks a thread and cannot be
 /// cancelled. Without sharing, each connection attempt would add a thread while DNS is
 /// unresponsive.
-static UNDER_WAY: LazyLock<Mutex<HashMap<String, watch::Receiver<Option<Found>>>>> =
+static PENDING_LOOKUPS: LazyLock<Mutex<HashMap<String, watch::Receiver<Option<LookupResult>>>>> =
     LazyLock::new(Mutex::default);
 
 /// Resolves a host name on a separate thread. Concurrent calls for the same host share one lookup.
@@ -66,7 +66,7 @@ async fn look_up(
     resolve: fn(&str) -> io::Result<Vec<IpAddr>>,
 ) -> io::Result<Vec<IpAddr>> {
     let (sender, mut answer) = {
-        let mut under_way = UNDER_WAY.lock();
+        let mut under_way = PENDING_LOOKUPS.lock();
         match under_way.get(host) {
             Some(answer) => (None, answer.clone()),
             None => {
@@ -77,7 +77,7 @@ async fn look_up(
         }
     };
     if let Some(sender) = sender {
-        let look_up = LookUp(host.to_owned());
+        let look_up = LookupGuard(host.to_owned());
         // Use a plain thread, because tokio would panic if the OS refuses to create another one.
         thread::Builder::new()
             .name("look-up".to_owned())
@@ -98,12 +98,12 @@ async fn look_up(
     }
 }
 
-/// Removes a host's entry from `UNDER_WAY` on drop, even if the lookup thread fails to start.
-struct LookUp(String);
+/// Removes a host's entry from `PENDING_LOOKUPS` on drop, even if the lookup thread fails to start.
+struct LookupGuard(String);
 
-impl Drop for LookUp {
+impl Drop for LookupGuard {
     fn drop(&mut self) {
-        UNDER_WAY.lock().remove(&self.0);
+        PENDING_LOOKUPS.lock().remove(&self.0);
     }
 }
 

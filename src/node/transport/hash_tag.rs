@@ -13,7 +13,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::node::connection::{Argument as _, REPLY_MAX, Stream, push_line, start};
+use crate::node::connection::{Argument as _, REPLY_MAX, Stream, push_command_header, push_line};
 use crate::types::INTERNAL_PREFIX;
 
 /// The hash tag that prefixes all our keys on a cluster. It is part of the stored key format.
@@ -22,7 +22,7 @@ pub(crate) const TAG: &str = "{redlock-quorum}";
 pub(crate) const SLOT: u16 = 2643;
 
 /// Size of the read buffer, in bytes.
-const READ: usize = 4096;
+const READ_BUFFER_SIZE: usize = 4096;
 
 /// A stream to a cluster member, which adds [`TAG`] to names in commands and removes it from
 /// replies.
@@ -32,7 +32,7 @@ pub(crate) struct TaggedStream {
     commands: Vec<u8>,
     written: usize,
     /// The read buffer. It is reused, because a new one would have to be zeroed for each read.
-    buffer: Box<[u8; READ]>,
+    buffer: Box<[u8; READ_BUFFER_SIZE]>,
     /// Bytes from the server that have not been untagged yet, because they are incomplete.
     incoming: Vec<u8>,
     /// Untagged replies, of which the first `read` bytes have been passed to the reader.
@@ -46,7 +46,7 @@ impl TaggedStream {
             stream,
             commands: Vec::new(),
             written: 0,
-            buffer: Box::new([0; READ]),
+            buffer: Box::new([0; READ_BUFFER_SIZE]),
             incoming: Vec::new(),
             replies: Vec::new(),
             read: 0,
@@ -143,7 +143,7 @@ fn tag(mut commands: &[u8], out: &mut Vec<u8>) -> Option<()> {
             args.push(rest.get(..length)?);
             commands = rest.get(length + 2..)?;
         }
-        start(out, count);
+        push_command_header(out, count);
         let keys = keys(&args)?;
         for (i, arg) in args.iter().enumerate() {
             let is_name = match &keys {

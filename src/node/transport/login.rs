@@ -12,15 +12,16 @@ use redis::{Cmd, ProtocolVersion, RedisError, RedisResult, Value};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use crate::error::NodeFailure;
-use crate::node::connection::{self, CLUSTER, Inbound, Info, failure};
+use crate::node::connection::{self, CLUSTER, Info, ReadBuffer, failure};
 use crate::types::Login;
 
 /// An async function that supplies the current value of something that may change, such as
 /// credentials.
-pub(crate) type Ask<T> = Arc<dyn Fn() -> BoxFuture<'static, Result<T, NodeFailure>> + Send + Sync>;
+pub(crate) type AsyncSupplier<T> =
+    Arc<dyn Fn() -> BoxFuture<'static, Result<T, NodeFailure>> + Send + Sync>;
 
 /// Phrases from login errors that are safe to quote, because they contain no arguments.
-const KNOWN_WORDS: [&str; 6] = [
+const QUOTABLE_ERRORS: [&str; 6] = [
     "invalid username-password pair or user is disabled",
     "unknown command",
     "without any password configured",
@@ -30,7 +31,7 @@ const KNOWN_WORDS: [&str; 6] = [
 ];
 
 /// Sends a command on an exclusively owned stream, and awaits its reply.
-pub(crate) async fn ask(
+pub(crate) async fn send_request(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     command: &Cmd,
 ) -> RedisResult<Value> {
@@ -38,7 +39,7 @@ pub(crate) async fn ask(
     // at once, possibly before our first bytes arrive.
     let _ = stream.write_all(&command.get_packed_command()).await;
     let _ = stream.flush().await;
-    let mut inbound = Inbound::default();
+    let mut inbound = ReadBuffer::default();
     loop {
         poll_fn(|cx| inbound.poll_fill(cx, stream)).await?;
         if let Some(reply) = inbound.next()? {
@@ -56,26 +57,26 @@ pub(crate) async fn log_in(
     db: i64,
 ) -> Result<bool, NodeFailure> {
     let mode = if protocol.supports_resp3() {
-        greet(stream, login).await?
+        send_hello(stream, login).await?
     } else {
         authenticate(stream, login).await?;
         None
     };
     if db != 0 {
-        let selected = ask(stream, redis::cmd("SELECT").arg(db)).await;
+        let selected = send_request(stream, redis::cmd("SELECT").arg(db)).await;
         selected.map_err(failure::of_connect)?;
     }
     if let Some(mode) = mode {
         return Ok(mode == CLUSTER);
     }
-    let info = ask(stream, redis::cmd("INFO").arg("server")).await;
+    let info = send_request(stream, redis::cmd("INFO").arg("server")).await;
     let info: String = connection::parse("INFO", &info.map_err(failure::of_connect)?)?;
     Ok(Info::new(&info).mode() == Some(CLUSTER))
 }
 
 /// Logs in with `HELLO 3`, and names the connection for `CLIENT LIST`. Returns the server's mode,
 /// if the reply includes it.
-async fn greet(
+async fn send_hello(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     login: &Login,
 ) -> Result<Option<String>, NodeFailure> {
@@ -88,7 +89,7 @@ async fn greet(
             .arg(password.reveal());
     }
     // `CLIENT SETNAME` would need a permission.
-    let reply = ask(stream, hello.arg("SETNAME").arg(client_name())).await;
+    let reply = send_request(stream, hello.arg("SETNAME").arg(client_name())).await;
     let reply = reply.map_err(of_login)?;
     let mut fields = reply.as_map_iter().into_iter().flatten();
     let mode = fields.find(|(name, _)| matches!(name, Value::BulkString(name) if name == b"mode"));
@@ -96,7 +97,7 @@ async fn greet(
 }
 
 /// The prefix of our connection names in `CLIENT LIST`.
-pub(crate) const CLIENT: &str = "redlock-quorum:";
+pub(crate) const CLIENT_NAME_PREFIX: &str = "redlock-quorum:";
 
 /// Returns the connection name `redlock-quorum:PROGRAM:PID`. Characters that servers reject in a
 /// name are replaced by `_`.
@@ -106,7 +107,7 @@ fn client_name() -> String {
         let program = program.file_stem().unwrap_or_default().to_string_lossy();
         program.replace(|c: char| !c.is_ascii_graphic(), "_")
     });
-    format!("{CLIENT}{}:{}", *PROGRAM, std::process::id())
+    format!("{CLIENT_NAME_PREFIX}{}:{}", *PROGRAM, std::process::id())
 }
 
 /// Logs in with `AUTH`, if there is a password.
@@ -119,12 +120,12 @@ pub(crate) async fn authenticate(
     };
     let mut auth = redis::cmd("AUTH");
     auth.arg(login.username.as_deref()).arg(password.reveal());
-    let mut reply = ask(stream, &auth).await;
+    let mut reply = send_request(stream, &auth).await;
     if let Err(error) = &reply
         && error.to_string().contains("wrong number of arguments")
     {
         // Servers without ACL users accept only a password.
-        reply = ask(stream, redis::cmd("AUTH").arg(password.reveal())).await;
+        reply = send_request(stream, redis::cmd("AUTH").arg(password.reveal())).await;
     }
     match reply.map_err(of_login) {
         Ok(_) => Ok(()),
@@ -140,8 +141,10 @@ fn of_login(error: impl Borrow<RedisError>) -> NodeFailure {
         return failure::of_first_command(error);
     };
     let message = error.detail().unwrap_or_default();
-    let known = KNOWN_WORDS.iter().find(|words| message.contains(**words));
-    failure::of_answer(code, known.unwrap_or(&"it refuses the login"))
+    let known = QUOTABLE_ERRORS
+        .iter()
+        .find(|words| message.contains(**words));
+    failure::of_error_reply(code, known.unwrap_or(&"it refuses the login"))
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::future::{self, BoxFuture};
 
-use super::connector::{Connector, Opened};
-use super::login::{Ask, authenticate};
+use super::connector::{Connector, OpenedStream};
+use super::login::{AsyncSupplier, authenticate};
 use super::tcp::{Tcp, Transport};
 use crate::error::NodeFailure;
 use crate::node::connection::{Stream, failure};
@@ -29,10 +29,10 @@ pub(crate) trait Voters: Send + Sync + 'static {
         &self,
         stream: &mut Box<dyn Stream>,
         voter: &Server,
-    ) -> impl Future<Output = Result<Report, NodeFailure>> + Send;
+    ) -> impl Future<Output = Result<MasterReport, NodeFailure>> + Send;
 
     /// Explains, for a failure message, why no majority agrees on a master.
-    fn disagreement(&self, counts: &Counts) -> String;
+    fn disagreement(&self, counts: &VoterTally) -> String;
 
     fn failure(&self, detail: String) -> NodeFailure;
 }
@@ -43,14 +43,14 @@ pub(crate) trait Voters: Send + Sync + 'static {
 /// and a voter names one master at a time, so clients that query at the same time never find
 /// different masters. Agreement on an epoch would not be enough, because a forced failover needs no
 /// majority: one voter chooses the epoch alone, and two voters may choose the same epoch.
-pub(crate) struct Majority<V> {
+pub(crate) struct MasterDiscovery<V> {
     pub(super) voters: V,
-    watched: Mutex<Vec<Arc<Voter>>>,
+    voter_connections: Mutex<Vec<Arc<Voter>>>,
     transport: Transport,
-    login: Ask<Login>,
+    login: AsyncSupplier<Login>,
     /// The timeout for the voters' replies while connecting.
     limit: Duration,
-    followed: Mutex<Option<Server>>,
+    current_master: Mutex<Option<Server>>,
 }
 
 /// A server's address, and the id by which all voters know the server.
@@ -83,7 +83,7 @@ impl fmt::Display for Server {
 
 /// One voter's view of the current master and of the other voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Report {
+pub(crate) struct MasterReport {
     pub(super) master: Server,
     /// The configuration epoch, which grows with every failover.
     pub(super) epoch: u64,
@@ -95,7 +95,7 @@ pub(crate) struct Report {
 
 /// The tally of a discovery round, for failure messages: how many voters were queried, reported a
 /// master, exist, and make a majority.
-pub(crate) struct Counts {
+pub(crate) struct VoterTally {
     pub(super) asked: usize,
     pub(super) knowing: usize,
     pub(super) all: usize,
@@ -118,25 +118,30 @@ impl Voter {
 }
 
 /// A voter's `host:port`, and its report or failure.
-type MemberAnswer = (String, Result<Report, NodeFailure>);
+type VoterReply = (String, Result<MasterReport, NodeFailure>);
 
-impl<V: Voters> Majority<V> {
+impl<V: Voters> MasterDiscovery<V> {
     /// Creates a connector that has no voters yet. `limit` is the connect timeout, of which the
     /// voters get half.
-    pub(crate) fn new(voters: V, transport: Transport, login: Ask<Login>, limit: Duration) -> Self {
+    pub(crate) fn new(
+        voters: V,
+        transport: Transport,
+        login: AsyncSupplier<Login>,
+        limit: Duration,
+    ) -> Self {
         Self {
             voters,
-            watched: Mutex::default(),
+            voter_connections: Mutex::default(),
             transport,
             login,
             limit: limit / 2,
-            followed: Mutex::default(),
+            current_master: Mutex::default(),
         }
     }
 
     /// Replaces the list of voters. Voters that stay in the list keep their connections.
     pub(crate) fn set_voters(&self, voters: &[Server]) {
-        let mut watched = self.watched.lock();
+        let mut watched = self.voter_connections.lock();
         let voters = voters.iter().map(|server| {
             let known = watched.iter().find(|voter| voter.server == *server);
             known
@@ -147,21 +152,25 @@ impl<V: Voters> Majority<V> {
     }
 
     pub(super) fn has_voters(&self) -> bool {
-        !self.watched.lock().is_empty()
+        !self.voter_connections.lock().is_empty()
     }
 
     /// Queries a single voter over a temporary connection.
-    pub(super) async fn ask_one(&self, voter: Server) -> Result<Report, NodeFailure> {
+    pub(super) async fn query_once(&self, voter: Server) -> Result<MasterReport, NodeFailure> {
         let limit = if self.has_voters() {
             self.limit / 2
         } else {
             // No other voter is known, so wait until the connect timeout ends the whole attempt.
             Duration::MAX
         };
-        self.ask_voter(&Voter::new(voter), limit).await
+        self.query_voter(&Voter::new(voter), limit).await
     }
 
-    async fn ask_voter(&self, voter: &Voter, limit: Duration) -> Result<Report, NodeFailure> {
+    async fn query_voter(
+        &self,
+        voter: &Voter,
+        limit: Duration,
+    ) -> Result<MasterReport, NodeFailure> {
         let answer = tokio::time::timeout(limit, async {
             let mut kept = voter.stream.lock().await;
             // Take the stream out during the request, so that it is not reused if the request is
@@ -191,36 +200,42 @@ impl<V: Voters> Majority<V> {
         Tcp {
             host: server.host.clone(),
             port: server.port,
-            transport: self.transport.certified_as(server.certified_as.as_deref()),
+            transport: self
+                .transport
+                .with_server_name(server.certified_as.as_deref()),
         }
     }
 
     /// Queries all voters, and returns the master that a majority names.
-    async fn ask(&self, limit: Duration) -> Result<Server, NodeFailure> {
-        let watched = self.watched.lock().clone();
+    async fn discover_master(&self, limit: Duration) -> Result<Server, NodeFailure> {
+        let watched = self.voter_connections.lock().clone();
         let answers = watched.iter().map(|voter| async move {
-            (voter.server.to_string(), self.ask_voter(voter, limit).await)
+            (
+                voter.server.to_string(),
+                self.query_voter(voter, limit).await,
+            )
         });
         let answers = future::join_all(answers).await;
         // New members are queried only in the next round, but already count towards the total.
         let reports = answers
             .iter()
             .filter_map(|(_, answer)| answer.as_ref().ok());
-        if let Some(Report { members, .. }) = reports.max_by_key(|report| report.members.len())
+        if let Some(MasterReport { members, .. }) =
+            reports.max_by_key(|report| report.members.len())
             && !members.is_empty()
         {
             self.set_voters(members);
         }
-        agreed(&self.voters, &answers)
+        majority_master(&self.voters, &answers)
     }
 }
 
-impl<V: Voters> Connector for Majority<V> {
-    fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>> {
+impl<V: Voters> Connector for MasterDiscovery<V> {
+    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
         Box::pin(async {
-            let master = self.ask(self.limit).await?;
+            let master = self.discover_master(self.limit).await?;
             let tcp = self.tcp(&master);
-            *self.followed.lock() = Some(master.clone());
+            *self.current_master.lock() = Some(master.clone());
             tcp.connect().await.map_err(|failure| {
                 let NodeFailure::Unreachable { detail } = failure else {
                     return failure;
@@ -235,11 +250,11 @@ impl<V: Voters> Connector for Majority<V> {
         Box::pin(async {
             loop {
                 tokio::time::sleep(CHECK_EVERY).await;
-                match self.ask(CHECK_LIMIT).await {
+                match self.discover_master(CHECK_LIMIT).await {
                     Err(failure) => return failure,
                     Ok(now)
                         if self
-                            .followed
+                            .current_master
                             .lock()
                             .as_ref()
                             .is_some_and(|followed| now.id == followed.id) => {}
@@ -250,7 +265,7 @@ impl<V: Voters> Connector for Majority<V> {
     }
 
     fn chosen(&self) -> Option<String> {
-        self.followed.lock().as_ref().map(Server::to_string)
+        self.current_master.lock().as_ref().map(Server::to_string)
     }
 }
 
@@ -259,11 +274,11 @@ impl<V: Voters> Connector for Majority<V> {
 ///
 /// The epoch matters if voters have restarted without their files: they name the original master
 /// until they learn of the current one.
-pub(super) fn agreed(
+pub(super) fn majority_master(
     voters: &impl Voters,
-    answers: &[MemberAnswer],
+    answers: &[VoterReply],
 ) -> Result<Server, NodeFailure> {
-    let reports: Vec<&Report> = answers
+    let reports: Vec<&MasterReport> = answers
         .iter()
         .filter_map(|(_, answer)| answer.as_ref().ok())
         .collect();
@@ -293,11 +308,11 @@ pub(super) fn agreed(
     }
 
     let answers = answers.iter().map(|(voter, answer)| match answer {
-        Ok(Report { master, epoch, .. }) => format!("{voter}: {master} in epoch {epoch}"),
+        Ok(MasterReport { master, epoch, .. }) => format!("{voter}: {master} in epoch {epoch}"),
         Err(failure) => format!("{voter}: {failure}"),
     });
     let answers = answers.collect::<Vec<_>>().join(", ");
-    let problem = voters.disagreement(&Counts {
+    let problem = voters.disagreement(&VoterTally {
         asked,
         knowing,
         all,

@@ -14,13 +14,13 @@ mod tcp;
 #[cfg(feature = "tls")]
 mod tls;
 
-pub(crate) use cluster::AtAddress;
+pub(crate) use cluster::DirectOrCluster;
 pub use connector::Certificate;
-pub(crate) use connector::{Connector, Management, MemberOfCluster, Opened};
+pub(crate) use connector::{Connector, Management, MemberOfCluster, OpenedStream};
 pub(crate) use hash_tag::{TAG, TaggedStream};
-pub(crate) use login::Ask;
-pub(super) use login::{CLIENT, log_in};
-pub(crate) use master_discovery::{Majority, Server};
+pub(crate) use login::AsyncSupplier;
+pub(super) use login::{CLIENT_NAME_PREFIX, log_in};
+pub(crate) use master_discovery::{MasterDiscovery, Server};
 pub(crate) use sentinel::Sentinels;
 pub(crate) use tcp::{Tcp, Transport};
 #[cfg(feature = "tls")]

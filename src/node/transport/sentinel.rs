@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use redis::{RedisError, Value};
 
-use super::login::ask;
-use super::master_discovery::{Counts, Report, Server, Voters};
+use super::login::send_request;
+use super::master_discovery::{MasterReport, Server, VoterTally, Voters};
 use crate::error::NodeFailure;
 use crate::node::connection::{self, Stream, failure};
 
@@ -28,29 +28,35 @@ pub(crate) struct Sentinels {
 
 /// The parsed reply to `SENTINEL MASTER`.
 #[derive(Debug, PartialEq, Eq)]
-enum Named {
-    Master(Report),
+enum MasterReply {
+    Master(MasterReport),
     /// A failover is in progress: the report has the new epoch, but the old master's address.
-    OldMaster(Report),
+    OldMaster(MasterReport),
 }
 
 impl Voters for Sentinels {
-    async fn ask(&self, stream: &mut Box<dyn Stream>, _: &Server) -> Result<Report, NodeFailure> {
-        let reply = self.ask_about(stream, "MASTER").await;
+    async fn ask(
+        &self,
+        stream: &mut Box<dyn Stream>,
+        _: &Server,
+    ) -> Result<MasterReport, NodeFailure> {
+        let reply = self.send_subcommand(stream, "MASTER").await;
         let reply = reply.map_err(failure::of_first_command)?;
         match parse(&reply)? {
-            Named::Master(report) => Ok(report),
-            Named::OldMaster(report) => {
+            MasterReply::Master(report) => Ok(report),
+            MasterReply::OldMaster(report) => {
                 // The address is read after the epoch, so the master is never older than the epoch.
-                let reply = self.ask_about(stream, "GET-MASTER-ADDR-BY-NAME").await;
+                let reply = self
+                    .send_subcommand(stream, "GET-MASTER-ADDR-BY-NAME")
+                    .await;
                 let master = parse_address(&reply.map_err(of_new_master)?)?;
-                Ok(Report { master, ..report })
+                Ok(MasterReport { master, ..report })
             }
         }
     }
 
-    fn disagreement(&self, counts: &Counts) -> String {
-        let Counts {
+    fn disagreement(&self, counts: &VoterTally) -> String {
+        let VoterTally {
             asked,
             knowing,
             all,
@@ -76,12 +82,12 @@ impl Voters for Sentinels {
 }
 
 impl Sentinels {
-    async fn ask_about(
+    async fn send_subcommand(
         &self,
         stream: &mut Box<dyn Stream>,
         subcommand: &str,
     ) -> Result<Value, RedisError> {
-        ask(
+        send_request(
             stream,
             redis::cmd("SENTINEL").arg(subcommand).arg(&self.service),
         )
@@ -90,7 +96,7 @@ impl Sentinels {
 }
 
 /// Parses the reply to `SENTINEL MASTER`: names and values alternate.
-fn parse(reply: &Value) -> Result<Named, NodeFailure> {
+fn parse(reply: &Value) -> Result<MasterReply, NodeFailure> {
     let fields = redis::from_redis_value_ref(reply).unwrap_or_default();
     let (Some(host), Some(port), Some(epoch), Some(others)) = (
         field(&fields, "ip"),
@@ -98,18 +104,20 @@ fn parse(reply: &Value) -> Result<Named, NodeFailure> {
         field(&fields, "config-epoch"),
         field::<u16>(&fields, "num-other-sentinels"),
     ) else {
-        return Err(failure::of_reply("SENTINEL MASTER", reply));
+        return Err(failure::unexpected_reply("SENTINEL MASTER", reply));
     };
-    let report = Report {
-        master: resolved(host, port)?,
+    let report = MasterReport {
+        master: require_resolved(host, port)?,
         epoch,
         voters: usize::from(others) + 1,
         members: Vec::new(),
     };
     // The field exists only during a failover, and only on the Sentinel that leads it.
     Ok(match fields.get("failover-state") {
-        Some(state) if !BEFORE_PROMOTION.contains(&state.as_str()) => Named::OldMaster(report),
-        Some(_) | None => Named::Master(report),
+        Some(state) if !BEFORE_PROMOTION.contains(&state.as_str()) => {
+            MasterReply::OldMaster(report)
+        }
+        Some(_) | None => MasterReply::Master(report),
     })
 }
 
@@ -120,12 +128,12 @@ fn field<T: FromStr>(fields: &HashMap<String, String>, name: &str) -> Option<T> 
 /// Parses the reply to `SENTINEL GET-MASTER-ADDR-BY-NAME`.
 fn parse_address(reply: &Value) -> Result<Server, NodeFailure> {
     let (host, port) = connection::parse("SENTINEL GET-MASTER-ADDR-BY-NAME", reply)?;
-    resolved(host, port)
+    require_resolved(host, port)
 }
 
 /// Returns the server at an address that a Sentinel reported. Fails if the host is empty, which
 /// means that the Sentinel has not resolved the master's host name yet.
-fn resolved(host: String, port: u16) -> Result<Server, NodeFailure> {
+fn require_resolved(host: String, port: u16) -> Result<Server, NodeFailure> {
     if host.is_empty() {
         return Err(failure::unexpected(
             "the sentinel cannot resolve the master's host name",

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 
-use super::connector::{Connector, Opened};
+use super::connector::{Connector, OpenedStream};
 use super::dns;
 use crate::error::NodeFailure;
 use crate::node::connection::{Stream, failure};
@@ -37,7 +37,7 @@ pub(crate) enum Transport {
 impl Transport {
     /// Returns a copy of this transport that expects `name` in the server's certificate. A
     /// configured server name takes precedence.
-    pub(super) fn certified_as(&self, name: Option<&str>) -> Self {
+    pub(super) fn with_server_name(&self, name: Option<&str>) -> Self {
         #[cfg(feature = "tls")]
         if let Self::Tls(tls) = self
             && tls.server_name.is_none()
@@ -55,7 +55,7 @@ impl Transport {
 }
 
 impl Connector for Tcp {
-    fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>> {
+    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
         Box::pin(async {
             match &self.transport {
                 Transport::Plain => Ok(self.open().await?.into()),
@@ -69,7 +69,7 @@ impl Connector for Tcp {
     }
 
     fn addresses(&self) -> BoxFuture<'_, Vec<IpAddr>> {
-        Box::pin(async { dns::of(&self.host).await.unwrap_or_default() })
+        Box::pin(async { dns::addresses_of(&self.host).await.unwrap_or_default() })
     }
 
     fn probed_address(&self) -> Option<String> {

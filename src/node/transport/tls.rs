@@ -13,8 +13,8 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, ClientConfig, Error as TlsError, RootCertStore};
 
-use super::connector::{Certificate, Opened};
-use super::login::Ask;
+use super::connector::{Certificate, OpenedStream};
+use super::login::AsyncSupplier;
 use crate::error::{NodeFailure, TlsCause};
 use crate::node::connection::{Stream, failure};
 
@@ -22,7 +22,7 @@ use crate::node::connection::{Stream, failure};
 #[derive(Clone)]
 pub(crate) struct TlsClient {
     /// Supplies the TLS configuration. Called for each connection, because the files may change.
-    pub(crate) config: Ask<Arc<ClientConfig>>,
+    pub(crate) config: AsyncSupplier<Arc<ClientConfig>>,
     /// The name to expect in the server's certificate, if it differs from the dialed host.
     pub(crate) server_name: Option<ServerName<'static>>,
     /// The handshake timeout. A server that does not speak TLS never replies, because it waits for
@@ -36,7 +36,7 @@ impl TlsClient {
         config: Arc<ClientConfig>,
         host: &str,
         stream: TcpStream,
-    ) -> Result<Opened, NodeFailure> {
+    ) -> Result<OpenedStream, NodeFailure> {
         let server_name = match &self.server_name {
             Some(name) => name.clone(),
             None => ServerName::try_from(host.to_owned()).map_err(|_| NodeFailure::Tls {
@@ -61,7 +61,7 @@ impl TlsClient {
             let valid = chain.iter().filter_map(validity);
             valid.map(move |valid| Certificate { is_ours, valid })
         });
-        Ok(Opened {
+        Ok(OpenedStream {
             certificates: certificates.collect(),
             stream: Box::new(stream),
         })
@@ -80,11 +80,11 @@ impl Stream for TlsStream<TcpStream> {
 fn validity(certificate: &CertificateDer<'_>) -> Option<Range<SystemTime>> {
     const LAST: Duration = Duration::from_secs(u32::MAX as u64 * 1000);
     let certificate = ParsedCertificate::try_from(certificate).ok()?;
-    let from = match refusal(&certificate, Duration::ZERO) {
+    let from = match verification_error(&certificate, Duration::ZERO) {
         Some(CertificateError::NotValidYetContext { not_before, .. }) => system_time(not_before)?,
         Some(_) | None => SystemTime::UNIX_EPOCH,
     };
-    match refusal(&certificate, LAST) {
+    match verification_error(&certificate, LAST) {
         Some(CertificateError::ExpiredContext { not_after, .. }) => {
             Some(from..system_time(not_after)?)
         }
@@ -93,7 +93,10 @@ fn validity(certificate: &CertificateDer<'_>) -> Option<Range<SystemTime>> {
 }
 
 /// Returns the error from verifying a certificate at Unix time `at`, without any trusted CA.
-fn refusal(certificate: &ParsedCertificate<'_>, at: Duration) -> Option<CertificateError> {
+fn verification_error(
+    certificate: &ParsedCertificate<'_>,
+    at: Duration,
+) -> Option<CertificateError> {
     let roots = RootCertStore::empty();
     let at = UnixTime::since_unix_epoch(at);
     match verify_server_cert_signed_by_trust_anchor(certificate, &roots, &[], at, &[]) {

@@ -41,7 +41,7 @@ impl ClockReading {
 
     /// Returns the lower and upper bound of how far the node's clock was ahead of ours, in
     /// nanoseconds.
-    pub(super) fn offset(self) -> (i128, i128) {
+    pub(super) fn offset_bounds(self) -> (i128, i128) {
         let clock = i128::from(self.clock) * 1000;
         (
             clock - i128::from(self.received.as_nanos()),
@@ -73,27 +73,27 @@ impl ClockReading {
 
 /// The allowed drift between two clocks. Any advance beyond it is a clock jump.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct ClockRule {
+pub(crate) struct DriftAllowance {
     per_million: u64,
     slack: Duration,
 }
 
-impl ClockRule {
+impl DriftAllowance {
     pub(crate) fn new(drift: Drift) -> Self {
         Self {
-            per_million: drift.per_million().min(DRIFT_MAX),
+            per_million: drift.factor_ppm().min(DRIFT_MAX),
             slack: drift.floor.min(SLACK_MAX),
         }
     }
 
     /// Returns how far two clocks may drift apart within `stretch`.
-    pub(crate) fn allowed(self, stretch: Duration) -> Duration {
-        nanos(self.drifted(Moment::from_nanos(0) + stretch)) + self.slack
+    pub(crate) fn allowed_drift(self, stretch: Duration) -> Duration {
+        nanos(self.drift_since_origin(Moment::from_nanos(0) + stretch)) + self.slack
     }
 
     /// Returns the drift allowed between our clock's origin and `at`, in nanoseconds. Unlike
-    /// [`allowed`](Self::allowed), it excludes the constant slack.
-    fn drifted(self, at: Moment) -> i128 {
+    /// [`allowed_drift`](Self::allowed_drift), it excludes the constant slack.
+    fn drift_since_origin(self, at: Moment) -> i128 {
         i128::from(at.as_nanos()) * i128::from(self.per_million) / 1_000_000
     }
 }
@@ -105,32 +105,37 @@ pub(crate) struct ClockHistory {
     /// The baseline for detecting jumps, in nanoseconds: the minimum, over all readings, of the
     /// node's offset from our clock, minus its known jumps and the drift allowed since our clock's
     /// origin. A later reading that exceeds the baseline shows a jump.
-    lowest: Option<i128>,
-    gained: Duration,
+    baseline: Option<i128>,
+    total_jump: Duration,
     last: Option<ClockReading>,
 }
 
 impl ClockHistory {
     /// Adds a reading, and returns how far the node's clock has jumped ahead of ours since the
     /// earlier readings, beyond the allowed drift. Returns zero if the excess is within the slack.
-    pub(crate) fn handle_reading(&mut self, reading: ClockReading, rule: ClockRule) -> Duration {
-        let (least, most) = reading.offset();
-        let before = self.gained;
-        if let Some(lowest) = self.lowest {
-            let gained = nanos(least - rule.drifted(reading.received) - lowest);
-            if gained > self.gained + rule.slack {
-                self.gained = gained;
+    pub(crate) fn handle_reading(
+        &mut self,
+        reading: ClockReading,
+        rule: DriftAllowance,
+    ) -> Duration {
+        let (least, most) = reading.offset_bounds();
+        let before = self.total_jump;
+        if let Some(lowest) = self.baseline {
+            let gained = nanos(least - rule.drift_since_origin(reading.received) - lowest);
+            if gained > self.total_jump + rule.slack {
+                self.total_jump = gained;
             }
         }
-        let level = most - rule.drifted(reading.sent) - self.gained.as_nanos().cast_signed();
-        self.lowest = Some(self.lowest.map_or(level, |lowest| lowest.min(level)));
+        let level =
+            most - rule.drift_since_origin(reading.sent) - self.total_jump.as_nanos().cast_signed();
+        self.baseline = Some(self.baseline.map_or(level, |lowest| lowest.min(level)));
         if self
             .last
             .is_none_or(|last| last.received <= reading.received)
         {
             self.last = Some(reading);
         }
-        self.gained - before
+        self.total_jump - before
     }
 
     pub(crate) fn last(&self) -> Option<ClockReading> {

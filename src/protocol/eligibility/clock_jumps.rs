@@ -13,7 +13,7 @@
 //! A jump delays grants until the leases from before the jump have expired. The exception is a jump
 //! that is common to so many nodes that every quorum includes one of them. It is attributed to a
 //! stop of our own clock, which affects no other client, and delays grants only for
-//! [`ALL_READ_WITHIN`]. If instead all node clocks were set forward equally, the other clients have
+//! [`ALL_CLIENTS_OBSERVE_WITHIN`]. If instead all node clocks were set forward equally, the other clients have
 //! noticed it by then.
 //!
 //! Example: a lease of 10 s is acquired at 0 s, and our clock then stops for 3 s. The first
@@ -25,121 +25,121 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::clock_history::ClockReading;
-use super::intervals::{ALL_READ_WITHIN, LONGEST_LEASE};
+use super::intervals::{ALL_CLIENTS_OBSERVE_WITHIN, LONGEST_LEASE};
 use crate::protocol::Quorum;
 use crate::types::sync::{AtomicU64, Mutex, MutexGuard};
 use crate::types::{Moment, NodeId};
 
 /// The length of the periods within which a node's old jumps are merged into one log entry. Merging
 /// bounds the log, because a clock may jump at every reading.
-const ADDED_UP_FOR: Duration = Duration::from_secs(10 * 60);
+const MERGE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
 /// The clock jumps that one client has noticed on all its nodes. The client's leases share this
 /// value.
 #[derive(Debug)]
-pub(crate) struct Gains {
+pub(crate) struct ClockJumps {
     quorum: Quorum,
     /// The largest jump that can go unnoticed in the drift allowed between two readings.
-    hidden: Duration,
+    undetectable_jump: Duration,
     /// When the latest jump was noticed, in nanoseconds on our clock, or 0 if there was none.
     /// Provides a lock-free fast path, because there is almost never a jump to account for.
-    latest: AtomicU64,
-    log: Mutex<Log>,
+    latest_noticed: AtomicU64,
+    log: Mutex<JumpLog>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Log {
+struct JumpLog {
     /// How long the longest lease of any client may last.
-    lasts: Duration,
-    gains: Vec<Gain>,
+    longest_lease: Duration,
+    jumps: Vec<ClockJump>,
     /// The jumps derived from recorded clock offsets: the node, how far it is ahead of the other
     /// nodes, and until when that matters.
-    ahead: Vec<(NodeId, Duration, Moment)>,
+    ahead_of_peers: Vec<(NodeId, Duration, Moment)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Gain {
+struct ClockJump {
     node: NodeId,
     /// The lower bound of the jump's size.
-    by: Duration,
+    size: Duration,
     /// How much larger than `by` the jump may be. The node read its clock at an unknown moment
     /// within this round trip.
     round_trip: Duration,
     noticed: Moment,
 }
 
-impl Log {
+impl JumpLog {
     /// Compacts the log: drops jumps that are older than the longest possible lease, and merges old
     /// jumps of one node that fall into the same period.
     ///
     /// Merging errs on the safe side: a lease that has not been renewed since then may end earlier
     /// than necessary.
-    fn add_up(&mut self, now: Moment) {
-        let kept_since = now.ago(LONGEST_LEASE);
-        let apart_since = now.ago(self.lasts * 2);
-        let mut kept: Vec<Gain> = Vec::new();
-        for gain in self.gains.drain(..) {
+    fn compact(&mut self, now: Moment) {
+        let kept_since = now.saturating_sub(LONGEST_LEASE);
+        let apart_since = now.saturating_sub(self.longest_lease * 2);
+        let mut kept: Vec<ClockJump> = Vec::new();
+        for gain in self.jumps.drain(..) {
             if gain.noticed < kept_since {
                 continue;
             }
-            let period = gain.noticed.align_down(ADDED_UP_FOR);
+            let period = gain.noticed.align_down(MERGE_PERIOD);
             let earlier = kept.iter_mut().find(|earlier| {
-                earlier.node == gain.node && earlier.noticed.align_down(ADDED_UP_FOR) == period
+                earlier.node == gain.node && earlier.noticed.align_down(MERGE_PERIOD) == period
             });
             match earlier {
                 Some(earlier) if gain.noticed < apart_since => {
-                    earlier.by += gain.by;
+                    earlier.size += gain.size;
                     earlier.round_trip = earlier.round_trip.max(gain.round_trip);
                     earlier.noticed = gain.noticed;
                 }
                 Some(_) | None => kept.push(gain),
             }
         }
-        self.gains = kept;
+        self.jumps = kept;
     }
 
     /// Returns a lower bound for the sum of the node's jumps noticed since `at`.
-    fn since(&self, node: NodeId, at: Moment) -> Duration {
-        self.gains
+    fn min_jump_since(&self, node: NodeId, at: Moment) -> Duration {
+        self.jumps
             .iter()
             .filter(|gain| gain.node == node && at <= gain.noticed)
-            .map(|gain| gain.by)
+            .map(|gain| gain.size)
             .sum()
     }
 
     /// Returns an upper bound for the sum of the node's jumps noticed since `at`.
-    fn at_most_since(&self, node: NodeId, at: Moment) -> Duration {
-        let gains = self.gains.iter();
+    fn max_jump_since(&self, node: NodeId, at: Moment) -> Duration {
+        let gains = self.jumps.iter();
         let hidden = gains
             .filter(|gain| gain.node == node && at <= gain.noticed)
             .map(|gain| gain.round_trip)
             .max();
-        self.since(node, at) + hidden.unwrap_or_default()
+        self.min_jump_since(node, at) + hidden.unwrap_or_default()
     }
 }
 
 /// The delay that a clock jump imposes on a node's grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Delay {
+pub(crate) struct GrantDelay {
     /// The time from which a grant made now counts. By then, no other client's lease can rely on
     /// the same key.
     pub(crate) counts_from: Moment,
     /// The time from which grants count immediately again.
-    pub(crate) over: Moment,
+    pub(crate) ends_at: Moment,
 }
 
-impl Gains {
+impl ClockJumps {
     /// Creates an empty log. `lasts` is how long the longest lease of any client may last.
     pub(crate) fn new(quorum: Quorum, hidden: Duration, lasts: Duration) -> Self {
-        let log = Log {
-            lasts,
-            gains: Vec::new(),
-            ahead: Vec::new(),
+        let log = JumpLog {
+            longest_lease: lasts,
+            jumps: Vec::new(),
+            ahead_of_peers: Vec::new(),
         };
         Self {
             quorum,
-            hidden,
-            latest: AtomicU64::new(0),
+            undetectable_jump: hidden,
+            latest_noticed: AtomicU64::new(0),
             log: Mutex::new(log),
         }
     }
@@ -152,21 +152,22 @@ impl Gains {
         }
         let noticed = reading.received;
         let mut log = self.log();
-        log.add_up(noticed);
-        log.gains.push(Gain {
+        log.compact(noticed);
+        log.jumps.push(ClockJump {
             node,
-            by,
+            size: by,
             round_trip: reading.round_trip(),
             noticed,
         });
-        self.latest.fetch_max(noticed.as_nanos(), Ordering::AcqRel);
-        by > self.hidden
+        self.latest_noticed
+            .fetch_max(noticed.as_nanos(), Ordering::AcqRel);
+        by > self.undetectable_jump
     }
 
     /// Stores what the node records show at `now`. `lasts` is how long the longest lease may last.
     /// `ahead` lists the nodes that are ahead of the others, by how much, and until when that
     /// matters.
-    pub(crate) fn handle_written(
+    pub(crate) fn handle_recorded_offsets(
         &self,
         lasts: Duration,
         ahead: Vec<(NodeId, Duration, Moment)>,
@@ -174,10 +175,11 @@ impl Gains {
     ) {
         let mut log = self.log();
         if !ahead.is_empty() {
-            self.latest.fetch_max(now.as_nanos(), Ordering::AcqRel);
+            self.latest_noticed
+                .fetch_max(now.as_nanos(), Ordering::AcqRel);
         }
-        log.lasts = lasts;
-        log.ahead = ahead;
+        log.longest_lease = lasts;
+        log.ahead_of_peers = ahead;
     }
 
     /// Returns an upper bound for how far the node's clock has jumped since `at`.
@@ -185,72 +187,75 @@ impl Gains {
     /// A jump that is attributed to a stop of our own clock applies to all nodes, including nodes
     /// that have not replied since. A jump noticed exactly at `at` is included, because a stopped
     /// clock shows the same time before and after the stop.
-    pub(crate) fn since(&self, node: NodeId, at: Moment) -> Duration {
-        if self.latest.load(Ordering::Acquire) < at.as_nanos() {
+    pub(crate) fn max_jump_since(&self, node: NodeId, at: Moment) -> Duration {
+        if self.latest_noticed.load(Ordering::Acquire) < at.as_nanos() {
             return Duration::ZERO;
         }
         let log = self.log();
-        let shared = self.shared(|node| log.at_most_since(node, at));
-        log.at_most_since(node, at).max(shared)
+        let shared = self.common_jump(|node| log.max_jump_since(node, at));
+        log.max_jump_since(node, at).max(shared)
     }
 
     /// Returns the largest jump that is common to so many nodes that every quorum includes one of
     /// them.
-    fn shared(&self, gained: impl Fn(NodeId) -> Duration) -> Duration {
+    fn common_jump(&self, gained: impl Fn(NodeId) -> Duration) -> Duration {
         let shared = self
             .quorum
-            .highest_of_enough(|node| Some(Reverse(gained(node))));
+            .highest_reached_by_quorum(|node| Some(Reverse(gained(node))));
         shared.unwrap_or_default().0
     }
 
     /// Returns the delay for the node's grants, or `None` if they count immediately. Grants are
     /// delayed while other clients' leases may outlast their keys on the node.
-    pub(crate) fn delay(&self, node: NodeId, now: Moment) -> Option<Delay> {
-        if !self.are_any(now) {
+    pub(crate) fn grant_delay(&self, node: NodeId, now: Moment) -> Option<GrantDelay> {
+        if !self.has_recent_jump(now) {
             return None;
         }
         let log = self.log();
-        let gains = log.gains.iter().filter(|gain| gain.node == node);
+        let gains = log.jumps.iter().filter(|gain| gain.node == node);
         let last = gains.map(|gain| gain.noticed).max().unwrap_or_default();
-        let fresh = log.since(node, now.ago(ALL_READ_WITHIN));
-        let fresh_until = last + ALL_READ_WITHIN;
-        let fresh = Delay {
+        let fresh = log.min_jump_since(node, now.saturating_sub(ALL_CLIENTS_OBSERVE_WITHIN));
+        let fresh_until = last + ALL_CLIENTS_OBSERVE_WITHIN;
+        let fresh = GrantDelay {
             counts_from: fresh_until.min(now + fresh),
-            over: fresh_until,
+            ends_at: fresh_until,
         };
         // For jumps of this node alone, it is not certain how long they matter: a client may just
         // have acquired a longer lease.
-        let since = now.ago(log.lasts);
+        let since = now.saturating_sub(log.longest_lease);
         let alone = log
-            .since(node, since)
-            .saturating_sub(self.shared(|node| log.since(node, since)));
-        let alone = (alone > self.hidden).then(|| Delay {
+            .min_jump_since(node, since)
+            .saturating_sub(self.common_jump(|node| log.min_jump_since(node, since)));
+        let alone = (alone > self.undetectable_jump).then(|| GrantDelay {
             counts_from: now + alone,
-            over: last + log.lasts,
+            ends_at: last + log.longest_lease,
         });
-        let ahead = log.ahead.iter().filter(|(ahead, ..)| *ahead == node);
-        let ahead = ahead.map(|(_, by, over)| Delay {
+        let ahead = log
+            .ahead_of_peers
+            .iter()
+            .filter(|(ahead, ..)| *ahead == node);
+        let ahead = ahead.map(|(_, by, over)| GrantDelay {
             counts_from: now + *by,
-            over: *over,
+            ends_at: *over,
         });
         ahead
             .chain(alone)
             .chain([fresh])
-            .filter(|delay| now < delay.counts_from && now < delay.over)
-            .reduce(|one, other| Delay {
+            .filter(|delay| now < delay.counts_from && now < delay.ends_at)
+            .reduce(|one, other| GrantDelay {
                 counts_from: one.counts_from.max(other.counts_from),
-                over: one.over.max(other.over),
+                ends_at: one.ends_at.max(other.ends_at),
             })
     }
 
     /// Whether any jump is so recent that a lease may still be valid although its key has expired
     /// on a node.
-    pub(crate) fn are_any(&self, now: Moment) -> bool {
-        let latest = self.latest.load(Ordering::Acquire);
-        latest > 0 && now < Moment::from_nanos(latest) + self.log().lasts
+    pub(crate) fn has_recent_jump(&self, now: Moment) -> bool {
+        let latest = self.latest_noticed.load(Ordering::Acquire);
+        latest > 0 && now < Moment::from_nanos(latest) + self.log().longest_lease
     }
 
-    fn log(&self) -> MutexGuard<'_, Log> {
+    fn log(&self) -> MutexGuard<'_, JumpLog> {
         self.log.lock()
     }
 }
@@ -265,7 +270,7 @@ mod state {
 
     use super::*;
 
-    impl Gains {
+    impl ClockJumps {
         /// Returns an empty log, for clocks that never jump.
         pub(crate) fn none() -> std::sync::Arc<Self> {
             let quorum = Quorum::new(
@@ -276,26 +281,26 @@ mod state {
         }
     }
 
-    impl Clone for Gains {
+    impl Clone for ClockJumps {
         fn clone(&self) -> Self {
-            let latest = AtomicU64::new(self.latest.load(Ordering::Relaxed));
+            let latest = AtomicU64::new(self.latest_noticed.load(Ordering::Relaxed));
             Self {
-                latest,
+                latest_noticed: latest,
                 log: Mutex::new(self.log().clone()),
                 ..*self
             }
         }
     }
 
-    impl PartialEq for Gains {
+    impl PartialEq for ClockJumps {
         fn eq(&self, other: &Self) -> bool {
             std::ptr::eq(self, other) || *self.log() == *other.log()
         }
     }
 
-    impl Eq for Gains {}
+    impl Eq for ClockJumps {}
 
-    impl Hash for Gains {
+    impl Hash for ClockJumps {
         fn hash<H: Hasher>(&self, state: &mut H) {
             self.log().hash(state);
         }

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use super::clock_history::{ClockReading, ClockRule};
+use super::clock_history::{ClockReading, DriftAllowance};
 use super::quarantine::NodeView;
 use crate::protocol::{NodeSet, Quorum};
 use crate::types::{NodeId, micros};
@@ -18,23 +18,23 @@ use crate::types::{NodeId, micros};
 /// The offset of a node's clock from a peer's clock. The node was ahead by at least `least` and at
 /// most `most` microseconds, measured at the time `at` on the node's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct PeerClock {
+pub(crate) struct ClockOffset {
     pub(crate) at: u64,
     pub(crate) least: i64,
     pub(crate) most: i64,
 }
 
-impl PeerClock {
+impl ClockOffset {
     /// Computes the offset between two clocks that were read at about the same time. The result is
     /// dated to the earlier of the two readings.
-    pub(crate) fn of(own: ClockReading, other: ClockReading) -> Self {
-        let (own_least, own_most) = own.offset();
-        let (other_least, other_most) = other.offset();
+    pub(crate) fn between(own: ClockReading, other: ClockReading) -> Self {
+        let (own_least, own_most) = own.offset_bounds();
+        let (other_least, other_most) = other.offset_bounds();
         let apart = other.sent.until(own.received);
         Self {
             at: own.clock.saturating_sub(micros(apart)),
-            least: clamped((own_least - other_most).div_euclid(1000)),
-            most: clamped((own_most - other_least).div_euclid(1000) + 1),
+            least: saturate_to_i64((own_least - other_most).div_euclid(1000)),
+            most: saturate_to_i64((own_most - other_least).div_euclid(1000) + 1),
         }
     }
 }
@@ -44,11 +44,11 @@ impl PeerClock {
 ///
 /// Every client that acquires a lease also records offsets. An offset older than `lately` can
 /// therefore be ignored: the leases from before it have expired.
-pub(crate) fn ahead(
+pub(crate) fn jump_against_peers(
     node: usize,
     known: &[Option<NodeView>],
     quorum: Quorum,
-    rule: ClockRule,
+    rule: DriftAllowance,
     lately: Duration,
 ) -> Option<(Duration, Duration)> {
     let own = known[node].as_ref()?;
@@ -58,7 +58,7 @@ pub(crate) fn ahead(
         match other
             .as_ref()
             .filter(|other| other.is_up)
-            .and_then(|other| compared(own, other, rule, lately))
+            .and_then(|other| jump_against_peer(own, other, rule, lately))
         {
             Some((Duration::ZERO, _)) => alike.insert(NodeId(i)),
             gained => ahead = ahead.max(gained),
@@ -73,14 +73,14 @@ pub(crate) fn ahead(
 ///
 /// Returns `None` if there is no recent recorded offset, or if `other` has moved ahead. In that
 /// case both clocks may have jumped, and `other` further.
-fn compared(
+fn jump_against_peer(
     own: &NodeView,
     other: &NodeView,
-    rule: ClockRule,
+    rule: DriftAllowance,
     lately: Duration,
 ) -> Option<(Duration, Duration)> {
-    let before = own.record.clocks.get(&other.record.id)?;
-    let now = PeerClock::of(own.reading, other.reading);
+    let before = own.record.clock_offsets.get(&other.record.id)?;
+    let now = ClockOffset::between(own.reading, other.reading);
     // Measure the age on the other node's clock, because a clock that has jumped ahead overstates
     // it.
     let then = before
@@ -89,18 +89,18 @@ fn compared(
     let age = other.reading.clock.saturating_sub(then);
     let left = lately.checked_sub(Duration::from_micros(age))?;
     let apart = own.reading.clock.saturating_sub(now.at);
-    let allowed = rule.allowed(Duration::from_micros(age.saturating_add(apart)));
-    let is_other_ahead = allowed < exceeds(before.least, now.most);
-    let gain = exceeds(now.least, before.most);
+    let allowed = rule.allowed_drift(Duration::from_micros(age.saturating_add(apart)));
+    let is_other_ahead = allowed < excess_over(before.least, now.most);
+    let gain = excess_over(now.least, before.most);
     let gain = if allowed < gain { gain } else { Duration::ZERO };
     (!is_other_ahead).then_some((gain, left))
 }
 
 /// Returns by how much `more` exceeds `than`, both in microseconds, or zero if it does not.
-fn exceeds(more: i64, than: i64) -> Duration {
+fn excess_over(more: i64, than: i64) -> Duration {
     Duration::from_micros(u64::try_from(more.saturating_sub(than)).unwrap_or(0))
 }
 
-fn clamped(nanos: i128) -> i64 {
+fn saturate_to_i64(nanos: i128) -> i64 {
     i64::try_from(nanos).unwrap_or(if nanos < 0 { i64::MIN } else { i64::MAX })
 }

@@ -8,7 +8,7 @@ use crate::types::Ttl;
 /// The time by which a quarantine exceeds the longest lease plus its drift. The margin covers the
 /// uncertainty about a node's clock, which is up to a round trip, and the time between an
 /// announcement and the first grant.
-pub(super) const MARGIN: Duration = Duration::from_secs(2);
+pub(super) const QUARANTINE_MARGIN: Duration = Duration::from_secs(2);
 
 /// The upper limit for `max_ttl`. A lock that outlives its crashed holder by more than a day is a
 /// configuration error.
@@ -19,26 +19,26 @@ pub(crate) const LONGEST_LEASE: Duration = Duration::from_secs(24 * 60 * 60);
 /// Quarantines cover only leases up to this length, so that one client's long lock does not make
 /// all other clients wait. A longer lease is renewed as often as a lease of this length; see
 /// `docs/safety.md`.
-pub(crate) const ORDINARY_TTL: Duration = Duration::from_secs(20);
+pub(crate) const ANNOUNCED_TTL_MAX: Duration = Duration::from_secs(20);
 
 /// The longest interval between a client's observations of a node.
-pub(super) const OBSERVE_EVERY_MAX: Duration = Duration::from_millis(2500);
+pub(super) const OBSERVATION_INTERVAL_MAX: Duration = Duration::from_millis(2500);
 /// The shortest observation interval. Each observation costs a server about 0.1 ms.
-const OBSERVE_EVERY_MIN: Duration = Duration::from_millis(250);
+const OBSERVATION_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
 /// Returns the observation interval of a client with this `max_ttl`. The interval allows several
 /// observations during the client's longest lease.
-pub(crate) fn observe_every(max_ttl: Ttl) -> Duration {
-    (max_ttl.as_duration() / 8).clamp(OBSERVE_EVERY_MIN, OBSERVE_EVERY_MAX)
+pub(crate) fn observation_interval(max_ttl: Ttl) -> Duration {
+    (max_ttl.as_duration() / 8).clamp(OBSERVATION_INTERVAL_MIN, OBSERVATION_INTERVAL_MAX)
 }
 
 /// Returns how long a node's grants count after an observation, for a client with the given
 /// observation interval.
 ///
 /// A client that was paused for longer must first observe the node again, because by then the nodes
-/// may have forgotten that the client uses them. The result includes half of [`MARGIN`] to allow
+/// may have forgotten that the client uses them. The result includes half of [`QUARANTINE_MARGIN`] to allow
 /// for late observations.
-pub(crate) const fn observation_lasts(observe_every: Duration) -> Duration {
+pub(crate) const fn observation_validity(observe_every: Duration) -> Duration {
     observe_every
         .saturating_mul(2)
         .saturating_add(Duration::from_millis(1000))
@@ -46,35 +46,36 @@ pub(crate) const fn observation_lasts(observe_every: Duration) -> Duration {
 
 /// The time within which every client that can reach the nodes observes them, whatever its
 /// settings.
-pub(super) const ALL_READ_WITHIN: Duration = observation_lasts(OBSERVE_EVERY_MAX);
+pub(super) const ALL_CLIENTS_OBSERVE_WITHIN: Duration =
+    observation_validity(OBSERVATION_INTERVAL_MAX);
 
 /// The tolerance for the recorded time at which a lease length was first announced: the true time
 /// may be this much earlier.
 ///
 /// A client derives that time from its own age. Its clock drifts against the node's clock by 1 %,
 /// and the record is not rewritten for differences below this tolerance. The tolerance is only a
-/// quarter of [`MARGIN`], because a lease length counts from its first announcement, so a time that
+/// quarter of [`QUARANTINE_MARGIN`], because a lease length counts from its first announcement, so a time that
 /// is recorded too late would end a quarantine early.
-pub(super) const ANNOUNCED_LATE_MAX: Duration = Duration::from_millis(500);
+pub(super) const FIRST_ANNOUNCEMENT_TOLERANCE: Duration = Duration::from_millis(500);
 
 /// Returns the length of the quarantine for a node that may have lost leases of length `ttl`.
-pub(crate) fn span(ttl: Ttl, clock_drift_factor: f64) -> Duration {
-    ttl.as_duration().mul_f64(1.0 + clock_drift_factor) + MARGIN
+pub(crate) fn quarantine_length(ttl: Ttl, clock_drift_factor: f64) -> Duration {
+    ttl.as_duration().mul_f64(1.0 + clock_drift_factor) + QUARANTINE_MARGIN
 }
 
 /// Returns how long a membership counts as in use after its last recorded announcement. Leases of
 /// length `longest` may be valid until then.
 ///
-/// The result covers the lease and the [lag of the record](announced_late). It assumes a clock
+/// The result covers the lease and the [lag of the record](announcement_lag). It assumes a clock
 /// drift of 10 %, the most that the settings allow.
-pub(crate) fn used_for(longest: Ttl) -> Duration {
-    span(longest, 0.1) + announced_late(longest)
+pub(crate) fn lease_horizon(longest: Ttl) -> Duration {
+    quarantine_length(longest, 0.1) + announcement_lag(longest)
 }
 
 /// Returns how long a client may keep using a membership after its last recorded announcement.
 ///
 /// The client counts grants for two observation intervals, and an observation less than half an
 /// interval after the last write does not update the record.
-pub(super) fn announced_late(longest: Ttl) -> Duration {
-    observe_every(longest) * 5 / 2
+pub(super) fn announcement_lag(longest: Ttl) -> Duration {
+    observation_interval(longest) * 5 / 2
 }

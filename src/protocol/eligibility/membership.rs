@@ -28,47 +28,47 @@ use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::record::{Observation, Record, is_due, limit};
+use super::record::{NodeRecord, Observation, evict_lowest_ranked, is_refresh_due};
 use crate::types::micros;
 
 /// The maximum number of memberships in a record. More than a few memberships in use indicate a
 /// configuration error.
-pub(super) const LISTS_MAX: usize = 16;
+pub(super) const MEMBERSHIPS_MAX: usize = 16;
 
 /// The maximum number of completed changes that may replace one change with unseen nodes. The other
 /// half of a record's capacity is left for the memberships in use.
-const COMPLETIONS_MAX: usize = LISTS_MAX / 2;
+const COMPLETIONS_MAX: usize = MEMBERSHIPS_MAX / 2;
 
 /// The placeholder for an unseen node in the text form of a voter set.
-const UNMET: &str = "~";
+const UNSEEN_PLACEHOLDER: &str = "~";
 /// The separator between the current and the next voter set in the text form of a membership.
-const CHANGE: &str = " > ";
+const CHANGE_SEPARATOR: &str = " > ";
 
 /// A voter set: the nodes that a client uses together, identified by their ids, and its quorum
 /// size.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct NodeList {
+pub(crate) struct VoterSet {
     /// The number of nodes that have to agree.
     pub(crate) needed: usize,
     /// The sorted ids of the nodes that the client has seen. They are reference-counted, because
     /// each observation clones many voter sets.
     pub(crate) members: Arc<[String]>,
     /// The number of nodes that the client has not seen, and whose ids are therefore unknown.
-    pub(crate) unmet: usize,
+    pub(crate) unseen: usize,
 }
 
 /// A client's membership: its current voter set and, during a change, the next one. The default
 /// value is empty, and stands for a client that has not yet seen a quorum of its nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct NamedNodes {
-    pub(crate) present: NodeList,
-    pub(crate) next: Option<NodeList>,
+pub(crate) struct Membership {
+    pub(crate) present: VoterSet,
+    pub(crate) next: Option<VoterSet>,
 }
 
 /// A record's entry for one membership: when clients have used it, and how far it has progressed if
 /// it is a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct ListUse {
+pub(crate) struct MembershipUsage {
     /// The time since which clients have announced the membership without a pause long enough to
     /// end its use.
     pub(crate) first: u64,
@@ -98,24 +98,24 @@ pub enum ChangeProgress {
 
 /// The reason why a node's votes do not count for a client with a given membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum ListRefusal {
+pub(crate) enum MembershipRefusal {
     /// Clients of the previous voter set may still be running, and our membership does not
     /// intersect theirs.
-    TooEarly,
+    ChangeNotDone,
     /// Clients have changed to a voter set that our membership does not intersect.
-    TooLate,
+    Retired,
     /// Other clients keep using a membership that ours does not intersect, and neither has
     /// priority.
-    InDispute,
+    Conflict,
     /// Our voter set is a proper subset of an older one that is in use, and does not intersect it.
-    /// See [`whole_of`].
-    OnlyAPart,
+    /// See [`superset_in_use`].
+    SubsetOfOlder,
 }
 
-impl ListUse {
+impl MembershipUsage {
     /// Whether the membership was last announced at most `gap` before `now`.
     ///
-    /// [`Record::gap`] is no longer than a quarantine, so a node that replaced another one cannot
+    /// [`NodeRecord::gap`] is no longer than a quarantine, so a node that replaced another one cannot
     /// have voted within such a pause.
     pub(crate) fn is_in_use(&self, now: u64, gap: Duration) -> bool {
         Duration::from_micros(now - self.last.min(now)) <= gap
@@ -125,25 +125,29 @@ impl ListUse {
         self.progress >= ChangeProgress::Closed
     }
 
-    fn is_over(&self, now: u64, gap: Duration) -> bool {
+    fn is_abandoned(&self, now: u64, gap: Duration) -> bool {
         self.is_left || !self.is_in_use(now, gap)
     }
 }
 
 /// Returns the reason why a membership change in `record` denies the node's vote at `now` to a
 /// client that has announced `named`, or `None` if no change does.
-pub(crate) fn bar(named: &NamedNodes, record: &Record, now: u64) -> Option<ListRefusal> {
-    record.lists.iter().find_map(|(change, used)| {
+pub(crate) fn membership_refusal(
+    named: &Membership,
+    record: &NodeRecord,
+    now: u64,
+) -> Option<MembershipRefusal> {
+    record.memberships.iter().find_map(|(change, used)| {
         let present = &change.present;
         let next = change.next.as_ref()?;
         // An abandoned change blocks only the clients of its own next voter set.
-        let concerns = named.meets_list(next) || used.is_in_use(now, record.lately());
+        let concerns = named.intersects_set(next) || used.is_in_use(now, record.lease_horizon());
         let is_open = used.progress < ChangeProgress::Done;
-        if is_open && concerns && !named.keeps_meeting(present, next) {
-            return Some(ListRefusal::TooEarly);
+        if is_open && concerns && !named.keeps_intersecting(present, next) {
+            return Some(MembershipRefusal::ChangeNotDone);
         }
         let is_late = used.is_closed() && named.is_left_behind_by(change);
-        is_late.then_some(ListRefusal::TooLate)
+        is_late.then_some(MembershipRefusal::Retired)
     })
 }
 
@@ -155,49 +159,61 @@ pub(crate) fn bar(named: &NamedNodes, record: &Record, now: u64) -> Option<ListR
 /// on `a` while the others hold it on `b` and `c`. A voter set is therefore excluded if it is a
 /// proper subset of a voter set that it does not intersect, and that larger set is in use and was
 /// there first. A voter set with an unseen node is never excluded, because it could be any set.
-pub(crate) fn whole_of<'a>(
-    named: &NamedNodes,
-    records: &[(&'a Record, u64)],
-) -> Option<&'a NamedNodes> {
+pub(crate) fn superset_in_use<'a>(
+    named: &Membership,
+    records: &[(&'a NodeRecord, u64)],
+) -> Option<&'a Membership> {
     if named.is_empty() || named.next.is_some() || !named.is_complete() {
         return None;
     }
     let ours = &named.present;
-    let mut in_use = records.iter().flat_map(|(record, now)| record.in_use(*now));
+    let mut in_use = records
+        .iter()
+        .flat_map(|(record, now)| record.memberships_in_use(*now));
     let (whole, _) = in_use.find(|(list, _)| {
         list.next.is_none()
-            && ours.misses_as_part_of(&list.present)
-            && !records.iter().any(|(record, _)| record.has_given_up(list))
+            && ours.is_non_intersecting_subset_of(&list.present)
+            && !records.iter().any(|(record, _)| record.is_retired(list))
             && !records
                 .iter()
-                .any(|(record, now)| record.prefers(ours, list, *now))
+                .any(|(record, now)| record.subset_has_priority(ours, list, *now))
     })?;
     Some(whole)
 }
 
-impl Record {
+impl NodeRecord {
     /// Returns the memberships whose clients may hold leases at `now`.
-    pub(crate) fn in_use(&self, now: u64) -> impl Iterator<Item = (&NamedNodes, &ListUse)> {
-        let lately = self.lately();
-        let lists = self.lists.iter();
+    pub(crate) fn memberships_in_use(
+        &self,
+        now: u64,
+    ) -> impl Iterator<Item = (&Membership, &MembershipUsage)> {
+        let lately = self.lease_horizon();
+        let lists = self.memberships.iter();
         lists.filter(move |(_, used)| used.is_in_use(now, lately))
     }
 
     /// Whether the subset `part` has priority over its superset `whole` on this node, because
     /// `part` was in use first or is the target of a membership change.
-    fn prefers(&self, part: &NodeList, whole: &NamedNodes, now: u64) -> bool {
-        let theirs = self.in_use(now).find(|(list, _)| *list == whole);
+    fn subset_has_priority(&self, part: &VoterSet, whole: &Membership, now: u64) -> bool {
+        let theirs = self
+            .memberships_in_use(now)
+            .find(|(list, _)| *list == whole);
         let since = theirs.map_or(now, |(_, used)| used.first);
-        let mut earlier = self.in_use(now).filter(|(_, used)| used.first <= since);
-        let mut goals = self.lists.keys().filter_map(|list| list.next.as_ref());
-        earlier.any(|(list, _)| list.present.resembles(part))
-            || goals.any(|goal| goal.resembles(part))
+        let mut earlier = self
+            .memberships_in_use(now)
+            .filter(|(_, used)| used.first <= since);
+        let mut goals = self
+            .memberships
+            .keys()
+            .filter_map(|list| list.next.as_ref());
+        earlier.any(|(list, _)| list.present.mostly_matches(part))
+            || goals.any(|goal| goal.mostly_matches(part))
     }
 
     /// Records the membership that the client announces, and marks the membership that it has left.
-    pub(super) fn handle_list(&mut self, look: &Observation<'_>) {
+    pub(super) fn record_membership(&mut self, look: &Observation<'_>) {
         let now = look.now;
-        let gap = self.gap();
+        let gap = self.max_announcement_gap();
         let progress = self.progress_so_far(look);
         // The announced membership inherits the age of its predecessor in two cases:
         //
@@ -207,31 +223,35 @@ impl Record {
         //
         // In both cases the client's leases date from the predecessor. Without the inherited age, a
         // client that arrived in between with `2 of a x y` would count as the older one.
-        let before = self.lists.iter().filter(|(list, used)| {
-            (**list == look.left || list.is_beginning_of(&look.list)) && used.is_in_use(now, gap)
+        let before = self.memberships.iter().filter(|(list, used)| {
+            (**list == look.previous_membership || list.is_incomplete_form_of(&look.membership))
+                && used.is_in_use(now, gap)
         });
         let first = before.map(|(_, used)| used.first).min().unwrap_or(now);
-        self.lists
-            .retain(|list, _| !list.is_beginning_of(&look.list));
-        if let Some(left) = self.lists.get_mut(&look.left) {
+        self.memberships
+            .retain(|list, _| !list.is_incomplete_form_of(&look.membership));
+        if let Some(left) = self.memberships.get_mut(&look.previous_membership) {
             left.is_left = true;
         }
-        if look.list.is_empty() {
+        if look.membership.is_empty() {
             return;
         }
-        let fresh = ListUse {
+        let fresh = MembershipUsage {
             first,
             last: now,
             is_left: false,
             progress,
         };
-        let has_forgotten = !self.is_declared && now - self.memory_since < micros(gap);
-        let list = self.lists.entry(look.list.clone()).or_insert(fresh);
+        let has_forgotten = !self.is_declared_new && now - self.intact_since < micros(gap);
+        let list = self
+            .memberships
+            .entry(look.membership.clone())
+            .or_insert(fresh);
         // After a pause, a single voter set starts over. A change resumes where it was, because the
         // node has kept recording all clients that do not intersect its next voter set.
-        if !list.is_in_use(now, gap) && look.list.next.is_none() {
+        if !list.is_in_use(now, gap) && look.membership.next.is_none() {
             *list = fresh;
-        } else if is_due(list.last, look) {
+        } else if is_refresh_due(list.last, look) {
             list.last = now;
             // Clear the flag only with a due refresh. When a node gets a new id, thousands of
             // clients leave a membership one after another, and each client that has yet to leave
@@ -241,14 +261,16 @@ impl Record {
         // A node that has lost its data learns the age of a membership from the other nodes, so
         // that priority does not go to the client that reconnects first. The node does so only
         // during its quarantine.
-        if has_forgotten && list.last == now && look.list.next.is_none() {
-            list.first = list.first.min(now.saturating_sub(micros(look.list_age)));
+        if has_forgotten && list.last == now && look.membership.next.is_none() {
+            list.first = list
+                .first
+                .min(now.saturating_sub(micros(look.membership_age)));
         }
-        self.handle_change(look);
+        self.advance_change(look);
         // Evict closed and done changes last, because they exclude the clients of retired voter
         // sets.
-        limit(&mut self.lists, LISTS_MAX, |list, used| {
-            (*list == look.list, used.progress, used.last)
+        evict_lowest_ranked(&mut self.memberships, MEMBERSHIPS_MAX, |list, used| {
+            (*list == look.membership, used.progress, used.last)
         });
     }
 
@@ -259,11 +281,11 @@ impl Record {
     /// the change would refuse the clients of its own next voter set. The completed change `2 of a
     /// b c > 2 of a b d` refuses only the clients of the former set. A change that is still in use
     /// stays as its clients announce it.
-    pub(super) fn complete_changes(&mut self, look: &Observation<'_>) {
-        while let Some((change, used, completions)) = self.next_to_complete(look) {
-            self.lists.remove(&change);
+    pub(super) fn resolve_unseen_nodes(&mut self, look: &Observation<'_>) {
+        while let Some((change, used, completions)) = self.next_change_to_resolve(look) {
+            self.memberships.remove(&change);
             for completion in completions.into_iter().take(COMPLETIONS_MAX) {
-                let known = self.lists.entry(completion).or_insert(used);
+                let known = self.memberships.entry(completion).or_insert(used);
                 known.progress = known.progress.max(used.progress);
             }
         }
@@ -271,26 +293,26 @@ impl Record {
 
     /// Finds the next change whose unseen nodes can be filled in. Returns that change, its usage,
     /// and the completed changes that replace it.
-    fn next_to_complete(
+    fn next_change_to_resolve(
         &self,
         observation: &Observation<'_>,
-    ) -> Option<(NamedNodes, ListUse, BTreeSet<NamedNodes>)> {
-        let records = || iter::once(self).chain(observation.records.iter().map(Arc::as_ref));
-        let mut refusing = self.lists.iter().filter(|(change, used)| {
+    ) -> Option<(Membership, MembershipUsage, BTreeSet<Membership>)> {
+        let records = || iter::once(self).chain(observation.peer_records.iter().map(Arc::as_ref));
+        let mut refusing = self.memberships.iter().filter(|(change, used)| {
             used.is_closed()
                 && !change.present.is_complete()
-                && **change != observation.list
-                && used.is_over(observation.now, self.lately())
-                && observation.list.is_left_behind_by(change)
+                && **change != observation.membership
+                && used.is_abandoned(observation.now, self.lease_horizon())
+                && observation.membership.is_left_behind_by(change)
         });
         refusing.find_map(|(change, used)| {
-            let recorded = records().flat_map(|record| &record.lists);
+            let recorded = records().flat_map(|record| &record.memberships);
             let mut completions: BTreeSet<_> = recorded
-                .filter(|(longer, used)| used.is_closed() && change.is_beginning_of(longer))
+                .filter(|(longer, used)| used.is_closed() && change.is_incomplete_form_of(longer))
                 .map(|(longer, _)| longer.clone())
                 .collect();
             if completions.is_empty() {
-                let missing = records().filter_map(|record| record.missing_from(change));
+                let missing = records().filter_map(|record| record.candidates_for_unseen(change));
                 completions.extend(missing.flat_map(|ids| change.completed_with(&ids)));
             }
             (!completions.is_empty()).then(|| (change.clone(), *used, completions))
@@ -303,33 +325,40 @@ impl Record {
     /// since.
     ///
     /// A voter set is dated by when its nodes were first announced, because a late client resets
-    /// [`ListUse::first`].
-    fn missing_from<'a>(&'a self, change: &NamedNodes) -> Option<Vec<&'a String>> {
-        let began = self.lists.get(change)?.first;
+    /// [`MembershipUsage::first`].
+    fn candidates_for_unseen<'a>(&'a self, change: &Membership) -> Option<Vec<&'a String>> {
+        let began = self.memberships.get(change)?.first;
         let present = &change.present;
-        let lists = self.lists.keys().flat_map(NamedNodes::lists);
-        let alike = lists
-            .filter(|list| list.is_complete() && list.has_size_of(present) && list.has(&self.id));
+        let lists = self.memberships.keys().flat_map(Membership::voter_sets);
+        let alike = lists.filter(|list| {
+            list.is_complete() && list.has_size_of(present) && list.contains(&self.id)
+        });
         let earlier = alike.filter_map(|list| {
-            let missing: Vec<_> = list.members.iter().filter(|id| !change.has(id)).collect();
-            let met = missing.iter().map(|id| self.met.get(*id));
-            let newest = met.map(|met| met.map_or(began, |met| met.first)).max()?;
-            (newest < began && missing.len() >= present.unmet).then_some((newest, missing))
+            let missing: Vec<_> = list
+                .members
+                .iter()
+                .filter(|id| !change.contains(id))
+                .collect();
+            let met = missing.iter().map(|id| self.peers.get(*id));
+            let newest = met
+                .map(|met| met.map_or(began, |met| met.first_announced))
+                .max()?;
+            (newest < began && missing.len() >= present.unseen).then_some((newest, missing))
         });
         earlier.max().map(|(_, missing)| missing)
     }
 
     /// Advances the state of the membership change that the client announces, if it announces one.
-    fn handle_change(&mut self, observation: &Observation<'_>) {
-        let Some(next) = &observation.list.next else {
+    fn advance_change(&mut self, observation: &Observation<'_>) {
+        let Some(next) = &observation.membership.next else {
             return;
         };
         let now = observation.now;
-        let lately = self.lately();
+        let lately = self.lease_horizon();
         let is_alone = !self
-            .in_use(now)
-            .any(|(list, _)| list.hinders(&observation.list));
-        let Some(change) = self.lists.get_mut(&observation.list) else {
+            .memberships_in_use(now)
+            .any(|(list, _)| list.blocks_change(&observation.membership));
+        let Some(change) = self.memberships.get_mut(&observation.membership) else {
             return;
         };
         match change.progress {
@@ -337,7 +366,7 @@ impl Record {
                 change.progress = ChangeProgress::Closed;
                 // Clean up only at this transition. A client that arrives late or keeps running
                 // must not undo a subsequent change.
-                self.handle_closed(&observation.list, next, now);
+                self.remove_reverted_changes(&observation.membership, next, now);
             }
             ChangeProgress::Closed if is_alone && observation.is_present_closed => {
                 change.progress = ChangeProgress::Done;
@@ -346,9 +375,9 @@ impl Record {
         }
         // The next voter set must be complete. With an unseen node, unrelated changes would appear
         // to lead to it.
-        let is_done = self.lists[&observation.list].progress == ChangeProgress::Done;
-        if is_done && next.is_complete() && !self.has_given_up(&next.clone().into()) {
-            self.handle_done(next, now);
+        let is_done = self.memberships[&observation.membership].progress == ChangeProgress::Done;
+        if is_done && next.is_complete() && !self.is_retired(&next.clone().into()) {
+            self.finish_equivalent_changes(next, now);
         }
     }
 
@@ -360,23 +389,23 @@ impl Record {
     /// therefore starts at `Begun` if clients that its next voter set does not intersect may hold
     /// leases, or if its next voter set has been retired in the meantime.
     fn progress_so_far(&self, observation: &Observation<'_>) -> ChangeProgress {
-        let ours = &observation.list;
-        if let Some(known) = self.lists.get(ours) {
+        let ours = &observation.membership;
+        if let Some(known) = self.memberships.get(ours) {
             return known.progress;
         }
         let is_next_given_up = ours
             .next
             .as_ref()
-            .is_some_and(|next| self.has_given_up(&next.clone().into()));
-        let mut in_use = self.in_use(observation.now);
-        let may_any_hold = in_use.any(|(list, _)| list.hinders(ours) && !self.has_given_up(list));
+            .is_some_and(|next| self.is_retired(&next.clone().into()));
+        let mut in_use = self.memberships_in_use(observation.now);
+        let may_any_hold =
+            in_use.any(|(list, _)| list.blocks_change(ours) && !self.is_retired(list));
         if is_next_given_up || may_any_hold {
             return ChangeProgress::Begun;
         }
-        let same = self
-            .lists
-            .iter()
-            .filter(|(list, _)| list.is_beginning_of(ours) || ours.is_beginning_of(list));
+        let same = self.memberships.iter().filter(|(list, _)| {
+            list.is_incomplete_form_of(ours) || ours.is_incomplete_form_of(list)
+        });
         same.map(|(_, used)| used.progress)
             .max()
             .unwrap_or_default()
@@ -384,10 +413,12 @@ impl Record {
 
     /// Whether `named` is retired: a closed change has moved its clients on to a voter set that
     /// `named` does not intersect.
-    pub(crate) fn has_given_up(&self, named: &NamedNodes) -> bool {
-        self.lists.iter().any(|(change, used)| {
+    pub(crate) fn is_retired(&self, named: &Membership) -> bool {
+        self.memberships.iter().any(|(change, used)| {
             let next = change.next.as_ref().filter(|_| used.is_closed());
-            next.is_some_and(|next| named.meets_list(&change.present) && !named.meets_list(next))
+            next.is_some_and(|next| {
+                named.intersects_set(&change.present) && !named.intersects_set(next)
+            })
         })
     }
 
@@ -397,12 +428,12 @@ impl Record {
     /// Waiting until the change is done would be too late for a node that is down at that time. If
     /// the earlier change were then repeated, that node would consider it done, although clients
     /// still use the voter set that it retires.
-    fn handle_closed(&mut self, closed: &NamedNodes, next: &NodeList, now: u64) {
-        let lately = self.lately();
-        self.lists.retain(|list, used| {
+    fn remove_reverted_changes(&mut self, closed: &Membership, next: &VoterSet, now: u64) {
+        let lately = self.lease_horizon();
+        self.memberships.retain(|list, used| {
             let given_up = &list.present;
-            let is_over = used.is_over(now, lately);
-            let is_used_again = *given_up == *next || is_over && given_up.meets(next);
+            let is_over = used.is_abandoned(now, lately);
+            let is_used_again = *given_up == *next || is_over && given_up.intersects(next);
             list == closed || list.next.is_none() || !is_used_again
         });
     }
@@ -414,26 +445,26 @@ impl Record {
     /// then has other changes to the same nodes, whose clients have since switched to our change.
     /// No client is left to advance those changes, so they would exclude the clients of `next`
     /// forever.
-    fn handle_done(&mut self, next: &NodeList, now: u64) {
-        let lately = self.lately();
-        for (list, used) in &mut self.lists {
-            let leads_to_it = list.next.as_ref().is_some_and(|goal| goal.meets(next));
-            if leads_to_it && used.is_over(now, lately) {
+    fn finish_equivalent_changes(&mut self, next: &VoterSet, now: u64) {
+        let lately = self.lease_horizon();
+        for (list, used) in &mut self.memberships {
+            let leads_to_it = list.next.as_ref().is_some_and(|goal| goal.intersects(next));
+            if leads_to_it && used.is_abandoned(now, lately) {
                 used.progress = ChangeProgress::Done;
             }
         }
     }
 }
 
-impl NamedNodes {
+impl Membership {
     /// Parses the text form that records use. Returns `None` if the text is malformed.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (present, next) = match text.split_once(CHANGE) {
-            Some((present, next)) => (present, Some(NodeList::parse(next)?)),
+        let (present, next) = match text.split_once(CHANGE_SEPARATOR) {
+            Some((present, next)) => (present, Some(VoterSet::parse(next)?)),
             None => (text, None),
         };
         Some(Self {
-            present: NodeList::parse(present)?,
+            present: VoterSet::parse(present)?,
             next,
         })
     }
@@ -442,33 +473,34 @@ impl NamedNodes {
         self.present.needed == 0
     }
 
-    pub(crate) fn lists(&self) -> impl Iterator<Item = &NodeList> {
+    pub(crate) fn voter_sets(&self) -> impl Iterator<Item = &VoterSet> {
         iter::once(&self.present).chain(&self.next)
     }
 
     /// Whether the current or the next voter set contains the node with this id.
-    pub(crate) fn has(&self, id: &str) -> bool {
-        self.lists().any(|list| list.has(id))
+    pub(crate) fn contains(&self, id: &str) -> bool {
+        self.voter_sets().any(|list| list.contains(id))
     }
 
     /// Whether the membership has no unseen nodes.
     pub(crate) fn is_complete(&self) -> bool {
-        self.lists().all(NodeList::is_complete)
+        self.voter_sets().all(VoterSet::is_complete)
     }
 
     /// Whether the two memberships intersect: every quorum of one shares a node with every quorum
     /// of the other. A quorum of a change contains a quorum of each of its voter sets. Unseen nodes
     /// are ignored, because their votes do not count until the client has announced them.
-    pub(crate) fn meets(&self, other: &Self) -> bool {
-        other.lists().any(|list| self.meets_list(list))
+    pub(crate) fn intersects(&self, other: &Self) -> bool {
+        other.voter_sets().any(|list| self.intersects_set(list))
     }
 
-    fn meets_list(&self, list: &NodeList) -> bool {
-        self.lists().any(|ours| ours.meets(list))
+    fn intersects_set(&self, list: &VoterSet) -> bool {
+        self.voter_sets().any(|ours| ours.intersects(list))
     }
 
-    fn keeps_meeting(&self, list: &NodeList, other: &NodeList) -> bool {
-        self.lists().any(|ours| ours.keeps_meeting(list, other))
+    fn keeps_intersecting(&self, list: &VoterSet, other: &VoterSet) -> bool {
+        self.voter_sets()
+            .any(|ours| ours.keeps_intersecting(list, other))
     }
 
     /// Whether this membership may be the current voter set of `change`, and does not reliably
@@ -476,7 +508,9 @@ impl NamedNodes {
     fn is_left_behind_by(&self, change: &Self) -> bool {
         let present = &change.present;
         let next = change.next.as_ref();
-        next.is_some_and(|next| self.meets_list(present) && !self.keeps_meeting(next, present))
+        next.is_some_and(|next| {
+            self.intersects_set(present) && !self.keeps_intersecting(next, present)
+        })
     }
 
     /// Returns a copy of this change for each way to fill the unseen nodes of its current voter set
@@ -487,11 +521,11 @@ impl NamedNodes {
         }
         let mut completions = Vec::new();
         for (i, id) in ids.iter().enumerate() {
-            if completions.len() >= COMPLETIONS_MAX || ids.len() - i < self.present.unmet {
+            if completions.len() >= COMPLETIONS_MAX || ids.len() - i < self.present.unseen {
                 break;
             }
             let longer = Self {
-                present: self.present.with_met(id),
+                present: self.present.with_seen_node(id),
                 next: self.next.clone(),
             };
             completions.extend(longer.completed_with(&ids[i + 1..]));
@@ -502,28 +536,28 @@ impl NamedNodes {
     /// Whether the clients of this membership block `change` from advancing. They do if the next
     /// voter set of `change` does not reliably intersect their voter set or, if they are in a
     /// change themselves, their next voter set.
-    pub(crate) fn hinders(&self, change: &Self) -> bool {
+    pub(crate) fn blocks_change(&self, change: &Self) -> bool {
         let Some(next) = &change.next else {
             return false;
         };
         let goal = self.next.as_ref().unwrap_or(&self.present);
-        !goal.keeps_meeting(next, &change.present)
+        !goal.keeps_intersecting(next, &change.present)
     }
 
     /// Whether this membership is a less complete form of `longer`, as announced by a client that
     /// has seen fewer of its nodes.
-    pub(crate) fn is_beginning_of(&self, longer: &Self) -> bool {
-        let mut lists = self.lists().zip(longer.lists());
+    pub(crate) fn is_incomplete_form_of(&self, longer: &Self) -> bool {
+        let mut lists = self.voter_sets().zip(longer.voter_sets());
         self != longer
             && !self.is_complete()
             && self.next.is_some() == longer.next.is_some()
-            && lists.all(|(list, longer)| list.is_part_of(longer))
+            && lists.all(|(list, longer)| list.is_same_size_subset_of(longer))
     }
 }
 
 /// Creates a membership with a single voter set and no change in progress.
-impl From<NodeList> for NamedNodes {
-    fn from(present: NodeList) -> Self {
+impl From<VoterSet> for Membership {
+    fn from(present: VoterSet) -> Self {
         Self {
             present,
             next: None,
@@ -531,32 +565,34 @@ impl From<NodeList> for NamedNodes {
     }
 }
 
-impl NodeList {
+impl VoterSet {
     fn parse(text: &str) -> Option<Self> {
         let (needed, ids) = text.split_once(" of ")?;
-        let (unmet, members): (Vec<_>, Vec<_>) = ids.split(' ').partition(|id| *id == UNMET);
+        let (unmet, members): (Vec<_>, Vec<_>) =
+            ids.split(' ').partition(|id| *id == UNSEEN_PLACEHOLDER);
         Some(Self {
             needed: needed.parse().ok()?,
             members: members.into_iter().map(str::to_owned).collect(),
-            unmet: unmet.len(),
+            unseen: unmet.len(),
         })
     }
 
     /// The number of nodes in the voter set, including unseen nodes.
-    pub(super) fn nodes(&self) -> usize {
-        self.members.len() + self.unmet
+    pub(super) fn node_count(&self) -> usize {
+        self.members.len() + self.unseen
     }
 
-    pub(super) fn has(&self, id: &str) -> bool {
+    pub(super) fn contains(&self, id: &str) -> bool {
         self.members.iter().any(|member| member == id)
     }
 
     fn is_complete(&self) -> bool {
-        self.unmet == 0
+        self.unseen == 0
     }
 
-    fn meets(&self, other: &Self) -> bool {
-        self.of_shared(other) + other.of_shared(self) > self.shared(other)
+    fn intersects(&self, other: &Self) -> bool {
+        self.min_shared_in_quorum(other) + other.min_shared_in_quorum(self)
+            > self.shared_node_count(other)
     }
 
     /// Whether this voter set [intersects](Self::meets) `list`, and still will once the clients of
@@ -566,87 +602,87 @@ impl NodeList {
     /// Until `d` is back, the only quorum of the next set is `c` and `e`, and every quorum of the
     /// current set contains one of them. Once `d` is back, the quorum `a`, `b` and `d` contains
     /// neither.
-    fn keeps_meeting(&self, list: &Self, other: &Self) -> bool {
+    fn keeps_intersecting(&self, list: &Self, other: &Self) -> bool {
         // Matching `list` is not enough, because an incomplete voter set may match both sets of the
         // change.
-        self.looks_like(list) && !self.looks_like(other) || self.always_meets(list)
+        self.may_equal(list) && !self.may_equal(other) || self.always_intersects(list)
     }
 
     /// Whether every quorum of our seen nodes shares a node with every possible quorum of `other`,
     /// including quorums that use its unseen nodes.
-    fn always_meets(&self, other: &Self) -> bool {
-        self.of_shared(other) + other.needed > other.nodes()
+    fn always_intersects(&self, other: &Self) -> bool {
+        self.min_shared_in_quorum(other) + other.needed > other.node_count()
     }
 
     /// Whether this voter set is a proper subset of `whole`, and some quorum of `whole` may be
     /// disjoint from one of our quorums.
-    fn misses_as_part_of(&self, whole: &Self) -> bool {
-        self.shared(whole) == self.nodes()
-            && self.nodes() < whole.nodes()
-            && !self.always_meets(whole)
+    fn is_non_intersecting_subset_of(&self, whole: &Self) -> bool {
+        self.shared_node_count(whole) == self.node_count()
+            && self.node_count() < whole.node_count()
+            && !self.always_intersects(whole)
     }
 
-    fn shared(&self, other: &Self) -> usize {
-        self.members.iter().filter(|id| other.has(id)).count()
+    fn shared_node_count(&self, other: &Self) -> usize {
+        self.members.iter().filter(|id| other.contains(id)).count()
     }
 
     /// Returns the minimum number of nodes shared with `other` that any of our quorums contains.
-    fn of_shared(&self, other: &Self) -> usize {
+    fn min_shared_in_quorum(&self, other: &Self) -> usize {
         self.needed
-            .saturating_sub(self.members.len() - self.shared(other))
+            .saturating_sub(self.members.len() - self.shared_node_count(other))
     }
 
     /// Whether the two voter sets may be the same, and differ only in which nodes their clients
     /// have seen.
-    fn looks_like(&self, other: &Self) -> bool {
+    fn may_equal(&self, other: &Self) -> bool {
         self == other
-            || !self.is_complete() && self.is_part_of(other)
-            || !other.is_complete() && other.is_part_of(self)
+            || !self.is_complete() && self.is_same_size_subset_of(other)
+            || !other.is_complete() && other.is_same_size_subset_of(self)
     }
 
-    fn is_part_of(&self, longer: &Self) -> bool {
-        self.has_size_of(longer) && self.shared(longer) == self.members.len()
+    fn is_same_size_subset_of(&self, longer: &Self) -> bool {
+        self.has_size_of(longer) && self.shared_node_count(longer) == self.members.len()
     }
 
     /// Whether the two voter sets may be the same, except for a minority of nodes that are unseen
     /// or have new ids.
-    fn resembles(&self, other: &Self) -> bool {
-        self.has_size_of(other) && self.shared(other) > self.nodes() / 2
+    fn mostly_matches(&self, other: &Self) -> bool {
+        self.has_size_of(other) && self.shared_node_count(other) > self.node_count() / 2
     }
 
     /// Whether both voter sets have the same number of nodes and the same quorum size.
     fn has_size_of(&self, other: &Self) -> bool {
-        self.needed == other.needed && self.nodes() == other.nodes()
+        self.needed == other.needed && self.node_count() == other.node_count()
     }
 
     /// Returns a copy of this voter set with `id` in place of one unseen node.
-    fn with_met(&self, id: &str) -> Self {
+    fn with_seen_node(&self, id: &str) -> Self {
         let mut members = self.members.to_vec();
         members.push(id.to_owned());
         members.sort_unstable();
         Self {
             needed: self.needed,
             members: members.into(),
-            unmet: self.unmet - 1,
+            unseen: self.unseen - 1,
         }
     }
 }
 
 /// Formats the membership as records store it, for example `2 of a b c > 2 of c d e`.
-impl fmt::Display for NamedNodes {
+impl fmt::Display for Membership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.present)?;
         match &self.next {
-            Some(next) => write!(f, "{CHANGE}{next}"),
+            Some(next) => write!(f, "{CHANGE_SEPARATOR}{next}"),
             None => Ok(()),
         }
     }
 }
 
-impl fmt::Display for NodeList {
+impl fmt::Display for VoterSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of", self.needed)?;
-        let unmet = iter::repeat_n(UNMET, self.unmet);
+        let unmet = iter::repeat_n(UNSEEN_PLACEHOLDER, self.unseen);
         let ids = self.members.iter().map(String::as_str);
         ids.chain(unmet).try_for_each(|id| write!(f, " {id}"))
     }
@@ -665,15 +701,15 @@ impl fmt::Display for NodeList {
 ///
 /// Example: our nodes are `a`, `b` and `c`, and `a` is unreachable. Other clients use `2 of b c d`,
 /// so `a` now has the id `d`.
-pub(crate) fn taken_over<'a>(
-    met: &NamedNodes,
-    reachable: &NamedNodes,
-    remembered: impl Iterator<Item = (&'a NamedNodes, bool)>,
-) -> Option<NamedNodes> {
+pub(crate) fn membership_to_adopt<'a>(
+    met: &Membership,
+    reachable: &Membership,
+    remembered: impl Iterator<Item = (&'a Membership, bool)>,
+) -> Option<Membership> {
     let better = remembered.filter(|(list, is_in_use)| {
         *list != met
             && list.is_complete()
-            && reachable.is_beginning_of(list)
+            && reachable.is_incomplete_form_of(list)
             && (*is_in_use || !met.is_complete())
     });
     better

@@ -14,28 +14,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clock_history::ClockReading;
-use super::intervals::{MARGIN, announced_late, observation_lasts, observe_every, span, used_for};
-use super::membership::{ChangeProgress, ListRefusal, ListUse, NamedNodes, bar};
-use super::record::{MemoryBreak, Record, RecordChange};
-use crate::types::{Eviction, Guarding, Moment, Persistence, QuarantineCause, Ttl, micros};
+use super::intervals::{
+    QUARANTINE_MARGIN, announcement_lag, lease_horizon, observation_interval, observation_validity,
+    quarantine_length,
+};
+use super::membership::{
+    ChangeProgress, Membership, MembershipRefusal, MembershipUsage, membership_refusal,
+};
+use super::record::{NodeRecord, RecordVersion, StateLoss};
+use crate::types::{Eviction, GuardMode, Moment, Persistence, QuarantineCause, Ttl, micros};
 
 /// The settings of the restart guard, which quarantines nodes that may have lost locks.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct RestartGuard {
-    pub(crate) guarding: Guarding,
+    pub(crate) guarding: GuardMode,
     pub(crate) clock_drift_factor: f64,
     pub(crate) eviction: Eviction,
     /// The lease length that the client announces: its own `max_ttl`, capped at
-    /// [`ORDINARY_TTL`](super::intervals::ORDINARY_TTL).
+    /// [`ANNOUNCED_TTL_MAX`](super::intervals::ANNOUNCED_TTL_MAX).
     pub(crate) max_ttl: Ttl,
     /// Whether all nodes have addresses on this machine, which cannot lead to a different server.
-    pub(crate) are_here: bool,
+    pub(crate) all_nodes_local: bool,
 }
 
 /// What a client knows about one of its nodes from the last observation.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeView {
-    pub(crate) record: Arc<Record>,
+    pub(crate) record: Arc<NodeRecord>,
     pub(crate) persistence: Persistence,
     /// The reading of the node's clock taken during the observation.
     pub(crate) reading: ClockReading,
@@ -43,17 +48,17 @@ pub(crate) struct NodeView {
     pub(crate) is_up: bool,
     /// The membership that we announced in the observation, or would have announced if we took
     /// locks.
-    pub(crate) told: NamedNodes,
+    pub(crate) announced_membership: Membership,
     /// Whether we withheld the announcement, because our voter set is [excluded by an older
-    /// superset](super::membership::whole_of).
-    pub(crate) is_kept_out: bool,
+    /// superset](super::membership::superset_in_use).
+    pub(crate) is_excluded: bool,
     /// When this client last found a server with a different id behind the node's name.
-    pub(crate) replaced: Option<Moment>,
+    pub(crate) replaced_at: Option<Moment>,
 }
 
 /// What a node's vote is used for. Acquiring a lock has stricter conditions than renewing one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum VotePurpose {
     /// The vote is for acquiring a lock. The node must not have lost the key of a current holder.
     Grant,
     /// The vote is for renewing, extending or restoring a lock that a quorum has granted. The node
@@ -63,11 +68,11 @@ pub(crate) enum Purpose {
 
 /// A node's eligibility: when its votes count, or why they do not.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Standing {
+pub(crate) struct Eligibility {
     /// The interval in which the node's votes count. Empty if they do not count at all.
-    pub(crate) counts: Range<Moment>,
+    pub(crate) counts_during: Range<Moment>,
     /// The membership conflict that keeps the node's votes from counting, if there is one.
-    pub(crate) bar: Option<ListRefusal>,
+    pub(crate) refusal: Option<MembershipRefusal>,
     /// The node's latest quarantine, which may already have ended. `None` if no rule applies: the
     /// node has not been observed yet, or it was declared new and there is no other cause.
     pub(crate) quarantine: Option<Quarantine>,
@@ -77,7 +82,7 @@ pub(crate) struct Standing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quarantine {
     /// The time of the state loss. The node may have lost any key that was set before it.
-    pub(crate) forgot: Moment,
+    pub(crate) state_lost_at: Moment,
     pub(crate) until: Moment,
     pub(crate) cause: QuarantineCause,
 }
@@ -95,22 +100,22 @@ impl RestartGuard {
     /// - No client uses a different server in place of the node. Grants also wait until the leases
     ///   of such a client have expired.
     /// - For grants, the node has lost no lease that may still be valid.
-    pub(crate) fn standing(
+    pub(crate) fn eligibility(
         self,
         node: usize,
         known: &[Option<NodeView>],
-        purpose: Purpose,
-    ) -> Standing {
-        if self.guarding == Guarding::Off {
-            return Standing {
-                counts: Moment::default()..Moment::NEVER,
-                ..Standing::default()
+        purpose: VotePurpose,
+    ) -> Eligibility {
+        if self.guarding == GuardMode::Off {
+            return Eligibility {
+                counts_during: Moment::default()..Moment::NEVER,
+                ..Eligibility::default()
             };
         }
         let Some(own) = &known[node] else {
-            return Standing::default();
+            return Eligibility::default();
         };
-        let judge = Judge {
+        let judge = EligibilityCheck {
             guard: self,
             node,
             own,
@@ -118,22 +123,30 @@ impl RestartGuard {
             longest: longest_lease(known, self.max_ttl),
         };
         let quarantine = match purpose {
-            Purpose::Grant => judge.quarantine(),
-            Purpose::Renewal => judge.replaced(Duration::ZERO),
+            VotePurpose::Grant => judge.quarantine(),
+            VotePurpose::Renewal => judge.replacement_quarantine(Duration::ZERO),
         };
         let bar = own
-            .bar()
-            .or_else(|| judge.is_kept_out().then_some(ListRefusal::OnlyAPart))
-            .or_else(|| judge.is_in_dispute().then_some(ListRefusal::InDispute));
+            .membership_refusal()
+            .or_else(|| {
+                judge
+                    .is_excluded_by_superset()
+                    .then_some(MembershipRefusal::SubsetOfOlder)
+            })
+            .or_else(|| {
+                judge
+                    .has_membership_conflict()
+                    .then_some(MembershipRefusal::Conflict)
+            });
         let from = quarantine.map_or(Moment::default(), |quarantine| quarantine.until);
-        let until = if bar.is_none() && is_introduced(node, known) {
-            own.reading.sent + observation_lasts(observe_every(self.max_ttl))
+        let until = if bar.is_none() && is_announced_to_all(node, known) {
+            own.reading.sent + observation_validity(observation_interval(self.max_ttl))
         } else {
             Moment::default()
         };
-        Standing {
-            counts: from..until,
-            bar,
+        Eligibility {
+            counts_during: from..until,
+            refusal: bar,
             quarantine,
         }
     }
@@ -142,7 +155,7 @@ impl RestartGuard {
 impl NodeView {
     /// Returns the record for modification, cloning it first if other views share it.
     #[cfg(test)]
-    pub(crate) fn record_mut(&mut self) -> &mut Record {
+    pub(crate) fn record_mut(&mut self) -> &mut NodeRecord {
         Arc::make_mut(&mut self.record)
     }
 
@@ -155,30 +168,34 @@ impl NodeView {
     }
 
     /// Returns the reason why a membership change denies us this node's vote, if it does.
-    pub(crate) fn bar(&self) -> Option<ListRefusal> {
-        bar(&self.told, &self.record, self.reading.clock)
+    pub(crate) fn membership_refusal(&self) -> Option<MembershipRefusal> {
+        membership_refusal(&self.announced_membership, &self.record, self.reading.clock)
     }
 
     /// Whether `change` is closed on this node, so that the node excludes clients that use only the
     /// current voter set. Always false for a disconnected node, because a reverse change may have
     /// admitted those clients again.
-    pub(crate) fn has_closed(&self, change: &NamedNodes) -> bool {
-        let progress = self.record.lists.get(change).map(|used| used.progress);
+    pub(crate) fn has_closed(&self, change: &Membership) -> bool {
+        let progress = self
+            .record
+            .memberships
+            .get(change)
+            .map(|used| used.progress);
         self.is_up && progress >= Some(ChangeProgress::Closed)
     }
 }
 
 /// Returns the versions of `record` that the records of `others` have noted, but that are missing
 /// from its own history. Any such version shows that the node has gone back to older data.
-pub(crate) fn lacking<'a>(
-    record: &Record,
+pub(crate) fn missing_versions<'a>(
+    record: &NodeRecord,
     others: impl IntoIterator<Item = &'a NodeView>,
-) -> Vec<RecordChange> {
+) -> Vec<RecordVersion> {
     let told = others
         .into_iter()
-        .filter_map(|other| other.record.met.get(&record.id));
-    told.map(|met| &met.change)
-        .filter(|change| !record.knows(change))
+        .filter_map(|other| other.record.peers.get(&record.id));
+    told.map(|met| &met.version)
+        .filter(|change| !record.includes_version(change))
         .cloned()
         .collect()
 }
@@ -188,11 +205,12 @@ pub(crate) fn lacking<'a>(
 ///
 /// Until then, no record would reveal that another server has replaced the node while our leases
 /// rely on it, or that we are changing the membership.
-pub(crate) fn is_introduced(node: usize, known: &[Option<NodeView>]) -> bool {
+pub(crate) fn is_announced_to_all(node: usize, known: &[Option<NodeView>]) -> bool {
     known[node].as_ref().is_some_and(|own| {
         let id = &own.record.id;
         let mut reached = known.iter().flatten().filter(|view| view.is_up);
-        own.told.has(id) && reached.all(|view| view.told.has(id))
+        own.announced_membership.contains(id)
+            && reached.all(|view| view.announced_membership.contains(id))
     })
 }
 
@@ -201,11 +219,11 @@ pub(crate) fn longest_lease(known: &[Option<NodeView>], ours: Ttl) -> Ttl {
     known
         .iter()
         .flatten()
-        .map(|known| known.record.longest())
+        .map(|known| known.record.longest_announced_ttl())
         .fold(ours, Ttl::max)
 }
 
-struct Judge<'a> {
+struct EligibilityCheck<'a> {
     guard: RestartGuard,
     node: usize,
     own: &'a NodeView,
@@ -214,15 +232,15 @@ struct Judge<'a> {
     longest: Ttl,
 }
 
-impl Judge<'_> {
+impl EligibilityCheck<'_> {
     /// Returns the node's quarantine, which may already have ended. If there are several causes, it
     /// lasts until the latest of their ends.
     fn quarantine(&self) -> Option<Quarantine> {
-        let forgotten = self.forgotten();
+        let forgotten = self.state_loss_quarantine();
         let reasons = [
             forgotten,
-            self.evicted(),
-            self.replaced(self.span(self.longest)),
+            self.eviction_quarantine(),
+            self.replacement_quarantine(self.quarantine_length(self.longest)),
         ];
         let longest = reasons
             .into_iter()
@@ -232,7 +250,7 @@ impl Judge<'_> {
         // its own record is more informative, so that is the reported cause if its quarantine ends
         // last, or shortly before the last.
         let told =
-            forgotten.filter(|own| own.until + announced_late(self.longest) * 2 >= longest.until);
+            forgotten.filter(|own| own.until + announcement_lag(self.longest) * 2 >= longest.until);
         Some(Quarantine {
             until: longest.until,
             ..told.unwrap_or(longest)
@@ -241,14 +259,14 @@ impl Judge<'_> {
 
     /// Returns the time on our clock since which the node's state is intact, or `None` if the node
     /// was declared new.
-    fn memory_since(&self) -> Option<Moment> {
+    fn intact_since(&self) -> Option<Moment> {
         let record = &self.own.record;
         // A process that no client had used can only lack locks from before its start. This
         // shortcut is limited to local nodes: on another machine, an idle server behind a
         // redirected name would look the same.
-        let started = record.unused_since.filter(|_| self.guard.are_here);
-        let since = started.unwrap_or(record.memory_since);
-        (!record.is_declared).then(|| self.own.latest(since))
+        let started = record.unused_since.filter(|_| self.guard.all_nodes_local);
+        let since = started.unwrap_or(record.intact_since);
+        (!record.is_declared_new).then(|| self.own.to_local_latest(since))
     }
 
     /// Returns the quarantine for the node's last state loss. It covers the longest lease that had
@@ -256,14 +274,16 @@ impl Judge<'_> {
     ///
     /// For example, after a state loss at 90 s, a `max_ttl` of 20 s announced at 0 s counts, but a
     /// `max_ttl` of 60 s announced at 93 s does not.
-    fn forgotten(&self) -> Option<Quarantine> {
-        let memory_since = self.memory_since()?;
+    fn state_loss_quarantine(&self) -> Option<Quarantine> {
+        let memory_since = self.intact_since()?;
         let known = self.known.iter().flatten();
         // The node cannot have lost a lease whose length was first announced after the state loss.
         let lengths = known.clone().flat_map(|known| {
-            let announced = known.record.announced.iter();
+            let announced = known.record.announced_ttls.iter();
             announced
-                .filter(move |(_, told)| known.earliest(told.first) <= memory_since + MARGIN)
+                .filter(move |(_, told)| {
+                    known.to_local_earliest(told.first) <= memory_since + QUARANTINE_MARGIN
+                })
                 .map(|(length, _)| *length)
         });
         // If no length had been announced by then, assume that the node has lost leases of our own
@@ -280,24 +300,24 @@ impl Judge<'_> {
             memory_since
         };
         Some(Quarantine {
-            forgot: memory_since,
-            until: since + self.span(longest),
-            cause: self.own.cause(),
+            state_lost_at: memory_since,
+            until: since + self.quarantine_length(longest),
+            cause: self.own.quarantine_cause(),
         })
     }
 
     /// Returns the quarantine for the node's last eviction, because a server that ran out of memory
     /// may have evicted locks.
-    fn evicted(&self) -> Option<Quarantine> {
+    fn eviction_quarantine(&self) -> Option<Quarantine> {
         let evicted = self
             .own
             .record
-            .evicted
+            .last_eviction
             .filter(|_| self.guard.eviction == Eviction::Refused)?;
-        let forgot = self.own.latest(evicted);
+        let forgot = self.own.to_local_latest(evicted);
         Some(Quarantine {
-            forgot,
-            until: forgot + self.span(self.longest),
+            state_lost_at: forgot,
+            until: forgot + self.quarantine_length(self.longest),
             cause: QuarantineCause::Evicted,
         })
     }
@@ -305,27 +325,32 @@ impl Judge<'_> {
     /// Returns the quarantine for a node that has replaced another server, on which clients' leases
     /// may still rely.
     ///
-    /// For each peer whose record has a [membership without this node](Self::lists_without), two
+    /// For each peer whose record has a [membership without this node](Self::memberships_without_node), two
     /// conditions must hold before the quarantine ends: no client has used the peer without this
     /// node for `span`, and the two nodes have been used together for `span`.
     ///
     /// `span` is how long the leases that rely on the former server may last. It is zero if it
     /// suffices that no new such leases are acquired.
-    fn replaced(&self, span: Duration) -> Option<Quarantine> {
+    fn replacement_quarantine(&self, span: Duration) -> Option<Quarantine> {
         let own = self.own;
-        let by_us = own.replaced.map(|at| at + span);
-        let by_others = self.others().filter_map(|other| {
-            let last = self.lists_without(other).map(|used| used.last).max()?;
+        let by_us = own.replaced_at.map(|at| at + span);
+        let by_others = self.other_nodes().filter_map(|other| {
+            let last = self
+                .memberships_without_node(other)
+                .map(|used| used.last)
+                .max()?;
             // The clients of that membership may be just about to observe again, and one of them
             // may just have acquired a lease.
-            let unused = other.latest(last) + announced_late(self.longest) + span;
-            let joined = own.record.met.get(&other.record.id);
-            let joined = joined.map_or(own.reading.received, |met| own.latest(met.first));
+            let unused = other.to_local_latest(last) + announcement_lag(self.longest) + span;
+            let joined = own.record.peers.get(&other.record.id);
+            let joined = joined.map_or(own.reading.received, |met| {
+                own.to_local_latest(met.first_announced)
+            });
             Some(unused.max(joined + span))
         });
         let until = by_us.into_iter().chain(by_others).max()?;
         Some(Quarantine {
-            forgot: own.replaced.unwrap_or_default(),
+            state_lost_at: own.replaced_at.unwrap_or_default(),
             until,
             cause: QuarantineCause::Replaced,
         })
@@ -333,30 +358,30 @@ impl Judge<'_> {
 
     /// Whether we withheld our announcement from this node or from another connected node, because
     /// an older superset excludes our voter set.
-    fn is_kept_out(&self) -> bool {
-        let mut reached = self.others().filter(|other| other.is_up);
-        self.own.is_kept_out || reached.any(|other| other.is_kept_out)
+    fn is_excluded_by_superset(&self) -> bool {
+        let mut reached = self.other_nodes().filter(|other| other.is_up);
+        self.own.is_excluded || reached.any(|other| other.is_excluded)
     }
 
     /// Whether other clients keep using one of our other nodes without this node, although the two
     /// have been used together for so long that every client with our configuration has noticed.
     /// Those clients must have a different node list, and the quarantine lasts for as long as they
     /// run.
-    fn is_in_dispute(&self) -> bool {
-        self.others().any(|other| {
-            let Some(met) = other.record.met.get(&self.own.record.id) else {
+    fn has_membership_conflict(&self) -> bool {
+        self.other_nodes().any(|other| {
+            let Some(met) = other.record.peers.get(&self.own.record.id) else {
                 return false;
             };
-            let noticed = met.first + micros(used_for(self.longest));
-            self.lists_without(other).any(|used| {
-                let is_used = used.is_in_use(other.reading.clock, announced_late(self.longest));
+            let noticed = met.first_announced + micros(lease_horizon(self.longest));
+            self.memberships_without_node(other).any(|used| {
+                let is_used = used.is_in_use(other.reading.clock, announcement_lag(self.longest));
                 is_used && !used.is_left && noticed < used.last
             })
         })
     }
 
     /// Returns the views of all other nodes that have been observed.
-    fn others(&self) -> impl Iterator<Item = &NodeView> {
+    fn other_nodes(&self) -> impl Iterator<Item = &NodeView> {
         let others = self.known.iter().enumerate();
         others
             .filter(|(i, _)| *i != self.node)
@@ -380,31 +405,37 @@ impl Judge<'_> {
     ///   include `b`.
     /// - `2 of a b c` since 0 s, while ours is `2 of a b c > 2 of b c d`: it does not count,
     ///   because each of our quorums intersects each of its quorums.
-    fn lists_without<'b>(&'b self, other: &'b NodeView) -> impl Iterator<Item = &'b ListUse> {
-        let lists = other.record.lists.iter();
+    fn memberships_without_node<'b>(
+        &'b self,
+        other: &'b NodeView,
+    ) -> impl Iterator<Item = &'b MembershipUsage> {
+        let lists = other.record.memberships.iter();
         lists
             .filter(|(list, used)| self.is_used_without(other, list, used))
             .map(|(_, used)| used)
     }
 
     /// Whether the membership `list` from the record of `other` belongs in the result of
-    /// [`lists_without`](Self::lists_without).
-    fn is_used_without(&self, other: &NodeView, list: &NamedNodes, used: &ListUse) -> bool {
+    /// [`memberships_without_node`](Self::memberships_without_node).
+    fn is_used_without(&self, other: &NodeView, list: &Membership, used: &MembershipUsage) -> bool {
         let id = &self.own.record.id;
-        let is_without = !list.has(id) && list.has(&other.record.id);
-        if !is_without || other.told.has(id) && list.meets(&other.told) {
+        let is_without = !list.contains(id) && list.contains(&other.record.id);
+        if !is_without
+            || other.announced_membership.contains(id)
+                && list.intersects(&other.announced_membership)
+        {
             return false;
         }
-        let gap = other.record.gap();
+        let gap = other.record.max_announcement_gap();
         // `list` is late if an older membership is still in use that includes this node and does
         // not intersect `list`. The timestamps are compared first, because that is cheap.
-        let is_late = other.record.lists.iter().any(|(with, theirs)| {
+        let is_late = other.record.memberships.iter().any(|(with, theirs)| {
             theirs.first < used.first
                 && theirs.is_in_use(other.reading.clock, gap)
-                && with.has(id)
-                && !with.meets(list)
+                && with.contains(id)
+                && !with.intersects(list)
         });
-        !is_late && (list.is_complete() || self.is_strange(list))
+        !is_late && (list.is_complete() || self.has_foreign_nodes(list))
     }
 
     /// Whether an incomplete membership certainly refers to nodes other than ours: it has more ids
@@ -413,28 +444,28 @@ impl Judge<'_> {
     /// For example, suppose that we have seen all of our nodes `b`, `c` and `d`. The unseen node in
     /// `2 of b c ~` may be `d`, so that membership proves nothing. In `2 of b x ~`, the node `x`
     /// cannot be one of ours.
-    fn is_strange(&self, named: &NamedNodes) -> bool {
+    fn has_foreign_nodes(&self, named: &Membership) -> bool {
         let known: Vec<_> = self.known.iter().flatten().collect();
-        let members = named.lists().flat_map(|list| list.members.iter());
+        let members = named.voter_sets().flat_map(|list| list.members.iter());
         let strange = members.filter(|id| known.iter().all(|known| known.record.id != **id));
         strange.count() > self.known.len() - known.len()
     }
 
-    fn span(&self, lease: Ttl) -> Duration {
-        span(lease, self.guard.clock_drift_factor)
+    fn quarantine_length(&self, lease: Ttl) -> Duration {
+        quarantine_length(lease, self.guard.clock_drift_factor)
     }
 }
 
 impl NodeView {
     /// Converts a time on the node's clock to the latest moment that it can have been on our clock.
-    fn latest(&self, at: u64) -> Moment {
-        self.reading.received.ago(self.age(at))
+    fn to_local_latest(&self, at: u64) -> Moment {
+        self.reading.received.saturating_sub(self.age(at))
     }
 
     /// Converts a time on the node's clock to the earliest moment that it can have been on our
     /// clock.
-    fn earliest(&self, at: u64) -> Moment {
-        self.reading.sent.ago(self.age(at))
+    fn to_local_earliest(&self, at: u64) -> Moment {
+        self.reading.sent.saturating_sub(self.age(at))
     }
 
     fn age(&self, at: u64) -> Duration {
@@ -443,18 +474,20 @@ impl NodeView {
 
     /// Returns the quarantine cause to report. It names the first thing that an operator should
     /// change for the node to keep its vote next time.
-    fn cause(&self) -> QuarantineCause {
-        match (self.record.broken_by, self.persistence) {
-            (MemoryBreak::Promoted, _) => QuarantineCause::Promoted,
+    fn quarantine_cause(&self) -> QuarantineCause {
+        match (self.record.state_loss, self.persistence) {
+            (StateLoss::Promoted, _) => QuarantineCause::Promoted,
             // The record is itself a key, and may have been evicted along with the locks.
-            (MemoryBreak::Made, _) if self.record.evicted.is_some() => QuarantineCause::Evicted,
+            (StateLoss::NoRecord, _) if self.record.last_eviction.is_some() => {
+                QuarantineCause::Evicted
+            }
             // Weak persistence also explains a rollback: after a crash, such a server loads an old
             // snapshot by itself.
             (_, Persistence::Weak) => QuarantineCause::NotDurable,
             (_, Persistence::NotTold) => QuarantineCause::DurabilityUnknown,
-            (MemoryBreak::RolledBack, Persistence::Durable) => QuarantineCause::RolledBack,
-            (MemoryBreak::Made, Persistence::Durable) => QuarantineCause::NewOrWiped,
-            (MemoryBreak::Restarted, Persistence::Durable) => QuarantineCause::Restarted,
+            (StateLoss::RolledBack, Persistence::Durable) => QuarantineCause::RolledBack,
+            (StateLoss::NoRecord, Persistence::Durable) => QuarantineCause::NewOrWiped,
+            (StateLoss::Restarted, Persistence::Durable) => QuarantineCause::Restarted,
         }
     }
 }

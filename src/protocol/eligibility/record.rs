@@ -26,25 +26,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::clock_offsets::PeerClock;
-use super::intervals::{ANNOUNCED_LATE_MAX, observe_every, span, used_for};
-use super::membership::{ListUse, NamedNodes};
+use super::clock_offsets::ClockOffset;
+use super::intervals::{
+    FIRST_ANNOUNCEMENT_TOLERANCE, lease_horizon, observation_interval, quarantine_length,
+};
+use super::membership::{Membership, MembershipUsage};
 use crate::types::{Ttl, micros};
 
 /// The maximum number of earlier server processes in a record. If a node goes through more
 /// processes than this after a peer's record last noted its version, the node appears rolled back
 /// and is quarantined needlessly.
-const PAST_MAX: usize = 32;
+const PAST_RUNS_MAX: usize = 32;
 /// The maximum number of peers in a record, which is enough for two voter sets of the maximum size.
-const MET_MAX: usize = 64;
+const PEERS_MAX: usize = 64;
 /// The maximum number of clock offsets to peers in a record.
-const CLOCKS_MAX: usize = MET_MAX;
+const CLOCKS_MAX: usize = PEERS_MAX;
 /// The maximum number of announced lease lengths in a record. The longest ones are kept.
 const ANNOUNCED_MAX: usize = 32;
 
 /// The content of a node's record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Record {
+pub(crate) struct NodeRecord {
     /// The random id that identifies the node.
     pub(crate) id: String,
     /// The record's version number, which grows with each update. If clients have seen a later
@@ -53,35 +55,35 @@ pub(crate) struct Record {
     /// The `run_id` of the server process that was observed last.
     pub(crate) run: String,
     /// The record's last version in each earlier server process, most recent process first.
-    pub(crate) past: Vec<RecordChange>,
+    pub(crate) past_runs: Vec<RecordVersion>,
     pub(crate) replication_id: String,
     /// Whether the current server process was observed to persist every write.
     pub(crate) is_durable: bool,
     /// When the record was created.
-    pub(crate) made: u64,
+    pub(crate) created_at: u64,
     /// The time since which the node's state is intact: it has lost no lock granted after this
     /// time.
-    pub(crate) memory_since: u64,
+    pub(crate) intact_since: u64,
     /// The kind of state loss that was detected at `memory_since`.
-    pub(crate) broken_by: MemoryBreak,
+    pub(crate) state_loss: StateLoss,
     /// Whether an operator has declared that no lock was held on the node at `memory_since`.
-    pub(crate) is_declared: bool,
+    pub(crate) is_declared_new: bool,
     /// The start time of the server process that was running at `memory_since`, if no client had
     /// used that process before. `None` if a client may have used it.
     pub(crate) unused_since: Option<u64>,
     /// The number of keys that the current server process has evicted.
     pub(crate) evicted_keys: u64,
     /// When `evicted_keys` was last seen to have grown.
-    pub(crate) evicted: Option<u64>,
+    pub(crate) last_eviction: Option<u64>,
     /// The lease lengths that clients have announced, in milliseconds, each with the times of its
     /// first and last announcement.
-    pub(crate) announced: BTreeMap<u64, Span>,
+    pub(crate) announced_ttls: BTreeMap<u64, AnnouncementTimes>,
     /// The memberships that clients have announced to this node, and the usage of each.
-    pub(crate) lists: BTreeMap<NamedNodes, ListUse>,
+    pub(crate) memberships: BTreeMap<Membership, MembershipUsage>,
     /// The node's peers by id: the other nodes that clients use together with this node.
-    pub(crate) met: BTreeMap<String, MetNode>,
+    pub(crate) peers: BTreeMap<String, KnownPeer>,
     /// The offsets of the node's clock from its peers' clocks, by peer id.
-    pub(crate) clocks: BTreeMap<String, PeerClock>,
+    pub(crate) clock_offsets: BTreeMap<String, ClockOffset>,
     /// The longest fencing token retention that any client has announced, in seconds, and the time
     /// of its last announcement.
     pub(crate) retention: Option<(u64, u64)>,
@@ -89,10 +91,10 @@ pub(crate) struct Record {
 
 /// The kind of event in which a node may have lost locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) enum MemoryBreak {
+pub(crate) enum StateLoss {
     /// The node had no record, so it is new or has lost its data.
     #[default]
-    Made,
+    NoRecord,
     /// The server has restarted, and the previous or the current process was not observed to
     /// persist every write.
     Restarted,
@@ -105,7 +107,7 @@ pub(crate) enum MemoryBreak {
 
 /// The times at which a lease length was first and last announced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Span {
+pub(crate) struct AnnouncementTimes {
     pub(crate) first: u64,
     pub(crate) last: u64,
 }
@@ -113,7 +115,7 @@ pub(crate) struct Span {
 /// A version of a record. It includes the server process, because rolled-back data may reach the
 /// same sequence number again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct RecordChange {
+pub(crate) struct RecordVersion {
     /// The `run_id` of the server process in which this version was written.
     pub(crate) run: String,
     pub(crate) sequence: u64,
@@ -121,11 +123,11 @@ pub(crate) struct RecordChange {
 
 /// A record's entry for a peer: another node that clients use together with the record's node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct MetNode {
+pub(crate) struct KnownPeer {
     /// When a client first announced the peer.
-    pub(crate) first: u64,
+    pub(crate) first_announced: u64,
     /// The latest version of the peer's record that a client has seen.
-    pub(crate) change: RecordChange,
+    pub(crate) version: RecordVersion,
 }
 
 /// The input for updating a record: the facts that a client has read from the node, and what the
@@ -144,7 +146,7 @@ pub(crate) struct Observation<'a> {
     pub(crate) unused_for: Option<Duration>,
     pub(crate) evicted_keys: u64,
     /// Whether an operator has declared the node new before any client observed it.
-    pub(crate) is_declared: bool,
+    pub(crate) is_declared_new: bool,
     /// The id to give the node if it has none yet.
     pub(crate) new_id: String,
     /// Whether another of the client's nodes has the same record id, because the data of one node
@@ -152,35 +154,35 @@ pub(crate) struct Observation<'a> {
     pub(crate) is_copy: bool,
     /// The versions of the node's record that clients have seen, but that are missing from the
     /// record's history.
-    pub(crate) lacks: Vec<RecordChange>,
+    pub(crate) missing_versions: Vec<RecordVersion>,
     /// Whether the client is read-only. Such a client takes no locks, so other clients need not
     /// know its lease length or its membership.
-    pub(crate) only_looks: bool,
+    pub(crate) is_read_only: bool,
     /// Whether the client wants to take locks, but its voter set is [excluded by an older
-    /// superset](super::membership::whole_of).
-    pub(crate) is_kept_out: bool,
-    /// The client's longest lease, capped at [`ORDINARY_TTL`](super::intervals::ORDINARY_TTL).
+    /// superset](super::membership::superset_in_use).
+    pub(crate) is_excluded: bool,
+    /// The client's longest lease, capped at [`ANNOUNCED_TTL_MAX`](super::intervals::ANNOUNCED_TTL_MAX).
     pub(crate) max_ttl: Ttl,
     /// The age of the client. During this time it may have held leases of `max_ttl` on other nodes.
-    pub(crate) age: Duration,
+    pub(crate) client_age: Duration,
     /// The client's retention time for fencing tokens, in seconds.
     pub(crate) retention: u64,
     /// The client's membership: the nodes and the quorum that it uses.
-    pub(crate) list: NamedNodes,
+    pub(crate) membership: Membership,
     /// How long the client's membership has been in use on its other nodes.
-    pub(crate) list_age: Duration,
+    pub(crate) membership_age: Duration,
     /// The membership that the client last announced to this node, if it now uses a different one.
     /// Empty otherwise.
-    pub(crate) left: NamedNodes,
+    pub(crate) previous_membership: Membership,
     /// Whether the client's membership change is closed on a quorum of the current voter set.
     pub(crate) is_present_closed: bool,
     /// The client's other nodes: the id of each, and the latest version of its record that the
     /// client has seen.
-    pub(crate) met: Vec<(String, RecordChange)>,
+    pub(crate) peers: Vec<(String, RecordVersion)>,
     /// The records of the client's other nodes.
-    pub(crate) records: Vec<Arc<Record>>,
+    pub(crate) peer_records: Vec<Arc<NodeRecord>>,
     /// The offsets of the node's clock from its peers' clocks, by peer id.
-    pub(crate) clocks: Vec<(String, PeerClock)>,
+    pub(crate) clock_offsets: Vec<(String, ClockOffset)>,
 }
 
 /// The facts about a server that show whether its acknowledged writes survive a crash.
@@ -188,7 +190,7 @@ pub(crate) struct Observation<'a> {
 pub(crate) struct Durability {
     /// Whether the server syncs an append-only file on every write, has no replicas, and is not
     /// managed by Sentinels.
-    pub(crate) syncs: bool,
+    pub(crate) syncs_every_write: bool,
     /// Whether the append-only file is being rewritten. During the first rewrite there may be no
     /// file yet.
     pub(crate) is_rewriting: bool,
@@ -202,19 +204,19 @@ impl Observation<'_> {
     /// excluded client holds no lease and may be configured with any nodes, so it writes only what
     /// it observes about this node.
     pub(crate) fn announces(&self) -> bool {
-        !self.only_looks && !self.is_kept_out
+        !self.is_read_only && !self.is_excluded
     }
 }
 
-impl Record {
+impl NodeRecord {
     /// Returns the record that results from applying an observation to `old`. The result equals
     /// `old` if nothing needs to be written.
-    pub(crate) fn after(old: Option<&Self>, observation: &Observation<'_>) -> Self {
+    pub(crate) fn after_observation(old: Option<&Self>, observation: &Observation<'_>) -> Self {
         let mut record = match old {
             Some(old) if !observation.is_copy => old.clone(),
-            Some(_) | None => Self::made(observation),
+            Some(_) | None => Self::create(observation),
         };
-        record.handle_clock(observation.now);
+        record.clamp_times_to(observation.now);
         record.handle_process(observation);
         record.handle_eviction(observation);
         record.handle_client(observation, old);
@@ -227,12 +229,12 @@ impl Record {
     /// Returns a copy of the record without the clients' announcements: memberships, lease lengths,
     /// peers and retention. The clock offsets are kept, because they remain true. Clients that are
     /// still running repeat their announcements with their next observation.
-    pub(crate) fn without_clients(&self) -> Self {
+    pub(crate) fn without_announcements(&self) -> Self {
         Self {
             sequence: self.sequence + 1,
-            announced: BTreeMap::new(),
-            lists: BTreeMap::new(),
-            met: BTreeMap::new(),
+            announced_ttls: BTreeMap::new(),
+            memberships: BTreeMap::new(),
+            peers: BTreeMap::new(),
             retention: None,
             ..self.clone()
         }
@@ -241,58 +243,58 @@ impl Record {
     /// Returns the longest pause between announcements that does not interrupt the use of a
     /// membership. It equals the quarantine for the shortest announced lease, without drift. A
     /// client with different nodes cannot have obtained their votes any sooner.
-    pub(crate) fn gap(&self) -> Duration {
-        let shortest = self.announced.keys().next().copied();
-        span(shortest.map(Ttl::from_millis).unwrap_or_default(), 0.0)
+    pub(crate) fn max_announcement_gap(&self) -> Duration {
+        let shortest = self.announced_ttls.keys().next().copied();
+        quarantine_length(shortest.map(Ttl::from_millis).unwrap_or_default(), 0.0)
     }
 
     /// The longest lease that clients have announced to the node.
-    pub(crate) fn longest(&self) -> Ttl {
-        let longest = self.announced.keys().next_back().copied();
+    pub(crate) fn longest_announced_ttl(&self) -> Ttl {
+        let longest = self.announced_ttls.keys().next_back().copied();
         longest.map(Ttl::from_millis).unwrap_or_default()
     }
 
     /// Returns how long the leases of a membership may remain valid after its last announcement.
-    pub(crate) fn lately(&self) -> Duration {
-        used_for(self.longest())
+    pub(crate) fn lease_horizon(&self) -> Duration {
+        lease_horizon(self.longest_announced_ttl())
     }
 
-    fn made(observation: &Observation<'_>) -> Self {
+    fn create(observation: &Observation<'_>) -> Self {
         Self {
             id: observation.new_id.clone(),
             run: observation.run_id.to_owned(),
             replication_id: observation.replication_id.to_owned(),
-            made: observation.now,
-            memory_since: observation.now,
-            broken_by: if observation.was_replica {
-                MemoryBreak::Promoted
+            created_at: observation.now,
+            intact_since: observation.now,
+            state_loss: if observation.was_replica {
+                StateLoss::Promoted
             } else {
-                MemoryBreak::Made
+                StateLoss::NoRecord
             },
             // Data copied from a master includes that master's declaration, which does not apply
             // here.
-            is_declared: observation.is_declared
+            is_declared_new: observation.is_declared_new
                 && !observation.is_copy
                 && !observation.was_replica,
             evicted_keys: observation.evicted_keys,
-            evicted: (observation.evicted_keys > 0).then_some(observation.now),
+            last_eviction: (observation.evicted_keys > 0).then_some(observation.now),
             ..Self::default()
         }
     }
 
     /// Clamps all stored times to `now`, so that none lies in the future after the node's clock was
     /// set back.
-    fn handle_clock(&mut self, now: u64) {
-        let spans = self.announced.values_mut();
+    fn clamp_times_to(&mut self, now: u64) {
+        let spans = self.announced_ttls.values_mut();
         let spans = spans.flat_map(|span| [&mut span.first, &mut span.last]);
-        let lists = self.lists.values_mut();
+        let lists = self.memberships.values_mut();
         let lists = lists.flat_map(|list| [&mut list.first, &mut list.last]);
-        let times = [&mut self.made, &mut self.memory_since]
+        let times = [&mut self.created_at, &mut self.intact_since]
             .into_iter()
-            .chain(&mut self.evicted)
+            .chain(&mut self.last_eviction)
             .chain(&mut self.unused_since)
             .chain(self.retention.as_mut().map(|(_, last)| last))
-            .chain(self.met.values_mut().map(|met| &mut met.first))
+            .chain(self.peers.values_mut().map(|met| &mut met.first_announced))
             .chain(spans)
             .chain(lists);
         for time in times {
@@ -302,7 +304,7 @@ impl Record {
 
     fn handle_process(&mut self, observation: &Observation<'_>) {
         let Durability {
-            syncs,
+            syncs_every_write: syncs,
             is_rewriting,
             was_rewritten,
         } = observation.durability;
@@ -315,23 +317,23 @@ impl Record {
         // Promotion is tested before rollback, because a promoted replica that lagged behind also
         // lacks versions of its record. Other nodes may reveal those missing versions only in a
         // later observation, which then still counts as the promotion.
-        let was_promoted = is_same && self.broken_by == MemoryBreak::Promoted;
-        let is_behind = !observation.lacks.is_empty();
+        let was_promoted = is_same && self.state_loss == StateLoss::Promoted;
+        let is_behind = !observation.missing_versions.is_empty();
         if is_promoted || is_behind && was_promoted {
-            self.broken(observation.now, MemoryBreak::Promoted);
+            self.record_state_loss(observation.now, StateLoss::Promoted);
         } else if is_behind {
-            self.broken(observation.now, MemoryBreak::RolledBack);
+            self.record_state_loss(observation.now, StateLoss::RolledBack);
         } else if !is_same && !is_kept {
-            self.broken(observation.now, MemoryBreak::Restarted);
+            self.record_state_loss(observation.now, StateLoss::Restarted);
         }
         if !is_same {
-            self.handle_past(self.change());
+            self.push_past_run(self.version());
             observation.run_id.clone_into(&mut self.run);
         }
-        for lacking in &observation.lacks {
+        for lacking in &observation.missing_versions {
             self.sequence = self.sequence.max(lacking.sequence);
             if lacking.run != self.run {
-                self.handle_past(lacking.clone());
+                self.push_past_run(lacking.clone());
             }
         }
         // If several clients connect first at the same time, another client may already have
@@ -339,7 +341,7 @@ impl Record {
         // after it: older intact state has survived the start.
         if let Some(unused_for) = observation.unused_for {
             let started = observation.now.saturating_sub(micros(unused_for));
-            if started <= self.memory_since {
+            if started <= self.intact_since {
                 self.unused_since.get_or_insert(started);
             }
         }
@@ -349,10 +351,10 @@ impl Record {
         self.is_durable = syncs && (!is_rewriting || is_same && self.is_durable);
     }
 
-    fn handle_past(&mut self, change: RecordChange) {
-        self.past.retain(|known| known.run != change.run);
-        self.past.insert(0, change);
-        self.past.truncate(PAST_MAX);
+    fn push_past_run(&mut self, change: RecordVersion) {
+        self.past_runs.retain(|known| known.run != change.run);
+        self.past_runs.insert(0, change);
+        self.past_runs.truncate(PAST_RUNS_MAX);
     }
 
     /// Whether the given version is part of this record's history.
@@ -360,28 +362,28 @@ impl Record {
     /// For example, a record at `r3:12` with the past `r2:9 r1:4` knows `r3:12`, `r2:9` and `r1:3`.
     /// It does not know `r1:5`, because in its history `r2` followed `r1:4`. Nor does it know
     /// `r4:1`.
-    pub(crate) fn knows(&self, change: &RecordChange) -> bool {
-        let RecordChange { run, sequence } = change;
+    pub(crate) fn includes_version(&self, change: &RecordVersion) -> bool {
+        let RecordVersion { run, sequence } = change;
         if *run == self.run {
             return *sequence <= self.sequence;
         }
-        self.past
+        self.past_runs
             .iter()
             .any(|known| known.run == *run && *sequence <= known.sequence)
     }
 
     /// Returns the record's current version.
-    pub(crate) fn change(&self) -> RecordChange {
-        RecordChange {
+    pub(crate) fn version(&self) -> RecordVersion {
+        RecordVersion {
             run: self.run.clone(),
             sequence: self.sequence,
         }
     }
 
-    fn broken(&mut self, now: u64, by: MemoryBreak) {
-        self.memory_since = now;
-        self.broken_by = by;
-        self.is_declared = false;
+    fn record_state_loss(&mut self, now: u64, by: StateLoss) {
+        self.intact_since = now;
+        self.state_loss = by;
+        self.is_declared_new = false;
         self.unused_since = None;
     }
 
@@ -390,50 +392,50 @@ impl Record {
         if observation.evicted_keys > self.evicted_keys
             || is_new_process && observation.evicted_keys > 0
         {
-            self.evicted = Some(observation.now);
+            self.last_eviction = Some(observation.now);
         }
         self.evicted_keys = observation.evicted_keys;
     }
 
     fn handle_client(&mut self, observation: &Observation<'_>, old: Option<&Self>) {
-        self.complete_changes(observation);
+        self.resolve_unseen_nodes(observation);
         if observation.announces() {
             self.handle_announcement(observation);
             self.handle_retention(observation);
-            self.handle_list(observation);
-            self.handle_others(observation, old);
+            self.record_membership(observation);
+            self.update_peers(observation, old);
         } else {
-            self.forget_announced(observation.now);
+            self.expire_announced_ttls(observation.now);
         }
     }
 
     fn handle_announcement(&mut self, observation: &Observation<'_>) {
         let now = observation.now;
-        let first = now.saturating_sub(micros(observation.age));
+        let first = now.saturating_sub(micros(observation.client_age));
         let told = self
-            .announced
+            .announced_ttls
             .entry(observation.max_ttl.as_millis())
-            .or_insert(Span { first, last: now });
+            .or_insert(AnnouncementTimes { first, last: now });
         // An older client that announces the same length may have held such leases on other nodes,
         // so move the first announcement back. Differences within the tolerance arise between the
         // observations of a single client, and are not written.
-        if first + micros(ANNOUNCED_LATE_MAX) < told.first {
+        if first + micros(FIRST_ANNOUNCEMENT_TOLERANCE) < told.first {
             told.first = first;
         }
-        if is_due(told.last, observation) {
+        if is_refresh_due(told.last, observation) {
             told.last = now;
         }
-        self.forget_announced(now);
-        limit(&mut self.announced, ANNOUNCED_MAX, |length, _| *length);
+        self.expire_announced_ttls(now);
+        evict_lowest_ranked(&mut self.announced_ttls, ANNOUNCED_MAX, |length, _| *length);
     }
 
     /// Updates the retention time for fencing tokens. The longest announced time is kept for as
     /// long as the client that announced it may still be running.
     fn handle_retention(&mut self, observation: &Observation<'_>) {
-        let kept = micros(self.lately());
+        let kept = micros(self.lease_horizon());
         let is_kept = self.retention.is_some_and(|(longest, last)| {
             let is_there = observation.now.saturating_sub(last) <= kept;
-            let is_fresh = longest == observation.retention && !is_due(last, observation);
+            let is_fresh = longest == observation.retention && !is_refresh_due(last, observation);
             is_there && (longest > observation.retention || is_fresh)
         });
         if !is_kept {
@@ -443,47 +445,48 @@ impl Record {
 
     /// Removes each lease length whose last announcement is so old that all such leases have
     /// expired.
-    fn forget_announced(&mut self, now: u64) {
-        self.announced
-            .retain(|ttl, told| now - told.last <= micros(used_for(Ttl::from_millis(*ttl))));
+    fn expire_announced_ttls(&mut self, now: u64) {
+        self.announced_ttls
+            .retain(|ttl, told| now - told.last <= micros(lease_horizon(Ttl::from_millis(*ttl))));
     }
 
     /// Updates the peers' record versions and clock offsets, but only if this record changes anyway
     /// or a peer is new to it. Otherwise the writes would never stop, because each write creates a
     /// new version that all peers would have to record.
-    fn handle_others(&mut self, observation: &Observation<'_>, old: Option<&Self>) {
+    fn update_peers(&mut self, observation: &Observation<'_>, old: Option<&Self>) {
         let is_new = observation
-            .met
+            .peers
             .iter()
-            .any(|(id, _)| !self.met.contains_key(id))
+            .any(|(id, _)| !self.peers.contains_key(id))
             || observation
-                .clocks
+                .clock_offsets
                 .iter()
-                .any(|(id, _)| !self.clocks.contains_key(id));
+                .any(|(id, _)| !self.clock_offsets.contains_key(id));
         if old == Some(&*self) && !is_new {
             return;
         }
-        for (id, change) in &observation.met {
-            let met = MetNode {
-                first: observation.now,
-                change: change.clone(),
+        for (id, change) in &observation.peers {
+            let met = KnownPeer {
+                first_announced: observation.now,
+                version: change.clone(),
             };
-            let met = self.met.entry(id.clone()).or_insert(met);
-            if met.change.sequence < change.sequence {
-                met.change.clone_from(change);
+            let met = self.peers.entry(id.clone()).or_insert(met);
+            if met.version.sequence < change.sequence {
+                met.version.clone_from(change);
             }
         }
-        self.clocks.extend(observation.clocks.iter().cloned());
-        limit(&mut self.met, MET_MAX, |id, met| {
-            let is_ours = observation.met.iter().any(|(ours, _)| ours == id);
-            (is_ours, met.first)
+        self.clock_offsets
+            .extend(observation.clock_offsets.iter().cloned());
+        evict_lowest_ranked(&mut self.peers, PEERS_MAX, |id, met| {
+            let is_ours = observation.peers.iter().any(|(ours, _)| ours == id);
+            (is_ours, met.first_announced)
         });
-        limit(&mut self.clocks, CLOCKS_MAX, |_, clock| clock.at);
+        evict_lowest_ranked(&mut self.clock_offsets, CLOCKS_MAX, |_, clock| clock.at);
     }
 }
 
 /// Removes the lowest-ranked entries from `all` until at most `max` remain.
-pub(super) fn limit<K: Clone + Ord, V, R: Ord>(
+pub(super) fn evict_lowest_ranked<K: Clone + Ord, V, R: Ord>(
     all: &mut BTreeMap<K, V>,
     max: usize,
     rank: impl Fn(&K, &V) -> R,
@@ -499,8 +502,8 @@ pub(super) fn limit<K: Clone + Ord, V, R: Ord>(
 
 /// Whether the stored timestamp `last` is old enough to be refreshed. Not every observation writes,
 /// because each write costs one disk sync on a node with `appendfsync always`.
-pub(super) fn is_due(last: u64, observation: &Observation<'_>) -> bool {
-    observation.now - last >= micros(observe_every(observation.max_ttl) / 2)
+pub(super) fn is_refresh_due(last: u64, observation: &Observation<'_>) -> bool {
+    observation.now - last >= micros(observation_interval(observation.max_ttl) / 2)
 }
 
 #[cfg(test)]

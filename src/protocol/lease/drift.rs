@@ -17,7 +17,7 @@ pub(crate) struct Drift {
 
 impl Drift {
     /// Returns the drift for `ttl`. Rounds up, which errs towards a shorter lease.
-    pub(crate) fn of(self, ttl: Ttl) -> Duration {
+    pub(crate) fn for_ttl(self, ttl: Ttl) -> Duration {
         // An `f64` represents the TTL exactly up to 2^53 ms, which is 285,000 years.
         #[expect(
             clippy::cast_precision_loss,
@@ -29,7 +29,7 @@ impl Drift {
     }
 
     /// Returns the drift factor in whole parts per million.
-    pub(crate) fn per_million(self) -> u64 {
+    pub(crate) fn factor_ppm(self) -> u64 {
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
@@ -42,7 +42,7 @@ impl Drift {
     /// Returns how long a grant is guaranteed to last, measured from the time its request was sent:
     /// `ttl - drift`.
     pub(crate) fn validity(self, ttl: Ttl) -> Duration {
-        ttl.as_duration().saturating_sub(self.of(ttl))
+        ttl.as_duration().saturating_sub(self.for_ttl(ttl))
     }
 
     /// Returns the TTL to request so that a grant is guaranteed to last for `validity`. This is the

@@ -32,8 +32,8 @@ pub(crate) struct ScoreTooHigh(pub(crate) f64);
 /// Returns the fencing token to propose: the wall clock in microseconds, or one more than `seen`,
 /// the highest token that this client has seen, whichever is larger. If the clients' clocks agree,
 /// all nodes accept the token in one round trip. A lagging clock only costs a second round.
-pub(crate) fn proposal(wall_micros: u64, seen: u64) -> Result<u64, ScoreTooHigh> {
-    above(seen, wall_micros, 0)
+pub(crate) fn propose_token(wall_micros: u64, seen: u64) -> Result<u64, ScoreTooHigh> {
+    token_above(seen, wall_micros, 0)
 }
 
 /// Returns a fencing token above `scores`, which were read from a quorum of the granting nodes.
@@ -55,10 +55,10 @@ pub(crate) fn next_token(
         clippy::cast_sign_loss,
         reason = "between 0 and 2^52"
     )]
-    above(highest.ceil() as u64, wall_micros, margin)
+    token_above(highest.ceil() as u64, wall_micros, margin)
 }
 
-fn above(highest: u64, wall_micros: u64, margin: u64) -> Result<u64, ScoreTooHigh> {
+fn token_above(highest: u64, wall_micros: u64, margin: u64) -> Result<u64, ScoreTooHigh> {
     let token = (highest + 1).max(wall_micros).saturating_add(margin);
     #[expect(clippy::cast_precision_loss, reason = "for a message")]
     if token > TOKEN_MAX {

@@ -3,22 +3,22 @@
 
 use std::time::Duration;
 
-use crate::protocol::{NodeSet, ORDINARY_TTL, Quorum, Vote};
+use crate::protocol::{ANNOUNCED_TTL_MAX, NodeSet, Quorum, Vote};
 use crate::types::{Moment, NodeId, Ttl};
 
 /// The renewal period is the TTL divided by this number. Renewing after a third of the TTL leaves
 /// two more chances before the deadline.
-const PERIOD_PART: u32 = 3;
+const PERIOD_DIVISOR: u32 = 3;
 /// The retry interval for nodes that have not renewed is the TTL divided by this number, and at
-/// most `PAUSE_MAX`. A short interval finds a recovered node quickly, and a node that is still
+/// most `RETRY_INTERVAL_MAX`. A short interval finds a recovered node quickly, and a node that is still
 /// unreachable costs only the local check.
-const PAUSE_PART: u32 = 20;
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const RETRY_DIVISOR: u32 = 20;
+const RETRY_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// Renewal times are rounded down to a multiple of this duration, or of an eighth of the period if
 /// that is shorter. Renewals that fall due together are batched into one command. Renewing up to 16
 /// ms early does no harm.
 const GRID_MAX: Duration = Duration::from_millis(16);
-const GRID_PART: u32 = 8;
+const GRID_DIVISOR: u32 = 8;
 
 /// The renewal state of one lease.
 #[derive(Clone, Debug)]
@@ -27,9 +27,9 @@ pub(crate) struct Renewal {
     ttl: Ttl,
     cycle: Cycle,
     /// When the current cycle began. Replies to earlier commands do not count towards this cycle.
-    since: Moment,
+    cycle_start: Moment,
     /// When renewals were last sent or retried in this cycle.
-    asked: Moment,
+    last_sent: Moment,
     /// The nodes that have renewed in the current cycle.
     renewed: NodeSet,
     denied: NodeSet,
@@ -41,9 +41,9 @@ pub(crate) struct Renewal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(Hash))]
 enum Cycle {
-    Asking,
+    Renewing,
     /// A quorum has renewed, or the lease is new. The next cycle begins at this time.
-    RestingUntil(Moment),
+    IdleUntil(Moment),
 }
 
 impl Renewal {
@@ -54,38 +54,38 @@ impl Renewal {
         let half = period(ttl) / 2;
         let mut this = Self {
             ttl,
-            cycle: Cycle::Asking,
-            since: acquired,
-            asked: acquired,
+            cycle: Cycle::Renewing,
+            cycle_start: acquired,
+            last_sent: acquired,
             renewed: NodeSet::EMPTY,
             denied: NodeSet::EMPTY,
             in_flight: NodeSet::EMPTY,
         };
-        this.rest(acquired + half + half.mul_f64(spread.clamp(0.0, 1.0)));
+        this.schedule_next_cycle(acquired + half + half.mul_f64(spread.clamp(0.0, 1.0)));
         this
     }
 
     /// Returns the start of the current cycle if `node` has a renewal in flight. For an
     /// unresponsive node, that renewal may have been sent earlier.
     pub(crate) fn unanswered_since(&self, node: NodeId) -> Option<Moment> {
-        self.in_flight.contains(node).then_some(self.since)
+        self.in_flight.contains(node).then_some(self.cycle_start)
     }
 
     /// Returns the subset of the `live` nodes to which the caller sends a renewal now, and marks
     /// them as in flight. Starts a new cycle if one is due. Disconnected nodes are picked up by a
     /// later call.
-    pub(crate) fn ask(&mut self, live: NodeSet, now: Moment) -> NodeSet {
+    pub(crate) fn nodes_to_renew(&mut self, live: NodeSet, now: Moment) -> NodeSet {
         match self.cycle {
-            Cycle::RestingUntil(until) if now < until => return NodeSet::EMPTY,
-            Cycle::RestingUntil(_) => {
-                self.cycle = Cycle::Asking;
-                self.since = now;
+            Cycle::IdleUntil(until) if now < until => return NodeSet::EMPTY,
+            Cycle::IdleUntil(_) => {
+                self.cycle = Cycle::Renewing;
+                self.cycle_start = now;
                 self.renewed = NodeSet::EMPTY;
                 self.denied = NodeSet::EMPTY;
             }
-            Cycle::Asking => {}
+            Cycle::Renewing => {}
         }
-        self.asked = now;
+        self.last_sent = now;
         let asked = live
             .without(self.renewed)
             .without(self.denied)
@@ -96,11 +96,11 @@ impl Renewal {
 
     /// Returns the subset of the `live` nodes to which the watchdog sends a renewal over its side
     /// connections: all that have not voted in this cycle, even if a renewal is in flight.
-    pub(crate) fn ask_again(&mut self, live: NodeSet, now: Moment) -> NodeSet {
-        self.ask(NodeSet::EMPTY, now);
+    pub(crate) fn nodes_to_renew_on_takeover(&mut self, live: NodeSet, now: Moment) -> NodeSet {
+        self.nodes_to_renew(NodeSet::EMPTY, now);
         match self.cycle {
-            Cycle::RestingUntil(_) => NodeSet::EMPTY,
-            Cycle::Asking => live.without(self.renewed).without(self.denied),
+            Cycle::IdleUntil(_) => NodeSet::EMPTY,
+            Cycle::Renewing => live.without(self.renewed).without(self.denied),
         }
     }
 
@@ -108,7 +108,7 @@ impl Renewal {
     ///
     /// Returns the nodes on which to restore our key: nodes that lack it, once a quorum has
     /// confirmed that the lease is alive. Each node is returned once per cycle.
-    pub(crate) fn handle_answer(
+    pub(crate) fn handle_reply(
         &mut self,
         node: NodeId,
         sent_at: Moment,
@@ -116,7 +116,7 @@ impl Renewal {
         quorum: Quorum,
     ) -> NodeSet {
         self.in_flight.remove(node);
-        if sent_at < self.since {
+        if sent_at < self.cycle_start {
             return NodeSet::EMPTY;
         }
         match vote {
@@ -125,40 +125,42 @@ impl Renewal {
             Vote::Unknown => {}
         }
         match (self.cycle, vote) {
-            (Cycle::Asking, _) if quorum.is_met_by(self.renewed) => {
-                self.rest(self.since + period(self.ttl));
+            (Cycle::Renewing, _) if quorum.is_met_by(self.renewed) => {
+                self.schedule_next_cycle(self.cycle_start + period(self.ttl));
                 self.denied
             }
-            (Cycle::RestingUntil(_), Vote::Denied) => [node].into_iter().collect(),
-            (Cycle::Asking, _) | (Cycle::RestingUntil(_), Vote::Granted | Vote::Unknown) => {
+            (Cycle::IdleUntil(_), Vote::Denied) => [node].into_iter().collect(),
+            (Cycle::Renewing, _) | (Cycle::IdleUntil(_), Vote::Granted | Vote::Unknown) => {
                 NodeSet::EMPTY
             }
         }
     }
 
     /// Returns when the next cycle or the next retry is due.
-    pub(crate) fn next_look(&self) -> Moment {
+    pub(crate) fn next_check(&self) -> Moment {
         match self.cycle {
-            Cycle::RestingUntil(until) => until,
-            Cycle::Asking => self.asked + (self.ttl.as_duration() / PAUSE_PART).min(PAUSE_MAX),
+            Cycle::IdleUntil(until) => until,
+            Cycle::Renewing => {
+                self.last_sent + (self.ttl.as_duration() / RETRY_DIVISOR).min(RETRY_INTERVAL_MAX)
+            }
         }
     }
 
     /// Whether the renewal is overdue by more than half a period. With the usual period of a third
     /// of the TTL, that is half of the TTL after the last renewal.
-    pub(crate) fn is_late(&self, now: Moment) -> bool {
+    pub(crate) fn is_overdue(&self, now: Moment) -> bool {
         let due = match self.cycle {
-            Cycle::RestingUntil(until) => until,
-            Cycle::Asking => self.since,
+            Cycle::IdleUntil(until) => until,
+            Cycle::Renewing => self.cycle_start,
         };
         due + period(self.ttl) / 2 < now
     }
 
-    fn rest(&mut self, until: Moment) {
-        let grid = (period(self.ttl) / GRID_PART).min(GRID_MAX);
+    fn schedule_next_cycle(&mut self, until: Moment) {
+        let grid = (period(self.ttl) / GRID_DIVISOR).min(GRID_MAX);
         // Keep cycles at least one grid step apart, so that a lease is not due again right after
         // its renewal.
-        self.cycle = Cycle::RestingUntil(until.align_down(grid).max(self.since + grid));
+        self.cycle = Cycle::IdleUntil(until.align_down(grid).max(self.cycle_start + grid));
     }
 }
 
@@ -166,12 +168,12 @@ impl Renewal {
 /// connected holder restores its key on a node that has lost its data before that node's quarantine
 /// ends.
 fn period(ttl: Ttl) -> Duration {
-    ttl.as_duration().min(ORDINARY_TTL) / PERIOD_PART
+    ttl.as_duration().min(ANNOUNCED_TTL_MAX) / PERIOD_DIVISOR
 }
 
 /// Maps a lease number to a fraction from 0 to 1 that staggers the lease's first renewal. Multiples
 /// of the golden ratio modulo 1 are evenly distributed for any number of leases.
-pub(crate) fn spread(number: u64) -> f64 {
+pub(crate) fn stagger_fraction(number: u64) -> f64 {
     const GOLDEN: u64 = 0x9E37_79B9_7F4A_7C15;
     #[expect(
         clippy::cast_precision_loss,

@@ -12,33 +12,33 @@
 //! ```
 //!
 //! A failed attempt is over once its keys are released. A reply counts however late it arrives, but
-//! never revives a lease whose deadline has passed: see [`Hold::end_if_lost`].
+//! never revives a lease whose deadline has passed: see [`LeaseState::end_if_lost`].
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::{
-    Drift, Gains, NodeSet, ORDINARY_TTL, Quorum, Raise, Renewal, Round, RoundFailure, ScoreTooHigh,
-    Vote, next_token,
+    ANNOUNCED_TTL_MAX, ClockJumps, Drift, NodeSet, Quorum, Raise, Renewal, Round, RoundFailure,
+    ScoreTooHigh, Vote, next_token,
 };
 use crate::types::{Epoch, Moment, NodeId, Ttl, micros};
 
 /// The protocol state of one lease, or of an attempt to acquire one.
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(PartialEq, Eq, Hash))]
-pub(crate) struct Hold {
+pub(crate) struct LeaseState {
     quorum: Quorum,
     drift: Drift,
     /// The forward clock jumps of each node. A jump makes the node's keys expire early.
-    gains: Arc<Gains>,
+    clock_jumps: Arc<ClockJumps>,
     terms: LeaseTerms,
     /// The longest TTL that any command of this lease has requested.
-    longest: Ttl,
+    longest_ttl: Ttl,
     stage: Stage,
     /// The start of the attempt, sampled before its first command was queued.
     sent_at: Moment,
-    nodes: Box<[OnNode]>,
+    nodes: Box<[NodeLease]>,
     fence: Fence,
     /// The nodes that raised their score to our fencing token when they granted the lock.
     raised: NodeSet,
@@ -73,31 +73,31 @@ pub(crate) enum Fence {
 enum Stage {
     /// The acquire round is in progress: the nodes are to set our keys and accept our fencing
     /// token.
-    Asking,
+    Acquiring,
     /// Too few nodes accepted the fencing token, because their scores were already as high. Since
     /// `began`, we have been reading their scores and raising them to a new token, which exceeds
     /// all of them by `margin`.
     Raising { began: Moment },
     /// A quorum has raised its scores to the new fencing token.
     Raised,
-    /// The lock was won. [`Hold::deadline`] says whether the lease is still valid.
+    /// The lock was won. [`LeaseState::deadline`] says whether the lease is still valid.
     Held,
-    /// The lease is lost, and [`Hold::poll_end`] has not reported the loss yet.
-    Lost(End),
+    /// The lease is lost, and [`LeaseState::poll_end`] has not reported the loss yet.
+    Lost(EndReason),
     /// The final stage: the lease was released or lost, or the attempt failed.
     Over,
 }
 
 /// The next step of an attempt after a quorum has granted the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum AttemptStep {
     /// Wait until this time, because too few grants count yet. After a clock jump, another client's
     /// lease may still be valid although its keys have expired.
     Wait(Moment),
     /// Read the scores of these nodes, and raise them to a higher fencing token.
     Raise(NodeSet),
     /// The proposed leader term is not higher than all earlier ones. Retry with a higher term.
-    AskAgain,
+    RetryWithNewTerm,
     /// The attempt took too long: no more than `min_validity` of the lease remains.
     TooLate { left: Duration },
     /// The lock is acquired.
@@ -106,7 +106,7 @@ pub(crate) enum Next {
 
 /// The reason why a lease ended. Every variant except `Released` means that the lease was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum End {
+pub(crate) enum EndReason {
     /// The holder ended the lease before its deadline.
     Released,
     MaxHold,
@@ -121,11 +121,11 @@ pub(crate) enum End {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct OnNode {
+struct NodeLease {
     /// The status of the command that sets our keys on this node. `None` if there is nothing to
     /// release: no such command was ever queued, or the node denied it.
     set: Option<SetStatus>,
-    holding: Holding,
+    vote: VoteState,
 }
 
 /// What is known about the command that may have set our key on a node. Determines whether a
@@ -146,9 +146,9 @@ pub(crate) enum SetStatus {
 
 /// A node's latest counted vote on this lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Holding {
+enum VoteState {
     /// The node has not voted on the attempt yet.
-    Open,
+    Pending,
     Unknown,
     Granted(Grant),
     /// The node has lost our keys, but its quarantine outlasts this earlier grant, so the grant
@@ -170,27 +170,27 @@ struct Grant {
     until: Moment,
 }
 
-impl Hold {
+impl LeaseState {
     /// Creates the state of an attempt. `now` must be sampled before the first command is queued.
     pub(crate) fn new(
         quorum: Quorum,
         drift: Drift,
-        gains: Arc<Gains>,
+        gains: Arc<ClockJumps>,
         terms: LeaseTerms,
         fence: Fence,
         now: Moment,
     ) -> Self {
-        let not_asked = OnNode {
+        let not_asked = NodeLease {
             set: None,
-            holding: Holding::Open,
+            vote: VoteState::Pending,
         };
         Self {
             quorum,
             drift,
-            gains,
+            clock_jumps: gains,
             terms,
-            longest: terms.ttl,
-            stage: Stage::Asking,
+            longest_ttl: terms.ttl,
+            stage: Stage::Acquiring,
             sent_at: now,
             nodes: vec![not_asked; quorum.nodes()].into(),
             fence,
@@ -209,7 +209,7 @@ impl Hold {
     /// A node in quarantine still gets the request, so that it relearns who holds the lock. A later
     /// renewal by that node does count, because a quorum of other nodes has granted by then.
     pub(crate) fn handle_no_vote(&mut self, node: NodeId) {
-        self.nodes[node.0].holding = Holding::Unknown;
+        self.nodes[node.0].vote = VoteState::Unknown;
     }
 
     /// Records that a command that sets our keys was queued for `node`, on connection `epoch`.
@@ -240,22 +240,22 @@ impl Hold {
         }
         // Ignore the vote of a node in quarantine: if it has lost locks, it may also have lost
         // fencing tokens.
-        if self.nodes[node.0].holding != Holding::Open {
+        if self.nodes[node.0].vote != VoteState::Pending {
             return;
         }
         match vote {
             Vote::Granted => self.count_acquired(node, raise, now),
-            Vote::Denied => self.nodes[node.0].holding = Holding::Denied(self.sent_at),
+            Vote::Denied => self.nodes[node.0].vote = VoteState::Denied(self.sent_at),
             Vote::Unknown => self.handle_no_vote(node),
         }
     }
 
     fn count_acquired(&mut self, node: NodeId, raise: Raise, now: Moment) {
         self.end_if_lost(now);
-        let delay = self.gains.delay(node, now);
+        let delay = self.clock_jumps.grant_delay(node, now);
         let from = delay.map_or(self.sent_at, |delay| delay.counts_from);
         self.count_grant(node, self.sent_at, from, self.terms.ttl);
-        if self.stage == Stage::Asking && raise == Raise::Raised {
+        if self.stage == Stage::Acquiring && raise == Raise::Raised {
             self.raised.insert(node);
         }
     }
@@ -264,11 +264,11 @@ impl Hold {
     pub(crate) fn round(&self) -> Round {
         let mut round = Round::new(self.quorum);
         for (i, node) in self.nodes.iter().enumerate() {
-            let vote = match node.holding {
-                Holding::Open => continue,
-                Holding::Granted(_) => Vote::Granted,
-                Holding::Denied(_) | Holding::Forgotten(_) => Vote::Denied,
-                Holding::Unknown => Vote::Unknown,
+            let vote = match node.vote {
+                VoteState::Pending => continue,
+                VoteState::Granted(_) => Vote::Granted,
+                VoteState::Denied(_) | VoteState::Forgotten(_) => Vote::Denied,
+                VoteState::Unknown => Vote::Unknown,
             };
             round.handle_vote(NodeId(i), vote);
         }
@@ -277,26 +277,26 @@ impl Hold {
 
     /// Returns the next step after a quorum has granted. If no step remains, marks the lock as
     /// held.
-    pub(crate) fn next(&mut self, now: Moment) -> Next {
-        if let Some(begins) = self.begins_after(now) {
-            return Next::Wait(begins);
+    pub(crate) fn next_step(&mut self, now: Moment) -> AttemptStep {
+        if let Some(begins) = self.delayed_start(now) {
+            return AttemptStep::Wait(begins);
         }
         match self.fence {
             Fence::Token(_) if !self.is_fenced() => {
                 self.stage = Stage::Raising { began: now };
-                return Next::Raise(self.round().granted);
+                return AttemptStep::Raise(self.round().granted);
             }
-            Fence::Term(_) if !self.is_fenced() => return Next::AskAgain,
+            Fence::Term(_) if !self.is_fenced() => return AttemptStep::RetryWithNewTerm,
             Fence::Off | Fence::Token(_) | Fence::Term(_) => {}
         }
         // Checked last, so that `min_validity` remains however long the earlier steps took.
-        if self.spare(now).is_zero() {
-            return Next::TooLate {
-                left: self.left(now),
+        if self.time_budget(now).is_zero() {
+            return AttemptStep::TooLate {
+                left: self.remaining(now),
             };
         }
         self.stage = Stage::Held;
-        Next::Held
+        AttemptStep::Held
     }
 
     /// Whether a quorum of the granting nodes has raised its scores to our fencing token. A node
@@ -308,7 +308,7 @@ impl Hold {
 
     /// Chooses a new fencing token from `tokens`, the scores of a quorum of the granting nodes. The
     /// returned token is above all scores, and not below our wall clock.
-    pub(crate) fn handle_tokens(
+    pub(crate) fn handle_scores(
         &mut self,
         tokens: &[f64],
         wall_micros: u64,
@@ -338,16 +338,16 @@ impl Hold {
             let took = began.until(now).max(Duration::from_millis(1));
             self.margin = random % micros(took).saturating_mul(4);
         }
-        why == RoundFailure::Contended && !self.spare(now).is_zero()
+        why == RoundFailure::Contended && !self.time_budget(now).is_zero()
     }
 
     /// Returns the time budget of the attempt's remaining steps: the validity beyond
     /// `min_validity`.
-    pub(crate) fn spare(&self, now: Moment) -> Duration {
-        self.left(now).saturating_sub(self.terms.min_validity)
+    pub(crate) fn time_budget(&self, now: Moment) -> Duration {
+        self.remaining(now).saturating_sub(self.terms.min_validity)
     }
 
-    fn left(&self, now: Moment) -> Duration {
+    fn remaining(&self, now: Moment) -> Duration {
         self.deadline(now)
             .map_or(Duration::ZERO, |deadline| now.until(deadline))
     }
@@ -356,7 +356,7 @@ impl Hold {
 
     /// Starts the holding phase at `now`, with optional automatic renewal and an optional limit on
     /// its duration.
-    pub(crate) fn keep(
+    pub(crate) fn start_holding(
         &mut self,
         renewal: Option<Renewal>,
         max_hold: Option<Duration>,
@@ -373,48 +373,48 @@ impl Hold {
         if let Stage::Lost(_) | Stage::Over = self.stage {
             return None;
         }
-        let deadline = self.guaranteed(now)?.min(self.hold_until);
+        let deadline = self.quorum_deadline(now)?.min(self.hold_until);
         (now < deadline).then_some(deadline)
     }
 
     /// Returns when to check the lease next: when [`renew`](Self::renew) may have work, or at the
     /// deadline if that is earlier.
-    pub(crate) fn next_look(&self, now: Moment) -> Moment {
+    pub(crate) fn next_check(&self, now: Moment) -> Moment {
         let renewal = self
             .renewal
             .as_ref()
-            .map_or(Moment::NEVER, Renewal::next_look);
+            .map_or(Moment::NEVER, Renewal::next_check);
         self.deadline(now).unwrap_or(now).min(renewal)
     }
 
     /// Whether the lease is still valid, but its renewal is long overdue.
-    pub(crate) fn is_late(&self, now: Moment) -> bool {
+    pub(crate) fn is_renewal_overdue(&self, now: Moment) -> bool {
         let is_late = self
             .renewal
             .as_ref()
-            .is_some_and(|renewal| renewal.is_late(now));
+            .is_some_and(|renewal| renewal.is_overdue(now));
         is_late && self.deadline(now).is_some()
     }
 
     /// Caps `ttl` at the time that `max_hold` still allows, so that the keys expire with the lease
     /// even if this process hangs.
-    pub(crate) fn allowed(&self, ttl: Ttl, now: Moment) -> Ttl {
+    pub(crate) fn cap_ttl(&self, ttl: Ttl, now: Moment) -> Ttl {
         ttl.min(self.drift.ttl_for(now.until(self.hold_until)))
     }
 
     /// Returns the subset of the `live` nodes to which the caller sends a renewal now.
     pub(crate) fn renew(&mut self, live: NodeSet, now: Moment) -> NodeSet {
         match &mut self.renewal {
-            Some(renewal) => renewal.ask(live, now),
+            Some(renewal) => renewal.nodes_to_renew(live, now),
             None => NodeSet::EMPTY,
         }
     }
 
     /// Returns the subset of the `live` nodes to which the watchdog sends a renewal now. See
-    /// [`Renewal::ask_again`].
-    pub(crate) fn renew_again(&mut self, live: NodeSet, now: Moment) -> NodeSet {
+    /// [`Renewal::nodes_to_renew_on_takeover`].
+    pub(crate) fn renew_on_takeover(&mut self, live: NodeSet, now: Moment) -> NodeSet {
         match &mut self.renewal {
-            Some(renewal) => renewal.ask_again(live, now),
+            Some(renewal) => renewal.nodes_to_renew_on_takeover(live, now),
             None => NodeSet::EMPTY,
         }
     }
@@ -430,7 +430,7 @@ impl Hold {
     ) -> NodeSet {
         self.handle_extended(node, sent_at, self.terms.ttl, vote, now);
         match &mut self.renewal {
-            Some(renewal) => renewal.handle_answer(node, sent_at, vote, self.quorum),
+            Some(renewal) => renewal.handle_reply(node, sent_at, vote, self.quorum),
             None => NodeSet::EMPTY,
         }
     }
@@ -470,7 +470,7 @@ impl Hold {
     /// Records that all nodes are about to get an extension to `ttl`. Returns the current deadline;
     /// `None` if the lease has ended.
     pub(crate) fn extend(&mut self, ttl: Ttl, now: Moment) -> Option<Moment> {
-        self.longest = self.longest.max(ttl);
+        self.longest_ttl = self.longest_ttl.max(ttl);
         self.deadline(now)
     }
 
@@ -478,15 +478,15 @@ impl Hold {
     /// `forgot`. Call this before counting the node's denial.
     ///
     /// The node's vote counts for no client while an earlier grant may still be valid, so our
-    /// earlier grant keeps its deadline. That deadline is capped at [`ORDINARY_TTL`], because no
+    /// earlier grant keeps its deadline. That deadline is capped at [`ANNOUNCED_TTL_MAX`], because no
     /// quarantine covers more.
-    pub(crate) fn handle_forgotten(&mut self, node: NodeId, forgot: Moment) {
-        let holding = &mut self.nodes[node.0].holding;
-        if let Holding::Granted(grant) = *holding
+    pub(crate) fn handle_state_loss(&mut self, node: NodeId, forgot: Moment) {
+        let holding = &mut self.nodes[node.0].vote;
+        if let VoteState::Granted(grant) = *holding
             && grant.sent_at < forgot
         {
-            let longest = self.drift.validity(Ttl::from_duration(ORDINARY_TTL));
-            *holding = Holding::Forgotten(Grant {
+            let longest = self.drift.validity(Ttl::from_duration(ANNOUNCED_TTL_MAX));
+            *holding = VoteState::Forgotten(Grant {
                 until: grant.until.min(grant.sent_at + longest),
                 ..grant
             });
@@ -508,9 +508,9 @@ impl Hold {
         match vote {
             Vote::Granted => self.count_grant(node, sent_at, sent_at, ttl),
             Vote::Denied => {
-                let holding = &mut self.nodes[node.0].holding;
-                if !matches!(holding, Holding::Forgotten(_)) {
-                    *holding = Holding::Denied(sent_at);
+                let holding = &mut self.nodes[node.0].vote;
+                if !matches!(holding, VoteState::Forgotten(_)) {
+                    *holding = VoteState::Denied(sent_at);
                 }
             }
             Vote::Unknown => {}
@@ -528,20 +528,20 @@ impl Hold {
         }
     }
 
-    fn why_lost(&self, now: Moment) -> End {
+    fn why_lost(&self, now: Moment) -> EndReason {
         // If this process was paused, the lease may have expired before it reached `max_hold`.
-        if self.hold_until <= now && Some(self.hold_until) <= self.guaranteed(now) {
-            End::MaxHold
+        if self.hold_until <= now && Some(self.hold_until) <= self.quorum_deadline(now) {
+            EndReason::MaxHold
         } else if self.quorum.is_met_by(self.round().granted) {
-            End::Expired
+            EndReason::Expired
         } else {
-            End::Denied
+            EndReason::Denied
         }
     }
 
     /// Returns the reason if the lease is lost. The end of a lease is reported only once, either
     /// here or by [`end`](Self::end), and the caller that receives it must send the releases.
-    pub(crate) fn poll_end(&mut self, now: Moment) -> Option<End> {
+    pub(crate) fn poll_end(&mut self, now: Moment) -> Option<EndReason> {
         self.end_if_lost(now);
         let Stage::Lost(end) = self.stage else {
             return None;
@@ -552,7 +552,7 @@ impl Hold {
 
     /// Ends a lease that was won. Returns `reason`, or the cause of the loss if the lease was lost
     /// first. `None` if the end has already been reported.
-    pub(crate) fn end(&mut self, reason: End, now: Moment) -> Option<End> {
+    pub(crate) fn end(&mut self, reason: EndReason, now: Moment) -> Option<EndReason> {
         let lost = self.poll_end(now);
         if self.stage != Stage::Held {
             return lost;
@@ -578,7 +578,7 @@ impl Hold {
     pub(crate) fn is_attempt(&self) -> bool {
         matches!(
             self.stage,
-            Stage::Asking | Stage::Raising { .. } | Stage::Raised
+            Stage::Acquiring | Stage::Raising { .. } | Stage::Raised
         )
     }
 
@@ -619,13 +619,13 @@ impl Hold {
         self.held_since.until(self.hold_until)
     }
 
-    pub(crate) fn is_renewed(&self) -> bool {
+    pub(crate) fn has_auto_renewal(&self) -> bool {
         self.renewal.is_some()
     }
 
     /// The longest time for which our keys can live after a command has set them.
     pub(crate) fn longest_ttl(&self) -> Ttl {
-        self.longest
+        self.longest_ttl
     }
 
     /// Returns since when a renewal on `node` has been awaiting its reply; `None` if none is in
@@ -635,11 +635,11 @@ impl Hold {
     }
 
     /// Returns the last known state of our keys on `node`, as a vote. An expired grant is unknown.
-    pub(crate) fn known_of(&self, node: NodeId, now: Moment) -> Vote {
-        match self.nodes[node.0].holding {
-            Holding::Granted(grant) if now < self.ends_at(node, grant) => Vote::Granted,
-            Holding::Open | Holding::Unknown | Holding::Granted(_) => Vote::Unknown,
-            Holding::Forgotten(_) | Holding::Denied(_) => Vote::Denied,
+    pub(crate) fn last_vote(&self, node: NodeId, now: Moment) -> Vote {
+        match self.nodes[node.0].vote {
+            VoteState::Granted(grant) if now < self.ends_at(node, grant) => Vote::Granted,
+            VoteState::Pending | VoteState::Unknown | VoteState::Granted(_) => Vote::Unknown,
+            VoteState::Forgotten(_) | VoteState::Denied(_) => Vote::Denied,
         }
     }
 
@@ -656,45 +656,47 @@ impl Hold {
             // `allowed` caps the TTL of every command at `hold_until`.
             until: self.hold_until.min(sent_at + self.drift.validity(ttl)),
         };
-        let is_news = match (self.nodes[node.0].holding, known) {
-            (Holding::Denied(later), _) => later <= sent_at,
+        let is_news = match (self.nodes[node.0].vote, known) {
+            (VoteState::Denied(later), _) => later <= sent_at,
             (_, Some(known)) => self.ends_at(node, known) < self.ends_at(node, grant),
             (_, None) => true,
         };
         if is_news {
-            self.nodes[node.0].holding = Holding::Granted(grant);
+            self.nodes[node.0].vote = VoteState::Granted(grant);
         }
     }
 
     /// Returns the grant of `node`. Includes a grant that the node has lost, while its quarantine
     /// keeps other clients from getting its vote.
     fn grant(&self, node: NodeId) -> Option<Grant> {
-        match self.nodes[node.0].holding {
-            Holding::Granted(grant) | Holding::Forgotten(grant) => Some(grant),
-            Holding::Open | Holding::Unknown | Holding::Denied(_) => None,
+        match self.nodes[node.0].vote {
+            VoteState::Granted(grant) | VoteState::Forgotten(grant) => Some(grant),
+            VoteState::Pending | VoteState::Unknown | VoteState::Denied(_) => None,
         }
     }
 
     /// Returns until when `grant` is guaranteed to last, allowing for the node's clock jumps since
     /// the request was sent.
     fn ends_at(&self, node: NodeId, grant: Grant) -> Moment {
-        grant.until.ago(self.gains.since(node, grant.sent_at))
+        grant
+            .until
+            .saturating_sub(self.clock_jumps.max_jump_since(node, grant.sent_at))
     }
 
     /// Returns when the lease starts to count, if that is after `now`. With a quorum of q, this is
     /// the q-th earliest of the times from which the nodes' grants count.
-    fn begins_after(&self, now: Moment) -> Option<Moment> {
+    fn delayed_start(&self, now: Moment) -> Option<Moment> {
         let Reverse(from) = self
             .quorum
-            .highest_of_enough(|node| Some(Reverse(self.grant(node)?.from)))?;
+            .highest_reached_by_quorum(|node| Some(Reverse(self.grant(node)?.from)))?;
         Some(from).filter(|from| now < *from)
     }
 
     /// Returns the time until which a quorum of q nodes is guaranteed to have our keys: the q-th
     /// latest of the nodes' deadlines. With two voter sets, the earlier of their two results
     /// applies. `None` if too few nodes have a grant that counts at `now`.
-    fn guaranteed(&self, now: Moment) -> Option<Moment> {
-        self.quorum.highest_of_enough(|node| {
+    fn quorum_deadline(&self, now: Moment) -> Option<Moment> {
+        self.quorum.highest_reached_by_quorum(|node| {
             let grant = self.grant(node).filter(|grant| grant.from <= now)?;
             Some(self.ends_at(node, grant))
         })

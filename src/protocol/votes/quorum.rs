@@ -73,7 +73,7 @@ impl Quorum {
             });
         }
         Ok(Self {
-            present: ListQuorum::new(NodeSet::first(nodes), size)?,
+            present: ListQuorum::new(NodeSet::first_n(nodes), size)?,
             next: None,
         })
     }
@@ -105,7 +105,7 @@ impl Quorum {
     }
 
     /// Whether a next list is configured that equals the current list, with the same quorum size.
-    pub(crate) fn is_no_change(self) -> bool {
+    pub(crate) fn next_equals_present(self) -> bool {
         self.next == Some(self.present)
     }
 
@@ -134,13 +134,13 @@ impl Quorum {
 
     /// Returns the highest value that a quorum of nodes reaches or exceeds, or `None` if the nodes
     /// that have a value are not a quorum.
-    pub(crate) fn highest_of_enough<T: Copy + Default + Ord>(
+    pub(crate) fn highest_reached_by_quorum<T: Copy + Default + Ord>(
         self,
         value: impl Fn(NodeId) -> Option<T>,
     ) -> Option<T> {
         // A joint quorum takes the lower result of its two lists. `None` sorts below every value.
         self.lists()
-            .map(|list| list.highest_of_enough(&value))
+            .map(|list| list.highest_reached_by_quorum(&value))
             .min()
             .flatten()
     }
@@ -156,27 +156,27 @@ impl Quorum {
     }
 
     /// The fault tolerance: how many arbitrary nodes may fail while a quorum remains possible.
-    pub(crate) fn spare(self) -> usize {
-        let next = self.next.map_or(usize::MAX, ListQuorum::spare);
-        self.present.spare().min(next)
+    pub(crate) fn tolerated_failures(self) -> usize {
+        let next = self.next.map_or(usize::MAX, ListQuorum::tolerated_failures);
+        self.present.tolerated_failures().min(next)
     }
 }
 
 impl ListQuorum {
     /// Creates the rule for a list of which only `nodes` are known to us, and of which `needed`
     /// nodes must agree. The quorum size is not validated.
-    pub(crate) fn part(nodes: NodeSet, needed: usize) -> Self {
+    pub(crate) fn from_known_nodes(nodes: NodeSet, needed: usize) -> Self {
         Self { nodes, needed }
     }
 
     /// Returns how many nodes must agree in addition to `agreed` to form a quorum.
-    pub(crate) fn lacks(self, agreed: NodeSet) -> usize {
+    pub(crate) fn missing_votes(self, agreed: NodeSet) -> usize {
         self.needed
             .saturating_sub(self.nodes.intersection(agreed).len())
     }
 
     /// Returns the highest value that `needed` nodes of the list reach or exceed.
-    pub(crate) fn highest_of_enough<T: Copy + Default + Ord>(
+    pub(crate) fn highest_reached_by_quorum<T: Copy + Default + Ord>(
         self,
         value: impl Fn(NodeId) -> Option<T>,
     ) -> Option<T> {
@@ -221,10 +221,10 @@ impl ListQuorum {
     }
 
     pub(crate) fn is_met_by(self, nodes: NodeSet) -> bool {
-        self.lacks(nodes) == 0
+        self.missing_votes(nodes) == 0
     }
 
-    pub(crate) fn spare(self) -> usize {
+    pub(crate) fn tolerated_failures(self) -> usize {
         self.nodes.len() - self.needed
     }
 

@@ -43,7 +43,7 @@ pub(crate) struct Round {
     pub(crate) granted: NodeSet,
     pub(crate) denied: NodeSet,
     /// The nodes whose votes are still outstanding.
-    pub(crate) open: NodeSet,
+    pub(crate) outstanding: NodeSet,
 }
 
 impl Round {
@@ -54,17 +54,17 @@ impl Round {
             asked: quorum.all(),
             granted: NodeSet::EMPTY,
             denied: NodeSet::EMPTY,
-            open: quorum.all(),
+            outstanding: quorum.all(),
         }
     }
 
     /// Records the vote of `node`. Later votes of the same node are ignored, so a node never counts
     /// twice.
     pub(crate) fn handle_vote(&mut self, node: NodeId, vote: Vote) {
-        if !self.open.contains(node) {
+        if !self.outstanding.contains(node) {
             return;
         }
-        self.open.remove(node);
+        self.outstanding.remove(node);
         match vote {
             Vote::Granted => self.granted.insert(node),
             Vote::Denied => self.denied.insert(node),
@@ -77,7 +77,7 @@ impl Round {
     pub(crate) fn decision(&self) -> Decision {
         if self.quorum.is_met_by(self.granted) {
             Decision::Won
-        } else if self.quorum.is_met_by(self.granted.union(self.open)) {
+        } else if self.quorum.is_met_by(self.granted.union(self.outstanding)) {
             Decision::Pending
         } else {
             Decision::Failed
@@ -95,7 +95,7 @@ impl Round {
     }
 
     /// Whether a quorum of nodes has replied, counting both grants and denials.
-    pub(crate) fn is_answered(&self) -> bool {
+    pub(crate) fn has_quorum_of_replies(&self) -> bool {
         self.quorum.is_met_by(self.granted.union(self.denied))
     }
 
@@ -108,11 +108,11 @@ impl Round {
     /// Returns the result of the round if no further votes are awaited. A round that is still
     /// pending is treated as timed out.
     pub(crate) fn outcome(&self) -> Result<(), RoundFailure> {
-        let alive = self.granted.union(self.denied).union(self.open);
+        let alive = self.granted.union(self.denied).union(self.outstanding);
         match self.decision() {
             Decision::Won => Ok(()),
             Decision::Failed if self.quorum.is_met_by(alive) => Err(RoundFailure::Contended),
-            Decision::Pending if self.is_answered() => Err(RoundFailure::Contended),
+            Decision::Pending if self.has_quorum_of_replies() => Err(RoundFailure::Contended),
             Decision::Failed | Decision::Pending => Err(RoundFailure::NoQuorum),
         }
     }

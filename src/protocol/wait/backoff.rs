@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::types::nanos;
 
 /// The longest [poll interval](super::polling) of the first client in line.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(1);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The strategy with which `lock` waits for a lock that it did not get at once. `max_wait` limits
 /// the wait under every strategy.
@@ -68,7 +68,7 @@ impl Retry {
             strategy: Strategy::Fifo,
             first: Duration::from_millis(5),
             longest: Duration::from_millis(200),
-            look_again: LOOK_AGAIN,
+            look_again: POLL_INTERVAL,
             attempts: 5,
             delay: Duration::from_millis(200),
         }

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use crate::protocol::{LOOK_AGAIN, Pause, Retry};
-use crate::types::{Moment, Notifies, QueueReply, Ticket};
+use crate::protocol::{POLL_INTERVAL, Pause, Retry};
+use crate::types::{Moment, NotifyTarget, QueueReply, Ticket};
 
 /// Extra wait after the holder's TTL has expired on the queue node, so that the keys on the other
 /// nodes expire too.
@@ -23,22 +23,22 @@ const QUARANTINED_MAX: Duration = Duration::from_secs(1);
 
 /// How many clients at the front of the queue poll as soon as the holder's TTL expires. More than
 /// one, because the first may be gone, but not all, because there may be a thousand.
-const LOOK_FIRST: usize = 3;
+const EXPIRY_POLLERS: usize = 3;
 
 /// How many clients at the front of the queue register at once when the queue moves to another
 /// node. The others, possibly thousands, spread their registrations over a second.
-const REGISTER_FIRST: usize = 10;
+const IMMEDIATE_REGISTRATIONS: usize = 10;
 
 /// The poll interval of a client that no node can notify, per position in the queue. Within this
 /// time, the lock has usually advanced by one client.
-const LOOK_ALONE: Duration = Duration::from_millis(5);
+const UNSUBSCRIBED_POLL_STEP: Duration = Duration::from_millis(5);
 /// The longest poll interval of the first client in line if no node can notify it. Other clients
 /// wait for that client for one node timeout, 250 ms by default.
-const LOOK_FIRST_AGAIN: Duration = Duration::from_millis(200);
+const UNSUBSCRIBED_FIRST_POLL_MAX: Duration = Duration::from_millis(200);
 /// Without notifications, the poll interval grows to the time for which the queue has not moved,
 /// divided by this number. A long-held lock is thus polled less often, and stays free for at most
 /// that fraction of the time it was held.
-const FREE_PART: u32 = 8;
+const HOLD_TIME_DIVISOR: u32 = 8;
 
 /// The next action of the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,14 +46,14 @@ pub(super) enum Plan {
     /// Attempt the lock on all nodes.
     Attempt,
     /// Contact only the queue node: join its queue, and learn whether the lock is free.
-    Register(Notifies),
+    Register(NotifyTarget),
     /// Sleep until this time, unless notified.
     Sleep(Moment),
 }
 
 /// The source of the information that the lock is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Prompt {
+enum WakeReason {
     Nobody,
     /// The queue node's reply to a registration.
     QueueNode,
@@ -64,7 +64,7 @@ enum Prompt {
 /// The progress of one process's wait for a lock. The wait queue owns this state, so that when the
 /// head leaves, the next head continues from it.
 #[derive(Clone, Debug)]
-pub(super) struct Contender {
+pub(super) struct HeadState {
     /// The action after the sleep: attempt or register.
     next: Plan,
     /// When the head's sleep ends; `Moment::default()` if no sleep is set.
@@ -73,7 +73,7 @@ pub(super) struct Contender {
     /// Whether a notification has arrived since the last attempt began.
     is_notified: bool,
     /// What prompted the last attempt.
-    prompt: Prompt,
+    wake_reason: WakeReason,
     /// The number of consecutive failed attempts. Reset when a poll finds the lock held.
     failures: u32,
     /// Our rank on the queue node at the last poll that found the lock held; `None` if there was no
@@ -85,12 +85,12 @@ pub(super) struct Contender {
     is_told_first: bool,
 }
 
-impl Contender {
+impl HeadState {
     /// Creates the state of a new head. If `is_wanted`, other clients are known to want the lock,
     /// and the head registers first: an attempt from outside the queue would fail or be unfair.
     pub(super) fn new(is_wanted: bool) -> Self {
         let next = if is_wanted {
-            Plan::Register(Notifies::Next)
+            Plan::Register(NotifyTarget::Next)
         } else {
             Plan::Attempt
         };
@@ -99,7 +99,7 @@ impl Contender {
             sleeps_until: Moment::default(),
             ticket: None,
             is_notified: false,
-            prompt: Prompt::Nobody,
+            wake_reason: WakeReason::Nobody,
             failures: 0,
             ahead: None,
             ahead_since: Moment::default(),
@@ -129,7 +129,7 @@ impl Contender {
 
     /// Restores an earlier position on the queue node by adopting `ticket`, unless the head already
     /// has a ticket.
-    pub(super) fn come_back(&mut self, ticket: Option<Ticket>) {
+    pub(super) fn restore_ticket(&mut self, ticket: Option<Ticket>) {
         self.ticket = self.ticket.take().or(ticket);
     }
 
@@ -153,12 +153,12 @@ impl Contender {
     /// Whether the attempt was prompted by the queue node or by a release, which means that it is
     /// our turn.
     pub(super) fn is_prompted(&self) -> bool {
-        self.prompt != Prompt::Nobody
+        self.wake_reason != WakeReason::Nobody
     }
 
     /// Whether the last attempt was prompted by a release.
-    pub(super) fn is_for_a_release(&self) -> bool {
-        self.prompt == Prompt::Release
+    pub(super) fn is_woken_by_release(&self) -> bool {
+        self.wake_reason == WakeReason::Release
     }
 
     /// Records the start of an attempt. The next action stays an attempt until the outcome is
@@ -166,7 +166,7 @@ impl Contender {
     /// notification is not wasted.
     pub(super) fn handle_attempt(&mut self) {
         if self.is_notified {
-            self.prompt = Prompt::Release;
+            self.wake_reason = WakeReason::Release;
         }
         self.is_notified = false;
         self.ahead = None;
@@ -174,14 +174,14 @@ impl Contender {
     }
 
     /// Handles an attempt that failed because others hold the lock. The head registers next.
-    pub(super) fn handle_lost(&mut self) {
+    pub(super) fn handle_contended(&mut self) {
         self.failures = self.failures.saturating_add(1);
         let notifies = if self.is_prompted() {
-            Notifies::Nobody
+            NotifyTarget::Nobody
         } else {
-            Notifies::Next
+            NotifyTarget::Next
         };
-        self.prompt = Prompt::Nobody;
+        self.wake_reason = WakeReason::Nobody;
         self.set_next(Plan::Register(notifies), Moment::default());
     }
 
@@ -189,7 +189,7 @@ impl Contender {
     /// registers again.
     pub(super) fn handle_passed_on(&mut self) {
         self.is_notified = false;
-        self.set_next(Plan::Register(Notifies::Next), Moment::default());
+        self.set_next(Plan::Register(NotifyTarget::Next), Moment::default());
     }
 
     /// Backs off after an attempt failed for lack of a quorum, or when no node can host the queue.
@@ -203,17 +203,17 @@ impl Contender {
         now: Moment,
         random: u64,
     ) {
-        self.prompt = Prompt::Nobody;
+        self.wake_reason = WakeReason::Nobody;
         self.failures = self.failures.saturating_add(1);
         let quarantined = quarantined.min(QUARANTINED_MAX);
-        let spread = quarantined + share(quarantined / 3, random);
+        let spread = quarantined + full_jitter(quarantined / 3, random);
         let pause = pause(retry, self.failures, random).max(spread);
         self.set_next(Plan::Attempt, now + pause);
     }
 
     /// Records the rank that the queue node reported: how many clients are ahead of us for a held
     /// lock.
-    pub(super) fn handle_place(&mut self, ahead: usize, now: Moment) {
+    pub(super) fn handle_rank(&mut self, ahead: usize, now: Moment) {
         if self.ahead != Some(ahead) {
             self.ahead = Some(ahead);
             self.ahead_since = now;
@@ -222,10 +222,12 @@ impl Contender {
 
     /// Handles the queue node's notification that we are now first in line. From now on we poll at
     /// the shortest interval.
-    pub(super) fn handle_first(&mut self, now: Moment, random: u64) {
+    pub(super) fn handle_first_in_line(&mut self, now: Moment, random: u64) {
         // Remember this, because a reply that is still in flight may report an older rank.
         self.is_told_first = true;
-        self.sleeps_until = self.sleeps_until.min(now + within(LOOK_AGAIN, random));
+        self.sleeps_until = self
+            .sleeps_until
+            .min(now + equal_jitter(POLL_INTERVAL, random));
     }
 
     pub(super) fn is_behind_others(&self) -> bool {
@@ -233,16 +235,16 @@ impl Contender {
     }
 
     /// Returns the poll interval for a client that no node can notify.
-    pub(super) fn look_alone(&self, now: Moment) -> Duration {
+    pub(super) fn unsubscribed_poll_interval(&self, now: Moment) -> Duration {
         let Some(ahead) = self.ahead else {
-            return LOOK_ALONE;
+            return UNSUBSCRIBED_POLL_STEP;
         };
-        let by_place = LOOK_ALONE * u32::try_from(ahead + 1).unwrap_or(u32::MAX);
-        let by_time = self.ahead_since.until(now) / FREE_PART;
+        let by_place = UNSUBSCRIBED_POLL_STEP * u32::try_from(ahead + 1).unwrap_or(u32::MAX);
+        let by_time = self.ahead_since.until(now) / HOLD_TIME_DIVISOR;
         let longest = if ahead == 0 {
-            LOOK_FIRST_AGAIN
+            UNSUBSCRIBED_FIRST_POLL_MAX
         } else {
-            LOOK_AGAIN
+            POLL_INTERVAL
         };
         by_place.max(by_time).min(longest)
     }
@@ -259,39 +261,41 @@ impl Contender {
     ) {
         self.ticket = Some(ticket);
         let interval = if std::mem::take(&mut self.is_told_first) {
-            interval.min(LOOK_AGAIN)
+            interval.min(POLL_INTERVAL)
         } else {
             interval
         };
         let wait = match reply {
-            QueueReply::Ours => {
-                self.prompt = Prompt::QueueNode;
+            QueueReply::OurTurn => {
+                self.wake_reason = WakeReason::QueueNode;
                 return self.set_next(Plan::Attempt, Moment::default());
             }
             QueueReply::Free => {
                 // Back off. Either another client was faster and will notify us, or only this node
                 // lacks the lock's key and would report it free again at once.
                 let pause = pause(Retry::fifo(), self.failures, random);
-                return self.set_next(Plan::Register(Notifies::Next), now + pause);
+                return self.set_next(Plan::Register(NotifyTarget::Next), now + pause);
             }
-            QueueReply::Expected(wait) | QueueReply::Others(wait) => just_after(wait, random),
-            QueueReply::Endless => Duration::MAX,
+            QueueReply::OtherNotified(wait) | QueueReply::HeldFor(wait) => {
+                delay_past_expiry(wait, random)
+            }
+            QueueReply::HeldWithoutExpiry => Duration::MAX,
         };
         self.failures = 0;
         let is_next = self.ahead == Some(0);
-        let is_near_front = self.ahead.is_some_and(|ahead| ahead < LOOK_FIRST);
-        let is_exact = is_near_front || matches!(reply, QueueReply::Expected(_));
+        let is_near_front = self.ahead.is_some_and(|ahead| ahead < EXPIRY_POLLERS);
+        let is_exact = is_near_front || matches!(reply, QueueReply::OtherNotified(_));
         let sleep = if is_exact && wait <= interval {
             wait
         } else {
-            within(interval, random)
+            equal_jitter(interval, random)
         };
         // The first in line also attempts periodically, because the queue node alone may have a
         // stale key: a client that exited while that node was hung could not release its key there.
-        let next = if is_next && self.ahead_since.until(now) >= LOOK_AGAIN {
+        let next = if is_next && self.ahead_since.until(now) >= POLL_INTERVAL {
             Plan::Attempt
         } else {
-            Plan::Register(Notifies::Next)
+            Plan::Register(NotifyTarget::Next)
         };
         self.set_next(next, now + sleep);
     }
@@ -302,19 +306,22 @@ impl Contender {
         // Also check `ahead`: the first in line may plan an attempt next, but is still registered
         // on the lost node.
         if matches!(self.next, Plan::Register(_)) || self.ahead.is_some() {
-            let sleeps_until = if self.ahead.is_some_and(|ahead| ahead >= REGISTER_FIRST) {
-                now + share(LOOK_AGAIN, random)
+            let sleeps_until = if self
+                .ahead
+                .is_some_and(|ahead| ahead >= IMMEDIATE_REGISTRATIONS)
+            {
+                now + full_jitter(POLL_INTERVAL, random)
             } else {
                 Moment::default()
             };
-            self.set_next(Plan::Register(Notifies::Next), sleeps_until);
+            self.set_next(Plan::Register(NotifyTarget::Next), sleeps_until);
         }
     }
 
     /// Handles a change of head: cancels the inherited sleep, so that the new head polls at once.
     pub(super) fn handle_new_head(&mut self) {
         if self.sleeps_until != Moment::default() {
-            self.set_next(Plan::Register(Notifies::Next), Moment::default());
+            self.set_next(Plan::Register(NotifyTarget::Next), Moment::default());
         }
     }
 
@@ -325,26 +332,26 @@ impl Contender {
 }
 
 /// Returns a random duration between half of `longest` and `longest`.
-fn within(longest: Duration, random: u64) -> Duration {
-    longest / 2 + share(longest / 2, random)
+fn equal_jitter(longest: Duration, random: u64) -> Duration {
+    longest / 2 + full_jitter(longest / 2, random)
 }
 
 /// Returns the delay until a poll just after `wait`, a time that a node reported. Adds a margin and
 /// jitter.
-fn just_after(wait: Duration, random: u64) -> Duration {
-    wait + EXPIRY_MARGIN + share(EXPIRY_JITTER, random)
+fn delay_past_expiry(wait: Duration, random: u64) -> Duration {
+    wait + EXPIRY_MARGIN + full_jitter(EXPIRY_JITTER, random)
 }
 
 fn pause(retry: Retry, attempt: u32, random: u64) -> Duration {
     match retry.pause(attempt.max(1), random) {
         Pause::For(pause) => pause,
         // The FIFO strategy never gives up.
-        Pause::GiveUp => LOOK_AGAIN,
+        Pause::GiveUp => POLL_INTERVAL,
     }
 }
 
 /// Returns a random duration between zero and `whole`.
-fn share(whole: Duration, random: u64) -> Duration {
+fn full_jitter(whole: Duration, random: u64) -> Duration {
     pause(Retry::exponential(whole, whole), 1, random)
 }
 

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use super::backoff::LOOK_AGAIN;
+use super::backoff::POLL_INTERVAL;
 
 /// The longest poll interval. It bounds how long a lock can stay free while a live client waits for
 /// it.
@@ -34,7 +34,7 @@ pub(crate) const SLOW_QUEUE_TTL: Duration = POLL_MAX.saturating_add(QUEUE_TTL).s
 /// Returns the longest time between two polls for a waiter with `rank` waiters ahead of it.
 pub(super) fn poll_interval(rank: usize) -> Duration {
     let seconds = u32::try_from(rank / 2).unwrap_or(u32::MAX);
-    (LOOK_AGAIN * seconds).clamp(LOOK_AGAIN, POLL_MAX)
+    (POLL_INTERVAL * seconds).clamp(POLL_INTERVAL, POLL_MAX)
 }
 
 #[cfg(test)]

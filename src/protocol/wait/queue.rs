@@ -13,9 +13,9 @@
 
 use std::collections::BTreeMap;
 
-use super::head::Contender;
+use super::head::HeadState;
 use super::polling::RANK_MAX;
-use crate::types::{Claim, Epoch, FoundValue, Moment, NodeId, Notifies};
+use crate::types::{Claim, Epoch, LockValue, Moment, NodeId, NotifyTarget};
 
 /// How many further waiters attempt after one has found a free semaphore permit. If more permits
 /// are free, they are found within a few round trips.
@@ -26,20 +26,20 @@ const FOLLOWERS: usize = 2;
 #[derive(Debug)]
 pub(super) struct WaitQueue<W, E> {
     /// The waiters, keyed by a number that increases in order of arrival.
-    waiters: BTreeMap<u64, Waiting<W>>,
+    waiters: BTreeMap<u64, WaiterEntry<W>>,
     /// The state of the head, which the next head inherits.
-    pub(super) contender: Contender,
+    pub(super) head_state: HeadState,
     /// The queue node and the connection on which a head has registered. The client may stay
     /// registered there until the wait queue is empty or a head registers elsewhere.
     pub(super) queue_node: Option<(NodeId, Epoch)>,
     /// The claim and the error of the last failed attempt.
-    pub(super) last: Option<(Claim, E)>,
+    pub(super) last_failure: Option<(Claim, E)>,
     /// The holder that the queue node reported at the last registration.
-    pub(super) holder: Option<FoundValue>,
+    pub(super) holder: Option<LockValue>,
     /// The semaphore slot that was last reported free, for the head's next attempt.
     pub(super) free_slot: Option<usize>,
     /// Whether readers held the lock at the head's last poll.
-    pub(super) is_read: bool,
+    pub(super) is_held_by_readers: bool,
     /// Waiters with a number below this belong to the current turn, and may get a hand-over. A new
     /// queue starts without a turn, even if this process has just had one.
     turn_until: u64,
@@ -51,10 +51,10 @@ pub(super) struct WaitQueue<W, E> {
 }
 
 #[derive(Debug)]
-struct Waiting<W> {
+struct WaiterEntry<W> {
     waker: W,
-    company: Company,
-    beside: Beside,
+    sharing: Sharing,
+    follower_state: FollowerState,
     /// The latest time at which a timer or a reply ends the waiter's current step.
     due: Moment,
     /// Whether the waiter was woken as head since its current step began.
@@ -63,7 +63,7 @@ struct Waiting<W> {
 
 /// The head's progress, from which followers determine whether the head is stalled.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Head {
+pub(super) struct HeadProgress {
     pub(super) number: u64,
     /// When the head was woken, or the latest time at which it will be.
     pub(super) due: Moment,
@@ -72,19 +72,19 @@ pub(super) struct Head {
 
 /// Whether a waiter can share the lock with other holders, as readers and semaphore callers can.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Company {
-    Nobody,
-    Others,
+pub(super) enum Sharing {
+    Exclusive,
+    Shared,
 }
 
 /// Whether a follower may attempt concurrently with the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Beside {
-    Waits,
+enum FollowerState {
+    Waiting,
     /// The follower may attempt once: for the given semaphore slot, which was just released, or
     /// otherwise for any slot.
     MayAttempt(Option<usize>),
-    Attempts(Option<usize>),
+    Attempting(Option<usize>),
 }
 
 /// How a waiter's departure affects the rest of the queue.
@@ -99,27 +99,27 @@ pub(super) enum AfterLeaving<W> {
 }
 
 impl<W: Clone, E> WaitQueue<W, E> {
-    /// Creates an empty queue. See [`Contender::new`] for `is_wanted`.
+    /// Creates an empty queue. See [`HeadState::new`] for `is_wanted`.
     pub(super) fn new(is_wanted: bool) -> Self {
         Self {
             waiters: BTreeMap::new(),
-            contender: Contender::new(is_wanted),
+            head_state: HeadState::new(is_wanted),
             queue_node: None,
-            last: None,
+            last_failure: None,
             holder: None,
             free_slot: None,
-            is_read: false,
+            is_held_by_readers: false,
             turn_until: 0,
             is_next: false,
             promised: 0,
         }
     }
 
-    pub(super) fn join(&mut self, number: u64, waker: W, company: Company) {
-        let waiting = Waiting {
+    pub(super) fn join(&mut self, number: u64, waker: W, company: Sharing) {
+        let waiting = WaiterEntry {
             waker,
-            company,
-            beside: Beside::Waits,
+            sharing: company,
+            follower_state: FollowerState::Waiting,
             due: Moment::NEVER,
             is_woken: false,
         };
@@ -155,7 +155,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
     }
 
     /// Restarts the timeout after which the head counts as stalled.
-    pub(super) fn restart_head(&mut self, now: Moment) {
+    pub(super) fn restart_stall_timeout(&mut self, now: Moment) {
         if let Some(head) = self.waiters.values_mut().next() {
             head.due = now;
         }
@@ -163,12 +163,12 @@ impl<W: Clone, E> WaitQueue<W, E> {
 
     /// Returns the head's progress; `None` if `checker` is the head itself. The first check after
     /// the head was woken records `now` as the time of that wake-up.
-    pub(super) fn check_head(&mut self, checker: u64, now: Moment) -> Option<Head> {
+    pub(super) fn check_head(&mut self, checker: u64, now: Moment) -> Option<HeadProgress> {
         let (number, head) = self.waiters.range_mut(..checker).next()?;
         if head.is_woken {
             head.due = head.due.min(now);
         }
-        Some(Head {
+        Some(HeadProgress {
             number: *number,
             due: head.due,
             is_woken: head.is_woken,
@@ -196,8 +196,8 @@ impl<W: Clone, E> WaitQueue<W, E> {
         }
         // Readers hold the lock, so the new head polls at once: a reader may join them, and a
         // writer has to set its own intent.
-        if self.is_read {
-            self.contender.handle_new_head();
+        if self.is_held_by_readers {
+            self.head_state.handle_new_head();
         }
         AfterLeaving::NewHead(head.waker.clone())
     }
@@ -213,7 +213,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
         let gone = self.handle_left(number);
         if let AfterLeaving::NewHead(_) = gone {
             self.is_next = false;
-            self.contender = Contender::new(true);
+            self.head_state = HeadState::new(true);
         }
         gone
     }
@@ -221,11 +221,13 @@ impl<W: Clone, E> WaitQueue<W, E> {
     /// Returns how many waiters may attempt after waiter `number` has acquired a semaphore permit.
     /// Zero if the permit came from a release, because that is no sign of further free permits.
     /// Call this before removing the waiter.
-    pub(super) fn followers(&self, number: u64) -> usize {
+    pub(super) fn followers_to_admit(&self, number: u64) -> usize {
         let waiting = self.waiters.get(&number);
-        let was_released = match waiting.map(|waiting| waiting.beside) {
-            Some(Beside::Attempts(slot)) => slot.is_some(),
-            Some(Beside::Waits | Beside::MayAttempt(_)) | None => self.contender.is_for_a_release(),
+        let was_released = match waiting.map(|waiting| waiting.follower_state) {
+            Some(FollowerState::Attempting(slot)) => slot.is_some(),
+            Some(FollowerState::Waiting | FollowerState::MayAttempt(_)) | None => {
+                self.head_state.is_woken_by_release()
+            }
         };
         if was_released { 0 } else { FOLLOWERS }
     }
@@ -233,16 +235,16 @@ impl<W: Clone, E> WaitQueue<W, E> {
     /// Lets up to `most` waiters attempt a lock that they can share with its current holders.
     /// Admits only waiters whose turn it is, and stops at the first exclusive waiter. Returns their
     /// wakers.
-    pub(super) fn let_in(&mut self, most: usize) -> Vec<W> {
+    pub(super) fn admit(&mut self, most: usize) -> Vec<W> {
         let head = self.waiters.values().next();
-        if head.is_none_or(|head| head.company == Company::Nobody) {
+        if head.is_none_or(|head| head.sharing == Sharing::Exclusive) {
             return Vec::new();
         }
         // Collect in one pass, because thousands of readers may be waiting.
         let ready: Vec<u64> = self.ready().take(most).collect();
         let woken = ready
             .into_iter()
-            .filter_map(|number| self.let_in_one(number, None));
+            .filter_map(|number| self.admit_one(number, None));
         woken.collect()
     }
 
@@ -250,40 +252,40 @@ impl<W: Clone, E> WaitQueue<W, E> {
     fn ready(&self) -> impl Iterator<Item = u64> {
         let head = self.ready_head();
         // A head that is registering goes last, because the queue node may give it another permit.
-        let (first, last) = if self.contender.is_registering() {
+        let (first, last) = if self.head_state.is_registering() {
             (None, head)
         } else {
             (head, None)
         };
-        first.into_iter().chain(self.ready_beside()).chain(last)
+        first.into_iter().chain(self.ready_followers()).chain(last)
     }
 
-    fn let_in_one(&mut self, number: u64, slot: Option<usize>) -> Option<W> {
+    fn admit_one(&mut self, number: u64, slot: Option<usize>) -> Option<W> {
         if self.is_head(number) {
             self.free_slot = slot;
-            self.contender.handle_notified();
+            self.head_state.handle_notified();
             return self.head();
         }
         let waiting = self.waiters.get_mut(&number)?;
-        waiting.beside = Beside::MayAttempt(slot);
+        waiting.follower_state = FollowerState::MayAttempt(slot);
         Some(waiting.waker.clone())
     }
 
     /// Returns the head if it is its turn and it is not attempting yet.
     fn ready_head(&self) -> Option<u64> {
-        let is_ready = (self.is_in_turn() || self.is_next) && !self.contender.is_attempting();
+        let is_ready = (self.is_in_turn() || self.is_next) && !self.head_state.is_attempting();
         let head = self.waiters.keys().next().copied();
         head.filter(|_| is_ready)
     }
 
     /// Returns the followers whose turn it is, that can share the lock with the head, and that are
     /// not attempting yet.
-    fn ready_beside(&self) -> impl Iterator<Item = u64> {
+    fn ready_followers(&self) -> impl Iterator<Item = u64> {
         self.waiters
             .range(..self.turn_until)
-            .take_while(|(_, waiting)| waiting.company == Company::Others)
+            .take_while(|(_, waiting)| waiting.sharing == Sharing::Shared)
             .skip(1)
-            .filter(|(_, waiting)| waiting.beside == Beside::Waits)
+            .filter(|(_, waiting)| waiting.follower_state == FollowerState::Waiting)
             .map(|(number, _)| *number)
     }
 
@@ -292,17 +294,17 @@ impl<W: Clone, E> WaitQueue<W, E> {
     /// slot.
     pub(super) fn take_attempt(&mut self, number: u64) -> Option<Option<usize>> {
         let waiting = self.waiters.get_mut(&number)?;
-        let Beside::MayAttempt(slot) = waiting.beside else {
+        let FollowerState::MayAttempt(slot) = waiting.follower_state else {
             return None;
         };
-        waiting.beside = Beside::Attempts(slot);
+        waiting.follower_state = FollowerState::Attempting(slot);
         Some(slot)
     }
 
     /// Records that a follower's concurrent attempt has failed, so that it waits again.
-    pub(super) fn handle_lost_beside(&mut self, number: u64) {
+    pub(super) fn handle_follower_failed(&mut self, number: u64) {
         if let Some(waiting) = self.waiters.get_mut(&number) {
-            waiting.beside = Beside::Waits;
+            waiting.follower_state = FollowerState::Waiting;
         }
     }
 
@@ -315,7 +317,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
     }
 
     /// Records that this client is first on the queue node.
-    pub(super) fn handle_next(&mut self) {
+    pub(super) fn handle_first_in_line(&mut self) {
         self.is_next = true;
     }
 
@@ -324,12 +326,12 @@ impl<W: Clone, E> WaitQueue<W, E> {
     ///
     /// A waiter that is already attempting gets no hand-over. A semaphore may have several releases
     /// at once, and a waiter that got two slots would leave one unused while other processes wait.
-    pub(super) fn notifies(&mut self) -> Notifies {
+    pub(super) fn plan_release(&mut self) -> NotifyTarget {
         if self.ready().count() <= self.promised {
-            return Notifies::Next;
+            return NotifyTarget::Next;
         }
         self.promised += 1;
-        Notifies::Nobody
+        NotifyTarget::Nobody
     }
 
     /// Completes a hand-over. The release was queued and notified no client, so a local waiter can
@@ -337,11 +339,11 @@ impl<W: Clone, E> WaitQueue<W, E> {
     pub(super) fn handle_handed_over(&mut self, slot: Option<usize>) -> Option<W> {
         self.promised = self.promised.saturating_sub(1);
         let next = self.ready().next();
-        if let Some(waiter) = next.and_then(|number| self.let_in_one(number, slot)) {
+        if let Some(waiter) = next.and_then(|number| self.admit_one(number, slot)) {
             return Some(waiter);
         }
         self.free_slot = slot;
-        self.contender.handle_notified();
+        self.head_state.handle_notified();
         self.head()
     }
 }

@@ -15,7 +15,7 @@ use crate::types::NodeId;
 ///
 /// The hash is FNV-1a over both strings with a SplitMix64 finalizer, because FNV alone mixes the
 /// last bytes poorly.
-pub(crate) fn queue_rank(key: &str, node_id: &str) -> u64 {
+pub(crate) fn rendezvous_hash(key: &str, node_id: &str) -> u64 {
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0000_0100_0000_01b3;
     let mut hash = OFFSET;
@@ -39,7 +39,7 @@ pub(crate) enum Health {
 }
 
 /// Returns the nodes on which a release notifies the next waiter. `reached` yields the nodes that
-/// the release reaches, each with its [`queue_rank`]. Nodes are ordered by descending rank.
+/// the release reaches, each with its [`rendezvous_hash`]. Nodes are ordered by descending rank.
 ///
 /// If the client can use all nodes, the result is the first node, where clients normally wait.
 /// Otherwise other clients may see different failures and wait elsewhere. The release then notifies

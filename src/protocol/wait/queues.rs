@@ -5,8 +5,8 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use super::queue::{AfterLeaving, Company, WaitQueue};
-use crate::types::{Claim, ForWhom, KeySet, Moment, NodeId, Notifies, Resource, Ticket};
+use super::queue::{AfterLeaving, Sharing, WaitQueue};
+use crate::types::{AccessMode, Claim, KeySet, Moment, NodeId, NotifyTarget, Resource, Ticket};
 
 /// The maximum size of the set of wanted locks. Evicting an entry costs one failed attempt.
 const WANTED_MAX: usize = 1024;
@@ -36,13 +36,13 @@ pub(crate) struct WaitQueues<W, E> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Message {
     /// Leave the queue on this node. The node notifies its next waiter if the lock is free.
-    Leave(NodeId, ForWhom),
+    Leave(NodeId, AccessMode),
     /// Leave the queue on all nodes, because no local waiter remains. The nodes notify their next
     /// waiters, which must not keep sleeping because we consumed a notification or abandoned an
     /// attempt. That includes readers, which our last waiter may have kept out.
     LeaveAll,
     /// Notify the next waiter if the lock is free.
-    NotifyNext(ForWhom),
+    NotifyNext(AccessMode),
     /// Offer this semaphore slot to the clients behind our ticket.
     PassOn(usize, Option<Ticket>),
     /// Set the intent with this number, which keeps new readers out for the given time. `None`
@@ -67,7 +67,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
     /// Returns the keys of `claim` that will be handed over to local waiters. Call this just before
     /// the release, and [`handle_released`](Self::handle_released) afterwards to complete each
     /// hand-over.
-    pub(crate) fn promise(&mut self, claim: &Claim) -> KeySet {
+    pub(crate) fn promise_hand_over(&mut self, claim: &Claim) -> KeySet {
         // A reader hands nothing over, because other readers may still hold the lock.
         if claim.is_shared() {
             return KeySet::EMPTY;
@@ -75,7 +75,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
         let keys = claim.resources().iter().enumerate();
         let for_us = keys.filter(|(_, key)| {
             let queue = self.queues.get_mut(*key);
-            queue.is_some_and(|queue| queue.notifies() == Notifies::Nobody)
+            queue.is_some_and(|queue| queue.plan_release() == NotifyTarget::Nobody)
         });
         for_us.map(|(i, _)| i).collect()
     }
@@ -90,9 +90,9 @@ impl<W: Clone, E> WaitQueues<W, E> {
     ) {
         self.hand_over(resource, slot);
         if let Some(queue) = self.queues.get_mut(resource)
-            && queue.contender.is_notified()
+            && queue.head_state.is_notified()
         {
-            queue.restart_head(now);
+            queue.restart_stall_timeout(now);
         }
     }
 
@@ -100,20 +100,20 @@ impl<W: Clone, E> WaitQueues<W, E> {
     /// remains, notifies other clients, because the release itself did not.
     pub(super) fn hand_over(&mut self, resource: &Resource, slot: Option<usize>) {
         let Some(queue) = self.queues.get_mut(resource) else {
-            return self.tell(resource, Message::NotifyNext(ForWhom::Owner));
+            return self.push_message(resource, Message::NotifyNext(AccessMode::Exclusive));
         };
         self.woken.extend(queue.handle_handed_over(slot));
-        if queue.contender.is_notified() {
+        if queue.head_state.is_notified() {
             self.woken.extend(queue.handle_head_woken());
         }
     }
 
     /// Lets waiting readers proceed, because a write lock was downgraded to a read lock.
-    pub(crate) fn handle_readable(&mut self, resource: &Resource) {
+    pub(crate) fn handle_downgraded(&mut self, resource: &Resource) {
         if let Some(queue) = self.queues.get_mut(resource) {
-            self.woken.extend(queue.let_in(usize::MAX));
+            self.woken.extend(queue.admit(usize::MAX));
         }
-        self.tell(resource, Message::NotifyNext(ForWhom::Reader));
+        self.push_message(resource, Message::NotifyNext(AccessMode::Shared));
     }
 
     /// Handles a notification from `node` that it is our turn for the lock, or for `slot` of a
@@ -125,7 +125,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
         slot: Option<usize>,
     ) {
         if let Some(queue) = self.wake_head(resource, node) {
-            queue.contender.handle_notified();
+            queue.head_state.handle_notified();
             queue.free_slot = slot;
             let second = queue.handle_head_woken();
             self.woken.extend(second);
@@ -133,7 +133,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
     }
 
     /// Handles a notification from `node` that we are now first in line.
-    pub(crate) fn handle_first(
+    pub(crate) fn handle_first_in_line(
         &mut self,
         resource: &Resource,
         node: NodeId,
@@ -141,7 +141,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
         random: u64,
     ) {
         if let Some(queue) = self.wake_head(resource, node) {
-            queue.contender.handle_first(now, random);
+            queue.head_state.handle_first_in_line(now, random);
         }
     }
 
@@ -149,7 +149,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
     /// remains, leaves the queue on `node`, which then notifies its next waiter.
     fn wake_head(&mut self, resource: &Resource, node: NodeId) -> Option<&mut WaitQueue<W, E>> {
         if !self.queues.contains_key(resource) {
-            self.tell(resource, Message::Leave(node, ForWhom::Owner));
+            self.push_message(resource, Message::Leave(node, AccessMode::Exclusive));
         }
         let queue = self.queues.get_mut(resource)?;
         self.woken.extend(queue.head());
@@ -178,7 +178,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
 
     // Waiters
 
-    pub(super) fn tell(&mut self, resource: &Resource, message: Message) {
+    pub(super) fn push_message(&mut self, resource: &Resource, message: Message) {
         self.messages.push((resource.clone(), message));
     }
 
@@ -199,7 +199,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
         &mut self,
         resource: &Resource,
         waker: W,
-        company: Company,
+        company: Sharing,
         is_wanted: bool,
     ) -> u64 {
         let number = self.next_number();
@@ -214,7 +214,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
 
     /// Returns the wait queue of `resource`. For a queued waiter, this is `None` only after
     /// shutdown.
-    pub(super) fn of(&mut self, resource: &Resource) -> Option<&mut WaitQueue<W, E>> {
+    pub(super) fn queue_mut(&mut self, resource: &Resource) -> Option<&mut WaitQueue<W, E>> {
         self.queues.get_mut(resource)
     }
 
@@ -234,7 +234,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
             }
             AfterLeaving::Empty => {
                 self.queues.remove(resource);
-                return self.tell(resource, Message::LeaveAll);
+                return self.push_message(resource, Message::LeaveAll);
             }
         }
         if unused.is_some() {
@@ -269,12 +269,14 @@ impl<W: Clone, E> WaitQueues<W, E> {
         };
         let followers = match claim {
             Claim::Shared { .. } => usize::MAX,
-            Claim::Slot(slot) if slot.of.slots().len() > 1 => queue.followers(number),
+            Claim::Slot(slot) if slot.semaphore.slots().len() > 1 => {
+                queue.followers_to_admit(number)
+            }
             Claim::Slot(_) | Claim::Exclusive { .. } | Claim::Many { .. } => 0,
         };
-        queue.last = None;
+        queue.last_failure = None;
         let after = queue.handle_acquired(number);
-        self.woken.extend(queue.let_in(followers));
+        self.woken.extend(queue.admit(followers));
         let left = match after {
             AfterLeaving::SameHead => None,
             // The next head inherits the client's entry on the queue node, with a new ticket. After
@@ -294,7 +296,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
                 .and_then(|queue| queue.queue_node),
         };
         if let Some((node, _)) = left {
-            self.tell(resource, Message::Leave(node, ForWhom::of(claim)));
+            self.push_message(resource, Message::Leave(node, AccessMode::of(claim)));
         }
     }
 }

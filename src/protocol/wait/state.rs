@@ -24,14 +24,14 @@
 
 use std::time::Duration;
 
-use super::backoff::{LOOK_AGAIN, Pause, Retry};
+use super::backoff::{POLL_INTERVAL, Pause, Retry};
 use super::head::Plan;
 use super::polling::poll_interval;
-use super::queue::{Company, Head};
+use super::queue::{HeadProgress, Sharing};
 use super::queues::{Message, WaitQueues};
 use crate::types::{
-    Claim, Epoch, ForWhom, FoundValue, KeySet, Moment, NodeId, Notifies, Precedence, QueueReply,
-    Registered, Resource, Subscription, Ticket,
+    AccessMode, Claim, Epoch, KeySet, LockValue, Moment, NodeId, NotifyTarget, QueueReply,
+    ReaderPrecedence, RegisterReply, Resource, Subscription, Ticket,
 };
 
 /// How long a writer's intent outlasts the writer's next poll. If the writer dies, new readers stay
@@ -48,7 +48,7 @@ pub(crate) struct Wait<'a, W, E> {
     terms: WaitTerms,
     waker: W,
     /// The index in the claim of the resource that we currently wait for.
-    at: usize,
+    resource_index: usize,
     /// Our number in that resource's wait queue; `None` while we are not queued.
     number: Option<u64>,
     /// The number of failed attempts that we made as head or under a backoff strategy.
@@ -63,8 +63,8 @@ pub(crate) struct Wait<'a, W, E> {
     had_turn: KeySet,
     /// The first resource in `had_turn`, and our ticket on its queue node. We return to that queue
     /// once we have had our turn in all the others.
-    place: Option<(usize, Option<Ticket>)>,
-    kept: Option<Kept>,
+    return_to: Option<(usize, Option<Ticket>)>,
+    reservation: Option<Reservation>,
     /// When our last step was due to end.
     due: Moment,
 }
@@ -72,8 +72,8 @@ pub(crate) struct Wait<'a, W, E> {
 /// A reservation: a waiter for several resources stays in the queue of the last one while it
 /// returns to the first. The last resource stays free meanwhile, because its queue node notifies no
 /// other client while it expects this one.
-struct Kept {
-    at: usize,
+struct Reservation {
+    resource_index: usize,
     number: u64,
     until: Moment,
 }
@@ -81,19 +81,19 @@ struct Kept {
 /// How a caller waits, and for how long.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WaitTerms {
-    pub(crate) manner: Manner,
+    pub(crate) mode: WaitMode,
     pub(crate) retry: Retry,
     /// The deadline of the wait, which also cuts short an attempt in progress.
-    pub(crate) give_up: Moment,
+    pub(crate) deadline: Moment,
     pub(crate) node_timeout: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Manner {
+pub(crate) enum WaitMode {
     /// Wait in a queue: first come, first served.
     InQueue,
     /// Retry with backoff pauses, without a queue.
-    Pauses,
+    Backoff,
     /// Make a single attempt. If others are waiting, the lock is reported as taken.
     Once,
 }
@@ -104,13 +104,13 @@ pub(crate) enum Step {
     /// Make an attempt, then call [`Wait::handle_acquired`] or [`Wait::handle_failed`].
     Attempt(Attempt),
     /// Register on the queue node. Call [`Wait::handle_queue_node`] before sending the request, and
-    /// [`Wait::handle_answer`] with its outcome.
+    /// [`Wait::handle_register_outcome`] with its outcome.
     Register(Registration),
     /// Sleep until this time, or until woken.
-    Sleep(Moment, Watch),
+    Sleep(Moment, SleepWatch),
     /// Sleep for this long, ignoring wake-ups.
     Pause(Duration),
-    /// Give up. [`Wait::reason`] provides the error.
+    /// Give up. [`Wait::give_up_reason`] provides the error.
     GiveUp,
     /// The client is shut down.
     Closed,
@@ -118,9 +118,9 @@ pub(crate) enum Step {
 
 /// What a waiter monitors while it sleeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Watch {
+pub(crate) enum SleepWatch {
     Nothing,
-    /// The head's connection to its queue node. If it closes, report [`QueueAnswer::Lost`].
+    /// The head's connection to its queue node. If it closes, report [`RegisterOutcome::Lost`].
     QueueNode(NodeId, Epoch),
 }
 
@@ -133,20 +133,20 @@ pub(crate) struct Attempt {
     pub(crate) limit: Duration,
     /// The semaphore slot that was reported free, if any.
     pub(crate) slot: Option<usize>,
-    pub(crate) precedence: Precedence,
+    pub(crate) precedence: ReaderPrecedence,
     /// Whether denying nodes should report the holder. A queued waiter learns the holder from the
     /// queue node instead.
-    pub(crate) names_holder: bool,
+    pub(crate) reports_holder: bool,
     /// Whom the rollback of a failed attempt notifies. A head's rollback notifies nobody, because
     /// the head retries, and notifies the next waiter if it leaves the queue.
-    pub(crate) rollback: Notifies,
+    pub(crate) rollback: NotifyTarget,
 }
 
 /// The parameters of a request to register on the queue node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Registration {
     pub(crate) ticket: Option<Ticket>,
-    pub(crate) notifies: Notifies,
+    pub(crate) notifies: NotifyTarget,
     /// The timeout for the node's reply.
     pub(crate) limit: Duration,
     /// Whether this is the waiter's first registration, before any attempt. If the reply is late,
@@ -157,8 +157,8 @@ pub(crate) struct Registration {
 
 /// The outcome of a registration, or a change of the queue node that was noticed during a sleep.
 #[derive(Debug)]
-pub(crate) enum QueueAnswer {
-    Registered(Registered, Subscription),
+pub(crate) enum RegisterOutcome {
+    Registered(RegisterReply, Subscription),
     /// We stopped waiting for the reply. This says nothing about the node's health.
     Missing,
     /// The node has failed, its connection has closed, or the queue has moved to another node.
@@ -191,9 +191,9 @@ impl Attempt {
             number: 1,
             limit,
             slot: None,
-            precedence: Precedence::New,
-            names_holder: true,
-            rollback: Notifies::Next,
+            precedence: ReaderPrecedence::New,
+            reports_holder: true,
+            rollback: NotifyTarget::Next,
         }
     }
 
@@ -202,8 +202,8 @@ impl Attempt {
     /// Two heads that have split the nodes between them block each other for as long as they wait,
     /// so a head's odd-numbered attempts fail early. Its even-numbered attempts wait for all nodes,
     /// because a late vote may be needed to outvote a stale key.
-    pub(crate) fn is_hasty(&self) -> bool {
-        self.rollback == Notifies::Nobody && self.number % 2 == 1
+    pub(crate) fn fails_early(&self) -> bool {
+        self.rollback == NotifyTarget::Nobody && self.number % 2 == 1
     }
 }
 
@@ -213,29 +213,29 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             claim,
             terms,
             waker,
-            at: 0,
+            resource_index: 0,
             number: None,
             failures: 0,
             pause: None,
             error: None,
             intent: None,
             had_turn: KeySet::EMPTY,
-            place: None,
-            kept: None,
+            return_to: None,
+            reservation: None,
             due: Moment::default(),
         }
     }
 
     /// Returns the resource that the waiter currently waits for.
     pub(crate) fn resource(&self) -> &'a Resource {
-        &self.claim.resources()[self.at]
+        &self.claim.resources()[self.resource_index]
     }
 
     // The next step
 
     pub(crate) fn next(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> Step {
-        self.check_place(queues);
-        let step = self.choose(queues, now);
+        self.check_still_queued(queues);
+        let step = self.choose_step(queues, now);
         self.due = match step {
             Step::Sleep(until, _) => until,
             Step::Attempt(Attempt { limit, .. }) | Step::Register(Registration { limit, .. }) => {
@@ -244,7 +244,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             Step::Pause(_) | Step::GiveUp | Step::Closed => return step,
         };
         if let Some(number) = self.number
-            && let Some(queue) = queues.of(self.resource())
+            && let Some(queue) = queues.queue_mut(self.resource())
         {
             queue.handle_step(number, self.due);
         }
@@ -252,30 +252,34 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     }
 
     /// Clears our number if a follower has removed us from the wait queue as a stalled head.
-    fn check_place(&mut self, queues: &mut WaitQueues<W, E>) {
-        let queue = queues.of(self.resource());
+    fn check_still_queued(&mut self, queues: &mut WaitQueues<W, E>) {
+        let queue = queues.queue_mut(self.resource());
         self.number = self
             .number
             .filter(|number| queue.is_some_and(|queue| queue.contains(*number)));
     }
 
-    fn choose(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> Step {
-        let left = now.until(self.terms.give_up);
-        if left.is_zero() && self.terms.manner != Manner::Once {
+    fn choose_step(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> Step {
+        let left = now.until(self.terms.deadline);
+        if left.is_zero() && self.terms.mode != WaitMode::Once {
             return Step::GiveUp;
         }
         if let Some(pause) = self.pause.take() {
             return Step::Pause(pause.min(left));
         }
-        if self.kept.as_ref().is_some_and(|kept| kept.until <= now) {
-            self.keep_none(queues);
+        if self
+            .reservation
+            .as_ref()
+            .is_some_and(|kept| kept.until <= now)
+        {
+            self.drop_reservation(queues);
         }
         let limit = self.terms.node_timeout.min(left);
         let attempt = Attempt {
             number: self.failures.saturating_add(1),
             ..Attempt::single(limit)
         };
-        let Some(number) = self.number.or_else(|| self.begin(queues)) else {
+        let Some(number) = self.number.or_else(|| self.join_if_needed(queues)) else {
             return Step::Attempt(attempt);
         };
         // If we are late ourselves, or new, the whole runtime may have been blocked. The head then
@@ -284,77 +288,78 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         if now < self.due + node_timeout || left <= node_timeout {
             queues.remove_stalled(self.resource(), number, node_timeout, now);
         }
-        let Some(queue) = queues.of(self.resource()) else {
+        let Some(queue) = queues.queue_mut(self.resource()) else {
             return Step::Closed;
         };
         if let Some(slot) = queue.take_attempt(number) {
             return Step::Attempt(Attempt {
                 slot,
-                precedence: Precedence::Due,
-                names_holder: false,
+                precedence: ReaderPrecedence::Due,
+                reports_holder: false,
                 ..attempt
             });
         }
         if let Some(head) = queue.check_head(number, now) {
             let until = self.next_check(head, queue.rank(number), now);
             // Drop our intent: the head may be a reader, and the intent would block it.
-            self.intend_no_more(queues);
-            return self.sleep(until, Watch::Nothing);
+            self.clear_intent(queues);
+            return self.sleep(until, SleepWatch::Nothing);
         }
-        match queue.contender.plan(now) {
+        match queue.head_state.plan(now) {
             Plan::Sleep(until) => match queue.queue_node {
                 // Wake periodically, because the queue may move to another node without a
                 // notification.
-                Some((node, epoch)) => {
-                    self.sleep(until.min(now + LOOK_AGAIN), Watch::QueueNode(node, epoch))
-                }
-                None => self.sleep(until, Watch::Nothing),
+                Some((node, epoch)) => self.sleep(
+                    until.min(now + POLL_INTERVAL),
+                    SleepWatch::QueueNode(node, epoch),
+                ),
+                None => self.sleep(until, SleepWatch::Nothing),
             },
             Plan::Register(notifies) => Step::Register(Registration {
-                ticket: queue.contender.ticket().cloned(),
+                ticket: queue.head_state.ticket().cloned(),
                 notifies,
                 limit,
-                is_first: self.failures == 0 && queue.contender.ticket().is_none(),
+                is_first: self.failures == 0 && queue.head_state.ticket().is_none(),
             }),
             Plan::Attempt => match self.take_turn(queues, attempt, now) {
                 Some(attempt) => Step::Attempt(attempt),
-                None => self.choose(queues, now),
+                None => self.choose_step(queues, now),
             },
         }
     }
 
     /// Joins a wait queue and returns our number in it; `None` if the caller attempts without
     /// queueing.
-    fn begin(&mut self, queues: &mut WaitQueues<W, E>) -> Option<u64> {
-        let is_once = match self.terms.manner {
-            Manner::Pauses => return None,
+    fn join_if_needed(&mut self, queues: &mut WaitQueues<W, E>) -> Option<u64> {
+        let is_once = match self.terms.mode {
+            WaitMode::Backoff => return None,
             // Readers do not block each other, so a reader queues only after a failed attempt or
             // behind an existing waiter.
-            Manner::InQueue
+            WaitMode::InQueue
                 if self.claim.is_shared()
                     && self.failures == 0
                     && !queues.is_waited_for(self.resource()) =>
             {
                 return None;
             }
-            Manner::InQueue => false,
+            WaitMode::InQueue => false,
             // A single attempt queues if anyone is known to wait. Otherwise a client that repeats
             // single attempts would overtake all waiters.
-            Manner::Once => {
+            WaitMode::Once => {
                 let mut keys = self.claim.resources().iter();
-                self.at =
+                self.resource_index =
                     keys.position(|key| queues.is_waited_for(key) || queues.wanted.contains(key))?;
                 true
             }
         };
-        self.join(queues, self.at, is_once);
+        self.join(queues, self.resource_index, is_once);
         self.number
     }
 
     /// Returns when a follower next checks whether the head is stalled. The first follower checks
     /// as soon as the head could be stalled. Later followers check too, because the first
     /// follower's future may not be polled either.
-    fn next_check(&self, head: Head, rank: usize, now: Moment) -> Moment {
+    fn next_check(&self, head: HeadProgress, rank: usize, now: Moment) -> Moment {
         let by_rank = now + poll_interval(rank).max(self.terms.retry.look_again);
         let stalled_at = head.due + self.terms.node_timeout;
         if stalled_at <= now {
@@ -366,12 +371,15 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         }
     }
 
-    fn sleep(&self, until: Moment, watch: Watch) -> Step {
-        if self.terms.manner == Manner::Once {
+    fn sleep(&self, until: Moment, watch: SleepWatch) -> Step {
+        if self.terms.mode == WaitMode::Once {
             return Step::GiveUp;
         }
-        let kept_until = self.kept.as_ref().map_or(Moment::NEVER, |kept| kept.until);
-        Step::Sleep(until.min(kept_until).min(self.terms.give_up), watch)
+        let kept_until = self
+            .reservation
+            .as_ref()
+            .map_or(Moment::NEVER, |kept| kept.until);
+        Step::Sleep(until.min(kept_until).min(self.terms.deadline), watch)
     }
 
     /// Starts the head's turn, and returns its attempt. `None` if the head has to pass on a slot or
@@ -382,18 +390,18 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         mut attempt: Attempt,
         now: Moment,
     ) -> Option<Attempt> {
-        let waits = self.terms.manner == Manner::InQueue;
-        if waits && (self.passes_on(queues) || self.changes_queue(queues, now)) {
+        let waits = self.terms.mode == WaitMode::InQueue;
+        if waits && (self.pass_on_unusable_slot(queues) || self.switch_queue(queues, now)) {
             return None;
         }
-        let queue = queues.of(self.resource())?;
-        queue.contender.handle_attempt();
+        let queue = queues.queue_mut(self.resource())?;
+        queue.head_state.handle_attempt();
         attempt.slot = queue.free_slot.take();
         if waits {
-            attempt.names_holder = false;
-            attempt.rollback = Notifies::Nobody;
-            if queue.contender.is_prompted() {
-                attempt.precedence = Precedence::Due;
+            attempt.reports_holder = false;
+            attempt.rollback = NotifyTarget::Nobody;
+            if queue.head_state.is_prompted() {
+                attempt.precedence = ReaderPrecedence::Due;
             }
         }
         Some(attempt)
@@ -401,16 +409,16 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
 
     /// Passes the free slot on to the next clients if it is beyond our number of permits, which
     /// happens when another client uses more permits. Returns whether the slot was passed on.
-    fn passes_on(&self, queues: &mut WaitQueues<W, E>) -> bool {
+    fn pass_on_unusable_slot(&self, queues: &mut WaitQueues<W, E>) -> bool {
         if let Some(slot) = self.claim.as_slot()
-            && let Some(queue) = queues.of(&slot.of)
+            && let Some(queue) = queues.queue_mut(&slot.semaphore)
             && let Some(free) = queue
                 .free_slot
-                .take_if(|free| *free >= slot.of.slots().len())
+                .take_if(|free| *free >= slot.semaphore.slots().len())
         {
-            queue.contender.handle_passed_on();
-            let ticket = queue.contender.ticket().cloned();
-            queues.tell(&slot.of, Message::PassOn(free, ticket));
+            queue.head_state.handle_passed_on();
+            let ticket = queue.head_state.ticket().cloned();
+            queues.push_message(&slot.semaphore, Message::PassOn(free, ticket));
             return true;
         }
         false
@@ -422,26 +430,30 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     /// Such a waiter takes its turn in the queue of every resource that other clients want, and
     /// then returns to the first. If it waited in one queue only, it would always overtake the
     /// waiters for its other resources.
-    fn changes_queue(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> bool {
-        let at = self.at;
+    fn switch_queue(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> bool {
+        let at = self.resource_index;
         self.had_turn.insert(at);
         if let Some(wanted) = self.first_wanted(queues) {
-            let queue = queues.of(self.resource());
-            let ticket = queue.and_then(|queue| queue.contender.ticket().cloned());
-            self.place.get_or_insert((at, ticket));
+            let queue = queues.queue_mut(self.resource());
+            let ticket = queue.and_then(|queue| queue.head_state.ticket().cloned());
+            self.return_to.get_or_insert((at, ticket));
             // Leave this queue, so that others can use the resource meanwhile.
             self.join(queues, wanted, true);
             return true;
         }
-        let Some((first, ticket)) = self.place.take() else {
+        let Some((first, ticket)) = self.return_to.take() else {
             return false;
         };
-        self.keep_none(queues);
+        self.drop_reservation(queues);
         let until = now + self.terms.node_timeout;
-        self.kept = self.number.take().map(|number| Kept { at, number, until });
+        self.reservation = self.number.take().map(|number| Reservation {
+            resource_index: at,
+            number,
+            until,
+        });
         self.join(queues, first, true);
-        if let Some(queue) = queues.of(self.resource()) {
-            queue.contender.come_back(ticket);
+        if let Some(queue) = queues.queue_mut(self.resource()) {
+            queue.head_state.restore_ticket(ticket);
         }
         true
     }
@@ -449,7 +461,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     /// Returns the first resource that other clients want, and in whose queue we have not had our
     /// turn.
     fn first_wanted(&self, queues: &WaitQueues<W, E>) -> Option<usize> {
-        let mut rest = self.claim.all().without(self.had_turn).iter();
+        let mut rest = self.claim.all_keys().without(self.had_turn).iter();
         rest.find(|at| queues.wanted.contains(&self.claim.resources()[*at]))
     }
 
@@ -464,13 +476,16 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         node: NodeId,
         epoch: Epoch,
     ) -> bool {
-        let Some(queue) = queues.of(self.resource()) else {
+        let Some(queue) = queues.queue_mut(self.resource()) else {
             return false;
         };
         if let Some((before, _)) = queue.queue_node.replace((node, epoch))
             && before != node
         {
-            queues.tell(self.resource(), Message::Leave(before, ForWhom::Owner));
+            queues.push_message(
+                self.resource(),
+                Message::Leave(before, AccessMode::Exclusive),
+            );
         }
         true
     }
@@ -479,35 +494,35 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     /// registration.
     pub(crate) fn is_notified(&self, queues: &mut WaitQueues<W, E>) -> bool {
         queues
-            .of(self.resource())
-            .is_some_and(|queue| queue.contender.is_notified())
+            .queue_mut(self.resource())
+            .is_some_and(|queue| queue.head_state.is_notified())
     }
 
-    pub(crate) fn handle_answer(
+    pub(crate) fn handle_register_outcome(
         &mut self,
         queues: &mut WaitQueues<W, E>,
-        answer: QueueAnswer,
+        answer: RegisterOutcome,
         now: Moment,
         random: u64,
     ) {
-        self.check_place(queues);
-        let Some(queue) = self.number.and_then(|_| queues.of(self.resource())) else {
+        self.check_still_queued(queues);
+        let Some(queue) = self.number.and_then(|_| queues.queue_mut(self.resource())) else {
             return;
         };
-        let contender = &mut queue.contender;
+        let contender = &mut queue.head_state;
         let is_first = self.failures == 0 && contender.ticket().is_none();
-        let is_lost = matches!(answer, QueueAnswer::Lost);
+        let is_lost = matches!(answer, RegisterOutcome::Lost);
         match answer {
-            QueueAnswer::Registered(registered, subscription) => {
+            RegisterOutcome::Registered(registered, subscription) => {
                 return self.handle_registered(queues, registered, subscription, now, random);
             }
-            QueueAnswer::Missing => {}
-            QueueAnswer::Lost => contender.handle_queue_lost(now, random),
-            QueueAnswer::NoNode => {
+            RegisterOutcome::Missing => {}
+            RegisterOutcome::Lost => contender.handle_queue_lost(now, random),
+            RegisterOutcome::NoNode => {
                 contender.handle_outage(self.terms.retry, Duration::ZERO, now, random);
             }
         }
-        if self.terms.manner == Manner::Once || is_first && contender.is_registering() {
+        if self.terms.mode == WaitMode::Once || is_first && contender.is_registering() {
             contender.handle_attempt();
         }
         if is_lost {
@@ -518,69 +533,72 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     fn handle_registered(
         &mut self,
         queues: &mut WaitQueues<W, E>,
-        registered: Registered,
+        registered: RegisterReply,
         subscription: Subscription,
         now: Moment,
         random: u64,
     ) {
-        let Registered {
+        let RegisterReply {
             reply,
-            ahead,
-            is_read,
+            rank: ahead,
+            is_held_by_reader: is_read,
             ..
         } = registered;
         let resource = self.resource();
-        let Some(queue) = queues.of(resource) else {
+        let Some(queue) = queues.queue_mut(resource) else {
             return;
         };
         if ahead == Some(0) {
-            queue.handle_next();
+            queue.handle_first_in_line();
         }
         queue.free_slot = registered.slot;
-        queue.is_read = is_read;
+        queue.is_held_by_readers = is_read;
         // A reader does not block another reader, so do not report it as the holder: a waiting
         // writer is the cause.
         queue.holder = registered
             .holder
             .filter(|_| !(is_read && self.claim.is_shared()));
-        let contender = &mut queue.contender;
+        let contender = &mut queue.head_state;
         if let Some(ahead) = ahead {
-            contender.handle_place(ahead, now);
+            contender.handle_rank(ahead, now);
         }
         let soonest = self.terms.retry.look_again;
         let interval = match subscription {
             Subscription::Active => poll_interval(ahead.unwrap_or(0)).max(soonest),
-            Subscription::Absent => contender.look_alone(now),
+            Subscription::Absent => contender.unsubscribed_poll_interval(now),
         };
         contender.handle_registered(reply, registered.ticket, interval, now, random);
-        let is_once = self.terms.manner == Manner::Once;
+        let is_once = self.terms.mode == WaitMode::Once;
         // A key on the queue node alone proves little: it may be a stale key of a former holder.
-        if is_once && !matches!(reply, QueueReply::Expected(_)) && !contender.is_behind_others() {
+        if is_once
+            && !matches!(reply, QueueReply::OtherNotified(_))
+            && !contender.is_behind_others()
+        {
             contender.handle_attempt();
         }
-        if reply == QueueReply::Ours {
+        if reply == QueueReply::OurTurn {
             queues.wanted.remove(resource);
         } else {
             queues.handle_wanted(resource);
         }
         match reply {
-            QueueReply::Others(_) | QueueReply::Endless if is_read && !is_once => {
-                self.intend(queues, [self.at].into_iter().collect(), soonest);
+            QueueReply::HeldFor(_) | QueueReply::HeldWithoutExpiry if is_read && !is_once => {
+                self.set_intent(queues, [self.resource_index].into_iter().collect(), soonest);
             }
             // An exclusive holder may keep the lock for a long time. Drop our intent, so that
             // readers can use our other resources meanwhile.
-            QueueReply::Others(_) | QueueReply::Endless => self.intend_no_more(queues),
-            QueueReply::Ours | QueueReply::Free | QueueReply::Expected(_) => {}
+            QueueReply::HeldFor(_) | QueueReply::HeldWithoutExpiry => self.clear_intent(queues),
+            QueueReply::OurTurn | QueueReply::Free | QueueReply::OtherNotified(_) => {}
         }
     }
 
     /// Leaves the queue on the queue node. A hung node may still execute our registration, but it
     /// executes this message afterwards.
     fn leave_queue_node(&self, queues: &mut WaitQueues<W, E>) {
-        if let Some(queue) = queues.of(self.resource())
+        if let Some(queue) = queues.queue_mut(self.resource())
             && let Some((node, _)) = queue.queue_node.take()
         {
-            queues.tell(self.resource(), Message::Leave(node, ForWhom::Owner));
+            queues.push_message(self.resource(), Message::Leave(node, AccessMode::Exclusive));
         }
     }
 
@@ -588,8 +606,13 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
 
     /// Handles a successful attempt, which ends the wait.
     pub(crate) fn handle_acquired(&mut self, queues: &mut WaitQueues<W, E>) {
-        self.intend_no_more(queues);
-        if let Some(Kept { at, number, .. }) = self.kept.take() {
+        self.clear_intent(queues);
+        if let Some(Reservation {
+            resource_index: at,
+            number,
+            ..
+        }) = self.reservation.take()
+        {
             queues.handle_acquired(self.claim, &self.claim.resources()[at], number);
         }
         if let Some(number) = self.number.take() {
@@ -610,40 +633,40 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         now: Moment,
         random: u64,
     ) -> Result<(), E> {
-        self.check_place(queues);
+        self.check_still_queued(queues);
         let taken = match failure {
-            Failure::Contended { taken, .. } => Some(taken.unwrap_or(self.at)),
+            Failure::Contended { taken, .. } => Some(taken.unwrap_or(self.resource_index)),
             Failure::Outage(_) | Failure::CutShort => None,
         };
         // If the deadline of the wait cut the attempt short, missing replies say nothing about the
         // nodes. Report the previous error instead.
-        let is_last = attempt.limit < self.terms.node_timeout && self.terms.manner != Manner::Once;
+        let is_last = attempt.limit < self.terms.node_timeout && self.terms.mode != WaitMode::Once;
         if is_last && taken.is_none() {
-            error = self.reason(queues).0.unwrap_or(error);
+            error = self.give_up_reason(queues).0.unwrap_or(error);
         }
-        match (self.terms.manner, self.number) {
-            (Manner::Once, _) => {
+        match (self.terms.mode, self.number) {
+            (WaitMode::Once, _) => {
                 taken.inspect(|taken| queues.handle_wanted(&self.claim.resources()[*taken]));
                 return Err(error);
             }
-            (Manner::Pauses, _) => {
+            (WaitMode::Backoff, _) => {
                 let pause = self.pause(error, random)?;
-                if taken.is_some() && now + pause < self.terms.give_up {
-                    self.intend(queues, self.claim.all(), pause);
+                if taken.is_some() && now + pause < self.terms.deadline {
+                    self.set_intent(queues, self.claim.all_keys(), pause);
                 } else {
-                    self.intend_no_more(queues);
+                    self.clear_intent(queues);
                 }
             }
-            (Manner::InQueue, None) => {
-                self.join(queues, self.at, true);
-                self.tell_queue(queues, error);
+            (WaitMode::InQueue, None) => {
+                self.join(queues, self.resource_index, true);
+                self.store_error_in_queue(queues, error);
             }
-            (Manner::InQueue, Some(number)) if attempt.rollback == Notifies::Next => {
-                if let Some(queue) = queues.of(self.resource()) {
-                    queue.handle_lost_beside(number);
+            (WaitMode::InQueue, Some(number)) if attempt.rollback == NotifyTarget::Next => {
+                if let Some(queue) = queues.queue_mut(self.resource()) {
+                    queue.handle_follower_failed(number);
                 }
             }
-            (Manner::InQueue, Some(_)) => {
+            (WaitMode::InQueue, Some(_)) => {
                 return self.handle_head_failed(queues, (failure, error), now, random);
             }
         }
@@ -657,7 +680,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         now: Moment,
         random: u64,
     ) -> Result<(), E> {
-        let Some(queue) = queues.of(self.resource()) else {
+        let Some(queue) = queues.queue_mut(self.resource()) else {
             return Ok(());
         };
         match failure {
@@ -668,18 +691,18 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             }
             Failure::Outage(quarantined) => {
                 queue
-                    .contender
+                    .head_state
                     .handle_outage(self.terms.retry, quarantined, now, random);
-                self.intend_no_more(queues);
+                self.clear_intent(queues);
                 // Leave the queue node, so that it notifies the next client. We may have used up a
                 // notification, and other clients may reach more nodes.
                 self.leave_queue_node(queues);
-                self.tell_queue(queues, error);
+                self.store_error_in_queue(queues, error);
             }
             Failure::Contended {
                 taken: Some(taken),
                 is_split,
-            } if taken != self.at => {
+            } if taken != self.resource_index => {
                 let resource = &self.claim.resources()[taken];
                 // Our keys may have blocked the waiters for the taken resource, which would then
                 // keep sleeping although the lock is free.
@@ -687,8 +710,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
                     queues.hand_over(resource, None);
                 }
                 queues.handle_wanted(resource);
-                self.keep_none(queues);
-                self.place = None;
+                self.drop_reservation(queues);
+                self.return_to = None;
                 self.had_turn = KeySet::EMPTY;
                 // All waiters visit the queues in the same order, so that none reserves a resource
                 // that another is waiting for. The next head of the queue that we leave repeats the
@@ -697,8 +720,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
                 self.error = Some(error);
             }
             Failure::Contended { .. } => {
-                queue.contender.handle_lost();
-                self.tell_queue(queues, error);
+                queue.head_state.handle_contended();
+                self.store_error_in_queue(queues, error);
             }
         }
         self.failures = self.failures.saturating_add(1);
@@ -717,22 +740,25 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     }
 
     /// Stores the error of an attempt in the wait queue, so that followers can report it too.
-    fn tell_queue(&mut self, queues: &mut WaitQueues<W, E>, error: E) {
+    fn store_error_in_queue(&mut self, queues: &mut WaitQueues<W, E>, error: E) {
         self.error = None;
-        if let Some(queue) = queues.of(self.resource()) {
-            queue.last = Some((self.claim.clone(), error));
+        if let Some(queue) = queues.queue_mut(self.resource()) {
+            queue.last_failure = Some((self.claim.clone(), error));
         }
     }
 
     /// Returns why the caller did not get the lock: the error of the last attempt at the same
     /// resources, and the holder that the queue node last reported. No error means that the lock is
     /// contended.
-    pub(crate) fn reason(&self, queues: &mut WaitQueues<W, E>) -> (Option<E>, Option<FoundValue>) {
-        let Some(queue) = self.number.and_then(|_| queues.of(self.resource())) else {
+    pub(crate) fn give_up_reason(
+        &self,
+        queues: &mut WaitQueues<W, E>,
+    ) -> (Option<E>, Option<LockValue>) {
+        let Some(queue) = self.number.and_then(|_| queues.queue_mut(self.resource())) else {
             return (self.error.clone(), None);
         };
         let last = queue
-            .last
+            .last_failure
             .as_ref()
             .filter(|(of, _)| of.name() == self.claim.name());
         let error = self.error.as_ref().or(last.map(|(_, error)| error));
@@ -750,15 +776,15 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     /// Ends the wait without the lock: drops the intent and leaves all queues.
     pub(crate) fn leave(&mut self, queues: &mut WaitQueues<W, E>) {
         // Drop the intent first, because the next head may be a reader.
-        self.intend_no_more(queues);
+        self.clear_intent(queues);
         self.leave_queues(queues);
     }
 
     /// Joins the end of the wait queue of resource `at`, and then leaves the previous queue.
     fn join(&mut self, queues: &mut WaitQueues<W, E>, at: usize, is_wanted: bool) {
         let company = match self.claim {
-            Claim::Shared { .. } | Claim::Slot(_) => Company::Others,
-            Claim::Exclusive { .. } | Claim::Many { .. } => Company::Nobody,
+            Claim::Shared { .. } | Claim::Slot(_) => Sharing::Shared,
+            Claim::Exclusive { .. } | Claim::Many { .. } => Sharing::Exclusive,
         };
         let number = queues.join(
             &self.claim.resources()[at],
@@ -769,25 +795,30 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         if let Some(before) = self.number.replace(number) {
             queues.leave(self.resource(), before);
         }
-        self.at = at;
+        self.resource_index = at;
     }
 
     fn leave_queues(&mut self, queues: &mut WaitQueues<W, E>) {
-        self.keep_none(queues);
+        self.drop_reservation(queues);
         if let Some(number) = self.number.take() {
             queues.leave(self.resource(), number);
         }
     }
 
-    fn keep_none(&mut self, queues: &mut WaitQueues<W, E>) {
-        if let Some(Kept { at, number, .. }) = self.kept.take() {
+    fn drop_reservation(&mut self, queues: &mut WaitQueues<W, E>) {
+        if let Some(Reservation {
+            resource_index: at,
+            number,
+            ..
+        }) = self.reservation.take()
+        {
             queues.leave(&self.claim.resources()[at], number);
         }
     }
 
     /// Sets or refreshes our intent, which keeps new readers out until shortly after our next poll.
     /// The intent covers `keys` and all keys that it covered before.
-    fn intend(&mut self, queues: &mut WaitQueues<W, E>, keys: KeySet, interval: Duration) {
+    fn set_intent(&mut self, queues: &mut WaitQueues<W, E>, keys: KeySet, interval: Duration) {
         if let Claim::Shared { .. } | Claim::Slot(_) = self.claim {
             return;
         }
@@ -795,18 +826,18 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             .intent
             .get_or_insert_with(|| (queues.next_number(), keys));
         *intended = intended.union(keys);
-        for resource in self.claim.of(*intended) {
-            queues.tell(
+        for resource in self.claim.resources_in(*intended) {
+            queues.push_message(
                 resource,
                 Message::Intend(*number, Some(interval + INTENT_MARGIN)),
             );
         }
     }
 
-    fn intend_no_more(&mut self, queues: &mut WaitQueues<W, E>) {
+    fn clear_intent(&mut self, queues: &mut WaitQueues<W, E>) {
         if let Some((number, keys)) = self.intent.take() {
-            for resource in self.claim.of(keys) {
-                queues.tell(resource, Message::Intend(number, None));
+            for resource in self.claim.resources_in(keys) {
+                queues.push_message(resource, Message::Intend(number, None));
             }
         }
     }

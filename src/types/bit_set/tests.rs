@@ -2,7 +2,7 @@ use super::*;
 
 #[test]
 fn nodes_come_and_go() {
-    let mut set = NodeSet::first(5);
+    let mut set = NodeSet::first_n(5);
     set.remove(NodeId(1));
     assert_eq!(
         set.iter().map(|node| node.0).collect::<Vec<_>>(),
@@ -13,5 +13,5 @@ fn nodes_come_and_go() {
         set.without(others),
         [NodeId(2), NodeId(3)].into_iter().collect()
     );
-    assert_eq!((set.len(), NodeSet::first(31).len()), (4, 31));
+    assert_eq!((set.len(), NodeSet::first_n(31).len()), (4, 31));
 }

@@ -32,7 +32,7 @@ fn several_resources_are_sorted_and_differ() {
 
 #[test]
 fn a_set_of_keys_has_each_place() {
-    let all = KeySet::first(KEYS_MAX);
+    let all = KeySet::first_n(KEYS_MAX);
     assert_eq!(all.iter().count(), KEYS_MAX);
     let some: KeySet = [0, 7, KEYS_MAX - 1].into_iter().collect();
     assert_eq!(some.iter().collect::<Vec<_>>(), [0, 7, KEYS_MAX - 1]);
@@ -42,8 +42,11 @@ fn a_set_of_keys_has_each_place() {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let claim = Claim::many(resources(&names)).unwrap();
     assert_eq!(
-        claim.of(some).map(Resource::name).collect::<Vec<_>>(),
+        claim
+            .resources_in(some)
+            .map(Resource::name)
+            .collect::<Vec<_>>(),
         ["00", "07", "63"]
     );
-    assert_eq!(claim.all(), all);
+    assert_eq!(claim.all_keys(), all);
 }

@@ -71,14 +71,14 @@ fn a_semaphore_has_a_key_for_each_slot() {
         (slot.name(), slot.key()),
         ("a:1", "redlock-quorum:slot:1:app:a:1")
     );
-    assert_eq!(slot_of(slot.key()), Some((1, plain.key())));
+    assert_eq!(parse_slot_key(slot.key()), Some((1, plain.key())));
     for other in [
         plain.key(),
         semaphore.key(),
         "redlock-quorum:slot:x:a",
         "redlock-quorum:slot:1",
     ] {
-        assert_eq!(slot_of(other), None, "{other}");
+        assert_eq!(parse_slot_key(other), None, "{other}");
     }
     assert_eq!(
         semaphore,

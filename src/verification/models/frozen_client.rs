@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::{
-    ClockHistory, ClockReading, ClockRule, Drift, Fence, Gains, Hold, Quorum, Raise, Vote,
+    ClockHistory, ClockJumps, ClockReading, Drift, DriftAllowance, Fence, LeaseState, Quorum,
+    Raise, Vote,
 };
 use crate::types::{Moment, NodeId, Ttl};
 
@@ -37,7 +38,7 @@ enum Rule {
 
 /// One order of events. Sets of nodes are bits.
 #[derive(Clone, Copy, Debug)]
-struct Order {
+struct EventOrder {
     frozen_at: u64,
     lasts: u64,
     answer: u8,
@@ -53,8 +54,8 @@ fn of(set: u8) -> impl Iterator<Item = usize> {
 }
 
 /// Whether both clients hold the lock at once, later than a node timeout after the first has gone on.
-fn has_two_holders(rule: Rule, order: Order) -> bool {
-    let Order {
+fn has_two_holders(rule: Rule, order: EventOrder) -> bool {
+    let EventOrder {
         frozen_at,
         lasts,
         answer,
@@ -62,16 +63,16 @@ fn has_two_holders(rule: Rule, order: Order) -> bool {
     } = order;
     let quorum = Quorum::majority(NODES);
     let ttl = Ttl::from_millis(TTL * 1000);
-    let gains = Arc::new(Gains::new(quorum, Duration::ZERO, ttl.as_duration()));
+    let gains = Arc::new(ClockJumps::new(quorum, Duration::ZERO, ttl.as_duration()));
     let mut clocks: [_; NODES] = std::array::from_fn(|_| ClockHistory::default());
     let mut read = |node: usize, ours: u64, theirs: u64| {
         let reading = ClockReading::at(at(ours), (1000 + theirs) * 1_000_000);
-        let gained = clocks[node].handle_reading(reading, ClockRule::new(EXACT));
+        let gained = clocks[node].handle_reading(reading, DriftAllowance::new(EXACT));
         if rule != Rule::OursUntouched {
             gains.handle_reading(NodeId(node), reading, gained);
         }
     };
-    let mut hold = Hold::exact(quorum, ttl, Fence::Off, at(0));
+    let mut hold = LeaseState::exact(quorum, ttl, Fence::Off, at(0));
     hold.set_clocks(EXACT, &gains);
     for node in 0..NODES {
         read(node, 0, 0);
@@ -108,7 +109,7 @@ fn a_client_that_was_frozen_learns_that_its_lease_is_over() {
         for (frozen_at, answer) in (1..TTL).flat_map(|at| answers.map(|answer| (at, answer))) {
             for (lasts, renewed) in (1..3 * TTL).flat_map(|lasts| SETS.map(move |set| (lasts, set)))
             {
-                let order = Order {
+                let order = EventOrder {
                     frozen_at,
                     lasts,
                     answer,

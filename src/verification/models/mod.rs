@@ -1,6 +1,6 @@
 //! Models that are searched exhaustively for a counterexample.
 //!
-//! The models are in the library, not in `tests/`, because they use the shipped rules: `Hold` and
+//! The models are in the library, not in `tests/`, because they use the shipped rules: `LeaseState` and
 //! `Round` decide in a model as they do in the library. Only nodes, network and time are modelled.
 //! Each model also contains rules that are known to be wrong, and the same search must find a
 //! counterexample to each.

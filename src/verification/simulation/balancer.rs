@@ -10,13 +10,13 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
-use super::fleet::{Crowd, NODES};
+use super::fleet::{Fleet, NODES};
 use super::outcome::Outcome;
 use super::sockets::Sockets;
 use crate::config::NodeUrl;
 use crate::error::NodeFailure;
 use crate::group::Network;
-use crate::node::{Connector, Opened};
+use crate::node::{Connector, OpenedStream};
 use crate::{Redlock, RedlockBuilder};
 
 const TTL: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ impl Network for Balancer {
 }
 
 impl Connector for Balancer {
-    fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>> {
+    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
         let number = self.backends.connections.fetch_add(1, Ordering::Relaxed);
         let masters = self.backends.masters.lock().unwrap();
         let master = self.sockets.connector_to(masters[number % masters.len()]);
@@ -82,7 +82,7 @@ fn builder(host: &str) -> RedlockBuilder {
 /// the lock. When the balancer has one master again, every client must get the lock.
 pub(super) async fn simulate(seed: u64) -> Outcome {
     let mut random = StdRng::seed_from_u64(seed);
-    let crowd = Crowd::new();
+    let crowd = Fleet::new();
     crowd.internet.enable_probes();
     let outcome = Mutex::new(Outcome::default());
     let note = |text: String| {
@@ -124,7 +124,7 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
             congestion: Duration::ZERO,
         };
         let settings = builder("balancer").validate().unwrap();
-        let redlock = settings.connect_by(crowd.ambient(client), &balancer).await;
+        let redlock = settings.connect_via(crowd.ambient(client), &balancer).await;
         loop {
             let is_corrected = corrected_at <= crowd.time.now();
             let max_wait = if is_corrected { RECOVERY_MAX } else { TTL };
@@ -165,7 +165,7 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
 async fn looks_are_awaited_while_the_first_connection_is_as_slow() {
     // Longer than the connect timeout, and shorter than the handshake timeout.
     const BUSY: Duration = Duration::from_millis(1800);
-    let crowd = Crowd::new();
+    let crowd = Fleet::new();
     let balancer = Balancer {
         backends: Arc::default(),
         sockets: crowd.sockets(0),
@@ -173,7 +173,7 @@ async fn looks_are_awaited_while_the_first_connection_is_as_slow() {
     };
     *balancer.backends.masters.lock().unwrap() = vec![0, 1];
     let one = Redlock::builder().nodes(["redis://n0"]).validate().unwrap();
-    let redlock = one.connect_by(crowd.ambient(0), &balancer).await;
+    let redlock = one.connect_via(crowd.ambient(0), &balancer).await;
     while redlock.nodes()[0].failure() != Some(&NodeFailure::SeveralMasters) {
         assert!(!redlock.nodes()[0].is_connected());
         assert!(crowd.time.now() < BUSY * 2, "{redlock:?}");

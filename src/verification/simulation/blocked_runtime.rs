@@ -10,10 +10,10 @@ use rand::rngs::StdRng;
 use redlock_sim::Data;
 use tokio::time::sleep;
 
-use super::clock::ClientAmbient;
-use super::fault_kind::{Loss, What};
-use super::faults::{Fault, Size, any_length};
-use super::fleet::{Crowd, NODES};
+use super::clock::ClientEnv;
+use super::fault_kind::{FaultKind, Loss};
+use super::faults::{Fault, WorldSize, any_length};
+use super::fleet::{Fleet, NODES};
 use super::sockets::Sockets;
 use crate::group::TAKEOVERS_MAX;
 use crate::{Guard, Redlock, RedlockBuilder};
@@ -37,7 +37,7 @@ const CRASH_SHARE: f64 = 0.4;
 
 /// Blocks runtimes in some seeds. While a runtime is blocked, replies on some connections are late,
 /// so that they arrive out of order with those on the client's other connection to the same node.
-pub(super) fn add_faults(random: &mut StdRng, size: Size, list: &mut Vec<Fault>) {
+pub(super) fn add_faults(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     if !random.random_bool(SHARE) {
         return;
     }
@@ -49,7 +49,7 @@ pub(super) fn add_faults(random: &mut StdRng, size: Size, list: &mut Vec<Fault>)
             return;
         }
         let client = random.random_range(0..size.clients);
-        Fault::at_once(at, lasts, What::Block(client)).add_to(list);
+        Fault::at_once(at, lasts, FaultKind::Block(client)).add_to(list);
         for _ in 0..random.random_range(0..=LATE_CONNECTIONS_MAX) {
             let address = random.random_range(0..size.addresses);
             let late_by = any_length(random, &LATE_BY).min(lasts);
@@ -61,10 +61,11 @@ pub(super) fn add_faults(random: &mut StdRng, size: Size, list: &mut Vec<Fault>)
             if late_at + late_by >= size.faults_end {
                 continue;
             }
-            Fault::at_once(late_at, late_by, What::LateReplies { client, address }).add_to(list);
+            Fault::at_once(late_at, late_by, FaultKind::LateReplies { client, address })
+                .add_to(list);
             if random.random_bool(CRASH_SHARE) {
                 let crash_at = late_at + late_by.mul_f64(random.random_range(0.0..0.8));
-                let crash = What::Crash(address, Loss::Everything);
+                let crash = FaultKind::Crash(address, Loss::Everything);
                 Fault::at_once(crash_at, late_by / 10, crash).add_to(list);
             }
         }
@@ -74,16 +75,16 @@ pub(super) fn add_faults(random: &mut StdRng, size: Size, list: &mut Vec<Fault>)
 /// A client whose runtime can be blocked.
 struct Service {
     redlock: Redlock,
-    ambient: Arc<ClientAmbient>,
+    ambient: Arc<ClientEnv>,
     sockets: Sockets,
 }
 
 impl Service {
-    async fn start(crowd: &Crowd, builder: RedlockBuilder, sockets: Sockets) -> Self {
+    async fn start(crowd: &Fleet, builder: RedlockBuilder, sockets: Sockets) -> Self {
         let ambient = crowd.ambient(0);
         let settings = builder.validate().unwrap();
         let redlock = settings
-            .connect_by(Arc::<ClientAmbient>::clone(&ambient), &sockets)
+            .connect_via(Arc::<ClientEnv>::clone(&ambient), &sockets)
             .await;
         redlock.ready(READY).await.unwrap();
         sleep(SECOND).await;
@@ -95,8 +96,8 @@ impl Service {
     }
 
     /// Starts a client of all nodes, takes the lock, and blocks the runtime.
-    async fn blocked_under_lock(crowd: &Crowd) -> (Self, Guard) {
-        let service = Self::start(crowd, Crowd::builder(), crowd.sockets(0)).await;
+    async fn blocked_under_lock(crowd: &Fleet) -> (Self, Guard) {
+        let service = Self::start(crowd, Fleet::builder(), crowd.sockets(0)).await;
         let guard = service.redlock.lock(KEY).await.unwrap();
         sleep(SECOND / 10).await;
         service.ambient.block();
@@ -104,13 +105,13 @@ impl Service {
     }
 }
 
-fn wipe(crowd: &Crowd, node: usize) {
+fn wipe(crowd: &Fleet, node: usize) {
     let server = &crowd.internet.servers()[node];
     server.crash();
     server.restart(Data::Wiped);
 }
 
-fn has_key(crowd: &Crowd, node: usize) -> bool {
+fn has_key(crowd: &Fleet, node: usize) -> bool {
     !crowd.internet.servers()[node].holders(KEY).is_empty()
 }
 
@@ -118,7 +119,7 @@ fn has_key(crowd: &Crowd, node: usize) -> bool {
 #[tokio::test(start_paused = true)]
 async fn nodes_that_restart_empty_ten_seconds_apart_take_no_lock() {
     for first_after in [1, 4, 7, 13] {
-        let crowd = Crowd::new();
+        let crowd = Fleet::new();
         let (_service, guard) = Service::blocked_under_lock(&crowd).await;
         sleep(SECOND * first_after).await;
         for node in 0..NODES {
@@ -132,7 +133,7 @@ async fn nodes_that_restart_empty_ten_seconds_apart_take_no_lock() {
 /// The lock is won on two nodes, because the third has another client's key for a moment.
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_was_won_on_two_nodes_survives_the_death_of_one() {
-    let crowd = Crowd::new();
+    let crowd = Fleet::new();
     let (_service, guard) = Service::blocked_under_lock(&crowd).await;
     crowd.internet.servers()[2].delete(&[KEY.to_owned()]);
     sleep(SECOND * 15).await;
@@ -144,7 +145,7 @@ async fn a_lock_that_was_won_on_two_nodes_survives_the_death_of_one() {
 /// The bug: the loss blamed the process, although the nodes refused the watchdog's connections.
 #[tokio::test(start_paused = true)]
 async fn a_loss_says_why_the_watchdog_could_not_connect() {
-    let crowd = Crowd::new();
+    let crowd = Fleet::new();
     let (_service, guard) = Service::blocked_under_lock(&crowd).await;
     for server in crowd.internet.servers() {
         server.crash();
@@ -158,7 +159,7 @@ async fn a_loss_says_why_the_watchdog_could_not_connect() {
 #[tokio::test(start_paused = true)]
 async fn a_key_that_the_watchdog_restores_is_released() {
     let restored_after = {
-        let crowd = Crowd::new();
+        let crowd = Fleet::new();
         let _blocked = Service::blocked_under_lock(&crowd).await;
         crowd.internet.servers()[2].delete(&[KEY.to_owned()]);
         let began = crowd.time.now();
@@ -168,7 +169,7 @@ async fn a_key_that_the_watchdog_restores_is_released() {
         crowd.time.now() - began
     };
     for early in 0..8 {
-        let crowd = Crowd::new();
+        let crowd = Fleet::new();
         let (service, guard) = Service::blocked_under_lock(&crowd).await;
         crowd.internet.servers()[2].delete(&[KEY.to_owned()]);
         sleep(restored_after - MILLISECOND * early).await;
@@ -195,7 +196,7 @@ async fn a_key_that_the_watchdog_restores_is_released() {
 async fn a_late_reply_on_a_side_connection_lifts_no_quarantine() {
     let one = || Redlock::builder().nodes(["redis://n0"]);
     for replies in 0..6 {
-        let crowd = Crowd::new();
+        let crowd = Fleet::new();
         let b = Service::start(&crowd, one(), crowd.sockets(0)).await;
         let a = crowd.connect_with(1, one()).await;
         let _own = b.redlock.lock("own").await.unwrap();
@@ -222,7 +223,7 @@ async fn a_late_reply_on_a_side_connection_lifts_no_quarantine() {
 /// All threads of the runtime wait for each other, for ever.
 #[tokio::test(start_paused = true)]
 async fn other_clients_get_the_locks_of_a_deadlocked_runtime() {
-    let crowd = Crowd::new();
+    let crowd = Fleet::new();
     let (_service, guard) = Service::blocked_under_lock(&crowd).await;
     sleep(SECOND * 9 * 60).await;
     assert!(guard.is_valid());
@@ -232,11 +233,11 @@ async fn other_clients_get_the_locks_of_a_deadlocked_runtime() {
 
 #[tokio::test(start_paused = true)]
 async fn more_clients_than_may_take_over_at_once_keep_their_locks() {
-    let crowd = Crowd::new();
+    let crowd = Fleet::new();
     let process = crowd.sockets(0);
     let mut services = Vec::new();
     for _ in 0..TAKEOVERS_MAX + 2 {
-        services.push(Service::start(&crowd, Crowd::builder(), process.clone()).await);
+        services.push(Service::start(&crowd, Fleet::builder(), process.clone()).await);
     }
     let mut guards = Vec::new();
     for (number, service) in services.iter().enumerate() {

@@ -8,13 +8,13 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-use super::clock::{ClientAmbient, Rate};
+use super::clock::{ClientEnv, MachineClock};
 use super::locks::KEYS;
-use super::membership::{Members, Naming};
-use super::network::Internet;
+use super::membership::{MembershipPhase, NodeLists};
+use super::network::SimulatedNetwork;
 use super::oracle::{Oracle, Process};
 use super::quarantines;
-use super::rate_limits::Storms;
+use super::rate_limits::RateOracle;
 use super::sockets::Sockets;
 use super::stalled_waiters::Obstacle;
 use super::workload::{Kinds, Session, calm, crowd, heal, obstructed, work};
@@ -41,18 +41,18 @@ const NEXT_JOB: Range<u64> = 10..1000;
 
 /// What all clients share.
 pub(super) struct World {
-    pub(super) internet: Arc<Internet>,
+    pub(super) internet: Arc<SimulatedNetwork>,
     pub(super) oracle: Arc<Oracle>,
-    pub(super) storms: Arc<Storms>,
-    pub(super) scale: Scale,
+    pub(super) storms: Arc<RateOracle>,
+    pub(super) scale: LeaseLengths,
     pub(super) faults_end: Duration,
     pub(super) kinds: Kinds,
     /// Whether there is a calm phase.
     pub(super) ends_calmly: bool,
     /// What is in the way of waiters after the calm phase.
     pub(super) obstacle: Option<Obstacle>,
-    pub(super) all: Gathering,
-    pub(super) members: Members,
+    pub(super) all: ClientBarrier,
+    pub(super) members: NodeLists,
     /// Whether all nodes are addresses of this machine.
     pub(super) are_here: bool,
     /// For the locks that nobody renews, in runs that have some.
@@ -62,7 +62,7 @@ pub(super) struct World {
 }
 
 /// Where all clients wait for one another, again and again.
-pub(super) struct Gathering {
+pub(super) struct ClientBarrier {
     clients: usize,
     arrived: Published<usize>,
 }
@@ -74,7 +74,7 @@ enum Arrival {
     Last,
 }
 
-impl Gathering {
+impl ClientBarrier {
     pub(super) fn new(clients: usize) -> Self {
         Self {
             clients,
@@ -100,13 +100,13 @@ impl Gathering {
 
 /// The lengths of leases in a run. Long ones show what is left behind; short ones find more in the same time.
 #[derive(Clone, Debug)]
-pub(super) struct Scale {
+pub(super) struct LeaseLengths {
     /// In milliseconds, as are all of these.
     pub(super) shortest_ttl: u64,
     pub(super) max_ttls: [u64; 3],
     /// How often a client has another `max_ttl` than the first.
     pub(super) differ: f64,
-    pub(super) longer: Longer,
+    pub(super) longer: LongerLeaseTiming,
     pub(super) longest_hold: u64,
     /// How often a lock is taken for as long as it may be, and neither renewed nor released.
     pub(super) to_the_end: f64,
@@ -114,19 +114,19 @@ pub(super) struct Scale {
     /// locks of killed processes last long.
     pub(super) patience: Duration,
     pub(super) faults_end: Range<Duration>,
-    /// How far apart observations are at most; see [`Size`](super::faults::Size).
+    /// How far apart observations are at most; see [`WorldSize`](super::faults::WorldSize).
     pub(super) observed: Duration,
 }
 
 /// When processes come that have longer leases than the first.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Longer {
+pub(super) enum LongerLeaseTiming {
     FromTheStart,
     /// Only processes that start later. Those that know the nodes already have to learn of them.
     Later,
 }
 
-impl Scale {
+impl LeaseLengths {
     /// What every client may ask for.
     pub(super) fn shortest_max_ttl(&self) -> u64 {
         self.max_ttls.into_iter().min().unwrap_or(self.shortest_ttl)
@@ -142,21 +142,21 @@ pub(super) struct Client {
     index: usize,
     /// Whether one process follows the other, as in a crontab, until the faults are over.
     runs_jobs: bool,
-    ambient: Arc<ClientAmbient>,
+    ambient: Arc<ClientEnv>,
     sockets: Mutex<Option<Sockets>>,
     kills: Published<u64>,
     sendings: Arc<Published<u64>>,
     /// How often its process was asked to end.
     requests: Published<u64>,
     /// What its next process is to name.
-    wanted: Mutex<Naming>,
+    wanted: Mutex<MembershipPhase>,
     /// What its present process names.
-    names: Published<Option<Naming>>,
+    names: Published<Option<MembershipPhase>>,
 }
 
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ending {
+enum ProcessExit {
     Killed,
     /// It gives up what it holds, and shuts down.
     Asked,
@@ -164,7 +164,7 @@ enum Ending {
 }
 
 impl Client {
-    pub(super) fn new(index: usize, runs_jobs: bool, ambient: Arc<ClientAmbient>) -> Arc<Self> {
+    pub(super) fn new(index: usize, runs_jobs: bool, ambient: Arc<ClientEnv>) -> Arc<Self> {
         Arc::new(Self {
             index,
             runs_jobs,
@@ -173,7 +173,7 @@ impl Client {
             kills: Published::new(0),
             sendings: Arc::new(Published::new(0)),
             requests: Published::new(0),
-            wanted: Mutex::new(Naming::FIRST),
+            wanted: Mutex::new(MembershipPhase::FIRST),
             names: Published::new(None),
         })
     }
@@ -183,7 +183,7 @@ impl Client {
         self.sendings.changed_since(self.sendings.version()).await;
     }
 
-    pub(super) fn ambient(&self) -> &ClientAmbient {
+    pub(super) fn ambient(&self) -> &ClientEnv {
         &self.ambient
     }
 
@@ -200,7 +200,7 @@ impl Client {
     }
 
     /// The next process is to name these nodes.
-    pub(super) fn prepare(&self, naming: Naming) {
+    pub(super) fn prepare(&self, naming: MembershipPhase) {
         *self.wanted.lock().unwrap() = naming;
     }
 
@@ -210,7 +210,7 @@ impl Client {
     }
 
     /// Returns when the present process names these nodes.
-    pub(super) async fn until_it_names(&self, naming: Naming) {
+    pub(super) async fn until_it_names(&self, naming: MembershipPhase) {
         self.names.wait_for(|names| *names == Some(naming)).await;
     }
 
@@ -231,7 +231,7 @@ impl Client {
             let process = Process {
                 client: self.index,
                 number,
-                ambient: Arc::<ClientAmbient>::clone(&self.ambient),
+                ambient: Arc::<ClientEnv>::clone(&self.ambient),
             };
             let sendings = Arc::clone(&self.sendings);
             let sockets = Sockets::new(&world.internet, &world.storms, self.index, sendings);
@@ -243,11 +243,11 @@ impl Client {
             let run = self.run(&world, &process, naming, requests, &sockets, &mut random);
             let ending = tokio::select! {
                 biased;
-                () = self.kills.changed_since(kills) => Ending::Killed,
+                () = self.kills.changed_since(kills) => ProcessExit::Killed,
                 ending = self.ambient.work(run) => ending,
             };
             self.names.set(None);
-            if ending == Ending::WithTheRun {
+            if ending == ProcessExit::WithTheRun {
                 return;
             }
             world.oracle.handle_gone(&process);
@@ -259,16 +259,16 @@ impl Client {
         &self,
         world: &World,
         process: &Process,
-        naming: Naming,
+        naming: MembershipPhase,
         requests: u64,
         sockets: &Sockets,
         random: &mut StdRng,
-    ) -> Ending {
+    ) -> ProcessExit {
         let World { oracle, scale, .. } = world;
         let time = world.internet.time();
         let others = match (process.number, scale.longer) {
-            (0, Longer::Later) => 2..3,
-            (0, Longer::FromTheStart) => 1..3,
+            (0, LongerLeaseTiming::Later) => 2..3,
+            (0, LongerLeaseTiming::FromTheStart) => 1..3,
             _ => 1..2,
         };
         let differs = random.random_bool(scale.differ);
@@ -284,11 +284,11 @@ impl Client {
         let builder = lengths(world.members.builder(naming), scale, max_ttl);
         let builder = weakened(builder).owner(owner.clone());
         let mut settings = builder.validate().expect("the settings are good");
-        settings.are_here |= world.are_here;
-        let ambient = Arc::<ClientAmbient>::clone(&process.ambient);
-        let redlock = settings.connect_by(ambient, sockets).await;
+        settings.all_nodes_local |= world.are_here;
+        let ambient = Arc::<ClientEnv>::clone(&process.ambient);
+        let redlock = settings.connect_via(ambient, sockets).await;
         oracle.note(&format!("{owner} is connected, max_ttl {max_ttl} ms"));
-        let counted = Counted { redlock, oracle };
+        let counted = StatsCollector { redlock, oracle };
         let redlock = &counted.redlock;
         let session = Session {
             world,
@@ -312,12 +312,12 @@ impl Client {
         };
         let ending = tokio::select! {
             biased;
-            () = self.requests.changed_since(requests) => Ending::Asked,
-            () = tokio::time::sleep(lasts), if is_job => Ending::Asked,
-            () = working => Ending::WithTheRun,
+            () = self.requests.changed_since(requests) => ProcessExit::Asked,
+            () = tokio::time::sleep(lasts), if is_job => ProcessExit::Asked,
+            () = working => ProcessExit::WithTheRun,
             never = quarantines::check(world, process, redlock) => match never {},
         };
-        if ending == Ending::WithTheRun {
+        if ending == ProcessExit::WithTheRun {
             tokio::time::sleep_until(time.at(world.faults_end + LAST_HEALED)).await;
             // Others wait for their first lock until there is a quorum.
             if world.ends_calmly && random.random_bool(0.5) {
@@ -366,7 +366,7 @@ pub(super) async fn declare(world: &World, client: usize, random: &mut StdRng) {
     for address in world.members.later() {
         declare_alone(world, client, address).await;
     }
-    declare_all(world, client, world.members.builder(Naming::FIRST)).await;
+    declare_all(world, client, world.members.builder(MembershipPhase::FIRST)).await;
 }
 
 async fn declare_alone(world: &World, client: usize, address: usize) {
@@ -386,19 +386,19 @@ async fn declare_all(world: &World, client: usize, builder: RedlockBuilder) {
 pub(super) async fn operator(world: &World, client: usize, builder: RedlockBuilder) -> Redlock {
     let sendings = Arc::new(Published::new(0));
     let sockets = Sockets::new(&world.internet, &world.storms, client, sendings);
-    let exact = Rate {
+    let exact = MachineClock {
         rate: 1.0,
         wall_offset_micros: 0,
     };
     let time = world.internet.time();
     // Another client each time, which gives new nodes other ids.
-    let ambient = ClientAmbient::new(time, exact, time.now().as_nanos() as u64);
+    let ambient = ClientEnv::new(time, exact, time.now().as_nanos() as u64);
     let builder = lengths(builder, &world.scale, world.scale.max_ttls[0]);
     let settings = builder.validate().expect("the settings are good");
-    settings.connect_by(ambient, &sockets).await
+    settings.connect_via(ambient, &sockets).await
 }
 
-fn lengths(builder: RedlockBuilder, scale: &Scale, max_ttl: u64) -> RedlockBuilder {
+fn lengths(builder: RedlockBuilder, scale: &LeaseLengths, max_ttl: u64) -> RedlockBuilder {
     builder
         .ttl(Duration::from_millis(scale.shortest_ttl))
         .max_ttl(Duration::from_millis(max_ttl))
@@ -427,14 +427,19 @@ async fn until_all_vote(world: &World, redlock: &Redlock) {
             .is_some_and(|node| began < node.reading.received)
     };
     let is_hindered = || {
-        !nodes.roster.known().iter().all(has_answered)
+        !nodes.tracker.node_views().iter().all(has_answered)
             || redlock.nodes().iter().any(|node| node.failure().is_some())
-            || !queues.is_notified_by_all()
+            || !queues.can_all_nodes_notify()
     };
     // A distance of clocks that was written down is heeded for longer than a lease, and its age is told by a node's clock,
     // which a failover may have set back by seconds (seed 25352).
     let may_heed_clocks = || {
-        time.now() < limit + world.scale.longest() && nodes.roster.clocks.gains.are_any(nodes.now())
+        time.now() < limit + world.scale.longest()
+            && nodes
+                .tracker
+                .clock_guard
+                .clock_jumps
+                .has_recent_jump(nodes.now())
     };
     while time.now() < limit && is_hindered() || may_heed_clocks() {
         tokio::time::sleep(Duration::from_millis(250)).await;
@@ -495,16 +500,16 @@ impl World {
 }
 
 /// Adds to the sum what a client has counted, also when its process is killed.
-struct Counted<'a> {
+struct StatsCollector<'a> {
     redlock: Redlock,
     oracle: &'a Oracle,
 }
 
-impl Drop for Counted<'_> {
+impl Drop for StatsCollector<'_> {
     fn drop(&mut self) {
         let nodes = self.redlock.stats().nodes;
         let renewals: u64 = nodes.iter().map(|node| node.renewals.granted).sum();
-        let attempts = self.redlock.coordinator.nodes.counts.ended_attempts();
+        let attempts = self.redlock.coordinator.nodes.counters.ended_attempts();
         self.oracle.with_outcome(|outcome| {
             outcome.count("renewals by a node", renewals);
             outcome.count("attempts", attempts);

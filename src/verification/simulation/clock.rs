@@ -11,8 +11,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::Instant;
 
-use crate::clock::{START, Sleeper};
-use crate::types::{Ambient, Moment, Timer};
+use crate::clock::{CLOCK_OFFSET_NANOS, TokioTimer};
+use crate::types::{Env, Moment, Timer};
 
 /// Any day will do.
 const EPOCH_MICROS: u64 = 1_800_000_000_000_000;
@@ -41,12 +41,12 @@ impl TrueTime {
 
 /// The clock of a machine: its rate against true time, and how far its wall clock is off.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rate {
+pub(super) struct MachineClock {
     pub(super) rate: f64,
     pub(super) wall_offset_micros: i64,
 }
 
-impl Rate {
+impl MachineClock {
     #[expect(
         clippy::cast_precision_loss,
         clippy::cast_possible_truncation,
@@ -63,12 +63,12 @@ impl Rate {
 }
 
 /// Time and randomness of one client.
-pub(super) struct ClientAmbient(Arc<Shared>);
+pub(super) struct ClientEnv(Arc<Shared>);
 
 struct Shared {
     time: TrueTime,
-    rate: Rate,
-    stands: Mutex<Stands>,
+    rate: MachineClock,
+    stands: Mutex<PauseState>,
     /// Timers and work that were looked at while the process stood still.
     overslept: Mutex<Vec<Waker>>,
     random: Mutex<StdRng>,
@@ -76,26 +76,26 @@ struct Shared {
 
 /// Whether and how a client stands still.
 #[derive(Clone, Copy, Default)]
-struct Stands {
+struct PauseState {
     /// Since when the process stands still: its clock then does, too, for whoever reads it.
     since: Option<Duration>,
     /// How much time the clock has lost, because the whole machine stood still.
     lost: Duration,
-    last: Option<Standstill>,
+    last: Option<MachineFreeze>,
     /// Whether synchronous work blocks the client's runtime. The clock and the watchdog go on.
     is_blocked: bool,
 }
 
 /// A time in which a machine stood still with its clock.
 #[derive(Clone, Copy)]
-pub(super) struct Standstill {
+pub(super) struct MachineFreeze {
     /// By the machine's own clock.
     pub(super) at: Moment,
     pub(super) lasted: Duration,
 }
 
-impl ClientAmbient {
-    pub(super) fn new(time: TrueTime, rate: Rate, seed: u64) -> Arc<Self> {
+impl ClientEnv {
+    pub(super) fn new(time: TrueTime, rate: MachineClock, seed: u64) -> Arc<Self> {
         let random = Mutex::new(StdRng::seed_from_u64(seed));
         Arc::new(Self(Arc::new(Shared {
             time,
@@ -129,7 +129,7 @@ impl ClientAmbient {
         };
         let at = self.0.moment(since - stands.lost);
         let lasted = self.0.time.now() - since;
-        stands.last = Some(Standstill { at, lasted });
+        stands.last = Some(MachineFreeze { at, lasted });
         stands.lost += lasted;
     }
 
@@ -148,7 +148,7 @@ impl ClientAmbient {
         self.0.stands.lock().unwrap().is_blocked
     }
 
-    pub(super) fn last_standstill(&self) -> Option<Standstill> {
+    pub(super) fn last_standstill(&self) -> Option<MachineFreeze> {
         self.0.stands.lock().unwrap().last
     }
 
@@ -185,7 +185,7 @@ impl ClientAmbient {
 
 impl Shared {
     fn moment(&self, time: Duration) -> Moment {
-        Moment::from_nanos(START + self.rate.nanos(time))
+        Moment::from_nanos(CLOCK_OFFSET_NANOS + self.rate.nanos(time))
     }
 
     /// Whether the process stands still. Then the task is woken when it goes on.
@@ -207,12 +207,12 @@ impl Shared {
     }
 
     fn read(&self) -> Duration {
-        let Stands { since, lost, .. } = *self.stands.lock().unwrap();
+        let PauseState { since, lost, .. } = *self.stands.lock().unwrap();
         since.unwrap_or_else(|| self.time.now()) - lost
     }
 }
 
-impl Ambient for ClientAmbient {
+impl Env for ClientEnv {
     fn now(&self) -> Moment {
         self.0.moment(self.0.read())
     }
@@ -238,7 +238,7 @@ impl Ambient for ClientAmbient {
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        let sleeper = Sleeper::new(Arc::new(Self(Arc::clone(&self.0))));
+        let sleeper = TokioTimer::new(Arc::new(Self(Arc::clone(&self.0))));
         Box::new(SimTimer {
             sleeper,
             shared: Arc::clone(&self.0),
@@ -248,7 +248,7 @@ impl Ambient for ClientAmbient {
 
 /// A timer that goes off at once when its moment has passed while the process stood still, as a timerfd does.
 struct SimTimer {
-    sleeper: Sleeper,
+    sleeper: TokioTimer,
     shared: Arc<Shared>,
 }
 

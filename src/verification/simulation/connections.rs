@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::fleet::{Crowd, NODES};
+use super::fleet::{Fleet, NODES};
 use crate::{Login, Redlock};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -15,7 +15,7 @@ const READY: Duration = Duration::from_secs(30);
 /// `try_lock` failed until the new connections were there.
 #[tokio::test(start_paused = true)]
 async fn try_lock_waits_for_reconnects_that_are_under_way() {
-    let crowd = Crowd::new();
+    let crowd = Fleet::new();
     let provider = |_| async {
         sleep(SECOND / 10).await;
         Ok::<_, String>(Login {
@@ -24,7 +24,7 @@ async fn try_lock_waits_for_reconnects_that_are_under_way() {
         })
     };
     let redlock = crowd
-        .connect_with(0, Crowd::builder().credentials(provider))
+        .connect_with(0, Fleet::builder().credentials(provider))
         .await;
     redlock.ready(READY).await.unwrap();
     // The connections are closed before the request, under it, and after its reply.
@@ -47,7 +47,7 @@ async fn try_lock_waits_for_reconnects_that_are_under_way() {
 
 #[tokio::test(start_paused = true)]
 async fn try_lock_does_not_wait_for_nodes_that_refuse_connections() {
-    let crowd = Crowd::new();
+    let crowd = Fleet::new();
     let redlock = crowd.connect(0).await;
     redlock.ready(READY).await.unwrap();
     for server in crowd.internet.servers() {
@@ -66,7 +66,7 @@ async fn a_hung_server_is_abandoned_when_its_address_has_moved() {
     // The longest handshake timeout, and the longest pause.
     let longest = SECOND * (4 + 3);
     for (hangs_for, within) in [(SECOND * 4, SECOND * 3), (SECOND * 60, longest)] {
-        let crowd = Crowd::new();
+        let crowd = Fleet::new();
         crowd.internet.servers()[0].pause(true);
         let one = Redlock::builder().nodes(["redis://n0"]);
         let (redlock, ()) = tokio::join!(biased; crowd.connect_with(0, one), sleep(hangs_for));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// What goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum FaultKind {
     /// Bytes between a client and an address wait; in one direction or in both.
     Cut {
         client: usize,
@@ -75,7 +75,7 @@ pub(super) enum Loss {
     Everything,
 }
 
-impl What {
+impl FaultKind {
     /// Whether a node may forget what clients have announced to it.
     pub(super) fn loses_data(self) -> bool {
         matches!(
@@ -87,7 +87,7 @@ impl What {
         )
     }
 
-    /// Whether clients notice it only if it lasts for as long as [`Size::observed`](super::faults::Size).
+    /// Whether clients notice it only if it lasts for as long as [`WorldSize::observed`](super::faults::WorldSize).
     pub(super) fn has_to_be_observed(self) -> bool {
         matches!(
             self,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::fault_kind::{Loss, What};
+use super::fault_kind::{FaultKind, Loss};
 use super::oracle::Exclusion;
 use super::{CALM_WIRE, blocked_runtime, follow_up_faults, random_of};
 
@@ -16,14 +16,14 @@ use super::{CALM_WIRE, blocked_runtime, follow_up_faults, random_of};
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
     pub(super) at: Duration,
-    pub(super) begins: Begins,
+    pub(super) begins: FaultTrigger,
     pub(super) lasts: Duration,
-    pub(super) what: What,
+    pub(super) what: FaultKind,
 }
 
 /// When a fault begins, once its time has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Begins {
+pub(super) enum FaultTrigger {
     AtOnce,
     /// This long after this client sends something, so that the fault hits what is under way.
     AfterSending {
@@ -34,7 +34,7 @@ pub(super) enum Begins {
 
 /// Of which size the world is.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Size {
+pub(super) struct WorldSize {
     pub(super) seed: u64,
     pub(super) clients: usize,
     pub(super) addresses: usize,
@@ -93,7 +93,7 @@ const FAR_SHARE: f64 = 0.1;
 const FAR: Duration = Duration::from_millis(150);
 
 /// Draws the faults of a run.
-pub(super) fn draw(random: &mut StdRng, size: Size) -> Faults {
+pub(super) fn draw(random: &mut StdRng, size: WorldSize) -> Faults {
     let share = CLASS_SHARES[random.random_range(0..CLASS_SHARES.len())];
     let mut classes: Vec<usize> = (0..CLASSES).filter(|_| random.random_bool(share)).collect();
     let exclusion = if random.random_bool(OUTSIDE_SHARE) {
@@ -104,7 +104,7 @@ pub(super) fn draw(random: &mut StdRng, size: Size) -> Faults {
     };
     let mean = random.random_range(200..3000_u64);
     let mut at = Duration::from_millis(random.random_range(200..3000));
-    let favourites = Favourites::draw(random, size);
+    let favourites = PreferredTargets::draw(random, size);
     let mut list: Vec<Fault> = Vec::new();
     while at < size.faults_end && !classes.is_empty() {
         let class = classes[random.random_range(0..classes.len())];
@@ -138,7 +138,7 @@ pub(super) fn draw(random: &mut StdRng, size: Size) -> Faults {
     step_clocks(random, size, &mut list);
     if random.random_bool(FAR_SHARE) {
         let client = random.random_range(0..size.clients);
-        let what = What::SlowClient {
+        let what = FaultKind::SlowClient {
             client,
             longest: CALM_WIRE.longest,
             back: FAR,
@@ -149,10 +149,10 @@ pub(super) fn draw(random: &mut StdRng, size: Size) -> Faults {
 }
 
 impl Fault {
-    pub(super) fn at_once(at: Duration, lasts: Duration, what: What) -> Self {
+    pub(super) fn at_once(at: Duration, lasts: Duration, what: FaultKind) -> Self {
         Self {
             at,
-            begins: Begins::AtOnce,
+            begins: FaultTrigger::AtOnce,
             lasts,
             what,
         }
@@ -174,7 +174,7 @@ impl Fault {
 }
 
 /// Restarts all nodes one by one, in some seeds.
-fn upgrade(random: &mut StdRng, size: Size, list: &mut Vec<Fault>) {
+fn upgrade(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     if !random.random_bool(UPGRADE_SHARE) {
         return;
     }
@@ -184,13 +184,13 @@ fn upgrade(random: &mut StdRng, size: Size, list: &mut Vec<Fault>) {
     let pause = (size.faults_end - at) / u32::try_from(size.addresses).unwrap_or(1);
     for server in 0..size.addresses {
         let lasts = pause.mul_f64(random.random_range(0.1..0.6));
-        Fault::at_once(at, lasts, What::Crash(server, loss)).add_to(list);
+        Fault::at_once(at, lasts, FaultKind::Crash(server, loss)).add_to(list);
         at += pause;
     }
 }
 
 /// Lets machines of clients stand still, in some seeds, and sets clocks of servers back.
-fn stand_still(random: &mut StdRng, size: Size, list: &mut Vec<Fault>) {
+fn stand_still(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     if !random.random_bool(CLOCKS_SHARE) {
         return;
     }
@@ -203,13 +203,14 @@ fn stand_still(random: &mut StdRng, size: Size, list: &mut Vec<Fault>) {
         }
         let client = random.random_range(0..size.clients);
         let what = if random.random_bool(0.3) {
-            What::SetClockBack(random.random_range(0..size.addresses), lasts.min(BACK_MAX))
+            FaultKind::SetClockBack(random.random_range(0..size.addresses), lasts.min(BACK_MAX))
         } else {
-            What::StandStill(client)
+            FaultKind::StandStill(client)
         };
         let fault = Fault::at_once(at, lasts, what);
         // A client stands still in one way at a time.
-        let stands = |other: &Fault| other.what == What::Freeze(client) || fault.overlaps(other);
+        let stands =
+            |other: &Fault| other.what == FaultKind::Freeze(client) || fault.overlaps(other);
         if !list.iter().any(stands) {
             list.push(fault);
         }
@@ -219,10 +220,10 @@ fn stand_still(random: &mut StdRng, size: Size, list: &mut Vec<Fault>) {
 /// Steps the clocks of a minority of the servers ahead, in some seeds. Not where a replica takes over: it
 /// gets the times at which keys end from its master's clock, and would keep them for as long as that clock is
 /// ahead.
-fn step_clocks(random: &mut StdRng, size: Size, list: &mut Vec<Fault>) {
+fn step_clocks(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     let has_replica = list
         .iter()
-        .any(|fault| matches!(fault.what, What::Failover { .. }));
+        .any(|fault| matches!(fault.what, FaultKind::Failover { .. }));
     if has_replica || !random.random_bool(CLOCKS_SHARE) {
         return;
     }
@@ -237,7 +238,7 @@ fn step_clocks(random: &mut StdRng, size: Size, list: &mut Vec<Fault>) {
         let by = Duration::from_millis(
             random.random_range(100..3000) * [1, 10][random.random_range(0..2)],
         );
-        let what = What::StepClock(server, by);
+        let what = FaultKind::StepClock(server, by);
         list.push(Fault::at_once(at, Duration::ZERO, what));
     }
 }
@@ -252,15 +253,15 @@ pub(super) fn any_length(random: &mut StdRng, range: &Range<Duration>) -> Durati
 
 /// One client and as many neighbouring nodes as are a quorum.
 #[derive(Clone, Copy)]
-struct Favourites {
+struct PreferredTargets {
     /// How often a fault hits them.
     share: f64,
     client: usize,
     first: usize,
 }
 
-impl Favourites {
-    fn draw(random: &mut StdRng, size: Size) -> Self {
+impl PreferredTargets {
+    fn draw(random: &mut StdRng, size: WorldSize) -> Self {
         Self {
             share: if random.random_bool(FAVOURITES_SHARE) {
                 FAVOURED_SHARE
@@ -272,7 +273,7 @@ impl Favourites {
         }
     }
 
-    fn client(self, random: &mut StdRng, size: Size) -> usize {
+    fn client(self, random: &mut StdRng, size: WorldSize) -> usize {
         if random.random_bool(self.share) {
             self.client
         } else {
@@ -280,7 +281,7 @@ impl Favourites {
         }
     }
 
-    fn address(self, random: &mut StdRng, size: Size) -> usize {
+    fn address(self, random: &mut StdRng, size: WorldSize) -> usize {
         if random.random_bool(self.share) {
             self.nodes(size)[random.random_range(0..=size.addresses / 2)]
         } else {
@@ -288,14 +289,14 @@ impl Favourites {
         }
     }
 
-    fn nodes(self, size: Size) -> Vec<usize> {
+    fn nodes(self, size: WorldSize) -> Vec<usize> {
         (0..=size.addresses / 2)
             .map(|i| (self.first + i) % size.addresses)
             .collect()
     }
 
     /// At first each address leads to the server of its number.
-    fn server(self, random: &mut StdRng, size: Size) -> usize {
+    fn server(self, random: &mut StdRng, size: WorldSize) -> usize {
         if random.random_bool(self.share) {
             self.address(random, size)
         } else {
@@ -306,8 +307,8 @@ impl Favourites {
 
 fn fault(
     random: &mut StdRng,
-    size: Size,
-    favourites: Favourites,
+    size: WorldSize,
+    favourites: PreferredTargets,
     class: usize,
     at: Duration,
 ) -> Option<Fault> {
@@ -315,9 +316,9 @@ fn fault(
     let begins = if random.random_bool(AFTER_SENDING_SHARE) {
         let client = favourites.client(random, size);
         let pause = Duration::from_millis(random.random_range(0..AFTER_SENDING_MS));
-        Begins::AfterSending { client, pause }
+        FaultTrigger::AfterSending { client, pause }
     } else {
-        Begins::AtOnce
+        FaultTrigger::AtOnce
     };
     let shortest = if what.has_to_be_observed() {
         size.observed
@@ -334,7 +335,12 @@ fn fault(
     })
 }
 
-fn what(random: &mut StdRng, size: Size, favourites: Favourites, class: usize) -> What {
+fn what(
+    random: &mut StdRng,
+    size: WorldSize,
+    favourites: PreferredTargets,
+    class: usize,
+) -> FaultKind {
     let client = favourites.client(random, size);
     let address = favourites.address(random, size);
     let server = favourites.server(random, size);
@@ -342,7 +348,7 @@ fn what(random: &mut StdRng, size: Size, favourites: Favourites, class: usize) -
         0 => {
             let directions =
                 [[true, true], [true, false], [false, true]][random.random_range(0..3)];
-            What::Cut {
+            FaultKind::Cut {
                 client,
                 address,
                 directions,
@@ -351,40 +357,40 @@ fn what(random: &mut StdRng, size: Size, favourites: Favourites, class: usize) -
         1 => {
             let longest = Duration::from_millis([30, 100, 400][random.random_range(0..3)]);
             if random.random_bool(0.5) {
-                What::Slow {
+                FaultKind::Slow {
                     client,
                     address,
                     longest,
                 }
             } else {
                 let back = Duration::from_millis([0, 150][random.random_range(0..2)]);
-                What::SlowClient {
+                FaultKind::SlowClient {
                     client,
                     longest,
                     back,
                 }
             }
         }
-        2 => What::Pause(server),
-        3 => What::Crash(server, Loss::Nothing),
-        4 => What::Crash(server, Loss::LastSecond),
-        5 => What::Crash(server, Loss::Everything),
-        6 => What::Full(server),
-        7 => What::Freeze(client),
-        8 => What::Swap(address),
-        9 => What::Reset { client, address },
-        10 => What::Disconnect(server),
-        11 => What::Restore(server),
-        12 => What::Evict(server),
-        13 => What::Replica(server),
-        17 => What::Failover {
+        2 => FaultKind::Pause(server),
+        3 => FaultKind::Crash(server, Loss::Nothing),
+        4 => FaultKind::Crash(server, Loss::LastSecond),
+        5 => FaultKind::Crash(server, Loss::Everything),
+        6 => FaultKind::Full(server),
+        7 => FaultKind::Freeze(client),
+        8 => FaultKind::Swap(address),
+        9 => FaultKind::Reset { client, address },
+        10 => FaultKind::Disconnect(server),
+        11 => FaultKind::Restore(server),
+        12 => FaultKind::Evict(server),
+        13 => FaultKind::Replica(server),
+        17 => FaultKind::Failover {
             address,
             lag: any_length(random, &LAG),
         },
-        14 => What::Revoke(server, COMMANDS[random.random_range(0..COMMANDS.len())]),
-        15 => What::Kill(client),
-        16 => What::Stall { client, address },
-        _ => What::Delete,
+        14 => FaultKind::Revoke(server, COMMANDS[random.random_range(0..COMMANDS.len())]),
+        15 => FaultKind::Kill(client),
+        16 => FaultKind::Stall { client, address },
+        _ => FaultKind::Delete,
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::fleet::{Crowd, NODES};
+use super::fleet::{Fleet, NODES};
 use crate::Redlock;
 use crate::node::FENCES;
 use crate::types::internal_key;
@@ -28,7 +28,7 @@ async fn use_names(redlock: &Redlock) {
 }
 
 /// How many tokens the fullest node remembers.
-fn remembered(crowd: &Crowd) -> usize {
+fn remembered(crowd: &Fleet) -> usize {
     let counts = crowd.internet.servers().iter().map(|server| {
         let now = server.wall();
         let key = internal_key(FENCES);
@@ -39,7 +39,7 @@ fn remembered(crowd: &Crowd) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn idle_clients_remove_the_tokens_of_one_that_has_gone() {
-    let crowd = Crowd::new();
+    let crowd = Fleet::new();
     let gone = crowd.connect(0).await;
     let mut idle = Vec::new();
     for client in 1..=2 * NODES {
@@ -57,10 +57,10 @@ async fn idle_clients_remove_the_tokens_of_one_that_has_gone() {
 /// No node agrees with the clock of the client that writes the records, so that one removes nothing.
 #[tokio::test(start_paused = true)]
 async fn a_client_that_adds_tokens_does_not_rely_on_others_to_remove_them() {
-    let crowd = Crowd::new();
+    let crowd = Fleet::new();
     use_names(&crowd.connect(0).await).await;
     sleep(RETENTION - MINUTE).await;
-    let strict = Crowd::builder().max_clock_skew(Duration::from_nanos(1));
+    let strict = Fleet::builder().max_clock_skew(Duration::from_nanos(1));
     let _writer = crowd.connect_with(1, strict).await;
     sleep(LATER).await;
     let busy = crowd.connect(2).await;

@@ -7,9 +7,9 @@ use futures::future::join_all;
 use redlock_sim::{Data, Persistence, Settings};
 
 use super::CALM_WIRE;
-use super::clock::{ClientAmbient, Rate, TrueTime};
-use super::network::Internet;
-use super::rate_limits::Storms;
+use super::clock::{ClientEnv, MachineClock, TrueTime};
+use super::network::SimulatedNetwork;
+use super::rate_limits::RateOracle;
 use super::sockets::Sockets;
 use crate::types::Published;
 use crate::{Redlock, RedlockBuilder};
@@ -23,13 +23,13 @@ const RIVALS: usize = 10;
 const TTL: Duration = Duration::from_secs(10);
 
 /// Clients and three nodes that keep nothing.
-pub(super) struct Crowd {
+pub(super) struct Fleet {
     pub(super) time: TrueTime,
-    pub(super) internet: Arc<Internet>,
-    storms: Arc<Storms>,
+    pub(super) internet: Arc<SimulatedNetwork>,
+    storms: Arc<RateOracle>,
 }
 
-impl Crowd {
+impl Fleet {
     pub(super) fn new() -> Self {
         let time = TrueTime::start();
         let server = |_| {
@@ -43,7 +43,7 @@ impl Crowd {
         let wires = vec![vec![CALM_WIRE; NODES]; CLIENTS];
         Self {
             time,
-            internet: Internet::new(time, servers, NODES, wires, 1),
+            internet: SimulatedNetwork::new(time, servers, NODES, wires, 1),
             storms: Arc::default(),
         }
     }
@@ -59,7 +59,7 @@ impl Crowd {
     pub(super) async fn connect_with(&self, client: usize, builder: RedlockBuilder) -> Redlock {
         let settings = builder.validate().unwrap();
         let sockets = self.sockets(client);
-        settings.connect_by(self.ambient(client), &sockets).await
+        settings.connect_via(self.ambient(client), &sockets).await
     }
 
     pub(super) fn sockets(&self, client: usize) -> Sockets {
@@ -67,8 +67,8 @@ impl Crowd {
         Sockets::new(&self.internet, &self.storms, client, sendings)
     }
 
-    pub(super) fn ambient(&self, client: usize) -> Arc<ClientAmbient> {
-        ClientAmbient::new(self.time, exact(), client as u64)
+    pub(super) fn ambient(&self, client: usize) -> Arc<ClientEnv> {
+        ClientEnv::new(self.time, exact(), client as u64)
     }
 
     fn restart(&self, node: usize) {
@@ -85,8 +85,8 @@ impl Crowd {
     }
 }
 
-fn exact() -> Rate {
-    Rate {
+fn exact() -> MachineClock {
+    MachineClock {
         rate: 1.0,
         wall_offset_micros: 0,
     }
@@ -96,7 +96,7 @@ fn exact() -> Rate {
 /// busy with others was left after a second and connected to anew, so that none had a lock for half a minute, or ever.
 #[tokio::test(start_paused = true)]
 async fn many_clients_start_at_servers_that_have_just_restarted() {
-    let crowd = Crowd::new();
+    let crowd = Fleet::new();
     let holder = crowd.connect(0).await;
     let held = holder.lock("held").ttl(TTL).max_wait(TTL * 3);
     let held = held.keep_alive(false).await.unwrap();

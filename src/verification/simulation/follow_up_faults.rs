@@ -8,8 +8,8 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-use super::fault_kind::{Loss, What};
-use super::faults::{Fault, Size, any_length};
+use super::fault_kind::{FaultKind, Loss};
+use super::faults::{Fault, WorldSize, any_length};
 
 /// How often a fault has a sequel, when after its end, and for how long.
 const SHARE: f64 = 0.7;
@@ -19,22 +19,23 @@ const WIPED_AFTER: Range<Duration> = Duration::from_millis(30)..Duration::from_s
 const LASTS: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(500);
 
 /// Adds sequels to the faults of a run. `nodes` are as many as are a quorum.
-pub(super) fn add(random: &mut StdRng, size: Size, nodes: &[usize], list: &mut Vec<Fault>) {
+pub(super) fn add(random: &mut StdRng, size: WorldSize, nodes: &[usize], list: &mut Vec<Fault>) {
     // To the end of a list that grows, because a node that was wiped as a sequel gets a replica, too.
     for i in 0.. {
         let Some(Fault { what, .. }) = list.get(i) else {
             return;
         };
-        let what: Vec<_> = if let What::Crash(server, Loss::LastSecond | Loss::Everything) = *what {
-            vec![What::Replica(server)]
-        } else if let What::Kill(_) = *what {
-            nodes
-                .iter()
-                .map(|node| What::Crash(*node, Loss::Everything))
-                .collect()
-        } else {
-            continue;
-        };
+        let what: Vec<_> =
+            if let FaultKind::Crash(server, Loss::LastSecond | Loss::Everything) = *what {
+                vec![FaultKind::Replica(server)]
+            } else if let FaultKind::Kill(_) = *what {
+                nodes
+                    .iter()
+                    .map(|node| FaultKind::Crash(*node, Loss::Everything))
+                    .collect()
+            } else {
+                continue;
+            };
         let pause = if what.len() == 1 {
             &REPLICA_AFTER
         } else {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::fleet::{Crowd, NODES};
+use super::fleet::{Fleet, NODES};
 use crate::error::NodeFailure;
 use crate::{QuarantineCause, Redlock};
 
@@ -17,14 +17,14 @@ const INTERVAL: Duration = Duration::from_millis(2500);
 const ROUND_TRIPS: Duration = Duration::from_millis(100);
 
 /// Clients that connected at different times, and have been idle since.
-struct Idle {
-    crowd: Crowd,
+struct IdleClients {
+    crowd: Fleet,
     clients: Vec<Redlock>,
 }
 
-impl Idle {
+impl IdleClients {
     async fn new() -> Self {
-        let crowd = Crowd::new();
+        let crowd = Fleet::new();
         let mut clients = Vec::new();
         for client in 0..CLIENTS {
             clients.push(crowd.connect(client).await);
@@ -51,7 +51,7 @@ impl Idle {
 #[tokio::test(start_paused = true)]
 async fn the_first_try_lock_after_a_rest_succeeds_on_far_nodes() {
     for round_trip in [90, 130].map(Duration::from_millis) {
-        let idle = Idle::new().await;
+        let idle = IdleClients::new().await;
         idle.set_round_trip(round_trip);
         for turn in 0..30 {
             let offset = Duration::from_millis(turn as u64 * 137 % 1000);
@@ -65,7 +65,7 @@ async fn the_first_try_lock_after_a_rest_succeeds_on_far_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn has_quorum_turns_false_soon_after_all_nodes_hang() {
-    let idle = Idle::new().await;
+    let idle = IdleClients::new().await;
     assert!(idle.clients.iter().all(Redlock::has_quorum));
     for server in idle.crowd.internet.servers() {
         server.pause(true);
@@ -77,7 +77,7 @@ async fn has_quorum_turns_false_soon_after_all_nodes_hang() {
 
 #[tokio::test(start_paused = true)]
 async fn every_client_notices_an_eviction_with_its_next_observation() {
-    let idle = Idle::new().await;
+    let idle = IdleClients::new().await;
     let _held = idle.clients[0].lock("held").await.unwrap();
     sleep(ROUND_TRIPS).await;
     let server = &idle.crowd.internet.servers()[0];
@@ -97,8 +97,8 @@ async fn every_client_notices_an_eviction_with_its_next_observation() {
 /// other clients.
 #[tokio::test(start_paused = true)]
 async fn every_client_refuses_a_node_that_begins_to_evict() {
-    let idle = Idle::new().await;
-    let lenient = Crowd::builder().dangerous_allow_eviction();
+    let idle = IdleClients::new().await;
+    let lenient = Fleet::builder().dangerous_allow_eviction();
     let _lenient = idle.crowd.connect_with(CLIENTS, lenient).await;
     idle.crowd.internet.servers()[0].with(|server| {
         server.settings_mut().max_memory = 1 << 30;

@@ -7,10 +7,10 @@ use redlock_sim::{Data, Server, Snapshot};
 
 use super::CALM_WIRE;
 use super::clients::Client;
-use super::fault_kind::{Loss, What};
-use super::faults::{Begins, Fault, SENDING_MAX};
+use super::fault_kind::{FaultKind, Loss};
+use super::faults::{Fault, FaultTrigger, SENDING_MAX};
 use super::locks::KEYS;
-use super::network::{Internet, SimServer, WireState};
+use super::network::{RouteState, SimServer, SimulatedNetwork};
 use super::oracle::Oracle;
 
 /// How often keys are deleted.
@@ -18,16 +18,16 @@ const DELETE_EVERY: Duration = Duration::from_millis(40);
 
 /// What faults are played on.
 #[derive(Clone)]
-pub(super) struct Stage {
-    pub(super) internet: Arc<Internet>,
+pub(super) struct FaultInjector {
+    pub(super) internet: Arc<SimulatedNetwork>,
     pub(super) clients: Vec<Arc<Client>>,
     pub(super) oracle: Arc<Oracle>,
-    /// See [`Size`](super::faults::Size).
+    /// See [`WorldSize`](super::faults::WorldSize).
     pub(super) observed: Duration,
 }
 
 /// What healing a fault needs to know.
-enum Begun {
+enum ActiveFault {
     Plainly,
     With(Snapshot),
     /// The address led there before.
@@ -37,12 +37,12 @@ enum Begun {
     NotAtAll,
 }
 
-impl Stage {
+impl FaultInjector {
     pub(super) async fn play(self, fault: Fault) {
         let Fault { what, lasts, .. } = fault;
         let time = self.internet.time();
         tokio::time::sleep_until(time.at(fault.at)).await;
-        if let Begins::AfterSending { client, pause } = fault.begins {
+        if let FaultTrigger::AfterSending { client, pause } = fault.begins {
             let sent = tokio::time::timeout(SENDING_MAX, self.clients[client].sends()).await;
             tokio::time::sleep(if sent.is_ok() { pause } else { Duration::ZERO }).await;
         }
@@ -53,76 +53,76 @@ impl Stage {
         self.heal(what, begun);
     }
 
-    fn begin(&self, what: What, lasts: Duration) -> Begun {
+    fn begin(&self, what: FaultKind, lasts: Duration) -> ActiveFault {
         match what {
-            What::Cut {
+            FaultKind::Cut {
                 client,
                 address,
                 directions: [up, down],
             } => self.set(client, address, |state| state.is_open = [!up, !down]),
-            What::Slow {
+            FaultKind::Slow {
                 client,
                 address,
                 longest,
             } => self.slow(client, address, longest, Duration::ZERO),
-            What::SlowClient {
+            FaultKind::SlowClient {
                 client,
                 longest,
                 back,
             } => self.slow_all(client, longest, back),
-            What::Stall { client, address } => {
+            FaultKind::Stall { client, address } => {
                 if let Some(sockets) = self.clients[client].sockets() {
                     sockets.stall(address, lasts);
                 }
             }
-            What::LateReplies { client, address } => {
+            FaultKind::LateReplies { client, address } => {
                 if let Some(sockets) = self.clients[client].sockets() {
                     sockets.delay_replies(address, lasts);
                 }
             }
-            What::Block(client) => self.clients[client].ambient().block(),
-            What::Reset { client, address } => {
+            FaultKind::Block(client) => self.clients[client].ambient().block(),
+            FaultKind::Reset { client, address } => {
                 if let Some(sockets) = self.clients[client].sockets() {
                     sockets.reset(address);
                 }
             }
-            What::Disconnect(server) => self.server(server).drop_connections(),
-            What::Pause(server) => self.server(server).pause(true),
-            What::Crash(server, _) => self.server(server).crash(),
-            What::Restore(server) => {
-                return Begun::With(self.server(server).with(|server| server.snapshot()));
+            FaultKind::Disconnect(server) => self.server(server).drop_connections(),
+            FaultKind::Pause(server) => self.server(server).pause(true),
+            FaultKind::Crash(server, _) => self.server(server).crash(),
+            FaultKind::Restore(server) => {
+                return ActiveFault::With(self.server(server).with(|server| server.snapshot()));
             }
-            What::Full(server) => self.server(server).with(|server| server.set_full(true)),
-            What::Evict(server) => self.set_policy(server, 100_000_000, "allkeys-lru"),
-            What::Replica(server) => attach_replica(self.server(server)),
-            What::Failover { address, .. } => return self.copy(address),
-            What::Revoke(server, command) => self.server(server).with(|server| {
+            FaultKind::Full(server) => self.server(server).with(|server| server.set_full(true)),
+            FaultKind::Evict(server) => self.set_policy(server, 100_000_000, "allkeys-lru"),
+            FaultKind::Replica(server) => attach_replica(self.server(server)),
+            FaultKind::Failover { address, .. } => return self.copy(address),
+            FaultKind::Revoke(server, command) => self.server(server).with(|server| {
                 for user in server.settings_mut().users.values_mut() {
                     user.denied.insert(command.to_owned());
                 }
             }),
-            What::Freeze(client) | What::StandStill(client) => {
+            FaultKind::Freeze(client) | FaultKind::StandStill(client) => {
                 self.clients[client].ambient().freeze();
                 self.open_wires(client, false);
             }
-            What::Kill(client) => self.clients[client].kill(),
-            What::Swap(address) => {
+            FaultKind::Kill(client) => self.clients[client].kill(),
+            FaultKind::Swap(address) => {
                 let Some(spare) = self.internet.spare() else {
-                    return Begun::NotAtAll;
+                    return ActiveFault::NotAtAll;
                 };
                 let before = self.internet.leads_to(address);
                 self.lead(address, spare);
-                return Begun::From(before);
+                return ActiveFault::From(before);
             }
-            What::StepClock(server, by) => self.server(server).step_clock(by),
-            What::SetClockBack(server, by) => self.server(server).set_clock_back(by),
-            What::Delete => {}
+            FaultKind::StepClock(server, by) => self.server(server).step_clock(by),
+            FaultKind::SetClockBack(server, by) => self.server(server).set_clock_back(by),
+            FaultKind::Delete => {}
         }
-        Begun::Plainly
+        ActiveFault::Plainly
     }
 
-    async fn go_on(&self, what: What, lasts: Duration) {
-        if let What::Evict(server) = what {
+    async fn go_on(&self, what: FaultKind, lasts: Duration) {
+        if let FaultKind::Evict(server) = what {
             let first = self.observed.min(lasts);
             tokio::time::sleep(first).await;
             let server = self.server(server);
@@ -132,7 +132,7 @@ impl Stage {
                 server.with(|state| state.evict(0, key.as_bytes(), now));
             }
             tokio::time::sleep(lasts - first).await;
-        } else if what == What::Delete {
+        } else if what == FaultKind::Delete {
             let time = self.internet.time();
             let end = time.now() + lasts;
             while time.now() < end {
@@ -145,32 +145,32 @@ impl Stage {
         }
     }
 
-    fn heal(&self, what: What, begun: Begun) {
-        let WireState {
+    fn heal(&self, what: FaultKind, begun: ActiveFault) {
+        let RouteState {
             longest,
             back,
             is_open,
             ..
         } = CALM_WIRE;
         match what {
-            What::Cut {
+            FaultKind::Cut {
                 client, address, ..
             } => self.set(client, address, |state| state.is_open = is_open),
-            What::Slow {
+            FaultKind::Slow {
                 client, address, ..
             } => self.slow(client, address, longest, back),
-            What::SlowClient { client, .. } => self.slow_all(client, longest, back),
-            What::Block(client) => self.clients[client].ambient().unblock(),
-            What::Stall { .. }
-            | What::LateReplies { .. }
-            | What::Reset { .. }
-            | What::Disconnect(_)
-            | What::Kill(_)
-            | What::StepClock(..)
-            | What::SetClockBack(..)
-            | What::Delete => {}
-            What::Pause(server) => self.server(server).pause(false),
-            What::Crash(server, loss) => {
+            FaultKind::SlowClient { client, .. } => self.slow_all(client, longest, back),
+            FaultKind::Block(client) => self.clients[client].ambient().unblock(),
+            FaultKind::Stall { .. }
+            | FaultKind::LateReplies { .. }
+            | FaultKind::Reset { .. }
+            | FaultKind::Disconnect(_)
+            | FaultKind::Kill(_)
+            | FaultKind::StepClock(..)
+            | FaultKind::SetClockBack(..)
+            | FaultKind::Delete => {}
+            FaultKind::Pause(server) => self.server(server).pause(false),
+            FaultKind::Crash(server, loss) => {
                 let server = self.server(server);
                 server.restart(match loss {
                     Loss::Nothing => Data::Kept,
@@ -179,27 +179,27 @@ impl Stage {
                 });
                 self.excuse(server);
             }
-            What::Restore(server) => {
-                if let Begun::With(snapshot) = begun {
+            FaultKind::Restore(server) => {
+                if let ActiveFault::With(snapshot) = begun {
                     let server = self.server(server);
                     server.crash();
                     server.restart(Data::Saved(snapshot));
                     self.excuse(server);
                 }
             }
-            What::Full(server) => self.server(server).with(|server| server.set_full(false)),
-            What::Evict(server) => self.set_policy(server, 0, "noeviction"),
-            What::Replica(server) => self.server(server).with(Server::detach_replica),
-            What::Failover { address, lag } => self.promote(address, lag, &begun),
-            What::Revoke(server, command) => self.server(server).with(|server| {
+            FaultKind::Full(server) => self.server(server).with(|server| server.set_full(false)),
+            FaultKind::Evict(server) => self.set_policy(server, 0, "noeviction"),
+            FaultKind::Replica(server) => self.server(server).with(Server::detach_replica),
+            FaultKind::Failover { address, lag } => self.promote(address, lag, &begun),
+            FaultKind::Revoke(server, command) => self.server(server).with(|server| {
                 for user in server.settings_mut().users.values_mut() {
                     user.denied.remove(command);
                 }
             }),
-            What::Freeze(client) | What::StandStill(client) => {
+            FaultKind::Freeze(client) | FaultKind::StandStill(client) => {
                 let machine = Arc::clone(&self.clients[client]);
                 let ambient = machine.ambient();
-                if let What::Freeze(_) = what {
+                if let FaultKind::Freeze(_) = what {
                     ambient.thaw();
                 } else {
                     ambient.thaw_machine();
@@ -213,8 +213,8 @@ impl Stage {
                     machine.ambient().wake();
                 });
             }
-            What::Swap(address) => {
-                if let Begun::From(before) = begun
+            FaultKind::Swap(address) => {
+                if let ActiveFault::From(before) = begun
                     && self.internet.is_free(before)
                     && !self.server(before).is_replica()
                 {
@@ -225,26 +225,26 @@ impl Stage {
     }
 
     /// Makes a spare server a replica of the one at the address.
-    fn copy(&self, address: usize) -> Begun {
+    fn copy(&self, address: usize) -> ActiveFault {
         let Some(spare) = self.internet.spare() else {
-            return Begun::NotAtAll;
+            return ActiveFault::NotAtAll;
         };
         let (master, replica) = (self.internet.server_at(address), self.server(spare));
         if ![master, replica]
             .iter()
             .all(|server| server.with(|server| server.is_up()))
         {
-            return Begun::NotAtAll;
+            return ActiveFault::NotAtAll;
         }
         attach_replica(master);
         replica.follow(master, Duration::ZERO);
-        Begun::Copied(spare)
+        ActiveFault::Copied(spare)
     }
 
     /// The master dies, and its replica takes its place. The master comes back later as a server that nobody
     /// uses.
-    fn promote(&self, address: usize, lag: Duration, begun: &Begun) {
-        let Begun::Copied(number) = *begun else {
+    fn promote(&self, address: usize, lag: Duration, begun: &ActiveFault) {
+        let ActiveFault::Copied(number) = *begun else {
             return;
         };
         let master = self.internet.server_at(address);
@@ -278,7 +278,7 @@ impl Stage {
         &self.internet.servers()[server]
     }
 
-    fn set(&self, client: usize, address: usize, change: impl FnOnce(&mut WireState)) {
+    fn set(&self, client: usize, address: usize, change: impl FnOnce(&mut RouteState)) {
         self.internet.wire((client, address)).change(change);
     }
 

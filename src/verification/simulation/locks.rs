@@ -96,7 +96,7 @@ pub(super) async fn lock(
     kind: Kind,
     resource: &str,
     terms: Terms,
-) -> Result<Locked, LockError> {
+) -> Result<HeldLock, LockError> {
     macro_rules! take {
         ($lock:expr, $take:ident, $try_take:ident) => {{
             let mut lock = $lock
@@ -116,30 +116,30 @@ pub(super) async fn lock(
         }};
     }
     Ok(match kind {
-        Kind::Mutex => Locked::Guard(take!(redlock.mutex(resource), lock, try_lock)?),
-        Kind::Multi => Locked::Guard(take!(redlock.multi(RESOURCES), lock, try_lock)?),
-        Kind::Reader => Locked::Guard(take!(redlock.rwlock(resource), read, try_read)?),
-        Kind::Writer => Locked::Writer(take!(redlock.rwlock(resource), write, try_write)?),
+        Kind::Mutex => HeldLock::Guard(take!(redlock.mutex(resource), lock, try_lock)?),
+        Kind::Multi => HeldLock::Guard(take!(redlock.multi(RESOURCES), lock, try_lock)?),
+        Kind::Reader => HeldLock::Guard(take!(redlock.rwlock(resource), read, try_read)?),
+        Kind::Writer => HeldLock::Writer(take!(redlock.rwlock(resource), write, try_write)?),
         Kind::Permit => {
             let semaphore = redlock.semaphore(resource, PERMITS);
-            Locked::Guard(take!(semaphore, acquire, try_acquire)?.into())
+            HeldLock::Guard(take!(semaphore, acquire, try_acquire)?.into())
         }
         // A candidate that does not wait is none.
         Kind::Leader => {
             let election = redlock.election(resource);
-            Locked::Guard(take!(election, campaign, campaign)?.into())
+            HeldLock::Guard(take!(election, campaign, campaign)?.into())
         }
     })
 }
 
 /// A lock that is held.
-pub(super) enum Locked {
+pub(super) enum HeldLock {
     Guard(Guard),
     /// A writer, which may become a reader.
     Writer(WriteGuard),
 }
 
-impl Locked {
+impl HeldLock {
     pub(super) fn guard(&self) -> &Guard {
         match self {
             Self::Guard(guard) => guard,

@@ -10,10 +10,10 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use redlock_sim::Data;
 
-use super::clients::{Client, Scale, World, operator};
+use super::clients::{Client, LeaseLengths, World, operator};
 use super::faults::any_length;
 use super::locks::KEYS;
-use super::mistaken_lists::Mistake;
+use super::mistaken_lists::MisconfiguredClient;
 use crate::config::RedlockBuilder;
 use crate::protocol::ChangeProgress;
 use crate::{ListInUse, NodeStatus, OtherClients, Redlock};
@@ -41,9 +41,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// What a client names: the first list, the first and the second one, the second one, the second and the
 /// third one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Naming(usize);
+pub(super) struct MembershipPhase(usize);
 
-impl Naming {
+impl MembershipPhase {
     pub(super) const FIRST: Self = Self(0);
     const FIRST_CHANGE: Self = Self(1);
 
@@ -69,13 +69,13 @@ pub(super) enum Operation {
 }
 
 /// The lists of nodes that clients change to, each by the addresses of its nodes.
-pub(super) struct Members {
+pub(super) struct NodeLists {
     lists: Vec<Vec<usize>>,
     pub(super) operation: Operation,
-    mistake: Option<Mistake>,
+    mistake: Option<MisconfiguredClient>,
 }
 
-impl Members {
+impl NodeLists {
     /// Draws whether and how the node list changes, for a seed of so many nodes. The numbers are of a
     /// generator of its own, so that seeds without a change stay as they are.
     pub(super) fn draw(random: &mut StdRng, nodes: usize) -> Self {
@@ -115,7 +115,7 @@ impl Members {
         if !random.random_bool(REPLACEMENT_SHARE) {
             let is_mistaken = random.random_bool(MISTAKE_SHARE);
             return Self {
-                mistake: is_mistaken.then(|| Mistake::draw(random, first.len())),
+                mistake: is_mistaken.then(|| MisconfiguredClient::draw(random, first.len())),
                 lists: vec![first],
                 operation: Operation::Careful,
             };
@@ -145,7 +145,7 @@ impl Members {
 
     /// The number of addresses on all lists.
     pub(super) fn addresses(&self) -> usize {
-        let mistaken = self.mistake.as_ref().map(Mistake::list);
+        let mistaken = self.mistake.as_ref().map(MisconfiguredClient::list);
         let addresses = self.lists.iter().chain(mistaken).flatten();
         addresses.max().map_or(0, |last| last + 1)
     }
@@ -160,15 +160,15 @@ impl Members {
     }
 
     /// How much longer faults happen than without a change, so that most of it is under faults.
-    pub(super) fn prolongs(&self, random: &mut StdRng, scale: &Scale) -> Duration {
+    pub(super) fn prolongs(&self, random: &mut StdRng, scale: &LeaseLengths) -> Duration {
         if !self.has_change() {
             return Duration::ZERO;
         }
         any_length(random, &(scale.longest() / 2..scale.longest() * 3))
     }
 
-    pub(super) fn last(&self) -> Naming {
-        Naming(2 * (self.lists.len() - 1))
+    pub(super) fn last(&self) -> MembershipPhase {
+        MembershipPhase(2 * (self.lists.len() - 1))
     }
 
     /// The nodes that no client names at first.
@@ -176,7 +176,7 @@ impl Members {
         (0..self.addresses()).filter(|address| !self.lists[0].contains(address))
     }
 
-    pub(super) fn builder(&self, naming: Naming) -> RedlockBuilder {
+    pub(super) fn builder(&self, naming: MembershipPhase) -> RedlockBuilder {
         let builder = Redlock::builder().nodes(urls(&self.lists[naming.0 / 2]));
         if naming.is_change() {
             builder.next_nodes(urls(&self.lists[naming.0 / 2 + 1]))
@@ -186,7 +186,7 @@ impl Members {
     }
 
     /// What a client names, for the log.
-    pub(super) fn text(&self, naming: Naming) -> String {
+    pub(super) fn text(&self, naming: MembershipPhase) -> String {
         let present = format!("{:?}", self.lists[naming.0 / 2]);
         if naming.is_change() {
             format!("{present} > {:?}", self.lists[naming.0 / 2 + 1])
@@ -198,7 +198,7 @@ impl Members {
     /// Whether enough nodes of each list that these clients name are among those that answer `is_so`.
     fn enough(
         &self,
-        naming: Naming,
+        naming: MembershipPhase,
         nodes: &[NodeStatus],
         is_so: impl Fn(&NodeStatus) -> bool,
     ) -> bool {
@@ -265,7 +265,7 @@ impl Operator {
     pub(super) async fn work(mut self) {
         let world = Arc::clone(&self.world);
         let last = world.members.last();
-        if last != Naming::FIRST {
+        if last != MembershipPhase::FIRST {
             let first = any_length(
                 &mut self.random,
                 &(Duration::from_millis(100)..world.faults_end),
@@ -276,12 +276,13 @@ impl Operator {
                 Operation::Hurried => self.hurry().await,
                 Operation::Replacing => self.lose_nodes().await,
             }
-            for naming in (1..=last.0).map(Naming) {
+            for naming in (1..=last.0).map(MembershipPhase) {
                 self.change_to(naming).await;
             }
             // A node that was not there when the change was done gives clients of the next list alone no
             // vote.
-            self.until_done(Naming(last.0 - 1), Nodes::All).await;
+            self.until_done(MembershipPhase(last.0 - 1), Nodes::All)
+                .await;
         }
         if world.members.operation == Operation::Replacing {
             for _ in 0..self.random.random_range(1..=RESTARTS_MAX) {
@@ -301,7 +302,12 @@ impl Operator {
     async fn lose_nodes(&mut self) {
         let world = Arc::clone(&self.world);
         let members = &world.members;
-        let first = operator(&world, self.clients.len(), members.builder(Naming::FIRST)).await;
+        let first = operator(
+            &world,
+            self.clients.len(),
+            members.builder(MembershipPhase::FIRST),
+        )
+        .await;
         let is_told = |node: &NodeStatus| *node.other_clients() == OtherClients::Same;
         while !first.nodes().iter().all(is_told) {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -337,11 +343,11 @@ impl Operator {
         let both = operator(
             &world,
             self.clients.len(),
-            members.builder(Naming::FIRST_CHANGE),
+            members.builder(MembershipPhase::FIRST_CHANGE),
         )
         .await;
         let is_told = |node: &NodeStatus| node.lists().iter().any(|list| list.is_ours);
-        while !members.enough(Naming::FIRST_CHANGE, &both.nodes(), is_told)
+        while !members.enough(MembershipPhase::FIRST_CHANGE, &both.nodes(), is_told)
             && time.now() < world.faults_end
         {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -350,15 +356,16 @@ impl Operator {
         self.pause = self.pause.max(HURRIED_PAUSE);
         while time.now() < world.faults_end {
             let client = self.random.random_range(0..self.clients.len());
-            let naming = Naming(self.random.random_range(0..=members.last().0));
+            let naming = MembershipPhase(self.random.random_range(0..=members.last().0));
             self.restart(client, naming, "in a hurry").await;
         }
     }
 
     /// Restarts all clients, once the time for that has come.
-    async fn change_to(&mut self, naming: Naming) {
+    async fn change_to(&mut self, naming: MembershipPhase) {
         if !naming.is_change() {
-            self.until_done(Naming(naming.0 - 1), Nodes::Reached).await;
+            self.until_done(MembershipPhase(naming.0 - 1), Nodes::Reached)
+                .await;
         }
         let mut order: Vec<_> = (0..self.clients.len()).collect();
         order.shuffle(&mut self.random);
@@ -378,7 +385,7 @@ impl Operator {
         }
     }
 
-    async fn restart(&mut self, client: usize, naming: Naming, how: &str) {
+    async fn restart(&mut self, client: usize, naming: MembershipPhase, how: &str) {
         let pause = self.random.random_range(0..self.pause);
         tokio::time::sleep(Duration::from_millis(pause)).await;
         let World {
@@ -398,7 +405,7 @@ impl Operator {
     }
 
     /// Waits until the nodes say that the change is done, as `redlock members` does.
-    async fn until_done(&self, naming: Naming, which: Nodes) {
+    async fn until_done(&self, naming: MembershipPhase, which: Nodes) {
         let World {
             oracle, members, ..
         } = &*self.world;

@@ -11,7 +11,7 @@ use tokio::time::{sleep, sleep_until};
 
 use super::clients::{LAST_HEALED, World, operator};
 use super::faults::any_length;
-use super::membership::{Naming, restart_empty, urls};
+use super::membership::{MembershipPhase, restart_empty, urls};
 use crate::Redlock;
 use crate::lock::Guard;
 
@@ -21,7 +21,7 @@ const VISIT: Range<Duration> = Duration::from_millis(100)..Duration::from_secs(1
 const POLL_EVERY: Duration = Duration::from_millis(250);
 
 /// A mistaken list, and when its client runs.
-pub(super) struct Mistake {
+pub(super) struct MisconfiguredClient {
     list: Vec<usize>,
     timing: Timing,
 }
@@ -35,7 +35,7 @@ enum Timing {
     BesideHolder,
 }
 
-impl Mistake {
+impl MisconfiguredClient {
     /// Draws a mistake for a correct list of the first `nodes` addresses.
     pub(super) fn draw(random: &mut StdRng, nodes: usize) -> Self {
         let length = if random.random_bool(0.5) {
@@ -87,7 +87,13 @@ impl Mistake {
     async fn join_holder(&self, world: &World, machine: usize, random: &mut StdRng) {
         let time = world.internet.time();
         sleep_until(time.at(world.faults_end + LAST_HEALED)).await;
-        let correct = || operator(world, machine, world.members.builder(Naming::FIRST));
+        let correct = || {
+            operator(
+                world,
+                machine,
+                world.members.builder(MembershipPhase::FIRST),
+            )
+        };
         let service = correct().await;
         let limit = time.now() + world.scale.patience;
         let all_vote = || service.nodes().iter().all(|node| node.failure().is_none());

@@ -58,17 +58,17 @@ use redlock_sim::{Persistence, Settings, Version};
 
 use crate::types::Published;
 use crate::verification::planted;
-use clients::{Client, Gathering, Longer, Scale, World};
-use clock::{ClientAmbient, Rate, TrueTime};
-use fault_kind::What;
-use faults::{Faults, Size};
-use inject::Stage;
-use membership::{Members, Operation, Operator};
-use network::{Internet, WireState};
+use clients::{Client, ClientBarrier, LeaseLengths, LongerLeaseTiming, World};
+use clock::{ClientEnv, MachineClock, TrueTime};
+use fault_kind::FaultKind;
+use faults::{Faults, WorldSize};
+use inject::FaultInjector;
+use membership::{NodeLists, Operation, Operator};
+use network::{RouteState, SimulatedNetwork};
 use oracle::Oracle;
 use outcome::Outcome;
-use rate_limits::Storms;
-use revivals::Revivals;
+use rate_limits::RateOracle;
+use revivals::RevivalOracle;
 use stalled_waiters::Obstacle;
 use workload::Kinds;
 
@@ -107,7 +107,7 @@ const LOOKS_AT_KEYS: u64 = 10;
 /// The locks.
 const RESOURCES: [&str; 2] = ["r0", "r1"];
 /// A wire that nothing is wrong with.
-const CALM_WIRE: WireState = WireState {
+const CALM_WIRE: RouteState = RouteState {
     shortest: Duration::ZERO,
     longest: Duration::from_millis(3),
     back: Duration::ZERO,
@@ -119,12 +119,12 @@ const CALM_WIRE: WireState = WireState {
 struct Plan {
     seed: u64,
     bug: Option<planted::Fault>,
-    kept: Kept,
+    kept: FaultSelection,
 }
 
 /// Which of the faults of a seed happen.
 #[derive(Clone, Debug)]
-enum Kept {
+enum FaultSelection {
     All,
     Only(Vec<usize>),
 }
@@ -151,8 +151,8 @@ async fn simulate(plan: &Plan) -> Outcome {
     // The numbers of a generator of its own, so that seeds without a change stay as they were.
     let mut changes = StdRng::seed_from_u64(plan.seed ^ 1 << 63);
     let is_large = random.random_bool(FIVE_NODES_SHARE);
-    let members = Members::draw(&mut changes, if is_large { 5 } else { 3 });
-    let size = Size {
+    let members = NodeLists::draw(&mut changes, if is_large { 5 } else { 3 });
+    let size = WorldSize {
         seed: plan.seed,
         clients,
         addresses: members.addresses(),
@@ -163,9 +163,9 @@ async fn simulate(plan: &Plan) -> Outcome {
         observed: scale.observed,
     };
     let spread = if random.random_bool(0.5) {
-        Spread::Edges
+        ClockRateSpread::Edges
     } else {
-        Spread::Between
+        ClockRateSpread::Between
     };
     let versions = random.random_bool(0.5);
     let keeps_data = members.operation != Operation::Careful;
@@ -180,7 +180,7 @@ async fn simulate(plan: &Plan) -> Outcome {
     let servers = (0..size.addresses + size.spares).map(server).collect();
     // One more is for the operator.
     let wires = vec![vec![CALM_WIRE; size.addresses]; size.clients + 1];
-    let internet = Internet::new(time, servers, size.addresses, wires, random.random());
+    let internet = SimulatedNetwork::new(time, servers, size.addresses, wires, random.random());
     if random_of(plan.seed, 20).random_bool(PROBES_SHARE) {
         internet.enable_probes();
     }
@@ -190,9 +190,11 @@ async fn simulate(plan: &Plan) -> Outcome {
     } = faults::draw(&mut random, size);
     list.retain(|fault| !keeps_data || !fault.what.loses_data());
     // docs/safety.md: a backup from before a change has to be forgotten by hand.
-    list.retain(|fault| !members.has_change() || !matches!(fault.what, What::Restore(_)));
+    list.retain(|fault| !members.has_change() || !matches!(fault.what, FaultKind::Restore(_)));
     // The addresses of a machine lead to no other server.
-    list.retain(|fault| !are_here || !matches!(fault.what, What::Swap(_) | What::Failover { .. }));
+    list.retain(|fault| {
+        !are_here || !matches!(fault.what, FaultKind::Swap(_) | FaultKind::Failover { .. })
+    });
     let mut left = random_of(plan.seed, 40);
     let left_seed = left
         .random_bool(unrenewed_locks::SHARE)
@@ -201,7 +203,7 @@ async fn simulate(plan: &Plan) -> Outcome {
     let is_untold = |what| {
         matches!(
             what,
-            What::StandStill(_) | What::Freeze(_) | What::StepClock(..)
+            FaultKind::StandStill(_) | FaultKind::Freeze(_) | FaultKind::StepClock(..)
         )
     };
     list.retain(|fault| left_seed.is_none() || !is_untold(fault.what));
@@ -215,26 +217,26 @@ async fn simulate(plan: &Plan) -> Outcome {
     let mut jobs = random_of(plan.seed, 16);
     let clients: Vec<_> = (0..size.clients)
         .map(|i| {
-            let ambient = ClientAmbient::new(time, rate(&mut random, spread), random.random());
+            let ambient = ClientEnv::new(time, rate(&mut random, spread), random.random());
             Client::new(i, jobs.random_bool(JOBS_SHARE), ambient)
         })
         .collect();
     let world = Arc::new(World {
         internet: Arc::clone(&internet),
         oracle: Arc::clone(&oracle),
-        storms: Arc::new(Storms::default()),
+        storms: Arc::new(RateOracle::default()),
         scale,
         faults_end: size.faults_end,
         kinds: Kinds::draw(&mut random),
         ends_calmly: random.random_bool(CALM_SHARE),
         obstacle: Obstacle::draw(&mut random_of(plan.seed, 12)),
-        all: Gathering::new(size.clients),
+        all: ClientBarrier::new(size.clients),
         members,
         are_here,
         left_seed,
         unchanged_since: Published::new(None),
     });
-    let stage = Stage {
+    let stage = FaultInjector {
         internet,
         clients: clients.clone(),
         oracle: Arc::clone(&oracle),
@@ -244,8 +246,8 @@ async fn simulate(plan: &Plan) -> Outcome {
         let text = format!("{:?} {:?}", fault.at, fault.what);
         oracle.with_outcome(|outcome| outcome.planned.push(text));
         let is_kept = match &plan.kept {
-            Kept::All => true,
-            Kept::Only(kept) => kept.contains(&i),
+            FaultSelection::All => true,
+            FaultSelection::Only(kept) => kept.contains(&i),
         };
         if is_kept {
             tokio::spawn(stage.clone().play(fault));
@@ -292,7 +294,7 @@ async fn look(world: Arc<World>) {
         internet, oracle, ..
     } = &*world;
     let servers = internet.servers();
-    let mut revivals = Revivals::default();
+    let mut revivals = RevivalOracle::default();
     for look in 1_u64.. {
         tokio::time::sleep(LOOK_EVERY).await;
         oracle.look();
@@ -352,16 +354,16 @@ fn random_of(seed: u64, number: u32) -> StdRng {
     StdRng::seed_from_u64(seed.rotate_left(number))
 }
 
-fn scale(random: &mut StdRng) -> Scale {
+fn scale(random: &mut StdRng) -> LeaseLengths {
     let differ = f64::from(u8::from(random.random_bool(0.5))) * 0.5;
     let longer = if random.random_bool(0.5) {
-        Longer::Later
+        LongerLeaseTiming::Later
     } else {
-        Longer::FromTheStart
+        LongerLeaseTiming::FromTheStart
     };
     let to_the_end = [0.0, 0.05, 0.4][random.random_range(0..3)];
     if random.random_bool(LONG_SHARE) {
-        Scale {
+        LeaseLengths {
             shortest_ttl: 2_000,
             max_ttls: [20_000, 60_000, 10_000],
             differ,
@@ -373,7 +375,7 @@ fn scale(random: &mut StdRng) -> Scale {
             observed: Duration::from_secs(7),
         }
     } else {
-        Scale {
+        LeaseLengths {
             shortest_ttl: 300,
             max_ttls: [3_000, 8_000, 1_000],
             differ,
@@ -414,20 +416,20 @@ fn settings(random: &mut StdRng, versions: bool) -> Settings {
 
 /// How the rates of clocks are drawn.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Spread {
+enum ClockRateSpread {
     Between,
     /// As far apart as they may be, because a deadline that is a little too late shows only there.
     Edges,
 }
 
 /// Two clocks differ by less than the drift factor of 0.01.
-fn rate(random: &mut StdRng, spread: Spread) -> Rate {
+fn rate(random: &mut StdRng, spread: ClockRateSpread) -> MachineClock {
     let rate = match spread {
-        Spread::Between => random.random_range(-0.004..0.004),
-        Spread::Edges if random.random_bool(0.5) => 0.00495,
-        Spread::Edges => -0.00495,
+        ClockRateSpread::Between => random.random_range(-0.004..0.004),
+        ClockRateSpread::Edges if random.random_bool(0.5) => 0.00495,
+        ClockRateSpread::Edges => -0.00495,
     };
-    Rate {
+    MachineClock {
         rate: 1.0 + rate,
         wall_offset_micros: random.random_range(-1_000_000..1_000_000),
     }

@@ -13,7 +13,7 @@ use redlock_sim::{ConnectionId, Data, Persistence, Server, Settings, WallTime};
 use tokio::io::ReadBuf;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::clock::{Rate, TrueTime};
+use super::clock::{MachineClock, TrueTime};
 use super::rate_limits::Path;
 use super::revivals;
 use super::wire_trace::tell_wire;
@@ -21,14 +21,14 @@ use crate::error::NodeFailure;
 use crate::types::Published;
 
 /// The servers, the addresses that lead to them, and the wires between clients and addresses.
-pub(super) struct Internet {
+pub(super) struct SimulatedNetwork {
     time: TrueTime,
     servers: Vec<Arc<SimServer>>,
     /// Which server each address leads to.
     addresses: Mutex<Vec<usize>>,
     /// Whether clients probe addresses for several masters, as they do over TCP.
     are_probed: AtomicBool,
-    wires: Vec<Vec<Wire>>,
+    wires: Vec<Vec<Route>>,
     random: Mutex<StdRng>,
     /// Chunks of bytes that arrived at servers.
     arrived: Mutex<u64>,
@@ -37,10 +37,10 @@ pub(super) struct Internet {
 }
 
 /// The way from one client to one address, and back.
-pub(super) type Wire = Published<WireState>;
+pub(super) type Route = Published<RouteState>;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct WireState {
+pub(super) struct RouteState {
     pub(super) shortest: Duration,
     pub(super) longest: Duration,
     /// How much longer it takes on the way back.
@@ -56,18 +56,18 @@ const TO_SERVER: usize = 0;
 const TO_CLIENT: usize = 1;
 
 /// Bytes, and when they were sent.
-type Piece = (Duration, Vec<u8>);
+type Packet = (Duration, Vec<u8>);
 
 /// The client's end of a connection.
-pub(super) struct End {
-    to_server: UnboundedSender<Piece>,
+pub(super) struct ClientEndpoint {
+    to_server: UnboundedSender<Packet>,
     from_server: UnboundedReceiver<Vec<u8>>,
     /// What has arrived, and how much of it was read.
     arrived: Vec<u8>,
     read: usize,
 }
 
-impl End {
+impl ClientEndpoint {
     /// Returns whether anybody is there.
     pub(super) fn send(&self, now: Duration, bytes: &[u8]) -> bool {
         self.to_server.send((now, bytes.to_vec())).is_ok()
@@ -94,7 +94,7 @@ pub(super) struct SimServer {
     name: String,
     server: Mutex<Server>,
     time: TrueTime,
-    rate: Rate,
+    rate: MachineClock,
     /// How far the clock was stepped ahead in all, and how far it was set back.
     stepped: Mutex<[Duration; 2]>,
     /// When the server last started without data, unless its clock was stepped ahead since.
@@ -102,18 +102,18 @@ pub(super) struct SimServer {
     is_running: Published<bool>,
     /// How long it takes for each piece, and until when it is busy.
     work: Mutex<[Duration; 2]>,
-    outputs: Mutex<BTreeMap<ConnectionId, UnboundedSender<Piece>>>,
+    outputs: Mutex<BTreeMap<ConnectionId, UnboundedSender<Packet>>>,
 }
 
-impl Internet {
+impl SimulatedNetwork {
     pub(super) fn new(
         time: TrueTime,
-        servers: Vec<(Settings, Rate)>,
+        servers: Vec<(Settings, MachineClock)>,
         addresses: usize,
-        wires: Vec<Vec<WireState>>,
+        wires: Vec<Vec<RouteState>>,
         seed: u64,
     ) -> Arc<Self> {
-        let start = |(i, (settings, rate)): (usize, (Settings, Rate))| {
+        let start = |(i, (settings, rate)): (usize, (Settings, MachineClock))| {
             let name = format!("s{i}");
             let began = WallTime(rate.wall_micros(Duration::ZERO)).before(UP_FOR);
             Arc::new(SimServer {
@@ -151,7 +151,7 @@ impl Internet {
         self.are_probed.load(Ordering::Relaxed)
     }
 
-    pub(super) fn wire(&self, (client, address): Path) -> &Wire {
+    pub(super) fn wire(&self, (client, address): Path) -> &Route {
         &self.wires[client][address]
     }
 
@@ -207,7 +207,7 @@ impl Internet {
         self.time
     }
 
-    fn delay(&self, wire: &Wire) -> Duration {
+    fn delay(&self, wire: &Route) -> Duration {
         let state = wire.with(|state| *state);
         let [shortest, longest] =
             [state.shortest, state.longest].map(|delay| delay.as_micros() as u64);
@@ -216,7 +216,10 @@ impl Internet {
     }
 
     /// Connects a client to the server to which the address leads.
-    pub(super) async fn connect(self: &Arc<Self>, path: Path) -> Result<End, NodeFailure> {
+    pub(super) async fn connect(
+        self: &Arc<Self>,
+        path: Path,
+    ) -> Result<ClientEndpoint, NodeFailure> {
         let wire = self.wire(path);
         for direction in [TO_SERVER, TO_CLIENT] {
             until_open(wire, direction).await;
@@ -235,7 +238,7 @@ impl Internet {
         let (to_server, from_client) = unbounded_channel();
         tokio::spawn(Arc::clone(self).carry_down(path, outputs, to_client));
         tokio::spawn(Arc::clone(self).carry_up(path, server, id, from_client));
-        Ok(End {
+        Ok(ClientEndpoint {
             to_server,
             from_server,
             arrived: Vec::new(),
@@ -249,7 +252,7 @@ impl Internet {
         path: Path,
         server: Arc<SimServer>,
         id: ConnectionId,
-        mut pieces: UnboundedReceiver<Piece>,
+        mut pieces: UnboundedReceiver<Packet>,
     ) {
         let wire = self.wire(path);
         let mut last = Duration::ZERO;
@@ -274,7 +277,7 @@ impl Internet {
     async fn carry_down(
         self: Arc<Self>,
         path: Path,
-        mut outputs: UnboundedReceiver<Piece>,
+        mut outputs: UnboundedReceiver<Packet>,
         to_client: UnboundedSender<Vec<u8>>,
     ) {
         let wire = self.wire(path);
@@ -292,7 +295,7 @@ impl Internet {
     }
 }
 
-async fn until_open(wire: &Wire, direction: usize) {
+async fn until_open(wire: &Route, direction: usize) {
     wire.wait_for(|state| state.is_open[direction]).await;
 }
 

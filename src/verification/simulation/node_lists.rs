@@ -7,9 +7,9 @@ use redlock_sim::{Data, Persistence, Settings};
 use tokio::time::sleep;
 
 use super::CALM_WIRE;
-use super::clock::{ClientAmbient, Rate, TrueTime};
+use super::clock::{ClientEnv, MachineClock, TrueTime};
 use super::membership::urls;
-use super::network::Internet;
+use super::network::SimulatedNetwork;
 use super::sockets::Sockets;
 use crate::types::Published;
 use crate::{NodeFailure, Redlock, RedlockBuilder};
@@ -20,14 +20,14 @@ const MINUTE: Duration = Duration::from_secs(60);
 const SERVICE: usize = 0;
 const JOB: usize = 1;
 const OTHER: usize = 2;
-const EXACT: Rate = Rate {
+const EXACT: MachineClock = MachineClock {
     rate: 1.0,
     wall_offset_micros: 0,
 };
 
-struct Site(Arc<Internet>);
+struct Deployment(Arc<SimulatedNetwork>);
 
-impl Site {
+impl Deployment {
     fn new() -> Self {
         let settings = Settings {
             persistence: Persistence::Always,
@@ -35,16 +35,22 @@ impl Site {
         };
         let servers = vec![(settings, EXACT); NODES];
         let wires = vec![vec![CALM_WIRE; NODES]; OTHER + 1];
-        Self(Internet::new(TrueTime::start(), servers, NODES, wires, 1))
+        Self(SimulatedNetwork::new(
+            TrueTime::start(),
+            servers,
+            NODES,
+            wires,
+            1,
+        ))
     }
 
     async fn connect(&self, machine: usize, builder: RedlockBuilder) -> Redlock {
         let sendings = Arc::new(Published::new(0));
         let sockets = Sockets::new(&self.0, &Arc::default(), machine, sendings);
         let time = self.0.time();
-        let ambient = ClientAmbient::new(time, EXACT, time.now().as_nanos() as u64);
+        let ambient = ClientEnv::new(time, EXACT, time.now().as_nanos() as u64);
         let settings = builder.max_wait(MINUTE).validate().unwrap();
-        settings.connect_by(ambient, &sockets).await
+        settings.connect_via(ambient, &sockets).await
     }
 
     /// Runs a job that has to get its lock within a minute.
@@ -99,7 +105,7 @@ async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
     let cases: [(&[usize], &[usize]); 2] =
         [(&[0, 1, 2], &[3, 0, 1]), (&[0, 1, 2, 3, 4], &[0, 1, 2])];
     for (old, new) in cases {
-        let site = Site::new();
+        let site = Deployment::new();
         site.replace(old, new).await;
         let service = site.connect(SERVICE, list(new)).await;
         let guard = service.lock("service").await.unwrap();
@@ -125,7 +131,7 @@ async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
 /// that list, and with it the refusal.
 #[tokio::test(start_paused = true)]
 async fn a_client_does_not_take_over_a_list_that_was_given_up() {
-    let site = Site::new();
+    let site = Deployment::new();
     site.replace(&[0, 1, 2], &[0, 1, 3]).await;
     let service = site.connect(SERVICE, list(&[0, 1, 3])).await;
     let guard = service.lock("service").await.unwrap();
@@ -141,7 +147,7 @@ async fn a_client_does_not_take_over_a_list_that_was_given_up() {
 #[tokio::test(start_paused = true)]
 async fn a_list_in_use_keeps_its_votes_when_a_node_restarts() {
     for mistaken in [&[0, 1, 2, 3, 4][..], &[0]] {
-        let site = Site::new();
+        let site = Deployment::new();
         let service = site.connect(SERVICE, list(&[0, 1, 2])).await;
         let guard = service.lock("service").await.unwrap();
         let other = site.connect(OTHER, list(mistaken)).await;
@@ -161,7 +167,7 @@ async fn a_list_in_use_keeps_its_votes_when_a_node_restarts() {
 /// one then. The bug: jobs of that node stayed refused for eight days after the service had gone.
 #[tokio::test(start_paused = true)]
 async fn a_longer_list_refuses_only_new_clients_and_only_while_it_is_in_use() {
-    let site = Site::new();
+    let site = Deployment::new();
     let single = site.connect(SERVICE, list(&[0])).await;
     single.lock("any").await.unwrap().finish().await.unwrap();
     let later = async {

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use super::clock::{ClientAmbient, Standstill, TrueTime};
+use super::clock::{ClientEnv, MachineFreeze, TrueTime};
 use super::liveness::Waits;
-use super::locks::{KEYS, Kind, Locked};
-use super::network::{Internet, SimServer};
+use super::locks::{HeldLock, KEYS, Kind};
+use super::network::{SimServer, SimulatedNetwork};
 use super::outcome::Outcome;
-use crate::lease::HeldLease;
+use crate::lease::SharedLease;
 use crate::lock::Guard;
-use crate::protocol::ORDINARY_TTL;
+use crate::protocol::ANNOUNCED_TTL_MAX;
 use crate::types::Moment;
 
 /// How late a holder that is not stopped may learn of the end of its lease. Timers are exact to a
@@ -25,7 +25,7 @@ const TELL_MAX: Duration = Duration::from_millis(400);
 pub(super) struct Process {
     pub(super) client: usize,
     pub(super) number: usize,
-    pub(super) ambient: Arc<ClientAmbient>,
+    pub(super) ambient: Arc<ClientEnv>,
 }
 
 impl Process {
@@ -38,11 +38,11 @@ impl Process {
 /// The locks that are held, the tokens, the log, and what went wrong.
 pub(super) struct Oracle {
     time: TrueTime,
-    internet: Arc<Internet>,
+    internet: Arc<SimulatedNetwork>,
     exclusion: Exclusion,
     /// How many nodes are no majority.
     minority: usize,
-    seen: Mutex<Seen>,
+    seen: Mutex<OracleState>,
 }
 
 /// Whether two holders are a violation. Faults outside of the assumptions of docs/safety.md make them
@@ -54,19 +54,19 @@ pub(super) enum Exclusion {
 }
 
 #[derive(Default)]
-struct Seen {
+struct OracleState {
     held: BTreeMap<u64, Held>,
-    tokens: BTreeMap<String, Tokens>,
+    tokens: BTreeMap<String, FencingTokenLog>,
     owners: BTreeSet<String>,
     excused: BTreeSet<String>,
     gone: Vec<String>,
-    left: Vec<Left>,
+    left: Vec<UnrenewedLock>,
     waits: Waits,
     outcome: Outcome,
 }
 
 /// A lock that nobody renews, and from when to when nobody else may have it.
-struct Left {
+struct UnrenewedLock {
     resource: String,
     token: String,
     since: Duration,
@@ -75,18 +75,18 @@ struct Left {
 
 /// The fencing tokens of a resource, when each was handed out, and to whom.
 #[derive(Default)]
-struct Tokens(Vec<(u64, Duration, Kind)>);
+struct FencingTokenLog(Vec<(u64, Duration, Kind)>);
 
 struct Held {
     process: Process,
     kind: Kind,
     resources: Vec<String>,
     token: String,
-    lease: Weak<HeldLease>,
+    lease: Weak<SharedLease>,
     /// The latest deadline that was seen, and when it was seen first.
     deadline: Moment,
     raised_at: Duration,
-    watch: Watch,
+    watch: LossWatch,
     /// Since when it is over, in true time and by the client's clock as it goes on while the client stands
     /// still.
     over: Option<(Duration, Moment)>,
@@ -94,14 +94,18 @@ struct Held {
 
 /// Whether the holder waits to be told of the end of its lease.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Watch {
+enum LossWatch {
     Watching,
     Busy,
     Told,
 }
 
 impl Oracle {
-    pub(super) fn new(internet: Arc<Internet>, exclusion: Exclusion, minority: usize) -> Arc<Self> {
+    pub(super) fn new(
+        internet: Arc<SimulatedNetwork>,
+        exclusion: Exclusion,
+        minority: usize,
+    ) -> Arc<Self> {
         Arc::new(Self {
             time: internet.time(),
             internet,
@@ -159,8 +163,8 @@ impl Oracle {
         process: &Process,
         kind: Kind,
         wait: &Wait,
-        locked: Locked,
-    ) -> Holding {
+        locked: HeldLock,
+    ) -> HeldLockGuard {
         let now = self.time.now();
         let owner = process.owner();
         let guard = locked.guard();
@@ -181,7 +185,7 @@ impl Oracle {
             lease: Arc::downgrade(guard.held()),
             deadline: deadline.map_or(Moment::default(), |(_, deadline)| deadline),
             raised_at: now,
-            watch: Watch::Busy,
+            watch: LossWatch::Busy,
             over: None,
         };
         if !seen.owners.insert(held.token.clone()) {
@@ -206,7 +210,7 @@ impl Oracle {
         seen.judge_wait(&wait.wants, free, now);
         drop(seen);
         self.look();
-        Holding {
+        HeldLockGuard {
             oracle: Arc::clone(self),
             number,
             resources: wait.wants.clone(),
@@ -286,7 +290,7 @@ impl Oracle {
         if let Some(wrong) = wrong.filter(|_| self.exclusion == Exclusion::Promised) {
             seen.violation(now, &wrong);
         }
-        seen.left.push(Left {
+        seen.left.push(UnrenewedLock {
             resource: resource.to_owned(),
             token: token.to_owned(),
             since: now,
@@ -319,7 +323,7 @@ impl Oracle {
         };
         let is_forgotten =
             || self.internet.servers().iter().filter(has_key).count() <= self.minority;
-        since + ORDINARY_TTL < now && is_forgotten()
+        since + ANNOUNCED_TTL_MAX < now && is_forgotten()
     }
 
     /// The key of this owner token may be there although it was released, because a server has lost the
@@ -354,7 +358,7 @@ impl Oracle {
     }
 }
 
-impl Seen {
+impl OracleState {
     fn note(&mut self, time: Duration, text: &str) {
         let line = format!("{:>8.3} {text}", time.as_secs_f64());
         self.outcome.log.push(line);
@@ -376,7 +380,7 @@ impl Seen {
     }
 }
 
-impl Tokens {
+impl FencingTokenLog {
     /// With exclusion, tokens grow from lock to lock. Without, and among those who share a lock, they differ,
     /// and grow where one lock was asked for after another one was had. Returns an earlier one that breaks this.
     fn handle(
@@ -432,8 +436,8 @@ impl Held {
                 self.over = Some((now, clock));
             }
             (false, Some((since, _))) => {
-                if self.watch == Watch::Watching && now - since > TELL_MAX {
-                    self.watch = Watch::Told;
+                if self.watch == LossWatch::Watching && now - since > TELL_MAX {
+                    self.watch = LossWatch::Told;
                     return Some(format!("the loss by {} is not told", self.name()));
                 }
             }
@@ -449,12 +453,12 @@ impl Held {
     /// Whether the machine of the holder has stood still, and the holder has not read so many clocks since
     /// that no quorum can do without one of their nodes. docs/safety.md names this limit.
     fn knows_too_little(&self) -> bool {
-        let Some(Standstill { at, .. }) = self.process.ambient.last_standstill() else {
+        let Some(MachineFreeze { at, .. }) = self.process.ambient.last_standstill() else {
             return false;
         };
         let lease = self.lease.upgrade();
         lease.is_some_and(|lease| {
-            let clocks = &lease.coordinator.nodes.roster.clocks;
+            let clocks = &lease.coordinator.nodes.tracker.clock_guard;
             !clocks.are_read_since(at)
         })
     }
@@ -463,12 +467,17 @@ impl Held {
     /// can tell that from a slow way. docs/safety.md names this limit.
     fn is_in_hidden_time(&self) -> bool {
         let ambient = &self.process.ambient;
-        let (Some(Standstill { lasted, .. }), Some(lease)) =
+        let (Some(MachineFreeze { lasted, .. }), Some(lease)) =
             (ambient.last_standstill(), self.lease.upgrade())
         else {
             return false;
         };
-        let round_trip = lease.coordinator.nodes.roster.clocks.longest_round_trip();
+        let round_trip = lease
+            .coordinator
+            .nodes
+            .tracker
+            .clock_guard
+            .longest_round_trip();
         lasted < round_trip * 2 && self.deadline <= ambient.truly_now() + lasted
     }
 
@@ -497,28 +506,28 @@ impl Drop for Wait {
 }
 
 /// A lock that a process holds, until it is dropped or released.
-pub(super) struct Holding {
+pub(super) struct HeldLockGuard {
     oracle: Arc<Oracle>,
     number: u64,
     resources: Vec<String>,
-    locked: Option<Locked>,
+    locked: Option<HeldLock>,
 }
 
-impl Holding {
+impl HeldLockGuard {
     pub(super) fn guard(&self) -> &Guard {
         self.locked.as_ref().expect("it is held").guard()
     }
 
     /// Waits for the loss of the lease, for this time at most. Returns whether it was lost.
     pub(super) async fn is_lost_within(&mut self, time: Duration) -> bool {
-        self.change(|held| held.watch = Watch::Watching);
+        self.change(|held| held.watch = LossWatch::Watching);
         let lost = tokio::time::timeout(time, self.guard().lost()).await;
         let watch = if lost.is_ok() {
             self.oracle
                 .with_outcome(|outcome| outcome.count("losses", 1));
-            Watch::Told
+            LossWatch::Told
         } else {
-            Watch::Busy
+            LossWatch::Busy
         };
         self.change(|held| held.watch = watch);
         lost.is_ok()
@@ -557,7 +566,7 @@ impl Holding {
     }
 }
 
-impl Drop for Holding {
+impl Drop for HeldLockGuard {
     fn drop(&mut self) {
         self.let_go();
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::rate_limits::Most;
+use super::rate_limits::PeakTraffic;
 
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
@@ -19,7 +19,7 @@ pub(super) struct Outcome {
     pub(super) lasted: Duration,
     /// The longest time that a lock was free in the calm phase although somebody waited.
     pub(super) longest_free: Duration,
-    pub(super) most: Most,
+    pub(super) most: PeakTraffic,
 }
 
 impl Outcome {

@@ -17,7 +17,7 @@ const QUARANTINE_MIN: Duration = Duration::from_secs(2);
 pub(super) async fn check(world: &World, process: &Process, redlock: &Redlock) -> Infallible {
     let nodes = &redlock.coordinator.nodes;
     loop {
-        let version = nodes.roster.version();
+        let version = nodes.tracker.version();
         let links = nodes.links();
         let now = nodes.now();
         for (node, link) in nodes.ids().zip(&links) {
@@ -25,7 +25,7 @@ pub(super) async fn check(world: &World, process: &Process, redlock: &Redlock) -
             let mut servers = world.internet.servers().iter();
             let wiped = servers.find_map(|server| server.wiped_ago(link.run_id()));
             if let Some(ago) = wiped.filter(|ago| *ago < QUARANTINE_MIN)
-                && nodes.filter.refusal_over(node, link, now, now).is_none()
+                && nodes.filter.refusal_on_link(node, link, now, now).is_none()
             {
                 let owner = process.owner();
                 let name = nodes.node(node).name();
@@ -33,6 +33,6 @@ pub(super) async fn check(world: &World, process: &Process, redlock: &Redlock) -
                 world.oracle.violation(&text);
             }
         }
-        nodes.roster.changed_since(version).await;
+        nodes.tracker.changed_since(version).await;
     }
 }

@@ -18,25 +18,25 @@ const CONNECTS_IN: Duration = Duration::from_secs(10);
 const COMMANDS_MAX: u64 = 1200;
 
 #[derive(Default)]
-pub(super) struct Storms(Mutex<Counts>);
+pub(super) struct RateOracle(Mutex<TrafficCounts>);
 
 #[derive(Default)]
-struct Counts {
+struct TrafficCounts {
     connects: BTreeMap<Path, VecDeque<Duration>>,
     /// The present second, and the commands in it.
     commands: BTreeMap<Path, (u64, u64)>,
-    most: Most,
+    most: PeakTraffic,
     violations: Vec<String>,
 }
 
 /// The most that was seen on any path.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Most {
+pub(super) struct PeakTraffic {
     pub(super) connects: usize,
     pub(super) commands: u64,
 }
 
-impl Most {
+impl PeakTraffic {
     pub(super) fn max(self, other: Self) -> Self {
         Self {
             connects: self.connects.max(other.connects),
@@ -45,10 +45,10 @@ impl Most {
     }
 }
 
-impl Storms {
+impl RateOracle {
     /// Counts a connection. One attempt to connect may open `at_once` of them.
     pub(super) fn handle_connect(&self, path: Path, at_once: usize, now: Duration) {
-        let Counts {
+        let TrafficCounts {
             connects,
             most,
             violations,
@@ -82,7 +82,7 @@ impl Storms {
         let starts =
             memmem::find_iter(bytes, b"\n*").count() + usize::from(bytes.starts_with(b"*"));
         let commands = u64::try_from(starts).unwrap_or(u64::MAX);
-        let Counts {
+        let TrafficCounts {
             commands: seen,
             most,
             violations,
@@ -104,7 +104,7 @@ impl Storms {
     }
 
     /// What was seen, and what was too much.
-    pub(super) fn take(&self) -> (Most, Vec<String>) {
+    pub(super) fn take(&self) -> (PeakTraffic, Vec<String>) {
         let mut counts = self.0.lock().unwrap();
         (counts.most, std::mem::take(&mut counts.violations))
     }

@@ -14,15 +14,15 @@ use rand::{RngExt as _, SeedableRng as _};
 use redlock_sim::{Data, Persistence, Settings};
 use tokio::time::{sleep, timeout};
 
-use super::clock::ClientAmbient;
+use super::clock::ClientEnv;
 use super::locks::{self, KEYS, Kind, Terms};
-use super::network::Internet;
+use super::network::SimulatedNetwork;
 use super::oracle::{Exclusion, Oracle, Process};
 use super::outcome::Outcome;
-use super::rate_limits::Storms;
+use super::rate_limits::RateOracle;
 use super::sockets::Sockets;
 use super::tests::number;
-use super::{CALM_WIRE, LOOK_EVERY, RESOURCES, Spread, TrueTime, rate};
+use super::{CALM_WIRE, ClockRateSpread, LOOK_EVERY, RESOURCES, TrueTime, rate};
 use crate::Redlock;
 use crate::protocol::Retry;
 use crate::types::Published;
@@ -82,12 +82,12 @@ async fn simulate(seed: u64) -> Outcome {
             persistence: Persistence::None,
             ..Settings::default()
         };
-        (settings, rate(&mut random, Spread::Edges))
+        (settings, rate(&mut random, ClockRateSpread::Edges))
     };
     let servers = (0..nodes).map(volatile).collect();
     // One more is for the operator.
     let wires = vec![vec![CALM_WIRE; nodes]; CLIENTS + 1];
-    let internet = Internet::new(time, servers, nodes, wires, random.random());
+    let internet = SimulatedNetwork::new(time, servers, nodes, wires, random.random());
     let oracle = Oracle::new(Arc::clone(&internet), Exclusion::Promised, nodes / 2);
     let looking = tokio::spawn({
         let oracle = Arc::clone(&oracle);
@@ -99,7 +99,11 @@ async fn simulate(seed: u64) -> Outcome {
         }
     });
     let mut client = |client| {
-        let ambient = ClientAmbient::new(time, rate(&mut random, Spread::Edges), random.random());
+        let ambient = ClientEnv::new(
+            time,
+            rate(&mut random, ClockRateSpread::Edges),
+            random.random(),
+        );
         let process = Process {
             client,
             number: 0,
@@ -144,7 +148,7 @@ fn drawn(random: &mut StdRng, range: Range<u64>) -> Duration {
 
 struct Client {
     process: Process,
-    internet: Arc<Internet>,
+    internet: Arc<SimulatedNetwork>,
     oracle: Arc<Oracle>,
 }
 
@@ -155,12 +159,12 @@ impl Client {
         let settings = builder.validate().unwrap();
         let sockets = Sockets::new(
             &self.internet,
-            &Arc::new(Storms::default()),
+            &Arc::new(RateOracle::default()),
             self.process.client,
             Arc::new(Published::new(0)),
         );
-        let ambient = Arc::<ClientAmbient>::clone(&self.process.ambient);
-        settings.connect_by(ambient, &sockets).await
+        let ambient = Arc::<ClientEnv>::clone(&self.process.ambient);
+        settings.connect_via(ambient, &sockets).await
     }
 
     /// Takes all locks, each again and again.

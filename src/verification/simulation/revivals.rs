@@ -10,10 +10,10 @@ type Place = (usize, &'static str);
 
 /// The places of the keys of each owner token.
 #[derive(Default)]
-pub(super) struct Revivals(BTreeMap<String, Known>);
+pub(super) struct RevivalOracle(BTreeMap<String, KeyHistory>);
 
 #[derive(Default)]
-struct Known {
+struct KeyHistory {
     /// Where the key has been.
     ever: BTreeSet<Place>,
     /// Where it was at the last look.
@@ -22,7 +22,7 @@ struct Known {
     was_over: bool,
 }
 
-impl Revivals {
+impl RevivalOracle {
     /// Looks at the keys on all servers: server, lock and owner token. Returns what has come back, of those
     /// owners of which nothing may.
     pub(super) fn handle_look(
@@ -55,7 +55,7 @@ impl Revivals {
         let new = |(owner, now): (String, BTreeSet<Place>)| {
             (
                 owner,
-                Known {
+                KeyHistory {
                     ever: now.clone(),
                     now,
                     was_over: false,

@@ -1,7 +1,7 @@
 //! Shrinking: reduces the faults of a failing seed to a small subset that still fails.
 
 use super::outcome::Outcome;
-use super::{Kept, Plan, run};
+use super::{FaultSelection, Plan, run};
 
 /// How many runs shrinking may take.
 const RUNS_MAX: usize = 300;
@@ -51,7 +51,7 @@ pub(super) fn shrink(plan: &Plan, outcome: Outcome) -> Shrunk {
 
 fn wrong(plan: &Plan, kept: &[usize]) -> Option<Outcome> {
     let plan = Plan {
-        kept: Kept::Only(kept.to_vec()),
+        kept: FaultSelection::Only(kept.to_vec()),
         ..plan.clone()
     };
     let outcome = run(&plan);

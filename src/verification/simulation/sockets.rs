@@ -13,12 +13,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Semaphore;
 
 use super::clock::TrueTime;
-use super::network::{End, Internet};
-use super::rate_limits::Storms;
+use super::network::{ClientEndpoint, SimulatedNetwork};
+use super::rate_limits::RateOracle;
 use crate::config::NodeUrl;
 use crate::error::NodeFailure;
 use crate::group::{Network, SideRuntime, TAKEOVERS_MAX};
-use crate::node::{Connector, Opened, Stream};
+use crate::node::{Connector, OpenedStream, Stream};
 use crate::types::Published;
 
 /// The connections of one process.
@@ -26,9 +26,9 @@ use crate::types::Published;
 pub(super) struct Sockets(Arc<Process>);
 
 struct Process {
-    internet: Arc<Internet>,
+    internet: Arc<SimulatedNetwork>,
     client: usize,
-    storms: Arc<Storms>,
+    storms: Arc<RateOracle>,
     sendings: Arc<Published<u64>>,
     is_dead: AtomicBool,
     takeovers: Semaphore,
@@ -44,7 +44,7 @@ struct Socket {
 }
 
 enum State {
-    Open(End),
+    Open(ClientEndpoint),
     /// What is written waits, and nothing can be read.
     Stalled(Vec<u8>),
     /// It was reset, or its process was killed.
@@ -54,8 +54,8 @@ enum State {
 impl Sockets {
     /// Each sending is counted in `sendings`.
     pub(super) fn new(
-        internet: &Arc<Internet>,
-        storms: &Arc<Storms>,
+        internet: &Arc<SimulatedNetwork>,
+        storms: &Arc<RateOracle>,
         client: usize,
         sendings: Arc<Published<u64>>,
     ) -> Self {
@@ -149,7 +149,7 @@ impl Sockets {
 /// Ends a stall.
 async fn go_on(
     shared: Arc<Mutex<Socket>>,
-    end: End,
+    end: ClientEndpoint,
     reader: Option<Waker>,
     lasts: Duration,
     time: TrueTime,
@@ -209,7 +209,7 @@ impl Connector for Dialer {
         are_probed.then(|| format!("n{}", self.address))
     }
 
-    fn connect(&self) -> BoxFuture<'_, Result<Opened, NodeFailure>> {
+    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
         async {
             let Process {
                 internet,

@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 
 use super::liveness::{FREE_MAX, POLLED_WITHIN};
-use super::network::{Internet, SimServer};
+use super::network::{SimServer, SimulatedNetwork};
 
 /// How often a run with a calm phase has each obstacle afterwards.
 const SHARE: f64 = 0.2;
@@ -52,7 +52,7 @@ impl Obstacle {
 
 /// Appends entries to all queues, as a waiter in a crash loop leaves them. Nobody is subscribed to
 /// their channels. Returns how many there were.
-pub(super) async fn crash_loop(internet: &Internet, random: &mut StdRng) -> u64 {
+pub(super) async fn crash_loop(internet: &SimulatedNetwork, random: &mut StdRng) -> u64 {
     let mut left = 0;
     for _ in 0..CRASH_ROUNDS {
         sleep(Duration::from_millis(random.random_range(0..CRASH_PAUSE))).await;

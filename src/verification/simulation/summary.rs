@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use super::outcome::Outcome;
-use super::{Kept, Plan, run};
+use super::{FaultSelection, Plan, run};
 use crate::verification::planted::Fault;
 
 /// Threads of a run; each simulates a seed at a time.
@@ -15,7 +15,7 @@ const THREADS: usize = 2;
 const PROGRESS: u64 = 500;
 
 /// The sum of many runs.
-pub(super) struct Sum {
+pub(super) struct Summary {
     began: Instant,
     wanted: u64,
     seeds: u64,
@@ -30,9 +30,9 @@ pub(super) struct Sum {
     clippy::disallowed_methods,
     reason = "how long the computer takes, for whoever waits"
 )]
-pub(super) fn run_all(seeds: std::ops::Range<u64>, bug: Option<Fault>) -> Sum {
+pub(super) fn run_all(seeds: std::ops::Range<u64>, bug: Option<Fault>) -> Summary {
     let next = AtomicU64::new(seeds.start);
-    let sum = Mutex::new(Sum {
+    let sum = Mutex::new(Summary {
         began: Instant::now(),
         wanted: seeds.end - seeds.start,
         seeds: 0,
@@ -49,7 +49,7 @@ pub(super) fn run_all(seeds: std::ops::Range<u64>, bug: Option<Fault>) -> Sum {
             if seed >= seeds.end || is_over(seed) {
                 return;
             }
-            let kept = Kept::All;
+            let kept = FaultSelection::All;
             let outcome = run(&Plan { seed, bug, kept });
             sum.lock().unwrap().add(seed, outcome);
         }
@@ -58,7 +58,7 @@ pub(super) fn run_all(seeds: std::ops::Range<u64>, bug: Option<Fault>) -> Sum {
     sum.into_inner().unwrap()
 }
 
-impl Sum {
+impl Summary {
     fn add(&mut self, seed: u64, outcome: Outcome) {
         self.seeds += 1;
         let total = &mut self.total;
@@ -86,7 +86,7 @@ impl Sum {
     }
 }
 
-impl fmt::Display for Sum {
+impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Outcome {
             lasted,

@@ -3,7 +3,7 @@
 use super::outcome::Outcome;
 use super::shrink::{Shrunk, shrink};
 use super::summary::run_all;
-use super::{Kept, Plan, run};
+use super::{FaultSelection, Plan, run};
 use crate::verification::planted::Fault;
 
 /// A simulation spends a third of its time in the allocator of the system.
@@ -35,7 +35,7 @@ fn nothing_goes_wrong_whatever_happens() {
             &Plan {
                 seed,
                 bug,
-                kept: Kept::All,
+                kept: FaultSelection::All,
             },
             outcome,
         );
@@ -51,7 +51,7 @@ fn a_seed_is_the_same_run_again() {
         let plan = Plan {
             seed,
             bug: None,
-            kept: Kept::All,
+            kept: FaultSelection::All,
         };
         assert_eq!(run(&plan).log, run(&plan).log, "seed {seed}");
     }
@@ -120,14 +120,14 @@ fn tell_shrunk(plan: &Plan, outcome: Outcome) {
 }
 
 /// The faults that `FAULTS=3,5` names.
-fn kept() -> Kept {
+fn kept() -> FaultSelection {
     match std::env::var("SIM_FAULTS") {
-        Ok(list) if !list.is_empty() => Kept::Only(
+        Ok(list) if !list.is_empty() => FaultSelection::Only(
             list.split(',')
                 .filter_map(|number| number.parse().ok())
                 .collect(),
         ),
-        Ok(_) | Err(_) => Kept::All,
+        Ok(_) | Err(_) => FaultSelection::All,
     }
 }
 

@@ -10,8 +10,8 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::RESOURCES;
 use super::clients::World;
 use super::locks::{self, Kind, Terms};
-use super::membership::Naming;
-use super::oracle::{Holding, Process};
+use super::membership::MembershipPhase;
+use super::oracle::{HeldLockGuard, Process};
 use super::stalled_waiters::{self, Obstacle};
 use super::unrenewed_locks;
 use crate::Redlock;
@@ -53,7 +53,7 @@ pub(super) struct Kinds {
     calm: Vec<Kind>,
 }
 
-/// The same as [`Scale::to_the_end`](super::clients::Scale) for a process that has started again with longer
+/// The same as [`LeaseLengths::to_the_end`](super::clients::LeaseLengths) for a process that has started again with longer
 /// leases, of which the others have to learn.
 const NEW_TO_THE_END: f64 = 0.6;
 /// How often a run has a kind of locks.
@@ -89,7 +89,7 @@ pub(super) struct Session<'a> {
     pub(super) world: &'a World,
     pub(super) process: &'a Process,
     pub(super) redlock: &'a Redlock,
-    pub(super) naming: Naming,
+    pub(super) naming: MembershipPhase,
     /// In milliseconds, as the next.
     pub(super) max_ttl: u64,
     pub(super) ttl: u64,
@@ -287,10 +287,10 @@ async fn section(session: &Session<'_>, random: &mut StdRng) {
     let Session { world, process, .. } = session;
     let name = RESOURCES[random.random_range(0..RESOURCES.len())];
     let kind = one_of(&world.kinds.work, random);
-    let style = Style::draw(session, random);
+    let style = HoldStyle::draw(session, random);
     let goes_on_reading = kind == Kind::Writer && random.random_bool(0.3);
     let mut terms = style.terms(session, random);
-    if goes_on_reading && let Style::AtWork { .. } = style {
+    if goes_on_reading && let HoldStyle::AtWork { .. } = style {
         terms.ttl = Duration::from_millis(world.scale.shortest_ttl);
         terms.keep_alive = true;
         terms.max_hold = None;
@@ -337,7 +337,7 @@ async fn take_beside(
     held: &str,
     terms: Terms,
     random: &mut StdRng,
-) -> Option<Holding> {
+) -> Option<HeldLockGuard> {
     let Session { world, process, .. } = session;
     let name = RESOURCES.into_iter().find(|name| *name != held)?;
     let kinds = world.kinds.work.iter().copied();
@@ -355,14 +355,14 @@ async fn take_beside(
 
 /// How a lock is held.
 #[derive(Clone, Copy, Debug)]
-enum Style {
+enum HoldStyle {
     /// Until its work is done; extended by up to this long now and then.
     AtWork { longest_extension: u64 },
     /// For as long as a lease may be, to its end, without renewals.
     ToTheEnd,
 }
 
-impl Style {
+impl HoldStyle {
     fn draw(session: &Session<'_>, random: &mut StdRng) -> Self {
         let scale = &session.world.scale;
         let is_longer = session.max_ttl > scale.max_ttls[0];
@@ -441,7 +441,7 @@ impl Session<'_> {
     }
 
     /// Takes a lock.
-    async fn lock(&self, kind: Kind, name: &str, terms: Terms) -> Result<Holding, LockError> {
+    async fn lock(&self, kind: Kind, name: &str, terms: Terms) -> Result<HeldLockGuard, LockError> {
         let oracle = &self.world.oracle;
         let wait = oracle.start_wait(kind, name);
         let locked = locks::lock(self.redlock, kind, name, terms).await?;
@@ -476,10 +476,15 @@ fn one_of(kinds: &[Kind], random: &mut StdRng) -> Kind {
 }
 
 /// Holds the lock for a while, and extends it now and then.
-async fn hold(session: &Session<'_>, holding: &mut Holding, style: Style, random: &mut StdRng) {
+async fn hold(
+    session: &Session<'_>,
+    holding: &mut HeldLockGuard,
+    style: HoldStyle,
+    random: &mut StdRng,
+) {
     let longest_extension = match style {
-        Style::AtWork { longest_extension } => longest_extension,
-        Style::ToTheEnd => {
+        HoldStyle::AtWork { longest_extension } => longest_extension,
+        HoldStyle::ToTheEnd => {
             let limit = Duration::from_millis(2 * session.max_ttl);
             let is_lost = holding.is_lost_within(limit).await;
             return session.note(&format!("held its lock to the end: {is_lost}"));
@@ -515,7 +520,7 @@ async fn hold(session: &Session<'_>, holding: &mut Holding, style: Style, random
     }
 }
 
-async fn extend(session: &Session<'_>, holding: &Holding, ttl: Duration) {
+async fn extend(session: &Session<'_>, holding: &HeldLockGuard, ttl: Duration) {
     let extended = holding.guard().extend(ttl).await;
     let is_frozen = session.process.ambient.is_frozen();
     if extended.is_ok() && !holding.guard().is_valid() && !is_frozen {
@@ -527,7 +532,7 @@ async fn extend(session: &Session<'_>, holding: &Holding, ttl: Duration) {
     session.note(&format!("extends by {ttl:?}: {result}"));
 }
 
-async fn let_go(session: &Session<'_>, holding: Holding, random: &mut StdRng) {
+async fn let_go(session: &Session<'_>, holding: HeldLockGuard, random: &mut StdRng) {
     if random.random_bool(0.8) {
         holding.release().await;
     } else {

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
-use super::{DeleteReply, KeyReply, removed};
+use super::{DeleteReply, KeyReply, combine_delete_bits};
 use crate::node::commands::batch::BATCH_MAX;
 use crate::node::commands::scripts::{RELEASE, RELEASE_MANY};
 use crate::types::KeySet;
@@ -101,7 +101,7 @@ fn a_lock_is_removed_when_all_its_keys_are() {
         (vec![1, 2, 0, 3], KeyReply::No, vec![1, 3]),
     ] {
         let notified: KeySet = notified.into_iter().collect();
-        let reply = removed(bits.into_iter());
+        let reply = combine_delete_bits(bits.into_iter());
         assert_eq!(reply, DeleteReply { key, notified });
     }
 }

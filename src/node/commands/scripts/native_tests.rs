@@ -97,7 +97,7 @@ impl Scene {
     fn new(is_native: bool, channels: &str) -> Self {
         let mut settings = Settings::default();
         if is_native {
-            stand_in(&mut settings);
+            register_stand_ins(&mut settings);
         }
         let mut server = Server::new("n", settings, BEGUN);
         let listener = server.connect(BEGUN).unwrap();

@@ -97,7 +97,7 @@ fn a_dead_writers_intent_does_not_live_on_with_the_others() {
 fn a_script_is_sent_without_its_comments() {
     let lua = Lua::new(
         "-- About it.\n--\nlocal a = 1\nif a then\n  -- Why.\n  return a\nend\n",
-        |_, _| Shape::Any,
+        |_, _| ReplyShape::Any,
     );
     assert_eq!(lua.text(), "local a = 1\nif a then\n  return a\nend");
 }

@@ -373,7 +373,7 @@ async fn an_intent_does_not_run_behind_its_removal() {
     let redlock = Redlock::connect(server.0.urls()).await.unwrap();
     redlock.ready(Duration::from_secs(30)).await.unwrap();
     server.run("SCRIPT FLUSH");
-    redlock.coordinator.queues.change(|local| {
+    redlock.coordinator.queues.update(|local| {
         for lasts in [Some(Duration::from_secs(60)), None] {
             let message = Message::Intend(1, lasts);
             local.messages.push((Resource::named("job"), message));

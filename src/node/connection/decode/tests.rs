@@ -2,7 +2,7 @@ use super::*;
 
 #[test]
 fn a_time_is_the_same_number_in_both_ways_and_only_when_it_is_complete() {
-    let inbound = |bytes: &[u8]| Inbound {
+    let inbound = |bytes: &[u8]| ReadBuffer {
         bytes: bytes.to_vec(),
         from: 0,
         until: bytes.len(),
@@ -16,7 +16,7 @@ fn a_time_is_the_same_number_in_both_ways_and_only_when_it_is_complete() {
         let mut two = inbound(reply.repeat(2).as_bytes());
         for _ in 0..2 {
             let number = two.next_time().unwrap();
-            assert!(Shape::Time.fits(&number));
+            assert!(ReplyShape::Time.fits(&number));
             assert_eq!(wall_micros(&number), wall_micros(&list));
         }
         for part in 0..reply.len() {
@@ -24,7 +24,7 @@ fn a_time_is_the_same_number_in_both_ways_and_only_when_it_is_complete() {
         }
     }
     assert!(
-        !Shape::Time.fits(&Value::Int(1)),
+        !ReplyShape::Time.fits(&Value::Int(1)),
         "the reply to another command"
     );
 }

@@ -5,7 +5,7 @@ use super::*;
 fn commands_are_encoded_as_redis_rs_would() {
     for number in [0, 9, 10, 99, 1_800_000_000_000_000, u64::MAX] {
         let mut ours = Vec::new();
-        start(&mut ours, 3);
+        push_command_header(&mut ours, 3);
         "ECHO".encode(&mut ours);
         "ä\r\n".encode(&mut ours);
         number.encode(&mut ours);

@@ -8,7 +8,7 @@ dd 10.0.0.4:7004@17004 handshake - 1 1 0 connected
 ee :0@0 slave,noaddr,fail bb 1 1 0 disconnected
 ";
 
-fn parse(has_tls: bool, text: &str, id: &str) -> Result<Report, String> {
+fn parse(has_tls: bool, text: &str, id: &str) -> Result<MasterReport, String> {
     let voter = Server {
         id: id.into(),
         host: "seed".into(),
@@ -42,14 +42,14 @@ fn the_members_and_the_master_of_our_slot_are_read() {
     ];
     assert_eq!(report.members, members);
     let mut report = parse(true, NODES, "").unwrap();
-    let hosts = |report: &Report| {
+    let hosts = |report: &MasterReport| {
         let hosts = report.members.iter().map(|server| server.host.clone());
         hosts.collect::<Vec<_>>()
     };
     assert_eq!(hosts(&report), ["a.test", "10.0.0.2", "c.test", "seed"]);
     // The names may be those that only members know. Certificates are for them all the same.
     let slots = b"*1\r\n*4\r\n:0\r\n:16383\r\n*3\r\n$8\r\n10.0.0.1\r\n:7001\r\n$2\r\naa\r\n*3\r\n$-1\r\n:7003\r\n$2\r\ncc\r\n";
-    report.prefer(&endpoints(
+    report.apply_endpoints(&endpoints(
         &redis::parse_redis_value(slots).unwrap(),
         "seed",
     ));

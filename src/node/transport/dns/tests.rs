@@ -66,5 +66,5 @@ async fn one_look_up_of_a_host_at_a_time() {
             .await
             .is_err()
     );
-    assert!(!UNDER_WAY.lock().contains_key("refused.test"));
+    assert!(!PENDING_LOOKUPS.lock().contains_key("refused.test"));
 }

@@ -2,7 +2,7 @@ use super::*;
 
 fn packed(args: &[&str]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    start(&mut bytes, args.len());
+    push_command_header(&mut bytes, args.len());
     args.iter().for_each(|arg| arg.encode(&mut bytes));
     bytes
 }

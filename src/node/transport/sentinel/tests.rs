@@ -1,10 +1,10 @@
 use std::time::Duration;
 
-use super::super::master_discovery::agreed;
+use super::super::master_discovery::majority_master;
 use super::*;
 
-fn report(host: &str, epoch: u64, voters: usize) -> Report {
-    Report {
+fn report(host: &str, epoch: u64, voters: usize) -> MasterReport {
+    MasterReport {
         master: Server::at(host.into(), 6379),
         epoch,
         voters,
@@ -12,15 +12,15 @@ fn report(host: &str, epoch: u64, voters: usize) -> Report {
     }
 }
 
-fn ask(answers: impl IntoIterator<Item = Option<Report>>) -> Result<String, String> {
+fn ask(answers: impl IntoIterator<Item = Option<MasterReport>>) -> Result<String, String> {
     let silent = NodeFailure::NoAnswer {
         after: Duration::from_millis(500),
     };
-    let answer = |(number, report): (usize, Option<Report>)| {
+    let answer = |(number, report): (usize, Option<MasterReport>)| {
         (format!("s{number}"), report.ok_or_else(|| silent.clone()))
     };
     let answers: Vec<_> = answers.into_iter().enumerate().map(answer).collect();
-    let master = agreed(
+    let master = majority_master(
         &Sentinels {
             service: "locks".into(),
         },
@@ -151,11 +151,11 @@ fn the_address_is_the_old_masters_from_the_promotion_on() {
         let text = |text: &&str| Value::BulkString((*text).into());
         super::parse(&Value::Array(fields.map(text).collect()))
     };
-    assert_eq!(parse(&[]), Ok(Named::Master(report("a", 2, 3))));
+    assert_eq!(parse(&[]), Ok(MasterReply::Master(report("a", 2, 3))));
     for state in BEFORE_PROMOTION {
         assert_eq!(
             parse(&[("failover-state", state)]),
-            Ok(Named::Master(report("a", 2, 3))),
+            Ok(MasterReply::Master(report("a", 2, 3))),
             "{state}"
         );
     }
@@ -166,7 +166,7 @@ fn the_address_is_the_old_masters_from_the_promotion_on() {
     ] {
         assert_eq!(
             parse(&[("failover-state", state)]),
-            Ok(Named::OldMaster(report("a", 2, 3))),
+            Ok(MasterReply::OldMaster(report("a", 2, 3))),
             "{state}"
         );
     }

@@ -44,10 +44,13 @@ fn keys_count_by_the_lists_that_clients_use() {
         (&["2 of a b c"], &["a", "b", "c", "c"], &[], [false, false]),
     ];
     for (lists, ids, on, expected) in table {
-        let named: Vec<_> = lists.iter().copied().map(NamedNodes::from).collect();
-        let holders = Holders::by(named.iter(), ids).unwrap();
-        let found = [holders.hold_on(nodes(on)), holders.may_hold_on(nodes(on))];
+        let named: Vec<_> = lists.iter().copied().map(Membership::from).collect();
+        let holders = ActiveQuorums::from_memberships(named.iter(), ids).unwrap();
+        let found = [
+            holders.is_held_on(nodes(on)),
+            holders.may_be_held_on(nodes(on)),
+        ];
         assert_eq!(found, expected, "{lists:?} {ids:?} {on:?}");
     }
-    assert!(Holders::by([].into_iter(), &["a"]).is_none());
+    assert!(ActiveQuorums::from_memberships([].into_iter(), &["a"]).is_none());
 }

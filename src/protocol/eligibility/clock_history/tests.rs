@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::protocol::{Gains, Quorum};
+use crate::protocol::{ClockJumps, Quorum};
 use crate::types::{NodeId, Ttl};
 
 /// For all tests.
@@ -16,8 +16,8 @@ impl ClockReading {
     }
 }
 
-fn rule() -> ClockRule {
-    ClockRule::new(Drift::USUAL)
+fn rule() -> DriftAllowance {
+    DriftAllowance::new(Drift::USUAL)
 }
 
 fn ms(ms: u64) -> Moment {
@@ -35,7 +35,7 @@ fn reading(at: u64, ahead: u64) -> ClockReading {
 }
 
 /// What the clock has gained, in milliseconds.
-fn gained(rule: ClockRule, readings: &[(u64, u64)]) -> u128 {
+fn gained(rule: DriftAllowance, readings: &[(u64, u64)]) -> u128 {
     let mut history = ClockHistory::default();
     let readings = readings.iter().map(|(at, ahead)| reading(*at, *ahead));
     let gained: Duration = readings
@@ -66,7 +66,7 @@ fn a_gain_is_what_two_clocks_may_not_run_apart() {
         ..Drift::USUAL
     };
     let readings = [(1_000, 0), (11_000, 800)];
-    assert_eq!(gained(ClockRule::new(lax), &readings), 700);
+    assert_eq!(gained(DriftAllowance::new(lax), &readings), 700);
 }
 
 #[test]
@@ -134,8 +134,8 @@ proptest! {
     ) {
         let node = NodeId(0);
         // The clocks of the other two run well.
-        let gains = Gains::new(Quorum::majority(3), Duration::ZERO, Duration::from_secs(21));
-        let drift = Drift::USUAL.of(Ttl::from_millis(ttl));
+        let gains = ClockJumps::new(Quorum::majority(3), Duration::ZERO, Duration::from_secs(21));
+        let drift = Drift::USUAL.for_ttl(Ttl::from_millis(ttl));
         let (mut history, mut now, mut ahead, mut granted) = (ClockHistory::default(), 1_000, 0, Vec::new());
         for (pause, step, every) in steps {
             now += pause;
@@ -145,11 +145,11 @@ proptest! {
             gains.handle_reading(node, reading, history.handle_reading(reading, rule()));
             for (sent, then) in &granted {
                 let is_gone = now + ahead >= sent + then + ttl;
-                let deadline = ms(sent + ttl).ago(drift);
+                let deadline = ms(sent + ttl).saturating_sub(drift);
                 // 1 ms for our rounding here.
-                let noticed = deadline.ago(gains.since(node, ms(*sent))) <= ms(now + 1);
+                let noticed = deadline.saturating_sub(gains.max_jump_since(node, ms(*sent))) <= ms(now + 1);
                 prop_assert!(!is_gone || noticed, "{ttl} ms at {now}: {granted:?}");
-                let from = gains.delay(node, ms(now)).map_or(ms(now), |delay| delay.counts_from);
+                let from = gains.grant_delay(node, ms(now)).map_or(ms(now), |delay| delay.counts_from);
                 prop_assert!(!is_gone || deadline <= from + Duration::from_millis(1), "{ttl} ms at {now}: {granted:?}");
             }
             granted.push((now, ahead));

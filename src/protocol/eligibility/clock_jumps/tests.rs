@@ -7,7 +7,7 @@ fn at(second: u64) -> Moment {
     Moment::from_nanos(second * 1_000_000_000)
 }
 
-fn read(gains: &Gains, node: usize, second: u64, by: u64) -> bool {
+fn read(gains: &ClockJumps, node: usize, second: u64, by: u64) -> bool {
     let reading = ClockReading {
         sent: at(second),
         received: at(second),
@@ -16,8 +16,8 @@ fn read(gains: &Gains, node: usize, second: u64, by: u64) -> bool {
     gains.handle_reading(NodeId(node), reading, SECOND * u32::try_from(by).unwrap())
 }
 
-fn gains(nodes: usize) -> Gains {
-    Gains::new(
+fn gains(nodes: usize) -> ClockJumps {
+    ClockJumps::new(
         Quorum::new(nodes, QuorumSize::Majority).unwrap(),
         Duration::ZERO,
         SECOND * 20,
@@ -25,10 +25,10 @@ fn gains(nodes: usize) -> Gains {
 }
 
 /// For how many seconds grants of the node at 12 s are delayed, and until when grants are.
-fn delay(gains: &Gains, node: usize) -> Option<(Duration, Moment)> {
+fn delay(gains: &ClockJumps, node: usize) -> Option<(Duration, Moment)> {
     gains
-        .delay(NodeId(node), at(12))
-        .map(|delay| (at(12).until(delay.counts_from), delay.over))
+        .grant_delay(NodeId(node), at(12))
+        .map(|delay| (at(12).until(delay.counts_from), delay.ends_at))
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn a_standstill_of_our_own_clock_is_over_soon() {
     );
     // Node 2 is down.
     assert_eq!(delay(&gains, 0), Some((SECOND * 3, at(16))));
-    assert_eq!(gains.delay(NodeId(0), at(16)), None);
+    assert_eq!(gains.grant_delay(NodeId(0), at(16)), None);
     assert_eq!(delay(&gains, 2), None);
 }
 
@@ -56,14 +56,14 @@ fn a_standstill_of_our_own_clock_is_over_soon() {
 fn a_standstill_of_our_own_clock_concerns_nodes_that_do_not_answer() {
     let gains = gains(3);
     read(&gains, 0, 10, 3);
-    let since = |node| gains.since(NodeId(node), at(5));
+    let since = |node| gains.max_jump_since(NodeId(node), at(5));
     assert_eq!(
         [0, 1, 2].map(since),
         [SECOND * 3, Duration::ZERO, Duration::ZERO]
     );
     read(&gains, 1, 10, 4);
     assert_eq!([0, 1, 2].map(since), [SECOND * 3, SECOND * 4, SECOND * 3]);
-    assert_eq!(gains.since(NodeId(2), at(11)), Duration::ZERO);
+    assert_eq!(gains.max_jump_since(NodeId(2), at(11)), Duration::ZERO);
 }
 
 /// The bug: the answer was on its way for long, and a lease ended as much too late.
@@ -76,8 +76,8 @@ fn a_lease_ends_earlier_by_what_a_reading_may_hide() {
         clock: 0,
     };
     gains.handle_reading(NodeId(0), reading, SECOND * 3);
-    assert_eq!(gains.since(NodeId(0), at(5)), SECOND * 5);
-    assert_eq!(gains.since(NodeId(0), at(13)), Duration::ZERO);
+    assert_eq!(gains.max_jump_since(NodeId(0), at(5)), SECOND * 5);
+    assert_eq!(gains.max_jump_since(NodeId(0), at(13)), Duration::ZERO);
 }
 
 /// The bug: the first gain was forgotten with the second one. The lease then went on for longer than its keys,
@@ -90,13 +90,13 @@ fn a_long_lease_ends_earlier_by_all_gains_since_it_was_taken() {
     }
     for (taken, gained) in [(5, 12), (250, 3), (2_100, 0)] {
         assert_eq!(
-            gains.since(NodeId(0), at(taken)),
+            gains.max_jump_since(NodeId(0), at(taken)),
             SECOND * gained,
             "{taken}"
         );
     }
     read(&gains, 0, 200_000, 3);
-    assert_eq!(gains.log().gains.len(), 1, "no lease is as old");
+    assert_eq!(gains.log().jumps.len(), 1, "no lease is as old");
 }
 
 #[test]
@@ -107,9 +107,9 @@ fn a_clock_that_was_put_ahead_alone_is_heeded_until_earlier_leases_are_over() {
     }
     assert_eq!(delay(&gains, 1), Some((SECOND * 8, at(30))));
     assert_eq!(
-        gains.delay(NodeId(1), at(17)).unwrap().counts_from,
+        gains.grant_delay(NodeId(1), at(17)).unwrap().counts_from,
         at(25),
         "by what it gained alone"
     );
-    assert_eq!(gains.delay(NodeId(2), at(17)), None);
+    assert_eq!(gains.grant_delay(NodeId(2), at(17)), None);
 }

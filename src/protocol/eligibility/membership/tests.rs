@@ -1,8 +1,8 @@
 use super::*;
-use crate::protocol::{ClockReading, MetNode, NodeView};
+use crate::protocol::{ClockReading, KnownPeer, NodeView};
 use crate::types::Moment;
 
-impl From<&str> for NamedNodes {
+impl From<&str> for Membership {
     fn from(text: &str) -> Self {
         Self::parse(text).unwrap_or_default()
     }
@@ -38,9 +38,9 @@ fn quorums_of_two_lists_meet_or_not() {
         ("2 of a b ~", "2 of b c d", false),
         ("", OLD, false),
     ] {
-        let [one, other] = [one, other].map(NamedNodes::from);
-        assert_eq!(one.meets(&other), expected, "{one}, {other}");
-        assert_eq!(other.meets(&one), expected, "{other}, {one}");
+        let [one, other] = [one, other].map(Membership::from);
+        assert_eq!(one.intersects(&other), expected, "{one}, {other}");
+        assert_eq!(other.intersects(&one), expected, "{other}, {one}");
     }
 }
 
@@ -53,7 +53,7 @@ fn a_list_is_the_beginning_of_one_with_more_nodes_met() {
         ("2 of a b ~", BOTH, false),
         ("2 of a b ~ > 2 of d e ~", BOTH, true),
     ] {
-        let is_beginning = NamedNodes::from(list).is_beginning_of(&longer.into());
+        let is_beginning = Membership::from(list).is_incomplete_form_of(&longer.into());
         assert_eq!(is_beginning, expected, "{list}, {longer}");
     }
 }
@@ -61,13 +61,13 @@ fn a_list_is_the_beginning_of_one_with_more_nodes_met() {
 /// A record in the hands of clients that announce lists to its node, and the node's clock. An announcement takes two
 /// seconds.
 struct Node {
-    record: Record,
+    record: NodeRecord,
     now: u64,
 }
 
 impl Node {
     fn new() -> Self {
-        let record = Record::after(None, &Observation::of_durable(0));
+        let record = NodeRecord::after_observation(None, &Observation::of_durable(0));
         Self { record, now: 0 }
     }
 
@@ -83,12 +83,12 @@ impl Node {
     fn announced(&self, list: &str, left: &str, is_present_closed: bool) -> Self {
         let mut node = self.later(2);
         let look = Observation {
-            list: list.into(),
-            left: left.into(),
+            membership: list.into(),
+            previous_membership: left.into(),
             is_present_closed,
             ..Observation::of_durable(node.now)
         };
-        node.record = Record::after(Some(&self.record), &look);
+        node.record = NodeRecord::after_observation(Some(&self.record), &look);
         node
     }
 
@@ -111,12 +111,12 @@ impl Node {
     }
 
     fn progress(&self, list: &str) -> Option<ChangeProgress> {
-        let used = self.record.lists.get(&NamedNodes::from(list));
+        let used = self.record.memberships.get(&Membership::from(list));
         used.map(|used| used.progress)
     }
 
-    fn bar(&self, list: &str) -> Option<ListRefusal> {
-        bar(&list.into(), &self.record, self.now)
+    fn bar(&self, list: &str) -> Option<MembershipRefusal> {
+        membership_refusal(&list.into(), &self.record, self.now)
     }
 
     /// Which clients have votes: those of the old list, of both, and of the new list.
@@ -203,7 +203,10 @@ fn clients_that_change_to_another_list_hinder_the_change() {
 fn a_change_that_was_given_up_leaves_the_old_list_alone() {
     let node = Node::new().used(BOTH, 10);
     // Another server is one of its nodes.
-    assert_eq!(node.bar("2 of a b x"), Some(ListRefusal::TooEarly));
+    assert_eq!(
+        node.bar("2 of a b x"),
+        Some(MembershipRefusal::ChangeNotDone)
+    );
     let node = node.later(1000);
     assert_eq!(node.bar("2 of a b x"), None);
     assert_eq!(node.votes(), "old both");
@@ -358,8 +361,8 @@ fn a_change_under_another_id_of_a_node_ends_with_the_change_that_follows() {
     let other = "2 of a b x > 2 of c d e";
     let unmet = "2 of a ~ ~ > 2 of d e ~";
     for (before, left, late) in [
-        (other, other, Some(ListRefusal::TooLate)),
-        (other, "", Some(ListRefusal::TooLate)),
+        (other, other, Some(MembershipRefusal::Retired)),
+        (other, "", Some(MembershipRefusal::Retired)),
         (unmet, "", None),
     ] {
         let node = Node::new().used(before, 10).announced(BOTH, left, false);
@@ -401,12 +404,12 @@ impl Node {
     /// A client announces the list, and that it has met the nodes on it.
     fn introduced(&self, list: &str) -> Self {
         let mut node = self.told(list);
-        let met = MetNode {
-            first: node.now,
-            change: node.record.change(),
+        let met = KnownPeer {
+            first_announced: node.now,
+            version: node.record.version(),
         };
-        for id in NamedNodes::from(list).present.members.iter() {
-            node.record.met.entry(id.clone()).or_insert(met.clone());
+        for id in Membership::from(list).present.members.iter() {
+            node.record.peers.entry(id.clone()).or_insert(met.clone());
         }
         node
     }
@@ -427,7 +430,11 @@ fn a_restart_after_a_change_with_dead_nodes_leaves_only_the_former_list_out() {
         for node in [done.introduced(former), done] {
             let node = node.introduced(restarted).later(100).told(restarted);
             assert_eq!(node.bar(restarted), None, "{change}");
-            assert_eq!(node.bar(former), Some(ListRefusal::TooLate), "{change}");
+            assert_eq!(
+                node.bar(former),
+                Some(MembershipRefusal::Retired),
+                "{change}"
+            );
         }
     }
 }
@@ -438,7 +445,7 @@ fn each_node_that_may_be_the_dead_one_stays_excluded() {
     let done = Node::of_list(OLD).changed("2 of b y ~ > 2 of b d y");
     let node = done.later(100).introduced("2 of b x y");
     assert_eq!(node.bar("2 of b x y"), None);
-    assert_eq!(node.bar("2 of b c y"), Some(ListRefusal::TooLate));
+    assert_eq!(node.bar("2 of b c y"), Some(MembershipRefusal::Retired));
 }
 
 /// A released client has announced the list with the restarted node, and was refused.
@@ -446,36 +453,38 @@ fn each_node_that_may_be_the_dead_one_stays_excluded() {
 fn a_list_from_after_the_change_does_not_name_its_dead_node() {
     let change = "2 of a b ~ > 2 of a b d";
     let mut node = Node::of_list(OLD).changed(change).later(100);
-    let recorded = node.record.lists.clone();
+    let recorded = node.record.memberships.clone();
     node = node.introduced("2 of a b x");
-    node.record.lists.retain(|list, _| list.next.is_none());
-    node.record.lists.extend(recorded);
-    assert_eq!(node.bar("2 of a b x"), Some(ListRefusal::TooLate));
+    node.record
+        .memberships
+        .retain(|list, _| list.next.is_none());
+    node.record.memberships.extend(recorded);
+    assert_eq!(node.bar("2 of a b x"), Some(MembershipRefusal::Retired));
     let node = node.told("2 of a b x");
     assert_eq!(node.bar("2 of a b x"), None);
-    assert_eq!(node.bar(OLD), Some(ListRefusal::TooLate));
+    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
 }
 
 #[test]
 fn a_node_that_never_knew_the_dead_one_needs_the_record_of_another() {
     let change = "2 of a b ~ > 2 of a b d";
     let node = Node::new().changed(change).later(100).told("2 of a b x");
-    assert_eq!(node.bar(OLD), Some(ListRefusal::TooLate));
-    assert_eq!(node.bar("2 of a b x"), Some(ListRefusal::TooLate));
+    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
+    assert_eq!(node.bar("2 of a b x"), Some(MembershipRefusal::Retired));
     let look = Observation {
-        list: "2 of a b x".into(),
-        records: vec![Node::of_list(OLD).changed(change).record.into()],
+        membership: "2 of a b x".into(),
+        peer_records: vec![Node::of_list(OLD).changed(change).record.into()],
         ..Observation::of_durable(node.now)
     };
-    let record = Record::after(Some(&node.record), &look);
+    let record = NodeRecord::after_observation(Some(&node.record), &look);
     let node = Node { record, ..node };
-    assert_eq!(node.bar(OLD), Some(ListRefusal::TooLate));
+    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
     assert_eq!(node.bar("2 of a b x"), None);
 }
 
 fn is_kept_out(list: &str, nodes: &[&Node]) -> bool {
     let records: Vec<_> = nodes.iter().map(|node| (&node.record, node.now)).collect();
-    whole_of(&list.into(), &records).is_some()
+    superset_in_use(&list.into(), &records).is_some()
 }
 
 #[test]
@@ -526,11 +535,11 @@ fn a_node_in_quarantine_learns_the_age_of_a_list() {
     for (since_restart, is_older) in [(2, true), (30, false)] {
         let mut node = Node::new().later(since_restart).told("1 of a").later(1);
         let look = Observation {
-            list: OLD.into(),
-            list_age: Duration::from_secs(60),
+            membership: OLD.into(),
+            membership_age: Duration::from_secs(60),
             ..Observation::of_durable(node.now)
         };
-        node.record = Record::after(Some(&node.record), &look);
+        node.record = NodeRecord::after_observation(Some(&node.record), &look);
         assert_eq!(is_kept_out("1 of a", &[&node]), is_older);
     }
 }

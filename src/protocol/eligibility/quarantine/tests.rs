@@ -1,32 +1,36 @@
 use std::collections::BTreeMap;
 
-use super::super::record::{MetNode, Span};
+use super::super::record::{AnnouncementTimes, KnownPeer};
 use super::*;
-use crate::protocol::observe_every;
+use crate::protocol::observation_interval;
 
 /// For all tests.
 impl NodeView {
     /// What a client knows that has announced `told` with this reading of the clock.
-    pub(crate) fn new(record: Record, reading: ClockReading, told: impl Into<NamedNodes>) -> Self {
+    pub(crate) fn new(
+        record: NodeRecord,
+        reading: ClockReading,
+        told: impl Into<Membership>,
+    ) -> Self {
         Self {
             record: record.into(),
             persistence: Persistence::Durable,
             reading,
             is_up: true,
-            told: told.into(),
-            is_kept_out: false,
-            replaced: None,
+            announced_membership: told.into(),
+            is_excluded: false,
+            replaced_at: None,
         }
     }
 }
 
 /// The guard of a client with leases of 20 s.
 const GUARD: RestartGuard = RestartGuard {
-    guarding: Guarding::On,
+    guarding: GuardMode::On,
     clock_drift_factor: 0.1,
     eviction: Eviction::Refused,
     max_ttl: Ttl::from_millis(20_000),
-    are_here: true,
+    all_nodes_local: true,
 };
 
 fn at(seconds: u64) -> Moment {
@@ -38,8 +42,8 @@ fn clock(seconds: u64) -> u64 {
     (seconds + 500) * 1_000_000
 }
 
-fn used(first: u64, last: u64) -> ListUse {
-    ListUse {
+fn used(first: u64, last: u64) -> MembershipUsage {
+    MembershipUsage {
         first: clock(first),
         last: clock(last),
         is_left: false,
@@ -47,20 +51,20 @@ fn used(first: u64, last: u64) -> ListUse {
     }
 }
 
-fn told(first: u64, last: u64) -> Span {
-    let ListUse { first, last, .. } = used(first, last);
-    Span { first, last }
+fn told(first: u64, last: u64) -> AnnouncementTimes {
+    let MembershipUsage { first, last, .. } = used(first, last);
+    AnnouncementTimes { first, last }
 }
 
 /// A node that was observed at 100 s of our clock, whose memory is unbroken since `whole`, and to which
 /// leases of 20 s were announced long ago.
 fn node(id: &str, whole: u64) -> NodeView {
-    let record = Record {
+    let record = NodeRecord {
         id: id.into(),
-        memory_since: clock(whole),
-        announced: BTreeMap::from([(20_000, told(0, 100))]),
-        lists: BTreeMap::from([("2 of a b c".into(), used(0, 100))]),
-        ..Record::default()
+        intact_since: clock(whole),
+        announced_ttls: BTreeMap::from([(20_000, told(0, 100))]),
+        memberships: BTreeMap::from([("2 of a b c".into(), used(0, 100))]),
+        ..NodeRecord::default()
     };
     let reading = ClockReading::at(at(100), clock(100));
     NodeView::new(record, reading, "2 of a b c")
@@ -73,7 +77,7 @@ fn judged_by(
 ) -> Option<(u64, QuarantineCause)> {
     let mut known = ["a", "b", "c"].map(|id| node(id, 0));
     change(&mut known);
-    let standing = guard.standing(0, &known.map(Some), Purpose::Grant);
+    let standing = guard.eligibility(0, &known.map(Some), VotePurpose::Grant);
     let Quarantine { until, cause, .. } = standing.quarantine?;
     Some((at(0).until(until).as_secs(), cause))
 }
@@ -94,11 +98,11 @@ fn memory_that_is_too_young_counts_when_the_longest_lease_its_drift_and_a_margin
     assert_eq!(young, Some((114, QuarantineCause::NewOrWiped)));
     let declared = judged(|known| {
         known[0] = node("a", 90);
-        known[0].record_mut().is_declared = true;
+        known[0].record_mut().is_declared_new = true;
     });
     assert_eq!(declared, None);
     let off = RestartGuard {
-        guarding: Guarding::Off,
+        guarding: GuardMode::Off,
         ..GUARD
     };
     assert_eq!(judged_by(off, |_| ()), None);
@@ -108,7 +112,10 @@ fn memory_that_is_too_young_counts_when_the_longest_lease_its_drift_and_a_margin
 #[test]
 fn new_nodes_of_this_machine_count_from_the_start_of_their_processes() {
     for (are_here, until) in [(true, 114), (false, 123)] {
-        let guard = RestartGuard { are_here, ..GUARD };
+        let guard = RestartGuard {
+            all_nodes_local: are_here,
+            ..GUARD
+        };
         let new = judged_by(guard, |known| {
             *known = ["a", "b", "c"].map(|id| node(id, 99));
             known[0].record_mut().unused_since = Some(clock(90));
@@ -122,7 +129,7 @@ fn a_longer_lease_counts_whichever_node_tells_of_it_unless_it_was_announced_afte
     for (first, end) in [(92, 90 + 68), (93, 114)] {
         let longer = until(|known| {
             known[0] = node("a", 90);
-            let announced = &mut known[2].record_mut().announced;
+            let announced = &mut known[2].record_mut().announced_ttls;
             announced.insert(60_000, told(first, 100));
         });
         assert_eq!(longer, Some(end), "announced at {first} s");
@@ -138,7 +145,7 @@ fn a_node_that_only_lookers_have_met_since_it_forgot_may_have_forgotten_leases_l
         let looked_at = until(|known| {
             known[0] = node("a", 90);
             for known in known {
-                known.record_mut().announced.clone_from(&announced);
+                known.record_mut().announced_ttls.clone_from(&announced);
             }
         });
         assert_eq!(looked_at, Some(114), "{announced:?}");
@@ -163,7 +170,7 @@ fn evicted_locks_keep_a_node_out_unless_that_is_allowed() {
     let evicted = |eviction| {
         let guard = RestartGuard { eviction, ..GUARD };
         judged_by(guard, |known| {
-            known[0].record_mut().evicted = Some(clock(95));
+            known[0].record_mut().last_eviction = Some(clock(95));
         })
     };
     let refused = evicted(Eviction::Refused);
@@ -178,37 +185,37 @@ fn evicted_locks_keep_a_node_out_unless_that_is_allowed() {
 fn a_record_that_was_evicted_is_no_new_node() {
     let evicted = judged(|known| {
         known[0] = node("a", 90);
-        known[0].record_mut().evicted = Some(clock(90));
+        known[0].record_mut().last_eviction = Some(clock(90));
         // The others know the node by the id that it had before.
-        known[0].replaced = Some(at(91));
+        known[0].replaced_at = Some(at(91));
     });
     assert_eq!(evicted, Some((115, QuarantineCause::Evicted)));
 }
 
 #[test]
 fn another_server_at_the_name_waits_since_this_client_saw_it() {
-    let replaced = judged(|known| known[0].replaced = Some(at(99)));
+    let replaced = judged(|known| known[0].replaced_at = Some(at(99)));
     assert_eq!(replaced, Some((123, QuarantineCause::Replaced)));
 }
 
 /// The server `d` is node 0 now, and the other nodes' records have these lists. They were announced to `d` at `met`.
 /// Returns when the quarantine of `d` ends.
-fn newcomer(lists: &[(&str, ListUse)], met: Option<u64>) -> Option<u64> {
+fn newcomer(lists: &[(&str, MembershipUsage)], met: Option<u64>) -> Option<u64> {
     until(|known| {
         known[0] = node("d", 0);
         let lists = lists.iter().map(|(list, used)| ((*list).into(), *used));
-        let lists: BTreeMap<NamedNodes, _> = lists.collect();
+        let lists: BTreeMap<Membership, _> = lists.collect();
         for other in &mut known[1..] {
-            other.record_mut().lists.clone_from(&lists);
+            other.record_mut().memberships.clone_from(&lists);
         }
         let record = known[0].record_mut();
-        record.lists.clear();
-        let met = met.map(|first| MetNode {
-            first: clock(first),
-            change: Record::default().change(),
+        record.memberships.clear();
+        let met = met.map(|first| KnownPeer {
+            first_announced: clock(first),
+            version: NodeRecord::default().version(),
         });
         if let Some(met) = met {
-            record.met = ["b", "c"].map(|id| (id.to_owned(), met.clone())).into();
+            record.peers = ["b", "c"].map(|id| (id.to_owned(), met.clone())).into();
         }
     })
 }
@@ -230,7 +237,7 @@ fn a_newcomer_waits_until_nobody_uses_the_nodes_without_it() {
 
 #[test]
 fn whoever_joins_has_no_say_about_those_who_are_there() {
-    let left = ListUse {
+    let left = MembershipUsage {
         is_left: true,
         ..used(0, 98)
     };
@@ -270,21 +277,25 @@ fn a_node_counts_when_all_others_have_been_told_of_it() {
         ("", false, true),
     ] {
         let mut known = ["a", "b", "c"].map(|id| node(id, 0));
-        known[2].told = told.into();
+        known[2].announced_membership = told.into();
         known[2].is_up = is_up;
-        assert_eq!(is_introduced(0, &known.map(Some)), expected, "{told}");
+        assert_eq!(is_announced_to_all(0, &known.map(Some)), expected, "{told}");
     }
-    assert!(!is_introduced(0, &[None, None, None]));
+    assert!(!is_announced_to_all(0, &[None, None, None]));
 }
 
 #[test]
 fn no_node_counts_while_one_was_not_told_a_list_that_is_kept_out() {
     for (kept_out, is_up, expected) in [(0, true, false), (2, true, false), (2, false, true)] {
         let mut known = ["a", "b", "c"].map(|id| node(id, 0));
-        known[kept_out].is_kept_out = true;
+        known[kept_out].is_excluded = true;
         known[kept_out].is_up = is_up;
-        let standing = GUARD.standing(0, &known.map(Some), Purpose::Renewal);
-        assert_eq!(standing.counts.contains(&at(100)), expected, "{kept_out}");
+        let standing = GUARD.eligibility(0, &known.map(Some), VotePurpose::Renewal);
+        assert_eq!(
+            standing.counts_during.contains(&at(100)),
+            expected,
+            "{kept_out}"
+        );
     }
 }
 
@@ -292,7 +303,7 @@ fn no_node_counts_while_one_was_not_told_a_list_that_is_kept_out() {
 fn looks_are_several_in_the_life_of_a_lease() {
     for (ttl, every) in [(10, 250), (8_000, 1_000), (60_000, 2_500)] {
         let every = Duration::from_millis(every);
-        assert_eq!(observe_every(Ttl::from_millis(ttl)), every);
+        assert_eq!(observation_interval(Ttl::from_millis(ttl)), every);
     }
 }
 
@@ -304,8 +315,11 @@ fn a_list_that_ours_meets_is_no_reason_to_wait() {
         let until = until(|known| {
             known[0] = node("d", 0);
             for other in &mut known[1..] {
-                other.told = told.into();
-                other.record_mut().lists.insert(both.into(), used(90, 100));
+                other.announced_membership = told.into();
+                other
+                    .record_mut()
+                    .memberships
+                    .insert(both.into(), used(90, 100));
             }
         });
         assert_eq!(until, end, "{told}");

@@ -1,4 +1,4 @@
-use super::super::membership::LISTS_MAX;
+use super::super::membership::MEMBERSHIPS_MAX;
 use super::*;
 
 const S: u64 = 1_000_000;
@@ -6,14 +6,14 @@ const S: u64 = 1_000_000;
 /// For all tests.
 impl Durability {
     pub(crate) const FULL: Self = Self {
-        syncs: true,
+        syncs_every_write: true,
         is_rewriting: false,
         was_rewritten: false,
     };
 }
 
 const WEAK: Durability = Durability {
-    syncs: false,
+    syncs_every_write: false,
     ..Durability::FULL
 };
 const REWRITING: Durability = Durability {
@@ -55,48 +55,48 @@ fn look(seconds: u64, run_id: &'static str) -> Observation<'static> {
 /// The client announces these nodes.
 fn tell(seconds: u64, list: &str) -> Observation<'static> {
     Observation {
-        list: list.into(),
+        membership: list.into(),
         ..look(seconds, "r1")
     }
 }
 
-impl Record {
+impl NodeRecord {
     fn then(&self, look: &Observation<'_>) -> Self {
-        Self::after(Some(self), look)
+        Self::after_observation(Some(self), look)
     }
 
     /// Since when the memory is unbroken, in seconds, and why not for longer.
-    fn memory(&self) -> (u64, MemoryBreak) {
-        (self.memory_since / S, self.broken_by)
+    fn memory(&self) -> (u64, StateLoss) {
+        (self.intact_since / S, self.state_loss)
     }
 
-    fn list(&self, list: &str) -> ListUse {
-        self.lists[&NamedNodes::from(list)]
+    fn list(&self, list: &str) -> MembershipUsage {
+        self.memberships[&Membership::from(list)]
     }
 }
 
 /// A record that was made at 10 s in process "r1" and declared.
-fn declared(durability: Durability) -> Record {
+fn declared(durability: Durability) -> NodeRecord {
     let look = Observation {
-        is_declared: true,
+        is_declared_new: true,
         durability,
         ..look(10, "r1")
     };
-    Record::after(None, &look)
+    NodeRecord::after_observation(None, &look)
 }
 
-fn durable() -> Record {
+fn durable() -> NodeRecord {
     declared(Durability::FULL)
 }
 
-fn change(run: &str, sequence: u64) -> RecordChange {
-    RecordChange {
+fn change(run: &str, sequence: u64) -> RecordVersion {
+    RecordVersion {
         run: run.into(),
         sequence,
     }
 }
 
-fn met(id: &str, sequence: u64) -> (String, RecordChange) {
+fn met(id: &str, sequence: u64) -> (String, RecordVersion) {
     (id.to_owned(), change("s1", sequence))
 }
 
@@ -109,14 +109,14 @@ fn only_what_was_noted_as_durable_and_is_durable_is_kept() {
             ..look(50, "r2")
         };
         let record = declared(old).then(&look);
-        let is_kept = old.syncs && !old.is_rewriting && new == Durability::FULL;
+        let is_kept = old.syncs_every_write && !old.is_rewriting && new == Durability::FULL;
         let memory = if is_kept {
-            (10, MemoryBreak::Made)
+            (10, StateLoss::NoRecord)
         } else {
-            (50, MemoryBreak::Restarted)
+            (50, StateLoss::Restarted)
         };
         assert_eq!(record.memory(), memory, "{old:?}, then {new:?}");
-        assert_eq!(record.is_declared, is_kept);
+        assert_eq!(record.is_declared_new, is_kept);
     }
 }
 
@@ -129,16 +129,16 @@ fn a_process_stays_durable_while_its_file_is_written_anew_but_does_not_become_so
     for (before, after) in [(Durability::FULL, true), (WEAK, false), (REWRITING, false)] {
         let record = declared(before).then(&look);
         assert_eq!(record.is_durable, after, "{before:?}");
-        assert_eq!(record.memory_since, 10 * S);
+        assert_eq!(record.intact_since, 10 * S);
     }
 }
 
 #[test]
 fn a_promotion_breaks_and_a_replica_that_attaches_does_not() {
     for (was_replica, run, memory) in [
-        (false, "r1", (10, MemoryBreak::Made)),
-        (true, "r1", (50, MemoryBreak::Promoted)),
-        (true, "r2", (50, MemoryBreak::Promoted)),
+        (false, "r1", (10, StateLoss::NoRecord)),
+        (true, "r1", (50, StateLoss::Promoted)),
+        (true, "r2", (50, StateLoss::Promoted)),
     ] {
         let mut look = Observation {
             replication_id: "q",
@@ -164,30 +164,30 @@ fn what_a_promoted_replica_lacks_is_no_rollback() {
     };
     let promoted = durable().then(&look);
     look.now = 60 * S;
-    look.lacks = vec![change("r1", 6)];
+    look.missing_versions = vec![change("r1", 6)];
     let told = promoted.then(&look);
-    assert_eq!(told.memory(), (60, MemoryBreak::Promoted));
+    assert_eq!(told.memory(), (60, StateLoss::Promoted));
     // Another process of it may have loaded anything.
     look.run_id = "r3";
-    assert_eq!(promoted.then(&look).broken_by, MemoryBreak::RolledBack);
+    assert_eq!(promoted.then(&look).state_loss, StateLoss::RolledBack);
 }
 
 #[test]
 fn a_rollback_breaks_once() {
     let old = durable();
     let lacks = change("r2", 6);
-    assert!(!old.knows(&lacks) && old.knows(&old.change()));
+    assert!(!old.includes_version(&lacks) && old.includes_version(&old.version()));
     let look = Observation {
-        lacks: vec![lacks.clone()],
+        missing_versions: vec![lacks.clone()],
         ..look(50, "r3")
     };
     let record = old.then(&look);
-    assert_eq!(record.memory(), (50, MemoryBreak::RolledBack));
-    assert!(!record.is_declared);
-    assert!(record.knows(&lacks) && record.knows(&old.change()));
+    assert_eq!(record.memory(), (50, StateLoss::RolledBack));
+    assert!(!record.is_declared_new);
+    assert!(record.includes_version(&lacks) && record.includes_version(&old.version()));
     assert!(record.sequence > lacks.sequence);
     // Later changes of an earlier process are unknown, because another process followed it.
-    assert!(!record.knows(&change("r1", old.sequence + 1)));
+    assert!(!record.includes_version(&change("r1", old.sequence + 1)));
 }
 
 #[test]
@@ -197,26 +197,29 @@ fn a_copy_is_another_node() {
         ..look(50, "r2")
     };
     let record = durable().then(&look);
-    assert_eq!(record.memory(), (50, MemoryBreak::Made));
-    assert_eq!(record.change(), change("r2", 1));
-    assert!(record.id == "n" && !record.is_declared);
+    assert_eq!(record.memory(), (50, StateLoss::NoRecord));
+    assert_eq!(record.version(), change("r2", 1));
+    assert!(record.id == "n" && !record.is_declared_new);
 }
 
 #[test]
 fn no_time_is_later_than_now_after_the_clock_was_set_back() {
     let mut look = Observation {
         evicted_keys: 1,
-        met: vec![met("b", 7)],
+        peers: vec![met("b", 7)],
         ..tell(50, "2 of n b c")
     };
     let old = durable().then(&look);
     look.now = 5 * S;
     let record = old.then(&look);
-    assert_eq!(record.memory_since, 5 * S);
-    let announced = record.announced.values().map(|told| told.last);
-    let lists = record.lists.values().map(|list| list.last);
-    let met = record.met.values().map(|met| met.first);
-    let times = announced.chain(lists).chain(met).chain(record.evicted);
+    assert_eq!(record.intact_since, 5 * S);
+    let announced = record.announced_ttls.values().map(|told| told.last);
+    let lists = record.memberships.values().map(|list| list.last);
+    let met = record.peers.values().map(|met| met.first_announced);
+    let times = announced
+        .chain(lists)
+        .chain(met)
+        .chain(record.last_eviction);
     assert_eq!(times.collect::<Vec<_>>(), [5 * S; 4]);
 }
 
@@ -227,7 +230,7 @@ fn evictions_are_noticed_also_by_another_process() {
         ..look(20, "r1")
     };
     let some = durable().then(&some);
-    assert_eq!(some.evicted, Some(20 * S));
+    assert_eq!(some.last_eviction, Some(20 * S));
     for (run, evicted_keys, last) in [
         ("r1", 5, 20),
         // Counts from 0 again.
@@ -238,7 +241,7 @@ fn evictions_are_noticed_also_by_another_process() {
             evicted_keys,
             ..look(30, run)
         };
-        assert_eq!(some.then(&look).evicted, Some(last * S), "{run}");
+        assert_eq!(some.then(&look).last_eviction, Some(last * S), "{run}");
     }
 }
 
@@ -251,7 +254,7 @@ fn a_longest_lease_is_forgotten_after_as_long_and_no_earlier() {
             max_ttl: ttl(1),
             ..look(10 + later, "r1")
         };
-        let announced = durable().then(&shorter).announced;
+        let announced = durable().then(&shorter).announced_ttls;
         assert_eq!(announced.contains_key(&20_000), is_kept, "{later} s");
     }
 }
@@ -265,10 +268,10 @@ fn a_lease_length_counts_from_its_oldest_client_on() {
     // The second difference is drift, and not written.
     for (age, first) in [(4_400, 12 * S - 4_400_000), (2_400, 10 * S)] {
         let older = Observation {
-            age: Duration::from_millis(age),
+            client_age: Duration::from_millis(age),
             ..look(12, "r1")
         };
-        assert_eq!(durable().then(&older).announced[&20_000].first, first);
+        assert_eq!(durable().then(&older).announced_ttls[&20_000].first, first);
     }
 }
 
@@ -282,23 +285,29 @@ fn nothing_grows_without_limit() {
         let look = Observation {
             run_id: &run,
             max_ttl: ttl(100 + i),
-            met: vec![met(&other, i), met("c", i)],
+            peers: vec![met(&other, i), met("c", i)],
             ..tell(11 + i, &list)
         };
         record = record.then(&look);
-        assert!(record.lists.contains_key(&look.list) && record.met.contains_key(&other));
+        assert!(
+            record.memberships.contains_key(&look.membership) && record.peers.contains_key(&other)
+        );
     }
-    let lengths = [record.past.len(), record.lists.len(), record.met.len()];
-    assert_eq!(lengths, [PAST_MAX, LISTS_MAX, MET_MAX]);
-    assert_eq!(record.announced.len(), ANNOUNCED_MAX);
-    assert_eq!(record.longest(), ttl(199));
-    let oldest = &record.met["c"];
-    assert_eq!(oldest.change.sequence, 99, "it is in use");
+    let lengths = [
+        record.past_runs.len(),
+        record.memberships.len(),
+        record.peers.len(),
+    ];
+    assert_eq!(lengths, [PAST_RUNS_MAX, MEMBERSHIPS_MAX, PEERS_MAX]);
+    assert_eq!(record.announced_ttls.len(), ANNOUNCED_MAX);
+    assert_eq!(record.longest_announced_ttl(), ttl(199));
+    let oldest = &record.peers["c"];
+    assert_eq!(oldest.version.sequence, 99, "it is in use");
 }
 
 #[test]
 fn a_list_that_was_not_told_for_a_while_is_used_anew() {
-    let first = |record: &Record, seconds| {
+    let first = |record: &NodeRecord, seconds| {
         let told = record.then(&tell(seconds, "2 of n b c"));
         told.list("2 of n b c").first / S
     };
@@ -319,7 +328,7 @@ fn a_longer_list_stands_for_the_shorter_ones_that_it_covers() {
     let told = lists.into_iter().fold(durable(), |old, (seconds, list)| {
         old.then(&tell(seconds, list))
     });
-    let left = told.lists.keys().map(ToString::to_string);
+    let left = told.memberships.keys().map(ToString::to_string);
     assert_eq!(left.collect::<Vec<_>>(), ["2 of n b c", "2 of n d ~"]);
     assert_eq!(told.list("2 of n b c").first, 20 * S);
 }
@@ -330,7 +339,7 @@ fn a_longer_list_stands_for_the_shorter_ones_that_it_covers() {
 fn clients_that_leave_a_list_one_after_the_other_write_once() {
     let stay = tell(20, "2 of n b c");
     let leave = Observation {
-        left: stay.list.clone(),
+        previous_membership: stay.membership.clone(),
         ..tell(20, "2 of n b d")
     };
     let left = durable().then(&stay).then(&leave);
@@ -342,7 +351,7 @@ fn clients_that_leave_a_list_one_after_the_other_write_once() {
 fn a_list_is_left_until_somebody_uses_it_again() {
     let old = durable().then(&tell(20, "2 of n b c"));
     let change = Observation {
-        left: "2 of n b c".into(),
+        previous_membership: "2 of n b c".into(),
         ..tell(21, "2 of n b d")
     };
     let left = old.then(&change);
@@ -358,23 +367,23 @@ fn a_list_is_left_until_somebody_uses_it_again() {
 /// nodes for new servers, and counted none of their votes.
 #[test]
 fn a_client_that_only_looks_writes_what_it_sees_of_the_node_alone() {
-    let clock = PeerClock {
+    let clock = ClockOffset {
         at: 1,
         least: 2,
         most: 3,
     };
     let job = Observation {
-        met: vec![met("b", 3)],
-        clocks: vec![("b".to_owned(), clock)],
+        peers: vec![met("b", 3)],
+        clock_offsets: vec![("b".to_owned(), clock)],
         ..tell(10, "2 of b c n")
     };
-    let old = Record::after(None, &job);
+    let old = NodeRecord::after_observation(None, &job);
     let mut looks = Observation {
-        only_looks: true,
+        is_read_only: true,
         max_ttl: ttl(60),
-        left: "2 of b c n".into(),
-        met: vec![met("x", 3)],
-        clocks: vec![("x".to_owned(), clock)],
+        previous_membership: "2 of b c n".into(),
+        peers: vec![met("x", 3)],
+        clock_offsets: vec![("x".to_owned(), clock)],
         ..tell(20, "1 of n")
     };
     assert_eq!(old.then(&looks), old);
@@ -382,13 +391,13 @@ fn a_client_that_only_looks_writes_what_it_sees_of_the_node_alone() {
     looks.run_id = "r2";
     looks.durability = WEAK;
     let restarted = old.then(&looks);
-    assert_eq!(restarted.memory(), (20, MemoryBreak::Restarted));
-    let told = |record: &Record| {
-        let Record {
-            announced,
-            lists,
-            met,
-            clocks,
+    assert_eq!(restarted.memory(), (20, StateLoss::Restarted));
+    let told = |record: &NodeRecord| {
+        let NodeRecord {
+            announced_ttls: announced,
+            memberships: lists,
+            peers: met,
+            clock_offsets: clocks,
             ..
         } = record.clone();
         (announced, lists, met, clocks)
@@ -397,16 +406,16 @@ fn a_client_that_only_looks_writes_what_it_sees_of_the_node_alone() {
 
     // What nobody announces any more is forgotten all the same, so that the client sees what others will see.
     looks.now = 60 * S;
-    assert!(old.then(&looks).announced.is_empty());
+    assert!(old.then(&looks).announced_ttls.is_empty());
 }
 
 #[test]
 fn a_look_that_sees_nothing_new_writes_nothing() {
     let again = |seconds, sequence| Observation {
-        met: vec![met("b", sequence)],
+        peers: vec![met("b", sequence)],
         ..tell(seconds, "2 of n b c")
     };
-    let record = Record::after(None, &again(20, 7));
+    let record = NodeRecord::after_observation(None, &again(20, 7));
     assert_eq!(record.then(&again(21, 7)), record);
     // Or nodes would write of each other for ever.
     assert_eq!(record.then(&again(21, 8)), record);
@@ -425,12 +434,12 @@ proptest::proptest! {
             let durability = [Durability::FULL, WEAK, REWRITING, REWRITTEN][kind];
             let replication_id = if kind == 0 { "p" } else { "q" };
             let look = Observation { was_replica, replication_id, durability, ..look(now, run) };
-            let record = Record::after(old.as_ref(), &look);
-            proptest::prop_assert!(record.memory_since <= look.now && record.made <= record.memory_since);
+            let record = NodeRecord::after_observation(old.as_ref(), &look);
+            proptest::prop_assert!(record.intact_since <= look.now && record.created_at <= record.intact_since);
             if let Some(old) = &old {
-                proptest::prop_assert!(record.memory_since == old.memory_since || record.memory_since == look.now);
+                proptest::prop_assert!(record.intact_since == old.intact_since || record.intact_since == look.now);
                 let is_kept = old.run == run || old.is_durable && durability == Durability::FULL;
-                proptest::prop_assert!(is_kept || record.memory_since == look.now);
+                proptest::prop_assert!(is_kept || record.intact_since == look.now);
             }
             old = Some(record);
         }
@@ -440,7 +449,7 @@ proptest::proptest! {
 /// Clients with other settings come, stay and go.
 #[test]
 fn the_longest_retention_counts_while_its_client_may_be_there() {
-    let mut record = Record::default();
+    let mut record = NodeRecord::default();
     for (seconds, retention, longest) in
         [(10, 100, 100), (12, 50, 100), (14, 100, 100), (60, 50, 50)]
     {
@@ -463,11 +472,11 @@ fn a_process_that_nobody_had_used_has_nothing_to_forget_since_its_start() {
         durability: WEAK,
         ..look(50, "r2")
     };
-    let made = Record::after(None, &unused);
+    let made = NodeRecord::after_observation(None, &unused);
     assert_eq!(made.unused_since, Some(45 * S));
     let loaded = declared(WEAK).then(&unused);
     assert_eq!(loaded.unused_since, Some(45 * S), "from a snapshot");
-    let flushed = Record::after(None, &look(60, "r2"));
+    let flushed = NodeRecord::after_observation(None, &look(60, "r2"));
     assert_eq!(flushed.unused_since, None, "while it ran");
     unused.durability = Durability::FULL;
     let kept = durable().then(&unused);

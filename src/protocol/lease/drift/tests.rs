@@ -38,7 +38,7 @@ fn the_drift_of_known_ttls() {
         (20_000, 202_000),
     ] {
         assert_eq!(
-            Drift::USUAL.of(ttl(ms)),
+            Drift::USUAL.for_ttl(ttl(ms)),
             Duration::from_micros(drift_us),
             "{ms} ms"
         );
@@ -95,8 +95,8 @@ proptest! {
     #[test]
     fn drift_grows_with_the_ttl_and_is_at_least_its_floor(ms in 10u64..1_000_000, factor in 0.0f64..0.1) {
         let drift = Drift { factor, floor: Duration::from_millis(2) };
-        prop_assert!(drift.of(ttl(ms)) >= drift.floor);
-        prop_assert!(drift.of(ttl(ms + 1)) >= drift.of(ttl(ms)));
-        prop_assert!(drift.validity(ttl(ms)) + drift.of(ttl(ms)) >= ttl(ms).as_duration());
+        prop_assert!(drift.for_ttl(ttl(ms)) >= drift.floor);
+        prop_assert!(drift.for_ttl(ttl(ms + 1)) >= drift.for_ttl(ttl(ms)));
+        prop_assert!(drift.validity(ttl(ms)) + drift.for_ttl(ttl(ms)) >= ttl(ms).as_duration());
     }
 }

@@ -3,18 +3,18 @@ use proptest::prelude::*;
 
 #[test]
 fn the_proposal_is_the_clock_or_more_than_what_was_seen() {
-    assert_eq!(proposal(1_000, 0), Ok(1_000));
-    assert_eq!(proposal(1_000, 999), Ok(1_000));
-    assert_eq!(proposal(1_000, 1_000), Ok(1_001), "strictly more");
-    assert_eq!(proposal(1_000, 5_000), Ok(5_001));
-    assert_eq!(proposal(0, 0), Ok(1), "0 is never issued");
+    assert_eq!(propose_token(1_000, 0), Ok(1_000));
+    assert_eq!(propose_token(1_000, 999), Ok(1_000));
+    assert_eq!(propose_token(1_000, 1_000), Ok(1_001), "strictly more");
+    assert_eq!(propose_token(1_000, 5_000), Ok(5_001));
+    assert_eq!(propose_token(0, 0), Ok(1), "0 is never issued");
 }
 
 #[test]
 fn nothing_above_2_to_the_52_is_ever_sent() {
-    assert_eq!(proposal(TOKEN_MAX, 0), Ok(TOKEN_MAX));
-    assert!(proposal(TOKEN_MAX + 1, 0).is_err());
-    assert!(proposal(1, TOKEN_MAX).is_err());
+    assert_eq!(propose_token(TOKEN_MAX, 0), Ok(TOKEN_MAX));
+    assert!(propose_token(TOKEN_MAX + 1, 0).is_err());
+    assert!(propose_token(1, TOKEN_MAX).is_err());
     assert!(next_token(&[1.0, TOKEN_MAX as f64], 5, 0).is_err());
     assert!(next_token(&[f64::INFINITY], 5, 0).is_err());
     assert!(next_token(&[f64::NAN], 5, 0).is_err());

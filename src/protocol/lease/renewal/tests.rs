@@ -19,18 +19,18 @@ fn renewal(spread: f64) -> Renewal {
 /// One of five nodes answers.
 fn answer(renewal: &mut Renewal, node: usize, sent_at: Moment, vote: Vote) -> NodeSet {
     let quorum = Quorum::new(5, QuorumSize::Majority).unwrap();
-    renewal.handle_answer(NodeId(node), sent_at, vote, quorum)
+    renewal.handle_reply(NodeId(node), sent_at, vote, quorum)
 }
 
 /// Asks all nodes that are due.
 fn ask(renewal: &mut Renewal, now: Moment) -> NodeSet {
-    renewal.ask(NodeSet::first(5), now)
+    renewal.nodes_to_renew(NodeSet::first_n(5), now)
 }
 
 #[test]
 fn leases_taken_together_are_renewed_apart_and_never_later_than_a_third_of_the_ttl() {
     for (spread, due) in [(0.0, 2_000), (0.5, 3_000), (1.0, 4_000)] {
-        let next = renewal(spread).next_look();
+        let next = renewal(spread).next_check();
         assert!(next <= at(due) && at(due - 16) < next, "{next:?}");
     }
 }
@@ -42,13 +42,13 @@ fn a_long_lease_is_renewed_within_the_quarantine_of_a_node_that_forgot_it() {
     let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
     let day = Ttl::from_duration(Duration::from_secs(86_400));
     let mut renewal = Renewal::new(day, at(0), 1.0);
-    let first = renewal.next_look();
+    let first = renewal.next_check();
     assert!(first <= at(6_667), "{first:?}");
-    renewal.ask(NodeSet::first(3), first);
+    renewal.nodes_to_renew(NodeSet::first_n(3), first);
     for node in 0..2 {
-        renewal.handle_answer(NodeId(node), first, Vote::Granted, quorum);
+        renewal.handle_reply(NodeId(node), first, Vote::Granted, quorum);
     }
-    let next = first.until(renewal.next_look());
+    let next = first.until(renewal.next_check());
     assert!(next <= Duration::from_millis(6_667), "{next:?}");
 }
 
@@ -61,18 +61,21 @@ fn nothing_is_asked_before_it_is_due() {
 #[test]
 fn a_lease_is_late_half_a_ttl_after_its_last_renewal() {
     let mut renewal = renewal(1.0);
-    assert!(!renewal.is_late(at(5_900)));
-    assert!(renewal.is_late(at(6_001)));
+    assert!(!renewal.is_overdue(at(5_900)));
+    assert!(renewal.is_overdue(at(6_001)));
     ask(&mut renewal, at(4_000));
-    assert!(!renewal.is_late(at(6_000)), "it was asked in time");
-    assert!(renewal.is_late(at(6_001)), "nobody has answered");
+    assert!(!renewal.is_overdue(at(6_000)), "it was asked in time");
+    assert!(renewal.is_overdue(at(6_001)), "nobody has answered");
     let all = nodes([0, 1, 2, 3, 4]);
-    assert_eq!(renewal.ask_again(all, at(6_001)), all);
+    assert_eq!(renewal.nodes_to_renew_on_takeover(all, at(6_001)), all);
     for node in 0..3 {
         answer(&mut renewal, node, at(6_001), Vote::Granted);
     }
-    assert!(!renewal.is_late(at(9_900)));
-    assert_eq!(renewal.ask_again(all, at(6_002)), NodeSet::EMPTY);
+    assert!(!renewal.is_overdue(at(9_900)));
+    assert_eq!(
+        renewal.nodes_to_renew_on_takeover(all, at(6_002)),
+        NodeSet::EMPTY
+    );
 }
 
 #[test]
@@ -85,7 +88,7 @@ fn a_quorum_ends_the_cycle_and_the_next_is_a_period_later() {
             NodeSet::EMPTY
         );
     }
-    let next = renewal.next_look();
+    let next = renewal.next_check();
     assert!(next <= at(8_000) && at(7_984) <= next, "{next:?}");
     assert_eq!(ask(&mut renewal, at(7_900)), NodeSet::EMPTY);
     assert_eq!(

@@ -1,24 +1,24 @@
 //! One lock from its question to its release, and the rule of its deadline.
 
 use super::*;
-use crate::protocol::{ClockReading, Decision, QuorumSize, spread};
+use crate::protocol::{ClockReading, Decision, QuorumSize, stagger_fraction};
 use proptest::prelude::*;
 
 /// For models.
-impl Hold {
+impl LeaseState {
     /// A lock that is proposed now, with clocks that run alike.
     pub(crate) fn exact(quorum: Quorum, ttl: Ttl, fence: Fence, now: Moment) -> Self {
         let terms = LeaseTerms {
             ttl,
             min_validity: Duration::ZERO,
         };
-        Self::new(quorum, Drift::NONE, Gains::none(), terms, fence, now)
+        Self::new(quorum, Drift::NONE, ClockJumps::none(), terms, fence, now)
     }
 
     /// Goes by these from now on.
-    pub(crate) fn set_clocks(&mut self, drift: Drift, gains: &Arc<Gains>) {
+    pub(crate) fn set_clocks(&mut self, drift: Drift, gains: &Arc<ClockJumps>) {
         self.drift = drift;
-        self.gains = Arc::clone(gains);
+        self.clock_jumps = Arc::clone(gains);
     }
 }
 
@@ -38,7 +38,7 @@ fn nodes<const N: usize>(nodes: [usize; N]) -> NodeSet {
     nodes.into_iter().map(NodeId).collect()
 }
 
-impl Hold {
+impl LeaseState {
     fn granted(&mut self, node: usize, raise: Raise) {
         self.handle_acquired(NodeId(node), Vote::Granted, raise, at(1));
     }
@@ -58,28 +58,35 @@ impl Hold {
 }
 
 /// A lock that is proposed at 0, of which half must be left.
-fn proposed(count: usize, fence: Fence) -> Hold {
+fn proposed(count: usize, fence: Fence) -> LeaseState {
     let terms = LeaseTerms {
         ttl: TTL,
         min_validity: TTL.as_duration() / 2,
     };
     let quorum = Quorum::majority(count);
-    Hold::new(quorum, Drift::USUAL, Gains::none(), terms, fence, at(0))
+    LeaseState::new(
+        quorum,
+        Drift::USUAL,
+        ClockJumps::none(),
+        terms,
+        fence,
+        at(0),
+    )
 }
 
 /// The same once all nodes are asked.
-fn asked(count: usize, fence: Fence) -> Hold {
+fn asked(count: usize, fence: Fence) -> LeaseState {
     let mut hold = proposed(count, fence);
     (0..count).for_each(|node| hold.handle_queued(NodeId(node), Epoch::FIRST));
     hold
 }
 
 /// Three nodes; the first two granted, so the deadline is at 988 ms.
-fn held() -> Hold {
+fn held() -> LeaseState {
     let mut hold = asked(3, Fence::Token(TOKEN));
     hold.granted(0, Raise::Raised);
     hold.granted(1, Raise::Raised);
-    assert_eq!(hold.next(at(2)), Next::Held);
+    assert_eq!(hold.next_step(at(2)), AttemptStep::Held);
     hold
 }
 
@@ -89,7 +96,7 @@ fn held() -> Hold {
 fn a_late_grant_never_revives_a_lock_that_was_lost() {
     let mut hold = asked(5, Fence::Off);
     (0..3).for_each(|node| hold.granted(node, Raise::Off));
-    assert_eq!(hold.next(at(2)), Next::Held);
+    assert_eq!(hold.next_step(at(2)), AttemptStep::Held);
     hold.extended(0, 300, 301, Vote::Denied);
     assert_eq!(hold.deadline(at(301)), None);
     hold.granted(3, Raise::Off);
@@ -106,7 +113,10 @@ fn a_lock_is_held_from_its_quorum_to_its_release() {
         (NodeId(1), SetStatus::Answered),
         (NodeId(2), SetStatus::Unanswered(Epoch::FIRST)),
     ];
-    assert_eq!(hold.end(End::Released, at(200)), Some(End::Released));
+    assert_eq!(
+        hold.end(EndReason::Released, at(200)),
+        Some(EndReason::Released)
+    );
     assert_eq!(hold.releases(), released);
     assert_eq!(hold.deadline(at(200)), None);
     // The answer to an earlier renewal comes between those to the releases.
@@ -121,8 +131,11 @@ fn a_lock_is_held_from_its_quorum_to_its_release() {
 fn a_lock_that_is_lost_ends_by_its_loss_whatever_its_holder_wishes() {
     let mut hold = held();
     assert_eq!(hold.poll_end(at(987)), None);
-    assert_eq!(hold.end(End::Released, at(988)), Some(End::Expired));
-    assert_eq!(hold.end(End::ShutDown, at(989)), None, "once");
+    assert_eq!(
+        hold.end(EndReason::Released, at(988)),
+        Some(EndReason::Expired)
+    );
+    assert_eq!(hold.end(EndReason::ShutDown, at(989)), None, "once");
     assert_eq!(hold.poll_end(at(989)), None);
 }
 
@@ -143,9 +156,9 @@ fn too_little_validity_is_no_lock() {
     let mut hold = asked(1, Fence::Off);
     hold.granted(0, Raise::Off);
     let left = Duration::from_millis(500);
-    assert_eq!(hold.next(at(488)), Next::TooLate { left });
+    assert_eq!(hold.next_step(at(488)), AttemptStep::TooLate { left });
     assert!(hold.is_attempt());
-    assert_eq!(hold.next(at(487)), Next::Held);
+    assert_eq!(hold.next_step(at(487)), AttemptStep::Held);
     assert!(!hold.is_attempt());
 }
 
@@ -154,14 +167,14 @@ fn a_node_that_knows_the_token_does_not_count_and_a_higher_one_is_raised() {
     let mut hold = asked(3, Fence::Token(TOKEN));
     hold.granted(0, Raise::Raised);
     hold.granted(1, Raise::Stale);
-    assert_eq!(hold.next(at(2)), Next::Raise(nodes([0, 1])));
-    assert_eq!(hold.handle_tokens(&[100.0, 150.0], 0), Ok(151));
+    assert_eq!(hold.next_step(at(2)), AttemptStep::Raise(nodes([0, 1])));
+    assert_eq!(hold.handle_scores(&[100.0, 150.0], 0), Ok(151));
     // The answer to the first question says nothing about the new token.
     hold.granted(2, Raise::Raised);
-    assert_eq!(hold.next(at(3)), Next::Raise(nodes([0, 1, 2])));
-    assert_eq!(hold.handle_tokens(&[151.0, 150.0], 0), Ok(152));
+    assert_eq!(hold.next_step(at(3)), AttemptStep::Raise(nodes([0, 1, 2])));
+    assert_eq!(hold.handle_scores(&[151.0, 150.0], 0), Ok(152));
     hold.handle_raised();
-    assert_eq!(hold.next(at(4)), Next::Held);
+    assert_eq!(hold.next_step(at(4)), AttemptStep::Held);
     assert_eq!(hold.fence(), Some(152));
 }
 
@@ -170,10 +183,10 @@ fn after_a_lost_round_the_next_token_has_a_margin_as_long_as_the_lease_allows() 
     let mut hold = asked(3, Fence::Token(TOKEN));
     hold.granted(0, Raise::Stale);
     hold.granted(1, Raise::Stale);
-    assert_eq!(hold.next(at(2)), Next::Raise(nodes([0, 1])));
+    assert_eq!(hold.next_step(at(2)), AttemptStep::Raise(nodes([0, 1])));
     assert!(hold.handle_not_raised(RoundFailure::Contended, 7, at(4)));
-    assert_eq!(hold.next(at(4)), Next::Raise(nodes([0, 1])));
-    assert_eq!(hold.handle_tokens(&[200.0], 0), Ok(208));
+    assert_eq!(hold.next_step(at(4)), AttemptStep::Raise(nodes([0, 1])));
+    assert_eq!(hold.handle_scores(&[200.0], 0), Ok(208));
     assert!(!hold.handle_not_raised(RoundFailure::NoQuorum, 7, at(5)));
     assert!(!hold.handle_not_raised(RoundFailure::Contended, 7, at(488)));
 }
@@ -182,15 +195,15 @@ fn after_a_lost_round_the_next_token_has_a_margin_as_long_as_the_lease_allows() 
 fn a_term_that_is_not_new_is_never_replaced() {
     let mut hold = asked(1, Fence::Term(TOKEN));
     hold.granted(0, Raise::Stale);
-    assert_eq!(hold.next(at(2)), Next::AskAgain);
+    assert_eq!(hold.next_step(at(2)), AttemptStep::RetryWithNewTerm);
 }
 
 #[test]
 fn the_keeper_renews_the_lock_and_sets_lost_keys_again() {
     let mut hold = held();
-    let renewal = Renewal::new(TTL, hold.sent_at(), spread(0));
-    hold.keep(Some(renewal), None, at(2));
-    let due = hold.next_look(at(2));
+    let renewal = Renewal::new(TTL, hold.sent_at(), stagger_fraction(0));
+    hold.start_holding(Some(renewal), None, at(2));
+    let due = hold.next_check(at(2));
     assert_eq!(hold.renew(nodes([0, 1, 2]), at(3)), nodes([]));
     assert_eq!(hold.renew(nodes([0, 1, 2]), due), nodes([0, 1, 2]));
     let now = due + Duration::from_millis(1);
@@ -205,18 +218,18 @@ fn the_keeper_renews_the_lock_and_sets_lost_keys_again() {
 #[test]
 fn max_hold_ends_the_lock_whatever_the_nodes_say() {
     let mut hold = held();
-    hold.keep(None, Some(Duration::from_millis(100)), at(2));
+    hold.start_holding(None, Some(Duration::from_millis(100)), at(2));
     assert_eq!(hold.deadline(at(101)), Some(at(102)));
     assert_eq!(hold.deadline(at(102)), None);
-    assert_eq!(hold.poll_end(at(102)), Some(End::MaxHold));
+    assert_eq!(hold.poll_end(at(102)), Some(EndReason::MaxHold));
 }
 
 #[test]
 fn no_command_asks_for_more_than_is_left_of_max_hold() {
     let mut hold = held();
-    hold.keep(None, Some(Duration::from_millis(2000)), at(2));
-    assert_eq!(hold.allowed(TTL, at(900)), TTL);
-    let rest = hold.allowed(TTL, at(1502));
+    hold.start_holding(None, Some(Duration::from_millis(2000)), at(2));
+    assert_eq!(hold.cap_ttl(TTL, at(900)), TTL);
+    let rest = hold.cap_ttl(TTL, at(1502));
     assert_eq!(rest, Drift::USUAL.ttl_for(Duration::from_millis(500)));
 }
 
@@ -225,11 +238,15 @@ fn no_command_asks_for_more_than_is_left_of_max_hold() {
 #[test]
 fn a_renewal_counts_for_no_longer_than_max_hold_lets_it_ask_for() {
     let mut hold = of_exact_clocks(1, QuorumSize::Majority);
-    let gains = Arc::new(Gains::new(hold.quorum, Duration::ZERO, TTL.as_duration()));
+    let gains = Arc::new(ClockJumps::new(
+        hold.quorum,
+        Duration::ZERO,
+        TTL.as_duration(),
+    ));
     hold.set_clocks(Drift::NONE, &gains);
     hold.granted(0, Raise::Off);
-    assert_eq!(hold.next(at(2)), Next::Held);
-    hold.keep(None, Some(Duration::from_millis(1198)), at(2));
+    assert_eq!(hold.next_step(at(2)), AttemptStep::Held);
+    hold.start_holding(None, Some(Duration::from_millis(1198)), at(2));
     hold.handle_renewed(NodeId(0), at(700), Vote::Granted, at(701));
     assert_eq!(hold.deadline(at(701)), Some(at(1200)));
     let gain = Duration::from_millis(100);
@@ -241,14 +258,14 @@ fn a_renewal_counts_for_no_longer_than_max_hold_lets_it_ask_for() {
 #[test]
 fn a_lock_that_expired_before_max_hold_was_over_has_expired() {
     let mut hold = held();
-    hold.keep(None, Some(Duration::from_millis(2000)), at(2));
-    assert_eq!(hold.poll_end(at(3000)), Some(End::Expired));
+    hold.start_holding(None, Some(Duration::from_millis(2000)), at(2));
+    assert_eq!(hold.poll_end(at(3000)), Some(EndReason::Expired));
 }
 
 #[test]
 fn the_deadline_itself_is_too_late() {
     assert_eq!(held().deadline(at(988)), None);
-    assert_eq!(held().poll_end(at(988)), Some(End::Expired));
+    assert_eq!(held().poll_end(at(988)), Some(EndReason::Expired));
 }
 
 /// Also the last answer that makes a quorum has to be in time.
@@ -283,7 +300,7 @@ fn a_denied_extension_takes_the_node_away() {
     let mut hold = held();
     hold.extended(1, 500, 501, Vote::Denied);
     assert_eq!(hold.deadline(at(501)), None);
-    assert_eq!(hold.poll_end(at(501)), Some(End::Denied));
+    assert_eq!(hold.poll_end(at(501)), Some(EndReason::Denied));
 }
 
 /// Node 1 restarts empty, while the answers of node 2 do not count yet, which has restarted before. The bug: the lock was
@@ -291,17 +308,17 @@ fn a_denied_extension_takes_the_node_away() {
 #[test]
 fn a_node_that_has_forgotten_our_keys_counts_until_their_deadline() {
     let mut hold = held();
-    hold.handle_forgotten(NodeId(1), at(400));
+    hold.handle_state_loss(NodeId(1), at(400));
     hold.extended(1, 500, 501, Vote::Denied);
     hold.extended(0, 500, 501, Vote::Granted);
     assert_eq!(hold.deadline(at(501)), Some(at(988)));
-    assert_eq!(hold.known_of(NodeId(1), at(501)), Vote::Denied);
-    assert_eq!(hold.clone().poll_end(at(988)), Some(End::Denied));
+    assert_eq!(hold.last_vote(NodeId(1), at(501)), Vote::Denied);
+    assert_eq!(hold.clone().poll_end(at(988)), Some(EndReason::Denied));
     // It gets the key again, which is then removed by hand.
     assert!(hold.restore(NodeId(1), Epoch::FIRST, at(510)));
     hold.handle_restored(NodeId(1), at(510), Vote::Granted, at(511));
     assert_eq!(hold.deadline(at(512)), Some(at(1488)));
-    hold.handle_forgotten(NodeId(1), at(400));
+    hold.handle_state_loss(NodeId(1), at(400));
     hold.extended(1, 520, 521, Vote::Denied);
     assert_eq!(hold.deadline(at(521)), None);
 }
@@ -310,7 +327,7 @@ fn a_node_that_has_forgotten_our_keys_counts_until_their_deadline() {
 fn a_forgotten_extension_counts_for_no_longer_than_a_quarantine() {
     let mut hold = of_exact_clocks(1, QuorumSize::Majority);
     hold.has(0, 0, 60_000);
-    hold.handle_forgotten(NodeId(0), at(1));
+    hold.handle_state_loss(NodeId(0), at(1));
     hold.extended(0, 2, 3, Vote::Denied);
     assert_eq!(hold.deadline(at(3)), Some(at(20_000)));
 }
@@ -348,7 +365,7 @@ fn released_wherever_the_key_may_be() {
 }
 
 /// Node 2 answers that it lacks the key, and the key is set there again.
-fn restored(epoch: Epoch, vote: Vote) -> Hold {
+fn restored(epoch: Epoch, vote: Vote) -> LeaseState {
     let mut hold = held();
     hold.extended(2, 500, 501, Vote::Denied);
     assert!(hold.restore(NodeId(2), epoch, at(510)));
@@ -363,7 +380,7 @@ fn a_restored_key_counts_from_its_own_confirmation_on() {
     hold.extended(0, 520, 521, Vote::Denied);
     assert_eq!(hold.deadline(at(521)), Some(at(988)), "1 and 2");
     let unknown = restored(Epoch::FIRST, Vote::Unknown);
-    assert_eq!(unknown.known_of(NodeId(2), at(512)), Vote::Denied);
+    assert_eq!(unknown.last_vote(NodeId(2), at(512)), Vote::Denied);
 }
 
 #[test]
@@ -395,12 +412,12 @@ fn a_stray_key_is_released_whatever_the_node_answers_later() {
     }
 }
 
-fn of_exact_clocks(nodes: usize, size: QuorumSize) -> Hold {
+fn of_exact_clocks(nodes: usize, size: QuorumSize) -> LeaseState {
     let quorum = Quorum::new(nodes, size).unwrap();
-    Hold::exact(quorum, TTL, Fence::Off, at(0))
+    LeaseState::exact(quorum, TTL, Fence::Off, at(0))
 }
 
-impl Hold {
+impl LeaseState {
     /// The node has the key from `sent` for `ms`.
     fn has(&mut self, node: usize, sent: u64, ms: u64) {
         let ttl = Ttl::from_millis(ms);
@@ -415,10 +432,14 @@ fn a_grant_from_before_a_denial_does_not_count() {
     let mut hold = of_exact_clocks(1, QuorumSize::Majority);
     hold.extended(0, 7, 8, Vote::Denied);
     hold.has(0, 6, 10);
-    assert_eq!(hold.guaranteed(NOW), None);
-    assert_eq!(hold.known_of(NodeId(0), NOW), Vote::Denied);
+    assert_eq!(hold.quorum_deadline(NOW), None);
+    assert_eq!(hold.last_vote(NodeId(0), NOW), Vote::Denied);
     hold.has(0, 8, 10);
-    assert_eq!(hold.guaranteed(NOW), Some(at(18)), "it got the key again");
+    assert_eq!(
+        hold.quorum_deadline(NOW),
+        Some(at(18)),
+        "it got the key again"
+    );
 }
 
 proptest! {
@@ -443,7 +464,7 @@ proptest! {
                 (0..n).filter(|i| subset >> i & 1 == 1).map(|i| nodes[i]).min().flatten()
             })
             .max();
-        prop_assert_eq!(hold.guaranteed(NOW), best.map(at));
+        prop_assert_eq!(hold.quorum_deadline(NOW), best.map(at));
     }
 
     #[test]
@@ -453,7 +474,7 @@ proptest! {
         for (sent, ms) in sent {
             hold.has(0, sent, ms);
             highest = highest.max(Some(at(sent + ms)));
-            prop_assert_eq!(hold.guaranteed(NOW), highest);
+            prop_assert_eq!(hold.quorum_deadline(NOW), highest);
         }
     }
 }

@@ -52,7 +52,7 @@ fn known_sizes() {
     ] {
         let quorum = Quorum::majority(nodes);
         assert_eq!(
-            (quorum.needed(), quorum.spare()),
+            (quorum.needed(), quorum.tolerated_failures()),
             (needed, spare),
             "{nodes} nodes"
         );
@@ -83,7 +83,10 @@ fn a_joint_quorum_is_a_quorum_of_each_list() {
     ] {
         assert_eq!(quorum.is_met_by(set(nodes)), is_met, "{nodes:?}");
     }
-    assert_eq!((quorum.nodes(), quorum.needed(), quorum.spare()), (5, 3, 1));
+    assert_eq!(
+        (quorum.nodes(), quorum.needed(), quorum.tolerated_failures()),
+        (5, 3, 1)
+    );
 }
 
 fn joint(
@@ -144,7 +147,7 @@ proptest! {
         let smallest = subsets(quorum).filter(|nodes| quorum.is_met_by(*nodes)).map(NodeSet::len).min();
         prop_assert_eq!(smallest, Some(quorum.needed()));
         let fatal = subsets(quorum).filter(|nodes| !quorum.is_met_without(*nodes)).map(NodeSet::len).min();
-        prop_assert_eq!(fatal, Some(quorum.spare() + 1));
+        prop_assert_eq!(fatal, Some(quorum.tolerated_failures() + 1));
     }
 
     #[test]
@@ -156,6 +159,6 @@ proptest! {
             .filter(|nodes| quorum.is_met_by(*nodes))
             .filter_map(|nodes| nodes.iter().map(|node| values[node.0]).min().flatten())
             .max();
-        prop_assert_eq!(quorum.highest_of_enough(|node| values[node.0]), best);
+        prop_assert_eq!(quorum.highest_reached_by_quorum(|node| values[node.0]), best);
     }
 }

@@ -131,9 +131,9 @@ fn a_lock_is_denied_when_no_quorum_can_have_its_keys() {
 fn one_denial_is_no_answer_of_a_quorum() {
     let mut round = Round::new(Quorum::new(3, QuorumSize::Majority).unwrap());
     round.handle_vote(NodeId(0), Vote::Denied);
-    assert!(!round.is_answered());
+    assert!(!round.has_quorum_of_replies());
     round.handle_vote(NodeId(1), Vote::Granted);
-    assert!(round.is_answered());
+    assert!(round.has_quorum_of_replies());
 }
 
 #[test]

@@ -9,18 +9,18 @@ fn at(ms: u64) -> Moment {
 }
 
 fn others(ms: u64) -> QueueReply {
-    QueueReply::Others(Duration::from_millis(ms))
+    QueueReply::HeldFor(Duration::from_millis(ms))
 }
 
-impl Contender {
+impl HeadState {
     /// An attempt fails because others hold the lock.
     fn lose(&mut self) {
         self.handle_attempt();
-        self.handle_lost();
+        self.handle_contended();
     }
 
     fn register(&mut self, reply: QueueReply, now: u64, random: u64) {
-        self.handle_registered(reply, Ticket::new("1"), LOOK_AGAIN, at(now), random);
+        self.handle_registered(reply, Ticket::new("1"), POLL_INTERVAL, at(now), random);
     }
 
     /// Until when it sleeps, in milliseconds.
@@ -33,8 +33,8 @@ impl Contender {
 }
 
 /// All nodes denied the attempt, and then the queue node said `reply`.
-fn waiting(reply: QueueReply) -> Contender {
-    let mut contender = Contender::new(false);
+fn waiting(reply: QueueReply) -> HeadState {
+    let mut contender = HeadState::new(false);
     contender.lose();
     contender.register(reply, 0, NONE);
     contender
@@ -42,35 +42,35 @@ fn waiting(reply: QueueReply) -> Contender {
 
 #[test]
 fn after_a_denial_the_queue_node_alone_is_asked() {
-    let mut contender = Contender::new(false);
+    let mut contender = HeadState::new(false);
     assert_eq!(contender.plan(at(0)), Plan::Attempt);
     contender.lose();
-    let register = Plan::Register(Notifies::Next);
+    let register = Plan::Register(NotifyTarget::Next);
     assert_eq!(contender.plan(at(0)), register);
-    contender.register(QueueReply::Ours, 0, NONE);
+    contender.register(QueueReply::OurTurn, 0, NONE);
     assert_eq!(contender.plan(at(0)), Plan::Attempt, "when it says so");
     // Others are known to want the lock.
-    assert_eq!(Contender::new(true).plan(at(0)), register);
+    assert_eq!(HeadState::new(true).plan(at(0)), register);
 }
 
 #[test]
 fn the_first_in_line_sleeps_until_the_holders_ttl_is_over() {
-    let mut contender = Contender::new(true);
-    contender.handle_place(LOOK_FIRST, at(0));
+    let mut contender = HeadState::new(true);
+    contender.handle_rank(EXPIRY_POLLERS, at(0));
     contender.register(others(100), 0, NONE);
     assert_eq!(contender.wakes_at(0), 500, "not the first");
-    contender.handle_place(0, at(0));
+    contender.handle_rank(0, at(0));
     contender.register(others(500), 0, NONE);
     assert_eq!(contender.wakes_at(501), 502);
-    assert_eq!(contender.plan(at(502)), Plan::Register(Notifies::Next));
+    assert_eq!(contender.plan(at(502)), Plan::Register(NotifyTarget::Next));
     // A client that was notified is waited for only as long as it is expected.
-    let expected = QueueReply::Expected(Duration::from_millis(250));
+    let expected = QueueReply::OtherNotified(Duration::from_millis(250));
     assert_eq!(waiting(expected).wakes_at(0), 252);
 }
 
 #[test]
 fn it_looks_again_once_a_second_whatever_it_was_told() {
-    for reply in [others(60_000), QueueReply::Endless] {
+    for reply in [others(60_000), QueueReply::HeldWithoutExpiry] {
         for random in [NONE, ALL] {
             let mut contender = waiting(reply);
             contender.register(reply, 0, random);
@@ -85,13 +85,13 @@ fn it_looks_again_once_a_second_whatever_it_was_told() {
 #[test]
 fn whoever_becomes_the_first_looks_within_a_second() {
     const LONG: Duration = Duration::from_secs(15);
-    let asleep = |contender: &mut Contender, now| {
+    let asleep = |contender: &mut HeadState, now| {
         contender.handle_registered(others(60_000), Ticket::new("1"), LONG, at(now), ALL);
     };
-    let mut contender = Contender::new(true);
+    let mut contender = HeadState::new(true);
     asleep(&mut contender, 0);
     assert!(contender.wakes_at(0) > 14_000);
-    contender.handle_first(at(5000), ALL);
+    contender.handle_first_in_line(at(5000), ALL);
     assert!((5500..=6000).contains(&contender.wakes_at(5000)));
     asleep(&mut contender, 6000);
     assert!(contender.wakes_at(6000) <= 7000);
@@ -106,7 +106,7 @@ fn the_first_in_line_attempts_now_and_then_and_nobody_else() {
         let mut contender = waiting(others(60_000));
         let mut attempts = 0;
         for now in (1..=60).map(|second| second * 1000) {
-            contender.handle_place(ahead, at(now));
+            contender.handle_rank(ahead, at(now));
             contender.register(others(60_000), now, ALL);
             if contender.plan(at(now + 1000)) == Plan::Attempt {
                 contender.lose();
@@ -123,14 +123,14 @@ fn the_first_in_line_attempts_now_and_then_and_nobody_else() {
 fn without_notifications_the_first_in_line_looks_most_often() {
     let mut contender = waiting(others(60_000));
     for (ahead, now, pause) in [
-        (3, 0, LOOK_ALONE * 4),
-        (0, 100, LOOK_ALONE),
+        (3, 0, UNSUBSCRIBED_POLL_STEP * 4),
+        (0, 100, UNSUBSCRIBED_POLL_STEP),
         // An eighth.
         (0, 900, Duration::from_millis(100)),
-        (0, 60_000, LOOK_FIRST_AGAIN),
+        (0, 60_000, UNSUBSCRIBED_FIRST_POLL_MAX),
     ] {
-        contender.handle_place(ahead, at(now));
-        assert_eq!(contender.look_alone(at(now)), pause);
+        contender.handle_rank(ahead, at(now));
+        assert_eq!(contender.unsubscribed_poll_interval(at(now)), pause);
     }
 }
 
@@ -140,8 +140,8 @@ fn without_notifications_the_first_in_line_looks_most_often() {
 fn an_attempt_that_is_given_up_half_way_is_made_by_the_next() {
     for reply in [
         others(10_000),
-        QueueReply::Endless,
-        QueueReply::Ours,
+        QueueReply::HeldWithoutExpiry,
+        QueueReply::OurTurn,
         QueueReply::Free,
     ] {
         let mut contender = waiting(reply);
@@ -150,17 +150,17 @@ fn an_attempt_that_is_given_up_half_way_is_made_by_the_next() {
         assert_eq!(contender.plan(at(1)), Plan::Attempt, "{reply:?}");
         contender.lose();
         // Somebody was faster, and the notification is answered.
-        assert_eq!(contender.plan(at(1)), Plan::Register(Notifies::Nobody));
+        assert_eq!(contender.plan(at(1)), Plan::Register(NotifyTarget::Nobody));
         assert!(contender.ticket().is_some(), "the old ticket is kept");
     }
 }
 
 #[test]
 fn a_call_that_comes_during_an_attempt_is_not_lost() {
-    let mut contender = waiting(QueueReply::Ours);
+    let mut contender = waiting(QueueReply::OurTurn);
     contender.handle_attempt();
     contender.handle_notified();
-    contender.handle_lost();
+    contender.handle_contended();
     assert_eq!(contender.plan(at(0)), Plan::Attempt);
     contender.lose();
     assert_ne!(contender.plan(at(0)), Plan::Attempt, "it counts once");
@@ -169,7 +169,7 @@ fn a_call_that_comes_during_an_attempt_is_not_lost() {
 /// A queue node that lacks the key of a lock that others hold says "your turn" each time it is asked.
 #[test]
 fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
-    let mut contender = waiting(QueueReply::Ours);
+    let mut contender = waiting(QueueReply::OurTurn);
     let (mut now, mut attempts) = (0, 0);
     while now < 10_000 {
         match contender.plan(at(now)) {
@@ -177,8 +177,8 @@ fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
                 attempts += 1;
                 contender.lose();
             }
-            Plan::Register(Notifies::Next) => contender.register(QueueReply::Ours, now, ALL),
-            Plan::Register(Notifies::Nobody) => contender.register(QueueReply::Free, now, ALL),
+            Plan::Register(NotifyTarget::Next) => contender.register(QueueReply::OurTurn, now, ALL),
+            Plan::Register(NotifyTarget::Nobody) => contender.register(QueueReply::Free, now, ALL),
             Plan::Sleep(until) => now = until.as_nanos() / 1_000_000 + 1,
         }
     }
@@ -187,7 +187,7 @@ fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
 
 #[test]
 fn an_outage_is_waited_out_with_growing_pauses() {
-    let mut contender = Contender::new(false);
+    let mut contender = HeadState::new(false);
     for pause in [5, 10, 20, 40, 80, 160, 200, 200] {
         assert_eq!(contender.plan(at(0)), Plan::Attempt);
         contender.handle_attempt();
@@ -201,14 +201,17 @@ fn an_outage_is_waited_out_with_growing_pauses() {
     }
     let mut contender = waiting(others(10_000));
     contender.handle_queue_lost(at(0), ALL);
-    assert_eq!(contender.plan(at(0)), Plan::Register(Notifies::Next));
+    assert_eq!(contender.plan(at(0)), Plan::Register(NotifyTarget::Next));
     // The bug: the first in line slept on, and nobody notified it.
-    contender.handle_place(0, at(0));
+    contender.handle_rank(0, at(0));
     contender.register(others(10_000), 2_000, ALL);
     contender.handle_queue_lost(at(2_000), ALL);
-    assert_eq!(contender.plan(at(2_000)), Plan::Register(Notifies::Next));
+    assert_eq!(
+        contender.plan(at(2_000)),
+        Plan::Register(NotifyTarget::Next)
+    );
     // Thousands would be too many at once.
-    contender.handle_place(REGISTER_FIRST, at(2_000));
+    contender.handle_rank(IMMEDIATE_REGISTRATIONS, at(2_000));
     contender.handle_queue_lost(at(2_000), ALL);
     assert!((2_999..=3_000).contains(&contender.wakes_at(2_000)));
 }
@@ -225,8 +228,8 @@ enum Event {
 fn event() -> impl Strategy<Value = Event> {
     let reply = prop_oneof![
         Just(QueueReply::Free),
-        Just(QueueReply::Endless),
-        Just(QueueReply::Ours),
+        Just(QueueReply::HeldWithoutExpiry),
+        Just(QueueReply::OurTurn),
         (1..20_000_u64).prop_map(others),
     ];
     prop_oneof![
@@ -242,7 +245,7 @@ proptest! {
     /// In any order of events, a waiter never sleeps for longer than a second.
     #[test]
     fn nobody_oversleeps(events in prop::collection::vec((event(), any::<u64>()), 0..40)) {
-        let mut contender = Contender::new(false);
+        let mut contender = HeadState::new(false);
         for (now, (event, random)) in (0..).zip(events) {
             match event {
                 Event::Lost => contender.lose(),
@@ -252,7 +255,7 @@ proptest! {
                 Event::QueueLost => contender.handle_queue_lost(at(now), random),
             }
             if let Plan::Sleep(until) = contender.plan(at(now)) {
-                prop_assert!(until <= at(now) + LOOK_AGAIN, "{contender:?}");
+                prop_assert!(until <= at(now) + POLL_INTERVAL, "{contender:?}");
             }
         }
     }

@@ -9,10 +9,10 @@ fn at(ms: u64) -> Moment {
 
 /// Waiters 1 to `n`, in the order of their numbers.
 fn line(n: u64) -> WaitQueue<u64, ()> {
-    line_of(n, Company::Nobody)
+    line_of(n, Sharing::Exclusive)
 }
 
-fn line_of(n: u64, company: Company) -> WaitQueue<u64, ()> {
+fn line_of(n: u64, company: Sharing) -> WaitQueue<u64, ()> {
     let mut line = WaitQueue::new(true);
     (1..=n).for_each(|number| line.join(number, number, company));
     line
@@ -23,7 +23,7 @@ fn first_come_first_served() {
     let mut line = line(4);
     assert!(line.is_head(1) && !line.is_head(2));
     assert_eq!(line.handle_acquired(1), AfterLeaving::NewHead(2));
-    line.join(5, 5, Company::Nobody);
+    line.join(5, 5, Sharing::Exclusive);
     let served: Vec<_> = (2..=4).map(|number| line.handle_acquired(number)).collect();
     assert_eq!(
         served,
@@ -40,11 +40,11 @@ fn first_come_first_served() {
 fn whoever_gives_up_leaves_at_once_and_the_next_goes_on() {
     let mut line = line(4);
     assert_eq!(line.handle_left(3), AfterLeaving::SameHead);
-    line.contender.handle_lost();
+    line.head_state.handle_contended();
     assert_eq!(line.handle_left(1), AfterLeaving::NewHead(2));
     assert_eq!(
-        line.contender.plan(at(0)),
-        Plan::Register(Notifies::Next),
+        line.head_state.plan(at(0)),
+        Plan::Register(NotifyTarget::Next),
         "where the first has stopped"
     );
     assert_eq!(line.handle_left(2), AfterLeaving::NewHead(4));
@@ -57,51 +57,55 @@ fn whoever_gives_up_leaves_at_once_and_the_next_goes_on() {
 fn a_lock_is_handed_over_once_to_each_who_was_there() {
     let mut line = line(3);
     assert_eq!(
-        line.notifies(),
-        Notifies::Next,
+        line.plan_release(),
+        NotifyTarget::Next,
         "it was won before they came"
     );
     assert_eq!(line.handle_acquired(1), AfterLeaving::NewHead(2));
-    line.join(4, 4, Company::Nobody);
+    line.join(4, 4, Sharing::Exclusive);
     for number in 2..=3 {
-        assert_eq!(line.notifies(), Notifies::Nobody);
+        assert_eq!(line.plan_release(), NotifyTarget::Nobody);
         line.handle_handed_over(None);
         assert!(line.is_head(number));
         assert_eq!(
-            line.contender.plan(at(1)),
+            line.head_state.plan(at(1)),
             Plan::Attempt,
             "without asking the queue node"
         );
         line.handle_acquired(number);
     }
-    assert_eq!(line.notifies(), Notifies::Next, "others have their turn");
+    assert_eq!(
+        line.plan_release(),
+        NotifyTarget::Next,
+        "others have their turn"
+    );
     // The lock comes back to this process by way of the queue on a node.
-    line.join(5, 5, Company::Nobody);
+    line.join(5, 5, Sharing::Exclusive);
     line.handle_acquired(4);
-    assert_eq!(line.notifies(), Notifies::Nobody);
+    assert_eq!(line.plan_release(), NotifyTarget::Nobody);
 }
 
 #[test]
 fn a_lock_is_handed_over_to_a_head_that_is_next_among_all() {
     let mut line = line(1);
     assert_eq!(
-        line.notifies(),
-        Notifies::Next,
+        line.plan_release(),
+        NotifyTarget::Next,
         "nobody knows who waits elsewhere"
     );
-    line.handle_next();
-    assert_eq!(line.notifies(), Notifies::Nobody);
+    line.handle_first_in_line();
+    assert_eq!(line.plan_release(), NotifyTarget::Nobody);
     line.handle_handed_over(None);
-    line.join(2, 2, Company::Nobody);
+    line.join(2, 2, Sharing::Exclusive);
     assert_eq!(line.handle_acquired(1), AfterLeaving::NewHead(2));
-    line.join(3, 3, Company::Nobody);
+    line.join(3, 3, Sharing::Exclusive);
     assert_eq!(
-        line.notifies(),
-        Notifies::Nobody,
+        line.plan_release(),
+        NotifyTarget::Nobody,
         "it was there when the turn began"
     );
     assert_eq!(line.handle_acquired(2), AfterLeaving::NewHead(3));
-    assert_eq!(line.notifies(), Notifies::Next);
+    assert_eq!(line.plan_release(), NotifyTarget::Next);
 }
 
 /// Several slots of a semaphore may be released before the head has answered for the first. The bug: two
@@ -111,84 +115,91 @@ fn a_lock_is_handed_over_to_a_head_that_is_next_among_all() {
 fn one_release_at_a_time_is_handed_over() {
     let mut line = line(3);
     assert_eq!(line.handle_acquired(1), AfterLeaving::NewHead(2));
-    assert_eq!(line.notifies(), Notifies::Nobody);
+    assert_eq!(line.plan_release(), NotifyTarget::Nobody);
     assert_eq!(
-        line.notifies(),
-        Notifies::Next,
+        line.plan_release(),
+        NotifyTarget::Next,
         "also before the first has reached the head"
     );
     line.handle_handed_over(None);
-    assert_eq!(line.notifies(), Notifies::Next);
-    line.contender.handle_attempt();
-    assert_eq!(line.notifies(), Notifies::Next, "it may win this one");
-    line.contender.handle_lost();
-    assert_eq!(line.notifies(), Notifies::Nobody);
+    assert_eq!(line.plan_release(), NotifyTarget::Next);
+    line.head_state.handle_attempt();
+    assert_eq!(
+        line.plan_release(),
+        NotifyTarget::Next,
+        "it may win this one"
+    );
+    line.head_state.handle_contended();
+    assert_eq!(line.plan_release(), NotifyTarget::Nobody);
 }
 
 /// The bug: permits went in one by one, each after a round trip. Of 32 permits, 3 were in use.
 #[test]
 fn permits_that_are_released_at_once_go_to_as_many_waiters() {
-    let mut line = line_of(4, Company::Others);
+    let mut line = line_of(4, Sharing::Shared);
     assert_eq!(line.handle_acquired(1), AfterLeaving::NewHead(2));
-    assert_eq!([line.notifies(), line.notifies()], [Notifies::Nobody; 2]);
+    assert_eq!(
+        [line.plan_release(), line.plan_release()],
+        [NotifyTarget::Nobody; 2]
+    );
     assert_eq!(line.handle_handed_over(Some(7)), Some(3));
     assert_eq!(line.handle_handed_over(Some(8)), Some(4));
     assert_eq!(line.take_attempt(3), Some(Some(7)));
     assert_eq!(line.take_attempt(3), None, "once");
-    line.join(5, 5, Company::Others);
+    line.join(5, 5, Sharing::Shared);
     assert_eq!(
-        [line.notifies(), line.notifies()],
-        [Notifies::Nobody, Notifies::Next]
+        [line.plan_release(), line.plan_release()],
+        [NotifyTarget::Nobody, NotifyTarget::Next]
     );
     assert_eq!(line.handle_handed_over(Some(9)), Some(2), "the head");
     assert_eq!(line.free_slot, Some(9));
-    assert_eq!(line.followers(3), 0, "it was told of its permit");
+    assert_eq!(line.followers_to_admit(3), 0, "it was told of its permit");
     assert_eq!(line.handle_acquired(3), AfterLeaving::SameHead);
-    line.handle_lost_beside(4);
-    assert_eq!(line.notifies(), Notifies::Nobody, "it waits again");
+    line.handle_follower_failed(4);
+    assert_eq!(line.plan_release(), NotifyTarget::Nobody, "it waits again");
 }
 
 /// The bug: readers of one process went in one by one.
 #[test]
 fn readers_go_in_together_up_to_the_first_writer() {
-    let mut line = line_of(4, Company::Others);
-    line.join(5, 5, Company::Nobody);
-    line.join(6, 6, Company::Others);
+    let mut line = line_of(4, Sharing::Shared);
+    line.join(5, 5, Sharing::Exclusive);
+    line.join(6, 6, Sharing::Shared);
     line.handle_acquired(1);
-    line.join(7, 7, Company::Others);
-    let mut together = line.let_in(usize::MAX);
+    line.join(7, 7, Sharing::Shared);
+    let mut together = line.admit(usize::MAX);
     together.sort_unstable();
     assert_eq!(together, [2, 3, 4]);
-    assert_eq!(line.let_in(usize::MAX), [0; 0]);
+    assert_eq!(line.admit(usize::MAX), [0; 0]);
     for reader in 2..=4 {
         line.handle_acquired(reader);
     }
-    assert_eq!(line.let_in(usize::MAX), [0; 0], "a writer comes next");
+    assert_eq!(line.admit(usize::MAX), [0; 0], "a writer comes next");
 }
 
 /// The bug: a reader slept for up to a second, while other readers had the lock.
 #[test]
 fn a_reader_looks_at_once_when_the_writer_before_it_has_given_up() {
     let mut line = line(2);
-    line.join(3, 3, Company::Others);
+    line.join(3, 3, Sharing::Shared);
     let ticket = Ticket::new("1");
-    let endless = QueueReply::Endless;
-    line.contender
+    let endless = QueueReply::HeldWithoutExpiry;
+    line.head_state
         .handle_registered(endless, ticket, Duration::from_secs(1), at(0), 0);
-    let sleeps = line.contender.plan(at(0));
+    let sleeps = line.head_state.plan(at(0));
     assert_eq!(line.handle_left(1), AfterLeaving::NewHead(2));
-    assert_eq!(line.contender.plan(at(0)), sleeps, "a writer has the lock");
-    line.is_read = true;
+    assert_eq!(line.head_state.plan(at(0)), sleeps, "a writer has the lock");
+    line.is_held_by_readers = true;
     assert_eq!(line.handle_left(2), AfterLeaving::NewHead(3));
-    let look = Plan::Register(Notifies::Next);
-    assert_eq!(line.contender.plan(at(0)), look);
+    let look = Plan::Register(NotifyTarget::Next);
+    assert_eq!(line.head_state.plan(at(0)), look);
 }
 
 #[test]
 fn a_lock_that_nobody_here_waits_for_is_not_handed_over() {
     let mut line = line(1);
-    line.handle_next();
-    assert_eq!(line.notifies(), Notifies::Nobody);
+    line.handle_first_in_line();
+    assert_eq!(line.plan_release(), NotifyTarget::Nobody);
     line.handle_left(1);
-    assert_eq!(line.notifies(), Notifies::Next);
+    assert_eq!(line.plan_release(), NotifyTarget::Next);
 }

@@ -12,7 +12,7 @@ const IDS: [&str; 5] = [
 fn ranked<'a>(key: &'a str, nodes: &'a [usize]) -> impl Iterator<Item = (u64, NodeId)> + 'a {
     nodes
         .iter()
-        .map(move |node| (queue_rank(key, IDS[*node]), NodeId(*node)))
+        .map(move |node| (rendezvous_hash(key, IDS[*node]), NodeId(*node)))
 }
 
 fn among(key: &str, nodes: &[usize]) -> usize {

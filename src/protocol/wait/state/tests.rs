@@ -18,15 +18,15 @@ fn at(ms: u64) -> Moment {
 }
 
 /// A wait of 30 s.
-fn caller(claim: &Claim, manner: Manner, name: char) -> Caller<'_> {
+fn caller(claim: &Claim, manner: WaitMode, name: char) -> Caller<'_> {
     let retry = match manner {
-        Manner::InQueue | Manner::Once => Retry::fifo(),
-        Manner::Pauses => Retry::exponential(NODE_TIMEOUT, NODE_TIMEOUT),
+        WaitMode::InQueue | WaitMode::Once => Retry::fifo(),
+        WaitMode::Backoff => Retry::exponential(NODE_TIMEOUT, NODE_TIMEOUT),
     };
     let terms = WaitTerms {
-        manner,
+        mode: manner,
         retry,
-        give_up: at(30_000),
+        deadline: at(30_000),
         node_timeout: NODE_TIMEOUT,
     };
     Wait::new(claim, terms, name)
@@ -52,7 +52,7 @@ impl Caller<'_> {
     /// Sleeps behind the head. Returns until when.
     fn waits_behind(&mut self, queues: &mut Queues, ms: u64) -> Moment {
         let step = self.next(queues, at(ms));
-        let Step::Sleep(until, Watch::Nothing) = step else {
+        let Step::Sleep(until, SleepWatch::Nothing) = step else {
             panic!("{step:?}")
         };
         until
@@ -65,15 +65,15 @@ impl Caller<'_> {
     }
 
     /// Asks the queue node, which answers like this. Returns our ticket from before.
-    fn is_told(&mut self, queues: &mut Queues, registered: Registered) -> Option<Ticket> {
+    fn is_told(&mut self, queues: &mut Queues, registered: RegisterReply) -> Option<Ticket> {
         let step = self.next(queues, at(1));
         let Step::Register(registration) = step else {
             panic!("{step:?}")
         };
         self.handle_queue_node(queues, NODE, Epoch::FIRST);
-        self.handle_answer(
+        self.handle_register_outcome(
             queues,
-            QueueAnswer::Registered(registered, Subscription::Active),
+            RegisterOutcome::Registered(registered, Subscription::Active),
             at(1),
             0,
         );
@@ -81,21 +81,21 @@ impl Caller<'_> {
     }
 }
 
-fn ours() -> Registered {
-    Registered {
-        reply: QueueReply::Ours,
+fn ours() -> RegisterReply {
+    RegisterReply {
+        reply: QueueReply::OurTurn,
         ticket: Ticket::new("7"),
         slot: None,
-        ahead: None,
+        rank: None,
         holder: None,
-        is_read: false,
+        is_held_by_reader: false,
     }
 }
 
-fn behind(ahead: usize) -> Registered {
-    Registered {
-        reply: QueueReply::Endless,
-        ahead: Some(ahead),
+fn behind(ahead: usize) -> RegisterReply {
+    RegisterReply {
+        reply: QueueReply::HeldWithoutExpiry,
+        rank: Some(ahead),
         ..ours()
     }
 }
@@ -103,7 +103,7 @@ fn behind(ahead: usize) -> Registered {
 #[test]
 fn a_free_lock_costs_one_attempt_and_no_message() {
     let claim = Claim::mutex("job");
-    for manner in [Manner::InQueue, Manner::Pauses, Manner::Once] {
+    for manner in [WaitMode::InQueue, WaitMode::Backoff, WaitMode::Once] {
         let mut queues = Queues::new();
         let mut wait = caller(&claim, manner, 'a');
         assert_eq!(wait.attempts(&mut queues, 0).limit, NODE_TIMEOUT);
@@ -117,22 +117,25 @@ fn a_free_lock_costs_one_attempt_and_no_message() {
 fn a_head_that_is_refused_asks_the_queue_node_and_sleeps_until_it_is_notified() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
-    let mut head = caller(&claim, Manner::InQueue, 'a');
+    let mut head = caller(&claim, WaitMode::InQueue, 'a');
     head.fails(&mut queues, TAKEN, "taken");
     head.is_told(&mut queues, behind(2));
     assert!(matches!(
         head.next(&mut queues, at(2)),
-        Step::Sleep(_, Watch::QueueNode(NODE, _))
+        Step::Sleep(_, SleepWatch::QueueNode(NODE, _))
     ));
-    let mut next = caller(&claim, Manner::InQueue, 'b');
+    let mut next = caller(&claim, WaitMode::InQueue, 'b');
     next.waits_behind(&mut queues, 2);
     assert_eq!(
-        next.reason(&mut queues).0,
+        next.give_up_reason(&mut queues).0,
         Some("taken"),
         "it has made no attempt itself"
     );
     queues.handle_notified(claim.first(), NODE, None);
-    assert_eq!(head.attempts(&mut queues, 3).precedence, Precedence::Due);
+    assert_eq!(
+        head.attempts(&mut queues, 3).precedence,
+        ReaderPrecedence::Due
+    );
     head.leave(&mut queues);
     assert_eq!(queues.woken, ['a', 'b', 'b']);
     next.attempts(&mut queues, 4);
@@ -145,7 +148,7 @@ fn a_head_that_is_refused_asks_the_queue_node_and_sleeps_until_it_is_notified() 
 fn the_next_waiter_takes_over_from_a_head_that_was_woken_and_not_polled() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
-    let [mut head, mut next] = ['a', 'b'].map(|name| caller(&claim, Manner::InQueue, name));
+    let [mut head, mut next] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
     head.fails(&mut queues, TAKEN, "taken");
     head.is_told(&mut queues, behind(0));
     head.next(&mut queues, at(1));
@@ -154,7 +157,10 @@ fn the_next_waiter_takes_over_from_a_head_that_was_woken_and_not_polled() {
     assert_eq!(queues.woken, ['a', 'b']);
     assert_eq!(next.waits_behind(&mut queues, 10), at(260));
     assert_eq!(next.waits_behind(&mut queues, 259), at(260));
-    assert_eq!(next.attempts(&mut queues, 260).precedence, Precedence::Due);
+    assert_eq!(
+        next.attempts(&mut queues, 260).precedence,
+        ReaderPrecedence::Due
+    );
     head.waits_behind(&mut queues, 261);
     assert_eq!(messages(&mut queues), [], "the client keeps its place");
 }
@@ -165,7 +171,7 @@ fn a_blocked_runtime_costs_no_waiter_its_place() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
     let [mut head, mut next, mut new] =
-        ['a', 'b', 'c'].map(|name| caller(&claim, Manner::InQueue, name));
+        ['a', 'b', 'c'].map(|name| caller(&claim, WaitMode::InQueue, name));
     head.fails(&mut queues, TAKEN, "taken");
     head.is_told(&mut queues, behind(0));
     head.next(&mut queues, at(1));
@@ -173,8 +179,8 @@ fn a_blocked_runtime_costs_no_waiter_its_place() {
     assert_eq!(next.waits_behind(&mut queues, 5000), at(5250));
     assert_eq!(new.waits_behind(&mut queues, 5000), at(5250));
     queues.handle_released(claim.first(), None, at(5000));
-    let mut once = caller(&claim, Manner::Once, 'd');
-    once.terms.give_up = at(5250);
+    let mut once = caller(&claim, WaitMode::Once, 'd');
+    once.terms.deadline = at(5250);
     assert_eq!(once.next(&mut queues, at(5000)), Step::GiveUp);
     head.attempts(&mut queues, 5001);
 }
@@ -184,7 +190,7 @@ fn late_results_of_a_stalled_head_do_not_affect_its_successor() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
     let [mut first, mut second, mut third] =
-        ['a', 'b', 'c'].map(|name| caller(&claim, Manner::InQueue, name));
+        ['a', 'b', 'c'].map(|name| caller(&claim, WaitMode::InQueue, name));
     first.fails(&mut queues, TAKEN, "taken");
     assert!(matches!(first.next(&mut queues, at(1)), Step::Register(_)));
     queues.handle_notified(claim.first(), NODE, None);
@@ -192,8 +198,8 @@ fn late_results_of_a_stalled_head_do_not_affect_its_successor() {
     let attempt = second.attempts(&mut queues, 251);
     third.waits_behind(&mut queues, 751);
     third.attempts(&mut queues, 1001);
-    let answer = QueueAnswer::Registered(behind(3), Subscription::Active);
-    first.handle_answer(&mut queues, answer, at(1002), 0);
+    let answer = RegisterOutcome::Registered(behind(3), Subscription::Active);
+    first.handle_register_outcome(&mut queues, answer, at(1002), 0);
     second
         .handle_failed(&mut queues, attempt, (TAKEN, "taken"), at(1002), 0)
         .unwrap();
@@ -205,8 +211,8 @@ fn late_results_of_a_stalled_head_do_not_affect_its_successor() {
 #[test]
 fn a_single_attempt_gives_up_where_others_would_sleep() {
     let claim = Claim::mutex("job");
-    let expected = Registered {
-        reply: QueueReply::Expected(NODE_TIMEOUT),
+    let expected = RegisterReply {
+        reply: QueueReply::OtherNotified(NODE_TIMEOUT),
         ..ours()
     };
     for (registered, gives_up) in [
@@ -217,10 +223,10 @@ fn a_single_attempt_gives_up_where_others_would_sleep() {
     ] {
         let mut queues = Queues::new();
         queues.handle_wanted(claim.first());
-        let mut once = caller(&claim, Manner::Once, 'a');
+        let mut once = caller(&claim, WaitMode::Once, 'a');
         once.is_told(&mut queues, registered);
         assert_eq!(once.next(&mut queues, at(1)) == Step::GiveUp, gives_up);
-        let mut behind_it = caller(&claim, Manner::Once, 'b');
+        let mut behind_it = caller(&claim, WaitMode::Once, 'b');
         assert_eq!(behind_it.next(&mut queues, at(1)), Step::GiveUp);
     }
 }
@@ -230,17 +236,17 @@ fn a_queue_node_that_fails_is_left_and_costs_the_first_attempt_nothing() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
     queues.handle_wanted(claim.first());
-    let mut head = caller(&claim, Manner::InQueue, 'a');
+    let mut head = caller(&claim, WaitMode::InQueue, 'a');
     let step = head.next(&mut queues, at(0));
     assert!(matches!(
         step,
         Step::Register(Registration { is_first: true, .. })
     ));
     head.handle_queue_node(&mut queues, NODE, Epoch::FIRST);
-    head.handle_answer(&mut queues, QueueAnswer::Lost, at(1), 0);
+    head.handle_register_outcome(&mut queues, RegisterOutcome::Lost, at(1), 0);
     assert_eq!(
         messages(&mut queues),
-        [Message::Leave(NODE, ForWhom::Owner)]
+        [Message::Leave(NODE, AccessMode::Exclusive)]
     );
     head.attempts(&mut queues, 1);
 }
@@ -249,7 +255,7 @@ fn a_queue_node_that_fails_is_left_and_costs_the_first_attempt_nothing() {
 fn who_allows_the_nodes_too_little_time_goes_to_the_end() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
-    let [mut hasty, mut patient] = ['a', 'b'].map(|name| caller(&claim, Manner::InQueue, name));
+    let [mut hasty, mut patient] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
     let attempt = hasty.attempts(&mut queues, 0);
     patient.next(&mut queues, at(0));
     hasty
@@ -258,14 +264,14 @@ fn who_allows_the_nodes_too_little_time_goes_to_the_end() {
     patient.attempts(&mut queues, 1);
     assert!(matches!(hasty.next(&mut queues, at(1)), Step::Pause(_)));
     hasty.waits_behind(&mut queues, 99);
-    assert_eq!(hasty.reason(&mut queues).0, Some("late"));
+    assert_eq!(hasty.give_up_reason(&mut queues).0, Some("late"));
 }
 
 #[test]
 fn an_attempt_that_the_end_of_the_wait_cuts_short_is_not_the_reason() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
-    let mut wait = caller(&claim, Manner::Pauses, 'a');
+    let mut wait = caller(&claim, WaitMode::Backoff, 'a');
     wait.fails(&mut queues, TAKEN, "taken");
     assert!(matches!(wait.next(&mut queues, at(1)), Step::Pause(_)));
     let last = wait.attempts(&mut queues, 29_999);
@@ -278,7 +284,7 @@ fn an_attempt_that_the_end_of_the_wait_cuts_short_is_not_the_reason() {
     )
     .unwrap();
     assert_eq!(wait.next(&mut queues, at(30_000)), Step::GiveUp);
-    assert_eq!(wait.reason(&mut queues).0, Some("taken"));
+    assert_eq!(wait.give_up_reason(&mut queues).0, Some("taken"));
 }
 
 /// A reader has left its error in the wait queue, while the single attempt asked the queue node. The bug: an outage was told
@@ -289,9 +295,9 @@ fn a_single_attempt_fails_with_its_own_error() {
     let reader = Claim::reader("job");
     let mut queues = Queues::new();
     queues.handle_wanted(claim.first());
-    let mut reader = caller(&reader, Manner::InQueue, 'a');
+    let mut reader = caller(&reader, WaitMode::InQueue, 'a');
     let reading = reader.attempts(&mut queues, 0);
-    let mut once = caller(&claim, Manner::Once, 'b');
+    let mut once = caller(&claim, WaitMode::Once, 'b');
     once.is_told(&mut queues, ours());
     reader
         .handle_failed(&mut queues, reading, (TAKEN, "taken"), at(1), 0)
@@ -311,7 +317,7 @@ fn a_single_attempt_fails_with_its_own_error() {
 fn nobody_registers_after_the_shutdown() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
-    let mut head = caller(&claim, Manner::InQueue, 'a');
+    let mut head = caller(&claim, WaitMode::InQueue, 'a');
     head.fails(&mut queues, TAKEN, "taken");
     queues.close();
     assert!(!head.handle_queue_node(&mut queues, NODE, Epoch::FIRST));
@@ -322,12 +328,12 @@ fn nobody_registers_after_the_shutdown() {
 fn a_writer_keeps_new_readers_out_only_while_readers_have_the_lock() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
-    let mut writer = caller(&claim, Manner::InQueue, 'a');
+    let mut writer = caller(&claim, WaitMode::InQueue, 'a');
     writer.fails(&mut queues, TAKEN, "taken");
     writer.is_told(
         &mut queues,
-        Registered {
-            is_read: true,
+        RegisterReply {
+            is_held_by_reader: true,
             ..behind(0)
         },
     );
@@ -345,14 +351,17 @@ fn a_reader_waits_only_behind_somebody_who_waits() {
     let claim = Claim::reader("job");
     let mut queues = Queues::new();
     let [mut first, mut second, mut third] =
-        ['a', 'b', 'c'].map(|name| caller(&claim, Manner::InQueue, name));
+        ['a', 'b', 'c'].map(|name| caller(&claim, WaitMode::InQueue, name));
     first.attempts(&mut queues, 0);
     second.fails(&mut queues, TAKEN, "a writer");
     third.waits_behind(&mut queues, 1);
     second.is_told(&mut queues, ours());
     second.attempts(&mut queues, 2);
     second.handle_acquired(&mut queues);
-    assert_eq!(third.attempts(&mut queues, 3).precedence, Precedence::Due);
+    assert_eq!(
+        third.attempts(&mut queues, 3).precedence,
+        ReaderPrecedence::Due
+    );
 }
 
 #[test]
@@ -360,7 +369,7 @@ fn a_slot_beyond_our_permits_is_passed_on() {
     let semaphore = Resource::named("job").semaphore(0..2);
     let claim = Claim::slot(&semaphore, 0);
     let mut queues = Queues::new();
-    let mut head = caller(&claim, Manner::InQueue, 'a');
+    let mut head = caller(&claim, WaitMode::InQueue, 'a');
     head.fails(&mut queues, TAKEN, "taken");
     head.is_told(&mut queues, behind(0));
     queues.handle_notified(&semaphore, NODE, Some(2));
@@ -380,7 +389,7 @@ fn a_waiter_for_two_wanted_names_has_its_turn_at_each_and_comes_back() {
     let mut queues = Queues::new();
     queues.handle_wanted(&a);
     queues.handle_wanted(&b);
-    let mut wait = caller(&claim, Manner::InQueue, 'a');
+    let mut wait = caller(&claim, WaitMode::InQueue, 'a');
     wait.is_told(&mut queues, ours());
     wait.is_told(&mut queues, ours());
     assert!(!queues.is_waited_for(&a), "others use it meanwhile");

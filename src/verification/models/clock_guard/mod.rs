@@ -1,7 +1,7 @@
 //! A model of the clock guard: clients and three nodes whose clocks run fast and jump, without
 //! restarts.
 //!
-//! The shipped `ClockHistory`, `Gains`, `ahead`, `Record::after` and `Hold` make the decisions.
+//! The shipped `ClockHistory`, `ClockJumps`, `ahead`, `NodeRecord::after` and `LeaseState` make the decisions.
 //! Time passes in steps of [`STEP`]. In each step, a node's clock may or may not run ahead by the
 //! drift factor. Each clock jump of a scenario happens at most once, at any time, between any two
 //! observations or commands of any client.
@@ -18,8 +18,9 @@ use std::time::Duration;
 use stateright::{Model, Property};
 
 use crate::protocol::{
-    ClockHistory, ClockReading, ClockRule, Decision, Drift, Fence, Gains, Hold, NodeView,
-    Observation, PeerClock, Quorum, Raise, Record, Vote, ahead, used_for,
+    ClockHistory, ClockJumps, ClockOffset, ClockReading, Decision, Drift, DriftAllowance, Fence,
+    LeaseState, NodeRecord, NodeView, Observation, Quorum, Raise, Vote, jump_against_peers,
+    lease_horizon,
 };
 use crate::types::{Moment, NodeId, Ttl};
 
@@ -54,7 +55,7 @@ enum Rule {
 }
 
 #[derive(Clone, Debug)]
-struct Clocks {
+struct ClockGuardModel {
     rule: Rule,
     /// The number of steps by which time advances.
     steps: u64,
@@ -95,7 +96,7 @@ struct State {
 struct Node {
     /// How far its clock is ahead of true time.
     ahead: Duration,
-    record: Record,
+    record: NodeRecord,
     /// The owner of the key, and when it expires by the node's clock.
     key: Option<(usize, Duration)>,
 }
@@ -104,10 +105,10 @@ struct Node {
 struct Client {
     is_here: bool,
     clocks: [ClockHistory; NODES],
-    gains: Arc<Gains>,
-    seen: [Option<(Record, ClockReading)>; NODES],
+    gains: Arc<ClockJumps>,
+    seen: [Option<(NodeRecord, ClockReading)>; NODES],
     phase: Phase,
-    hold: Hold,
+    hold: LeaseState,
     votes: [Option<Vote>; NODES],
 }
 
@@ -160,7 +161,7 @@ impl State {
     }
 }
 
-impl Clocks {
+impl ClockGuardModel {
     /// The longest lease of all clients, as far as this one knows.
     fn longest(&self, client: usize) -> Ttl {
         let longest = self.clients.iter().map(|plan| plan.ttl).max();
@@ -175,23 +176,24 @@ impl Clocks {
     }
 
     fn read(&self, client: &mut Client, node: usize, reading: ClockReading) {
-        let gained = client.clocks[node].handle_reading(reading, ClockRule::new(DRIFT));
+        let gained = client.clocks[node].handle_reading(reading, DriftAllowance::new(DRIFT));
         if self.rule != Rule::NoGuard {
             client.gains.handle_reading(NodeId(node), reading, gained);
         }
     }
 
     /// A client is about to ask for the lock.
-    fn ask(&self, client: usize, gains: &Arc<Gains>, now: u64) -> Hold {
+    fn ask(&self, client: usize, gains: &Arc<ClockJumps>, now: u64) -> LeaseState {
         let ttl = ttl(self.clients[client].ttl);
-        let mut hold = Hold::exact(Quorum::majority(NODES), ttl, Fence::Off, at(now));
+        let mut hold = LeaseState::exact(Quorum::majority(NODES), ttl, Fence::Off, at(now));
         hold.set_clocks(DRIFT, gains);
         hold
     }
 
     fn first_state(&self) -> State {
         let client = |number: usize| {
-            let gains = Gains::new(Quorum::majority(NODES), Duration::ZERO, self.lasts(number));
+            let gains =
+                ClockJumps::new(Quorum::majority(NODES), Duration::ZERO, self.lasts(number));
             let gains = Arc::new(gains);
             Client {
                 is_here: false,
@@ -205,7 +207,7 @@ impl Clocks {
         };
         let node = |i: usize| Node {
             ahead: Duration::ZERO,
-            record: Record::after(None, &look(i, 0, Vec::new())),
+            record: NodeRecord::after_observation(None, &look(i, 0, Vec::new())),
             key: None,
         };
         let mut state = State {
@@ -242,9 +244,9 @@ impl Clocks {
         self.read(client, node, reading);
         let clocks = self.distances(client, node, reading);
         let old = &mut state.nodes[node].record;
-        let record = Record::after(Some(&*old), &look(node, reading.clock, clocks));
+        let record = NodeRecord::after_observation(Some(&*old), &look(node, reading.clock, clocks));
         // Only what changes on its own account is written, so that states meet again.
-        if record.clocks != old.clocks {
+        if record.clock_offsets != old.clock_offsets {
             old.clone_from(&record);
         }
         client.seen[node] = Some((record, reading));
@@ -254,15 +256,18 @@ impl Clocks {
         let known = client.seen.clone();
         let known =
             known.map(|seen| seen.map(|(record, reading)| NodeView::new(record, reading, "")));
-        let lately = used_for(self.longest(number));
+        let lately = lease_horizon(self.longest(number));
         let now = at(state.now);
         let ahead = (0..NODES).filter_map(|node| {
-            let rule = ClockRule::new(DRIFT);
-            let (by, left) = ahead(node, &known, Quorum::majority(NODES), rule, lately)?;
+            let rule = DriftAllowance::new(DRIFT);
+            let (by, left) =
+                jump_against_peers(node, &known, Quorum::majority(NODES), rule, lately)?;
             Some((NodeId(node), by, now + left))
         });
         let ahead = ahead.collect();
-        client.gains.handle_written(self.lasts(number), ahead, now);
+        client
+            .gains
+            .handle_recorded_offsets(self.lasts(number), ahead, now);
     }
 
     fn distances(
@@ -270,15 +275,15 @@ impl Clocks {
         client: &Client,
         node: usize,
         reading: ClockReading,
-    ) -> Vec<(String, PeerClock)> {
+    ) -> Vec<(String, ClockOffset)> {
         let is_settled = |node: &usize| {
-            let delay = client.gains.delay(NodeId(*node), reading.received);
+            let delay = client.gains.grant_delay(NodeId(*node), reading.received);
             delay.is_none() || self.rule == Rule::GainWritten
         };
         let others = (0..NODES).filter(|other| is_settled(&node) && *other != node);
         let distance = |i: usize| {
             let other = client.clocks[i].last()?;
-            Some((i.to_string(), PeerClock::of(reading, other)))
+            Some((i.to_string(), ClockOffset::between(reading, other)))
         };
         others.filter(is_settled).filter_map(distance).collect()
     }
@@ -322,7 +327,7 @@ impl Clocks {
         let mut next = state.clone();
         for client in &mut next.clients {
             // Shares nothing with the client of the state before.
-            client.gains = Arc::new(Gains::clone(&client.gains));
+            client.gains = Arc::new(ClockJumps::clone(&client.gains));
             client.hold.set_clocks(DRIFT, &client.gains);
         }
         match step {
@@ -357,17 +362,17 @@ impl Clocks {
     }
 }
 
-fn look(node: usize, now: u64, clocks: Vec<(String, PeerClock)>) -> Observation<'static> {
+fn look(node: usize, now: u64, clocks: Vec<(String, ClockOffset)>) -> Observation<'static> {
     Observation {
-        is_declared: true,
+        is_declared_new: true,
         new_id: node.to_string(),
         max_ttl: ttl(1),
-        clocks,
+        clock_offsets: clocks,
         ..Observation::of_durable(now)
     }
 }
 
-impl Model for Clocks {
+impl Model for ClockGuardModel {
     type State = State;
     type Action = Step;
 

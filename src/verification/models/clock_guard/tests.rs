@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::super::{ALL, find, search, these};
-use super::{Arrival, Clocks, ONE_HOLDER, Plan, Rule, Step};
+use super::{Arrival, ClockGuardModel, ONE_HOLDER, Plan, Rule, Step};
 
 /// The clock of node 1 steps by so many seconds. The first client holds the lock on nodes 0 and 1. The others reach
 /// nodes 1 and 2.
-fn scenario(rule: Rule, by: u64, ttls: &[u32], arrives: Arrival) -> Clocks {
+fn scenario(rule: Rule, by: u64, ttls: &[u32], arrives: Arrival) -> ClockGuardModel {
     let mut clients: Vec<_> = ttls
         .iter()
         .map(|ttl| Plan {
@@ -18,7 +18,7 @@ fn scenario(rule: Rule, by: u64, ttls: &[u32], arrives: Arrival) -> Clocks {
         .collect();
     clients[0].arrives = Arrival::Long;
     clients[0].asks = [true, true, false];
-    Clocks {
+    ClockGuardModel {
         rule,
         steps: 5,
         menu: vec![(1, Duration::from_secs(by))],
@@ -29,7 +29,7 @@ fn scenario(rule: Rule, by: u64, ttls: &[u32], arrives: Arrival) -> Clocks {
 }
 
 /// The clocks of two nodes are stepped in turn, and the clients are there to see it.
-fn in_turn(rule: Rule) -> Clocks {
+fn in_turn(rule: Rule) -> ClockGuardModel {
     let mut model = scenario(rule, 9, &[4, 4], Arrival::Long);
     model.menu.push((0, Duration::from_secs(9)));
     model.clients[1].asks = [true; 3];
@@ -37,29 +37,29 @@ fn in_turn(rule: Rule) -> Clocks {
 }
 
 /// A clock steps by less than the longest lease while all of them race.
-fn racing(rule: Rule) -> Clocks {
-    Clocks {
+fn racing(rule: Rule) -> ClockGuardModel {
+    ClockGuardModel {
         race: true,
         ..scenario(rule, 2, &[4, 4], Arrival::Long)
     }
 }
 
 /// The holder's lease is longer than the other's.
-fn unequal(rule: Rule) -> Clocks {
+fn unequal(rule: Rule) -> ClockGuardModel {
     // Until the longer lease is over.
-    Clocks {
+    ClockGuardModel {
         steps: 10,
         ..scenario(rule, 9, &[8, 1], Arrival::Long)
     }
 }
 
 /// A client comes after the clock of one node was stepped.
-fn newcomer(rule: Rule) -> Clocks {
+fn newcomer(rule: Rule) -> ClockGuardModel {
     scenario(rule, 9, &[4, 4], Arrival::Later)
 }
 
 /// A client comes after the clock of one node was stepped under the eyes of another one.
-fn witnessed(rule: Rule) -> Clocks {
+fn witnessed(rule: Rule) -> ClockGuardModel {
     let mut model = scenario(rule, 9, &[4, 4, 4], Arrival::Later);
     model.clients[1].arrives = Arrival::Long;
     model.clients[1].asks = [false; 3];
@@ -67,14 +67,14 @@ fn witnessed(rule: Rule) -> Clocks {
 }
 
 /// Two clients come, and the first has met the nodes when the second does.
-fn newcomers(rule: Rule) -> Clocks {
-    Clocks {
+fn newcomers(rule: Rule) -> ClockGuardModel {
+    ClockGuardModel {
         steps: 4,
         ..scenario(rule, 9, &[2, 2, 2], Arrival::Later)
     }
 }
 
-type Scenario = (&'static str, fn(Rule) -> Clocks);
+type Scenario = (&'static str, fn(Rule) -> ClockGuardModel);
 
 #[test]
 fn no_two_leases_overlap_whatever_the_clocks_of_a_minority_do() {

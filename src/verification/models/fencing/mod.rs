@@ -35,25 +35,25 @@ enum Rule {
 }
 
 #[derive(Clone, Debug)]
-struct Fencing {
+struct FencingModel {
     rule: Rule,
     /// Each attempt's wall clock, which is its proposal.
     walls: Vec<u8>,
-    starts: Starts,
+    starts: StartOrder,
     /// The possible initial scores of the nodes. Nodes are interchangeable, so their order does not matter.
     scores: Vec<[u8; NODES]>,
     /// How many times a node loses its data.
     losses: u8,
     /// How many second rounds an attempt tries.
     rounds: usize,
-    commands: Commands,
+    commands: Interleaving,
     removal: Removal,
-    removed: Removed,
+    removed: RemovalTiming,
     /// The attempts of clients of 0.1.3 and before, which know no floor, as a bit set.
     floorless: u8,
     keys: Keys,
     /// The nodes that each attempt asks; those that are not named ask all of them.
-    lists: Vec<Nodes>,
+    lists: Vec<RequiredQuorums>,
 }
 
 /// Whom an attempt keeps out.
@@ -67,7 +67,7 @@ enum Keys {
 
 /// The nodes of which an attempt needs a quorum. The first node is on both lists.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Nodes {
+enum RequiredQuorums {
     /// The next list.
     All,
     /// The present list.
@@ -91,7 +91,7 @@ enum Removal {
 
 /// When nodes remove scores.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Removed {
+enum RemovalTiming {
     /// At any moment, because clocks may go back.
     Always,
     /// Once they are older than all attempts that have not ended: clocks are right.
@@ -100,7 +100,7 @@ enum Removed {
 
 /// Where commands of other attempts may run in between.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Commands {
+enum Interleaving {
     /// `SET` and `ZADD` are two steps.
     Apart,
     /// `SET` and `ZADD` are one step, which makes fewer states.
@@ -109,7 +109,7 @@ enum Commands {
 
 /// Which attempt may begin when.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Starts {
+enum StartOrder {
     AnyOrder,
     /// Attempts begin in the order of their clocks.
     InOrder,
@@ -142,7 +142,7 @@ enum Key {
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 struct Messages {
     acquire: Acquire,
-    second: Second,
+    second: SecondRound,
     /// Raises of rounds that have ended and that may still be executed; 0 is none.
     late: [u8; ROUNDS_MAX],
 }
@@ -162,7 +162,7 @@ enum Acquire {
 }
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
-enum Second {
+enum SecondRound {
     NotAsked,
     Reading,
     Read(u8),
@@ -222,14 +222,14 @@ enum Step {
     NodeRemovesScore(usize),
 }
 
-impl Model for Fencing {
+impl Model for FencingModel {
     type State = State;
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
         let messages = Messages {
             acquire: Acquire::Unsent,
-            second: Second::NotAsked,
+            second: SecondRound::NotAsked,
             late: [0; ROUNDS_MAX],
         };
         let node = |score| Node {
@@ -274,10 +274,10 @@ impl Model for Fencing {
                     Acquire::Unsent | Acquire::GrantedAnd(..) | Acquire::Over => {}
                 }
                 match messages.second {
-                    Second::Reading => steps.push(Step::Read(attempt, node)),
-                    Second::Raising => steps.push(Step::Raise(attempt, node)),
-                    Second::AboveScore(_) => steps.push(Step::ReadFloor(attempt, node)),
-                    Second::NotAsked | Second::Read(_) | Second::Answered(_) => {}
+                    SecondRound::Reading => steps.push(Step::Read(attempt, node)),
+                    SecondRound::Raising => steps.push(Step::Raise(attempt, node)),
+                    SecondRound::AboveScore(_) => steps.push(Step::ReadFloor(attempt, node)),
+                    SecondRound::NotAsked | SecondRound::Read(_) | SecondRound::Answered(_) => {}
                 }
                 let late = (0..ROUNDS_MAX).filter(|which| messages.late[*which] > 0);
                 steps.extend(late.map(|which| Step::RaiseLate(attempt, node, which)));
@@ -318,7 +318,7 @@ impl Model for Fencing {
                 } else {
                     Acquire::Denied
                 };
-                if self.commands == Commands::Together {
+                if self.commands == Interleaving::Together {
                     return self.next_state(&next, Step::Zadd(attempt, node));
                 }
             }
@@ -335,7 +335,10 @@ impl Model for Fencing {
                 } else {
                     Acquire::GrantedAnd(raised, count)
                 };
-                if self.commands == Commands::Together && is_awaited && self.reads_floor(attempt) {
+                if self.commands == Interleaving::Together
+                    && is_awaited
+                    && self.reads_floor(attempt)
+                {
                     return self.next_state(&next, Step::ReadFloor(attempt, node));
                 }
             }
@@ -358,17 +361,17 @@ impl Model for Fencing {
                         | Phase::Returned(_)
                         | Phase::GivenUp => Acquire::Over,
                     };
-                } else if let (Second::AboveScore(raised), Phase::Raising(token)) =
+                } else if let (SecondRound::AboveScore(raised), Phase::Raising(token)) =
                     (messages.second, phase)
                 {
-                    messages.second = Second::Answered(above(raised, token));
+                    messages.second = SecondRound::Answered(above(raised, token));
                 }
             }
             Step::Decide(attempt, nodes) => self.decide(&mut next, attempt, nodes),
             Step::Read(attempt, node) => {
                 let Node { score, floor, .. } = nodes[node];
                 let floor = if self.reads_floor(attempt) { floor } else { 0 };
-                nodes[node].messages[attempt].second = Second::Read(score.max(floor));
+                nodes[node].messages[attempt].second = SecondRound::Read(score.max(floor));
             }
             Step::ChooseToken(attempt) => self.choose_token(&mut next, attempt)?,
             Step::Raise(attempt, node) => {
@@ -377,10 +380,10 @@ impl Model for Fencing {
                 };
                 let (raised, _) = self.zadd(&mut nodes[node], token, true);
                 if !self.reads_floor(attempt) {
-                    nodes[node].messages[attempt].second = Second::Answered(raised);
+                    nodes[node].messages[attempt].second = SecondRound::Answered(raised);
                 } else {
-                    nodes[node].messages[attempt].second = Second::AboveScore(raised);
-                    if self.commands == Commands::Together {
+                    nodes[node].messages[attempt].second = SecondRound::AboveScore(raised);
+                    if self.commands == Interleaving::Together {
                         return self.next_state(&next, Step::ReadFloor(attempt, node));
                     }
                 }

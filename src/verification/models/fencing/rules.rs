@@ -2,24 +2,24 @@
 //! deliberately wrong alternatives.
 
 use super::{
-    Acquire, Attempt, Fencing, NODES, Node, Nodes, Phase, Raised, Removal, Removed, Rule, Second,
-    Starts, State,
+    Acquire, Attempt, FencingModel, NODES, Node, Phase, Raised, Removal, RemovalTiming,
+    RequiredQuorums, Rule, SecondRound, StartOrder, State,
 };
 use crate::protocol::{
-    Decision, Fence, Hold, Next, NodeSet, Quorum, QuorumSize, Raise, Round, RoundFailure, Vote,
-    proposal,
+    AttemptStep, Decision, Fence, LeaseState, NodeSet, Quorum, QuorumSize, Raise, Round,
+    RoundFailure, Vote, propose_token,
 };
 use crate::types::{Moment, NodeId, Ttl};
 
-impl Fencing {
+impl FencingModel {
     /// The quorum that an attempt needs.
     pub(super) fn quorum(&self, attempt: usize) -> Quorum {
         let first = Quorum::majority(1);
         match self.lists.get(attempt) {
-            None | Some(Nodes::All) => Quorum::majority(NODES),
-            Some(Nodes::First) => first,
-            Some(Nodes::OfBothLists) => {
-                let next = first.with_next(NodeSet::first(NODES), QuorumSize::Majority);
+            None | Some(RequiredQuorums::All) => Quorum::majority(NODES),
+            Some(RequiredQuorums::First) => first,
+            Some(RequiredQuorums::OfBothLists) => {
+                let next = first.with_next(NodeSet::first_n(NODES), QuorumSize::Majority);
                 next.unwrap()
             }
         }
@@ -27,8 +27,8 @@ impl Fencing {
 
     pub(super) fn may_start(&self, state: &State, attempt: usize) -> bool {
         match self.starts {
-            Starts::AnyOrder => true,
-            Starts::InOrder => attempt == 0 || state.attempts[attempt - 1].phase != Phase::Idle,
+            StartOrder::AnyOrder => true,
+            StartOrder::InOrder => attempt == 0 || state.attempts[attempt - 1].phase != Phase::Idle,
         }
     }
 
@@ -38,7 +38,7 @@ impl Fencing {
         let reads_first = self.removal == Removal::FloorReadBefore && !self.is_floorless(attempt);
         let seen = if reads_first { floors.max() } else { None };
         let seen = seen.unwrap_or(0);
-        small(proposal(self.walls[attempt].into(), seen.into()).unwrap())
+        small(propose_token(self.walls[attempt].into(), seen.into()).unwrap())
     }
 
     /// Whether all of these nodes, a bit set, have granted, and are a quorum.
@@ -70,7 +70,8 @@ impl Fencing {
             Phase::Returned(_) | Phase::GivenUp => false,
             Phase::Idle | Phase::Acquiring | Phase::Reading | Phase::Raising(_) => true,
         });
-        let is_old = self.removed == Removed::Always || not_ended.all(|(_, wall)| score < *wall);
+        let is_old =
+            self.removed == RemovalTiming::Always || not_ended.all(|(_, wall)| score < *wall);
         self.removal != Removal::Never && score > 0 && is_old
     }
 
@@ -115,15 +116,17 @@ impl Fencing {
             *phase = Phase::Returned(largest);
             return;
         }
-        *phase = match hold.next(NOW) {
-            Next::Raise(nodes) => {
+        *phase = match hold.next_step(NOW) {
+            AttemptStep::Raise(nodes) => {
                 for node in nodes.iter() {
-                    state.nodes[node.0].messages[attempt].second = Second::Reading;
+                    state.nodes[node.0].messages[attempt].second = SecondRound::Reading;
                 }
                 Phase::Reading
             }
-            Next::Held => Phase::Returned(token),
-            other @ (Next::Wait(_) | Next::AskAgain | Next::TooLate { .. }) => {
+            AttemptStep::Held => Phase::Returned(token),
+            other @ (AttemptStep::Wait(_)
+            | AttemptStep::RetryWithNewTerm
+            | AttemptStep::TooLate { .. }) => {
                 unreachable!("{other:?}")
             }
         };
@@ -133,12 +136,12 @@ impl Fencing {
     /// failed.
     pub(super) fn choose_token(&self, state: &mut State, attempt: usize) -> Option<()> {
         let score = |node: &Node| match node.messages[attempt].second {
-            Second::Read(score) => Some(f64::from(score)),
-            Second::NotAsked
-            | Second::Reading
-            | Second::Raising
-            | Second::AboveScore(_)
-            | Second::Answered(_) => None,
+            SecondRound::Read(score) => Some(f64::from(score)),
+            SecondRound::NotAsked
+            | SecondRound::Reading
+            | SecondRound::Raising
+            | SecondRound::AboveScore(_)
+            | SecondRound::Answered(_) => None,
         };
         let quorum = self.quorum(attempt);
         let has_read = |node: &NodeId| score(&state.nodes[node.0]).is_some();
@@ -150,14 +153,14 @@ impl Fencing {
         for node in quorum.all().iter() {
             hold.handle_acquired(node, Vote::Granted, Raise::Stale, NOW);
         }
-        hold.next(NOW);
+        hold.next_step(NOW);
         // The margin that this attempt draws.
         let margin = state.attempts[attempt].lost.into();
         hold.handle_not_raised(RoundFailure::Contended, margin, NOW);
-        let token = hold.handle_tokens(&scores, self.walls[attempt].into());
+        let token = hold.handle_scores(&scores, self.walls[attempt].into());
         let token = small(token.unwrap());
         state.attempts[attempt].phase = Phase::Raising(token);
-        ask_again(state, attempt, Second::Raising);
+        ask_again(state, attempt, SecondRound::Raising);
         Some(())
     }
 
@@ -170,10 +173,13 @@ impl Fencing {
         let mut round = Round::new(quorum);
         for node in quorum.all().iter() {
             let vote = match state.nodes[node.0].messages[attempt].second {
-                Second::Answered(Raised::Yes) => Vote::Granted,
-                Second::Answered(Raised::No) => Vote::Denied,
-                Second::NotAsked => Vote::Unknown,
-                Second::Reading | Second::Read(_) | Second::Raising | Second::AboveScore(_) => {
+                SecondRound::Answered(Raised::Yes) => Vote::Granted,
+                SecondRound::Answered(Raised::No) => Vote::Denied,
+                SecondRound::NotAsked => Vote::Unknown,
+                SecondRound::Reading
+                | SecondRound::Read(_)
+                | SecondRound::Raising
+                | SecondRound::AboveScore(_) => {
                     continue;
                 }
             };
@@ -195,28 +201,28 @@ impl Fencing {
         let reads_again = *phase == Phase::Reading;
         for node in &mut state.nodes {
             let messages = &mut node.messages[attempt];
-            if messages.second == Second::Raising {
+            if messages.second == SecondRound::Raising {
                 // The values stay in ascending order. The first value is free, because at most as many rounds
                 // as values have failed.
                 messages.late[0] = token;
                 messages.late.sort_unstable();
             }
             if !reads_again {
-                messages.second = Second::NotAsked;
+                messages.second = SecondRound::NotAsked;
             }
         }
         if reads_again {
-            ask_again(state, attempt, Second::Reading);
+            ask_again(state, attempt, SecondRound::Reading);
         }
         Some(())
     }
 }
 
 /// Asks all nodes that were asked before.
-fn ask_again(state: &mut State, attempt: usize, question: Second) {
+fn ask_again(state: &mut State, attempt: usize, question: SecondRound) {
     for node in &mut state.nodes {
         let second = &mut node.messages[attempt].second;
-        if *second != Second::NotAsked {
+        if *second != SecondRound::NotAsked {
             *second = question;
         }
     }
@@ -235,9 +241,9 @@ pub(super) fn token(attempt: &Attempt) -> Option<u8> {
 const NOW: Moment = Moment::from_nanos(0);
 
 /// An attempt that proposes this token.
-fn ask(quorum: Quorum, token: u8) -> Hold {
+fn ask(quorum: Quorum, token: u8) -> LeaseState {
     let fence = Fence::Token(token.into());
-    Hold::exact(quorum, Ttl::from_millis(1000), fence, NOW)
+    LeaseState::exact(quorum, Ttl::from_millis(1000), fence, NOW)
 }
 
 fn small(token: u64) -> u8 {

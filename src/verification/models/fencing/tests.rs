@@ -2,14 +2,15 @@
 
 use super::super::{ALL, BOUNDS, Bounds, find, search, these};
 use super::{
-    Commands, Fencing, IN_ORDER, Keys, Nodes, ROUNDS_MAX, Removal, Removed, Rule, Starts, UNIQUE,
+    FencingModel, IN_ORDER, Interleaving, Keys, ROUNDS_MAX, Removal, RemovalTiming,
+    RequiredQuorums, Rule, StartOrder, UNIQUE,
 };
 
-fn fencing(rule: Rule, walls: &[u8]) -> Fencing {
-    Fencing {
+fn fencing(rule: Rule, walls: &[u8]) -> FencingModel {
+    FencingModel {
         rule,
         walls: walls.to_vec(),
-        starts: Starts::AnyOrder,
+        starts: StartOrder::AnyOrder,
         scores: these(2, &[[0, 0, 0], [0, 1, 2], [0, 0, 2]]).to_vec(),
         losses: 0,
         rounds: if BOUNDS == Bounds::Quick {
@@ -17,9 +18,9 @@ fn fencing(rule: Rule, walls: &[u8]) -> Fencing {
         } else {
             ROUNDS_MAX
         },
-        commands: Commands::Apart,
+        commands: Interleaving::Apart,
         removal: Removal::Never,
-        removed: Removed::Always,
+        removed: RemovalTiming::Always,
         floorless: 0,
         keys: Keys::One,
         lists: Vec::new(),
@@ -37,16 +38,16 @@ fn two_attempts_whatever_they_propose() {
 
 #[test]
 fn three_attempts() {
-    let model = Fencing {
+    let model = FencingModel {
         scores: vec![[0, 0, 1]],
         rounds: 1,
         ..fencing(Rule::Shipped, &[1, 2, 1])
     };
     let rules = [UNIQUE, IN_ORDER];
     search("fencing, three attempts", &model, &rules, 20_000_000);
-    let together = Fencing {
+    let together = FencingModel {
         rounds: 0,
-        commands: Commands::Together,
+        commands: Interleaving::Together,
         ..model
     };
     let name = "fencing, three attempts, SET and ZADD as one, no second round";
@@ -59,9 +60,9 @@ fn three_attempts() {
 fn nodes_that_forget_while_clocks_agree() {
     for losses in [1, 2] {
         let name = format!("fencing, nodes forget {losses} times, clocks grow");
-        let model = Fencing {
+        let model = FencingModel {
             losses,
-            starts: Starts::InOrder,
+            starts: StartOrder::InOrder,
             rounds: 1,
             ..fencing(Rule::Shipped, &[4, 6])
         };
@@ -74,7 +75,7 @@ fn nodes_that_forget_while_clocks_agree() {
 
 #[test]
 fn wrong_rules_are_found_wrong() {
-    let forgetful = Fencing {
+    let forgetful = FencingModel {
         losses: 1,
         ..fencing(Rule::Shipped, &[1, 1])
     };
@@ -92,8 +93,8 @@ fn wrong_rules_are_found_wrong() {
 }
 
 /// Nodes remove scores at any moment.
-fn removing(removal: Removal, walls: &[u8]) -> Fencing {
-    Fencing {
+fn removing(removal: Removal, walls: &[u8]) -> FencingModel {
+    FencingModel {
         removal,
         scores: vec![[0; 3]],
         rounds: 1,
@@ -104,12 +105,12 @@ fn removing(removal: Removal, walls: &[u8]) -> Fencing {
 #[test]
 fn tokens_grow_although_scores_are_removed_and_clocks_go_back() {
     for (walls, rounds, commands) in [
-        (&[3, 1][..], 1, Commands::Apart),
-        (&[1, 1], 0, Commands::Apart),
-        (&[3, 2, 1], 0, Commands::Together),
+        (&[3, 1][..], 1, Interleaving::Apart),
+        (&[1, 1], 0, Interleaving::Apart),
+        (&[3, 2, 1], 0, Interleaving::Together),
     ] {
         let name = format!("fencing, scores are removed, {walls:?}, {rounds} rounds");
-        let model = Fencing {
+        let model = FencingModel {
             rounds,
             commands,
             ..removing(Removal::Floor, walls)
@@ -121,7 +122,7 @@ fn tokens_grow_although_scores_are_removed_and_clocks_go_back() {
 /// Permits of one semaphore are held side by side.
 #[test]
 fn tokens_of_permits_grow_although_scores_are_removed() {
-    let permits = Fencing {
+    let permits = FencingModel {
         keys: Keys::Permits,
         ..removing(Removal::Floor, &[3, 1])
     };
@@ -133,13 +134,13 @@ fn tokens_of_permits_grow_although_scores_are_removed() {
 #[test]
 fn tokens_grow_on_two_lists_of_nodes_although_scores_are_removed() {
     for lists in [
-        [Nodes::First, Nodes::OfBothLists],
-        [Nodes::OfBothLists, Nodes::First],
-        [Nodes::OfBothLists, Nodes::All],
-        [Nodes::All, Nodes::OfBothLists],
+        [RequiredQuorums::First, RequiredQuorums::OfBothLists],
+        [RequiredQuorums::OfBothLists, RequiredQuorums::First],
+        [RequiredQuorums::OfBothLists, RequiredQuorums::All],
+        [RequiredQuorums::All, RequiredQuorums::OfBothLists],
     ] {
         let name = format!("fencing, scores are removed, {lists:?}");
-        let model = Fencing {
+        let model = FencingModel {
             lists: lists.to_vec(),
             ..removing(Removal::Floor, &[3, 1])
         };
@@ -151,7 +152,7 @@ fn tokens_grow_on_two_lists_of_nodes_although_scores_are_removed() {
 /// every attempt, and then no floor is needed.
 #[test]
 fn only_the_floor_keeps_the_order_where_clocks_go_back() {
-    let beside_floorless = Fencing {
+    let beside_floorless = FencingModel {
         floorless: 0b10,
         ..removing(Removal::Floor, &[3, 1])
     };
@@ -165,10 +166,10 @@ fn only_the_floor_keeps_the_order_where_clocks_go_back() {
     ];
     for (name, model) in models {
         find(&format!("fencing, {name}"), model.clone(), &[IN_ORDER]);
-        let right = Fencing {
-            removed: Removed::Old,
+        let right = FencingModel {
+            removed: RemovalTiming::Old,
             walls: vec![2, 4],
-            starts: Starts::InOrder,
+            starts: StartOrder::InOrder,
             ..model
         };
         let name = format!("fencing, {name}, clocks are right");

@@ -1,8 +1,8 @@
 //! A model of a membership change, with exact clocks. Clients use the old node list (0, 1, 2), both
 //! lists, or the new list (2, 3, 4).
 //!
-//! Nodes store real records, which only the shipped `Record::after` changes. The shipped `Quorum`
-//! and `NodeView::bar` decide attempts. A client observes some nodes and later makes an attempt on
+//! Nodes store real records, which only the shipped `NodeRecord::after` changes. The shipped `Quorum`
+//! and `NodeView::membership_refusal` decide attempts. A client observes some nodes and later makes an attempt on
 //! some nodes; anything may happen in between, including the passing of time. Each client does so a
 //! limited number of times.
 //!
@@ -20,8 +20,8 @@ use std::time::Duration;
 use stateright::{Model, Property};
 
 use crate::protocol::{
-    ChangeProgress, ClockReading, ListRefusal, NamedNodes, NodeSet, NodeView, Observation, Quorum,
-    QuorumSize, Record,
+    ChangeProgress, ClockReading, Membership, MembershipRefusal, NodeRecord, NodeSet, NodeView,
+    Observation, Quorum, QuorumSize,
 };
 use crate::types::{Moment, NodeId};
 
@@ -60,7 +60,7 @@ enum Rule {
 }
 
 #[derive(Clone, Debug)]
-struct Changes {
+struct MembershipModel {
     rule: Rule,
     /// The number of steps by which time advances.
     steps: u8,
@@ -79,7 +79,7 @@ struct State {
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 struct Node {
-    record: Record,
+    record: NodeRecord,
     /// The holder of the key, and when the key expires.
     key: Option<(usize, u8)>,
 }
@@ -90,7 +90,7 @@ struct Client {
     has_observed: bool,
     has_attempted: bool,
     /// What the client saw last of each node: when, whether the node has a vote, and how far the change was.
-    seen: [Option<(u8, Option<ListRefusal>, ChangeProgress)>; NODES],
+    seen: [Option<(u8, Option<MembershipRefusal>, ChangeProgress)>; NODES],
     /// Until when the client holds the lock.
     holds: u8,
 }
@@ -103,7 +103,7 @@ enum Step {
     Attempt(usize, u8),
 }
 
-impl Changes {
+impl MembershipModel {
     fn next(&self, state: &State, step: Step) -> Option<State> {
         let mut next = state.clone();
         match step {
@@ -130,7 +130,7 @@ impl Changes {
         }
         let client = &mut state.clients[number];
         client.has_observed = true;
-        let both = NamedNodes::from(LISTS[BOTH]);
+        let both = Membership::from(LISTS[BOTH]);
         for node in nodes(reached) {
             let is_closed = |i: &usize| {
                 let seen = client.seen[*i];
@@ -144,23 +144,26 @@ impl Changes {
             };
             let record = &mut state.nodes[node].record;
             if self.rule == Rule::ClosedTooEarly && number == BOTH {
-                let others = record.lists.iter_mut().filter(|(list, _)| **list != both);
+                let others = record
+                    .memberships
+                    .iter_mut()
+                    .filter(|(list, _)| **list != both);
                 others.for_each(|(_, used)| used.last = 0);
             }
             let look = look(LISTS[number], state.now, is_present_closed);
-            *record = Record::after(Some(&*record), &look);
+            *record = NodeRecord::after_observation(Some(&*record), &look);
             // The number of changes matters to the restart guard alone.
             record.sequence = 0;
             let at = Moment::from_nanos(0) + STEP * u32::from(state.now);
             let reading = ClockReading::at(at, look.now);
             let view = NodeView::new(record.clone(), reading, LISTS[number]);
-            let progress = record.lists.get(&both).map(|used| used.progress);
-            let is_heeded = |bar: &ListRefusal| match bar {
-                ListRefusal::TooEarly => self.rule != Rule::NextNotAwaited,
-                ListRefusal::TooLate => self.rule != Rule::PresentNotClosed,
-                ListRefusal::InDispute | ListRefusal::OnlyAPart => true,
+            let progress = record.memberships.get(&both).map(|used| used.progress);
+            let is_heeded = |bar: &MembershipRefusal| match bar {
+                MembershipRefusal::ChangeNotDone => self.rule != Rule::NextNotAwaited,
+                MembershipRefusal::Retired => self.rule != Rule::PresentNotClosed,
+                MembershipRefusal::Conflict | MembershipRefusal::SubsetOfOlder => true,
             };
-            let bar = view.bar().filter(is_heeded);
+            let bar = view.membership_refusal().filter(is_heeded);
             client.seen[node] = Some((state.now, bar, progress.unwrap_or_default()));
         }
         Some(())
@@ -195,8 +198,8 @@ impl Changes {
 
 fn look(list: &str, now: u8, is_present_closed: bool) -> Observation<'static> {
     Observation {
-        is_declared: true,
-        list: list.into(),
+        is_declared_new: true,
+        membership: list.into(),
         is_present_closed,
         ..Observation::of_durable(1 + u64::from(now) * 10_000_000)
     }
@@ -216,12 +219,12 @@ fn nodes(reached: u8) -> impl Iterator<Item = usize> {
     (0..NODES).filter(move |node| reached >> node & 1 == 1)
 }
 
-impl Model for Changes {
+impl Model for MembershipModel {
     type State = State;
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let mut record = Record::after(None, &look("", 0, false));
+        let mut record = NodeRecord::after_observation(None, &look("", 0, false));
         record.sequence = 0;
         let node = Node { record, key: None };
         let state = State {

@@ -1,7 +1,7 @@
 //! The searches of this model.
 
 use super::super::{ALL, find, search, these};
-use super::{Changes, ONE_HOLDER, Rule};
+use super::{MembershipModel, ONE_HOLDER, Rule};
 
 const EACH: u8 = 0b11111;
 /// One node of each list, and the one on both.
@@ -9,8 +9,8 @@ const THREE: u8 = 0b01101;
 /// All nodes but the one on both lists.
 const FOUR: u8 = 0b11011;
 
-fn change(rule: Rule, both_reaches: &[u8]) -> Changes {
-    Changes {
+fn change(rule: Rule, both_reaches: &[u8]) -> MembershipModel {
+    MembershipModel {
         rule,
         steps: 9,
         comes_back: true,
@@ -20,7 +20,7 @@ fn change(rule: Rule, both_reaches: &[u8]) -> Changes {
 
 #[test]
 fn no_two_leases_overlap_while_the_node_list_changes() {
-    let nobody = Changes {
+    let nobody = MembershipModel {
         comes_back: false,
         steps: 5,
         ..change(Rule::Shipped, &[EACH, THREE])

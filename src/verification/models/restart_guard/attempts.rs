@@ -2,12 +2,13 @@
 
 use super::observing::{ask, at, ttl};
 use super::{
-    Aim, Client, Command, Key, KeyReply, Message, NODES, Phase, Renewals, Restarts, State,
+    Client, ClientGoal, Command, Key, KeyReply, Message, NODES, Phase, Renewals, RestartGuardModel,
+    State,
 };
-use crate::protocol::{Decision, Next, NodeSet, Purpose, Quorum, Raise, Renewal, Vote};
+use crate::protocol::{AttemptStep, Decision, NodeSet, Quorum, Raise, Renewal, Vote, VotePurpose};
 use crate::types::{Epoch, NodeId};
 
-impl Restarts {
+impl RestartGuardModel {
     /// Twice, because the list is complete only after the last node has been met.
     fn observe_all(&self, state: &mut State, number: usize) {
         let meets = &self.clients[number].meets;
@@ -19,17 +20,17 @@ impl Restarts {
     /// Begins an attempt that may succeed.
     pub(super) fn start(&self, state: &mut State, number: usize) -> Option<()> {
         let aim = self.clients[number].aim;
-        if aim == Aim::ObserveOnly || state.clients[number].phase != Phase::Idle {
+        if aim == ClientGoal::ObserveOnly || state.clients[number].phase != Phase::Idle {
             return None;
         }
         self.observe_all(state, number);
         let (now, client) = (state.now, &state.clients[number]);
-        let may = aim == Aim::Lock || client.seen.iter().all(Option::is_some);
+        let may = aim == ClientGoal::Lock || client.seen.iter().all(Option::is_some);
         may.then_some(())?;
         let asked: [bool; NODES] = std::array::from_fn(|node| client.can_ask(node, now));
         let counts: [bool; NODES] = std::array::from_fn(|node| {
-            let standing = self.standing(state, number, node, Purpose::Grant);
-            asked[node] && standing.counts.contains(&at(now))
+            let standing = self.standing(state, number, node, VotePurpose::Grant);
+            asked[node] && standing.counts_during.contains(&at(now))
         });
         if counts.iter().filter(|counts| **counts).count() < Quorum::majority(NODES).needed() {
             return None;
@@ -63,10 +64,10 @@ impl Restarts {
         // Due at any time.
         let ttl = ttl(self.clients[number].ttl);
         let now = at(state.now);
-        let sent_at = now.ago(ttl.as_duration());
+        let sent_at = now.saturating_sub(ttl.as_duration());
         let renewal = Renewal::new(ttl, sent_at, 0.0);
-        client.hold.keep(Some(renewal), None, now);
-        client.hold.renew(NodeSet::first(NODES), now);
+        client.hold.start_holding(Some(renewal), None, now);
+        client.hold.renew(NodeSet::first_n(NODES), now);
         (client.phase, client.renewed_at) = (Phase::Renewing, state.now);
         client.messages = [Message::Sent(Command::Extend); NODES];
         Some(())
@@ -83,10 +84,10 @@ impl Restarts {
             Command::Extend => state.clients[number].renewed_at,
             Command::Restore(sent) => sent,
         };
-        let renews = self.standing(state, number, node, Purpose::Renewal);
-        let counts = command == Command::Acquire || renews.counts.contains(&at(sent));
+        let renews = self.standing(state, number, node, VotePurpose::Renewal);
+        let counts = command == Command::Acquire || renews.counts_during.contains(&at(sent));
         let quarantine = self
-            .standing(state, number, node, Purpose::Grant)
+            .standing(state, number, node, VotePurpose::Grant)
             .quarantine;
         let client = &mut state.clients[number];
         let key = &mut state.servers[state.names[node]].data.key;
@@ -115,7 +116,7 @@ impl Restarts {
             Command::Restore(_) => hold.handle_restored(node, sent, vote, at(now)),
             Command::Extend => {
                 if let (Vote::Denied, Some(quarantine)) = (vote, quarantine) {
-                    hold.handle_forgotten(node, quarantine.forgot);
+                    hold.handle_state_loss(node, quarantine.state_lost_at);
                 }
                 for lacking in hold.handle_renewed(node, sent, vote, at(now)).iter() {
                     if hold.restore(lacking, Epoch::FIRST, at(now)) {
@@ -148,7 +149,7 @@ impl Client {
         }
         self.phase = match self.hold.round().decision() {
             Decision::Pending => return,
-            Decision::Won if self.hold.next(at(now)) == Next::Held => Phase::Holding,
+            Decision::Won if self.hold.next_step(at(now)) == AttemptStep::Held => Phase::Holding,
             Decision::Won | Decision::Failed => Phase::Over,
         };
     }

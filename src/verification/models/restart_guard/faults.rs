@@ -1,6 +1,6 @@
 //! The node faults in the restart guard model.
 
-use super::{Config, Data, Fault, Lost, Message, State};
+use super::{Config, Data, DataLoss, Fault, Message, State};
 
 impl State {
     /// Applies a fault; `None` if the fault is impossible.
@@ -26,18 +26,18 @@ impl State {
         }
     }
 
-    fn restart(&mut self, node: usize, lost: Lost, config: Config) -> Option<()> {
+    fn restart(&mut self, node: usize, lost: DataLoss, config: Config) -> Option<()> {
         let server = self.names[node];
         if !self.is_met(server) && self.servers[server].was_replica {
             return None;
         }
         let data = self.servers[server].data.clone();
         let data = match (lost, self.servers[server].config) {
-            (Lost::Nothing, _) => data,
-            (Lost::Locks, Config::Weak) => Data { key: None, ..data },
+            (DataLoss::Nothing, _) => data,
+            (DataLoss::Locks, Config::Weak) => Data { key: None, ..data },
             // A durable server loses all of its data or none of it.
-            (Lost::Locks, Config::Durable) => return None,
-            (Lost::All, _) => Data {
+            (DataLoss::Locks, Config::Durable) => return None,
+            (DataLoss::All, _) => Data {
                 record: None,
                 key: None,
             },

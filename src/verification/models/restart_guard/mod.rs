@@ -1,8 +1,8 @@
 //! A model of the restart guard, with exact clocks: clients and three nodes that restart, lose
 //! data, or are promoted, rolled back or replaced.
 //!
-//! Nodes store real records, which only the shipped `Record::after` changes. The shipped `Round`,
-//! `Hold` and `RestartGuard::standing` decide attempts. Time passes in steps of
+//! Nodes store real records, which only the shipped `NodeRecord::after` changes. The shipped `Round`,
+//! `LeaseState` and `RestartGuard::eligibility` decide attempts. Time passes in steps of
 //! [`STEP`](observing::STEP), which are longer than the library's margins and pauses. Each scenario
 //! has a set of faults. Each fault happens at most once, in any order and at any time, between any
 //! two observations or commands of any client.
@@ -22,7 +22,7 @@ mod tests;
 
 use stateright::{Model, Property};
 
-use crate::protocol::{Hold, NamedNodes, Record};
+use crate::protocol::{LeaseState, Membership, NodeRecord};
 
 const NODES: usize = 3;
 /// When a search begins: after the quarantine of the first records.
@@ -55,17 +55,17 @@ enum Rule {
 }
 
 #[derive(Clone, Debug)]
-struct Restarts {
+struct RestartGuardModel {
     rule: Rule,
     /// The number of steps by which time advances.
     steps: u8,
     menu: Vec<Fault>,
     /// The configuration of all servers.
     config: Config,
-    founding: Founding,
+    founding: InitialHistory,
     /// Whether all nodes are addresses of this machine.
     are_here: bool,
-    clients: Vec<Observer>,
+    clients: Vec<ClientSpec>,
     renewals: Renewals,
     /// The steps before the search begins.
     script: Vec<Step>,
@@ -73,16 +73,16 @@ struct Restarts {
 
 /// A client's settings and its aim.
 #[derive(Clone, Debug)]
-struct Observer {
+struct ClientSpec {
     /// The client's `max_ttl`, which is also the TTL of its lease, in steps.
     ttl: u8,
     /// The nodes that the client can reach, and observes, when it starts an attempt.
     meets: Vec<usize>,
-    aim: Aim,
+    aim: ClientGoal,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Aim {
+enum ClientGoal {
     Lock,
     /// As [`Lock`](Self::Lock), but only once the client has met all nodes.
     LockAfterMeetingAll,
@@ -91,7 +91,7 @@ enum Aim {
 
 /// How the nodes began.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Founding {
+enum InitialHistory {
     LongAgo,
     /// The nodes began long ago, and another server has alternated with one of them.
     InTurns,
@@ -114,7 +114,7 @@ enum Fault {
     /// The client with the first number observes the node with the second one, before that client starts an
     /// attempt.
     Observe(usize, usize),
-    Restart(usize, Lost, Config),
+    Restart(usize, DataLoss, Config),
     /// The node forgets everything while it runs on.
     Flush(usize),
     /// A first replica attaches to the node.
@@ -130,7 +130,7 @@ enum Fault {
 
 /// The data that a restart loses.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Lost {
+enum DataLoss {
     Nothing,
     /// The latest writes: the locks.
     Locks,
@@ -172,7 +172,7 @@ struct Server {
 /// The content of a server's file.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 struct Data {
-    record: Option<Record>,
+    record: Option<NodeRecord>,
     key: Option<Key>,
 }
 
@@ -186,26 +186,26 @@ struct Key {
 struct Client {
     /// When the client first observed a node.
     since: Option<u8>,
-    seen: [Option<Seen>; NODES],
-    list: NamedNodes,
-    left: NamedNodes,
+    seen: [Option<ObservedNode>; NODES],
+    list: Membership,
+    left: Membership,
     phase: Phase,
     sent_at: u8,
     renewed_at: u8,
-    hold: Hold,
+    hold: LeaseState,
     /// The last command to each node.
     messages: [Message; NODES],
 }
 
 /// A client's knowledge of a node.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
-struct Seen {
-    record: Record,
+struct ObservedNode {
+    record: NodeRecord,
     at: u8,
     is_up: bool,
     replaced: Option<u8>,
     /// The list that was announced to the node.
-    told: NamedNodes,
+    told: Membership,
 }
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
@@ -253,7 +253,7 @@ enum Step {
     Release(usize, usize),
 }
 
-impl Restarts {
+impl RestartGuardModel {
     /// Returns the state after a step; `None` if the step is impossible.
     fn next(&self, state: &State, step: Step) -> Option<State> {
         let mut next = state.clone();
@@ -281,7 +281,7 @@ impl Restarts {
     }
 }
 
-impl Model for Restarts {
+impl Model for RestartGuardModel {
     type State = State;
     type Action = Step;
 

@@ -4,24 +4,24 @@
 use std::time::Duration;
 
 use super::{
-    BEGIN, Client, Config, Data, Founding, Message, NODES, Phase, Restarts, Rule, Seen, Server,
-    State,
+    BEGIN, Client, Config, Data, InitialHistory, Message, NODES, ObservedNode, Phase,
+    RestartGuardModel, Rule, Server, State,
 };
 use crate::protocol::{
-    ClockReading, Durability, Fence, Hold, MemoryBreak, NamedNodes, NodeView, Observation, Purpose,
-    Quorum, Record, RecordChange, RestartGuard, Standing, lacking,
+    ClockReading, Durability, Eligibility, Fence, LeaseState, Membership, NodeRecord, NodeView,
+    Observation, Quorum, RecordVersion, RestartGuard, StateLoss, VotePurpose, missing_versions,
 };
-use crate::types::{Eviction, Guarding, Moment, Ttl};
+use crate::types::{Eviction, GuardMode, Moment, Ttl};
 
 /// A step of time: longer than the observation interval and all margins.
 pub(super) const STEP: Duration = Duration::from_secs(10);
 /// The servers: the three nodes, and a fourth that was a node of other clients.
 const SERVERS: [char; NODES + 1] = ['a', 'b', 'c', 'd'];
 
-impl Restarts {
+impl RestartGuardModel {
     pub(super) fn first_state(&self) -> State {
         let server = |number: usize| {
-            let is_used = number < NODES || self.founding != Founding::BesideIdle;
+            let is_used = number < NODES || self.founding != InitialHistory::BesideIdle;
             let data = Data {
                 record: is_used.then(|| self.first_record(number)),
                 key: None,
@@ -40,8 +40,8 @@ impl Restarts {
         let client = Client {
             since: None,
             seen: [None, None, None],
-            list: NamedNodes::default(),
-            left: NamedNodes::default(),
+            list: Membership::default(),
+            left: Membership::default(),
             phase: Phase::Idle,
             sent_at: 0,
             renewed_at: 0,
@@ -58,17 +58,17 @@ impl Restarts {
         }
     }
 
-    fn first_record(&self, server: usize) -> Record {
+    fn first_record(&self, server: usize) -> NodeRecord {
         let name = SERVERS[server];
-        let is_declared = self.founding == Founding::Declared;
+        let is_declared = self.founding == InitialHistory::Declared;
         let mut look = Observation {
             run_id: &format!("{name}:0"),
             replication_id: "0",
             durability: durability(self.config),
-            is_declared,
+            is_declared_new: is_declared,
             new_id: name.to_string(),
             max_ttl: ttl(1),
-            list: if server < NODES {
+            membership: if server < NODES {
                 "2 of a b c"
             } else {
                 "2 of d x y"
@@ -76,21 +76,21 @@ impl Restarts {
             .into(),
             ..Observation::of_durable(if is_declared { micros(BEGIN) } else { 0 })
         };
-        let mut record = Record::after(None, &look);
-        if self.founding == Founding::InTurns {
+        let mut record = NodeRecord::after_observation(None, &look);
+        if self.founding == InitialHistory::InTurns {
             // The fourth server has been the second node for a time.
             let others = SERVERS.into_iter().filter(|other| *other != name);
             let met = others.map(|other| {
-                let change = RecordChange {
+                let change = RecordVersion {
                     run: format!("{other}:0"),
                     sequence: 1,
                 };
                 (other.to_string(), change)
             });
-            look.met = met.collect();
+            look.peers = met.collect();
             for list in ["2 of a b c", "2 of a c d"] {
-                look.list = list.into();
-                record = Record::after(Some(&record), &look);
+                look.membership = list.into();
+                record = NodeRecord::after_observation(Some(&record), &look);
             }
         }
         record
@@ -106,7 +106,8 @@ impl Restarts {
         let client = &mut state.clients[number];
         let since = *client.since.get_or_insert(now);
         let mut old = server.data.record.clone();
-        let is_of_old = |seen: &&Seen| old.as_ref().is_some_and(|old| old.id == seen.record.id);
+        let is_of_old =
+            |seen: &&ObservedNode| old.as_ref().is_some_and(|old| old.id == seen.record.id);
         let others = (0..NODES).filter(|i| *i != node);
         let others: Vec<_> = others.filter_map(|i| client.seen[i].as_ref()).collect();
         let is_copy = others.iter().any(|other| is_of_old(other) && other.is_up);
@@ -116,19 +117,19 @@ impl Restarts {
             && self.rule != Rule::RollbackNotNoticed
         {
             let known: Vec<_> = others.iter().map(|other| other.known()).collect();
-            lacks = lacking(old, &known);
-            let own = own.map(|own| own.record.change());
-            lacks.extend(own.filter(|met| !old.knows(met)));
+            lacks = missing_versions(old, &known);
+            let own = own.map(|own| own.record.version());
+            lacks.extend(own.filter(|met| !old.includes_version(met)));
         }
         let met = others
             .iter()
-            .map(|other| (other.record.id.clone(), other.record.change()));
+            .map(|other| (other.record.id.clone(), other.record.version()));
         let met = met.collect();
         if let Some(old) = &mut old {
             old.is_durable |= self.rule == Rule::DurabilityNotNoted;
         }
         let mut durability = durability(server.config);
-        durability.syncs &= !server.has_replica;
+        durability.syncs_every_write &= !server.has_replica;
         let was_used = std::mem::replace(&mut server.is_used, true);
         let is_used = was_used && self.rule != Rule::FlushedBelieved;
         let is_believed = self.rule == Rule::YoungBelieved;
@@ -142,17 +143,18 @@ impl Restarts {
             // The id is derived from the process, so that a wiped node gets a new id each time.
             new_id: run_id.replace(':', ""),
             is_copy,
-            lacks,
+            missing_versions: lacks,
             max_ttl: ttl(self.clients[number].ttl),
-            age: STEP * u32::from(now - since),
-            list: client.list.clone(),
-            left: client.left.clone(),
-            met,
+            client_age: STEP * u32::from(now - since),
+            membership: client.list.clone(),
+            previous_membership: client.left.clone(),
+            peers: met,
             ..Observation::of_durable(micros(now))
         };
-        let mut record = Record::after(old.as_ref(), &look);
+        let mut record = NodeRecord::after_observation(old.as_ref(), &look);
         if self.rule == Rule::DeclarationKept {
-            record.is_declared |= old.is_some_and(|old| old.is_declared && old.id == record.id);
+            record.is_declared_new |=
+                old.is_some_and(|old| old.is_declared_new && old.id == record.id);
         }
         client.handle_observed(node, record.clone(), now);
         server.data.record = Some(record);
@@ -164,45 +166,45 @@ impl Restarts {
         state: &State,
         number: usize,
         node: usize,
-        purpose: Purpose,
-    ) -> Standing {
+        purpose: VotePurpose,
+    ) -> Eligibility {
         let max_ttl = ttl(self.clients[number].ttl);
         let is_left_out = |rules: &[Rule]| rules.contains(&self.rule);
-        let known = |seen: &Option<Seen>| {
+        let known = |seen: &Option<ObservedNode>| {
             let mut known = seen.as_ref()?.known();
             let record = known.record_mut();
             // A wiped node is also another node, which hides that another process made its record.
             let are_alike = is_left_out(&[Rule::MadeRecordBelieved, Rule::ServerNotNoticed]);
             if are_alike {
-                record.lists.clear();
+                record.memberships.clear();
             }
             let is_of_another_process =
-                record.broken_by == MemoryBreak::Made && !record.run.ends_with(":0");
+                record.state_loss == StateLoss::NoRecord && !record.run.ends_with(":0");
             if is_left_out(&[Rule::MadeRecordBelieved]) && is_of_another_process {
-                record.memory_since = 0;
+                record.intact_since = 0;
             }
             if is_left_out(&[Rule::OwnTtlAlone]) {
-                let announced = &mut record.announced;
+                let announced = &mut record.announced_ttls;
                 announced.retain(|ttl, _| *ttl == max_ttl.as_millis());
             }
-            known.replaced = known.replaced.filter(|_| !are_alike);
+            known.replaced_at = known.replaced_at.filter(|_| !are_alike);
             if is_left_out(&[Rule::TtlNotReadAgain]) {
                 known.reading.sent = at(state.now);
             }
             Some(known)
         };
         let guard = RestartGuard {
-            guarding: Guarding::On,
+            guarding: GuardMode::On,
             clock_drift_factor: 0.0,
             eviction: Eviction::Refused,
             max_ttl,
-            are_here: self.are_here,
+            all_nodes_local: self.are_here,
         };
         let known = state.clients[number].seen.each_ref().map(known);
-        let mut standing = guard.standing(node, &known, purpose);
-        let counts = &mut standing.counts;
+        let mut standing = guard.eligibility(node, &known, purpose);
+        let counts = &mut standing.counts_during;
         if is_left_out(&[Rule::TooShort]) {
-            counts.start = counts.start.ago(STEP + STEP / 2);
+            counts.start = counts.start.saturating_sub(STEP + STEP / 2);
         }
         // Introducing nodes to each other requires observing them again as well.
         if is_left_out(&[Rule::ServerNotNoticed, Rule::TtlNotReadAgain]) {
@@ -213,13 +215,13 @@ impl Restarts {
 }
 
 impl Client {
-    fn handle_observed(&mut self, node: usize, record: Record, now: u8) {
+    fn handle_observed(&mut self, node: usize, record: NodeRecord, now: u8) {
         let before = self.seen[node].take();
         let replaced = before.and_then(|before| {
             let is_same = before.record.id == record.id;
             if is_same { before.replaced } else { Some(now) }
         });
-        self.seen[node] = Some(Seen {
+        self.seen[node] = Some(ObservedNode {
             record,
             at: now,
             is_up: true,
@@ -235,19 +237,19 @@ impl Client {
             return;
         }
         ids.resize(NODES, "~");
-        let list = NamedNodes::from(&*format!("2 of {}", ids.join(" ")));
+        let list = Membership::from(&*format!("2 of {}", ids.join(" ")));
         if list != self.list {
             self.left = std::mem::replace(&mut self.list, list);
         }
     }
 }
 
-impl Seen {
+impl ObservedNode {
     fn known(&self) -> NodeView {
         let reading = ClockReading::at(at(self.at), micros(self.at));
         NodeView {
             is_up: self.is_up,
-            replaced: self.replaced.map(at),
+            replaced_at: self.replaced.map(at),
             ..NodeView::new(self.record.clone(), reading, self.told.clone())
         }
     }
@@ -261,14 +263,14 @@ impl State {
 
 fn durability(config: Config) -> Durability {
     Durability {
-        syncs: config == Config::Durable,
+        syncs_every_write: config == Config::Durable,
         ..Durability::FULL
     }
 }
 
 /// A client is about to ask for a lock.
-pub(super) fn ask(lasts: u8, now: u8) -> Hold {
-    Hold::exact(Quorum::majority(NODES), ttl(lasts), Fence::Off, at(now))
+pub(super) fn ask(lasts: u8, now: u8) -> LeaseState {
+    LeaseState::exact(Quorum::majority(NODES), ttl(lasts), Fence::Off, at(now))
 }
 
 pub(super) fn ttl(steps: u8) -> Ttl {

@@ -2,14 +2,15 @@
 
 use super::super::{self as models, BOUNDS, Bounds, find, search, these};
 use super::{
-    Aim, Config, Fault, Founding, Lost, NODES, ONE_HOLDER, Observer, Renewals, Restarts, Rule, Step,
+    ClientGoal, ClientSpec, Config, DataLoss, Fault, InitialHistory, NODES, ONE_HOLDER, Renewals,
+    RestartGuardModel, Rule, Step,
 };
 
-const LOCK: Aim = Aim::LockAfterMeetingAll;
+const LOCK: ClientGoal = ClientGoal::LockAfterMeetingAll;
 const ALL: [usize; NODES] = [0, 1, 2];
 
-fn observer(ttl: u8, aim: Aim) -> Observer {
-    Observer {
+fn observer(ttl: u8, aim: ClientGoal) -> ClientSpec {
+    ClientSpec {
         ttl,
         meets: ALL.to_vec(),
         aim,
@@ -17,19 +18,19 @@ fn observer(ttl: u8, aim: Aim) -> Observer {
 }
 
 /// The first client has met all nodes and holds the lock on nodes 0 and 1; then other clients come.
-fn scenario(rule: Rule, menu: &[Fault]) -> Restarts {
-    Restarts {
+fn scenario(rule: Rule, menu: &[Fault]) -> RestartGuardModel {
+    RestartGuardModel {
         rule,
         steps: 4,
         menu: menu.iter().copied().chain([Fault::Observe(2, 1)]).collect(),
         config: Config::Durable,
-        founding: Founding::LongAgo,
+        founding: InitialHistory::LongAgo,
         are_here: false,
         // The third client observes node 1 at any time before the second comes.
         clients: vec![
             observer(2, LOCK),
             observer(2, LOCK),
-            observer(2, Aim::ObserveOnly),
+            observer(2, ClientGoal::ObserveOnly),
         ],
         renewals: Renewals::No,
         script: vec![Step::Start(0), Step::Execute(0, 0), Step::Execute(0, 1)],
@@ -37,66 +38,69 @@ fn scenario(rule: Rule, menu: &[Fault]) -> Restarts {
 }
 
 /// Node 1 restarts as a server that keeps every write.
-fn restart(lost: Lost) -> Fault {
+fn restart(lost: DataLoss) -> Fault {
     Fault::Restart(1, lost, Config::Durable)
 }
 
 /// The node loses all data, is observed, and restarts once more with its data.
-fn wiped(rule: Rule) -> Restarts {
-    scenario(rule, &[restart(Lost::All), restart(Lost::Nothing)])
+fn wiped(rule: Rule) -> RestartGuardModel {
+    scenario(rule, &[restart(DataLoss::All), restart(DataLoss::Nothing)])
 }
 
 /// The server is weak at first, and durable when it is observed again. The record survives, but not the
 /// locks.
-fn weak(rule: Rule) -> Restarts {
-    Restarts {
+fn weak(rule: Rule) -> RestartGuardModel {
+    RestartGuardModel {
         config: Config::Weak,
-        ..scenario(rule, &[restart(Lost::Locks), restart(Lost::Nothing)])
+        ..scenario(
+            rule,
+            &[restart(DataLoss::Locks), restart(DataLoss::Nothing)],
+        )
     }
 }
 
 /// A replica attaches to a durable master and takes its place before any client has observed it again.
-fn promoted(rule: Rule) -> Restarts {
+fn promoted(rule: Rule) -> RestartGuardModel {
     scenario(rule, &[Fault::Attach(1), Fault::Promote(1)])
 }
 
 /// A wiped node gets its first replica, and may restart.
-fn attached(rule: Rule) -> Restarts {
-    let lost = restart(Lost::All);
-    Restarts {
+fn attached(rule: Rule) -> RestartGuardModel {
+    let lost = restart(DataLoss::All);
+    RestartGuardModel {
         steps: 3,
-        ..scenario(rule, &[lost, Fault::Attach(1), restart(Lost::Nothing)])
+        ..scenario(rule, &[lost, Fault::Attach(1), restart(DataLoss::Nothing)])
     }
 }
 
-fn declared(rule: Rule) -> Restarts {
-    let lost = [Lost::Locks, Lost::All].map(|lost| Fault::Restart(1, lost, Config::Weak));
-    Restarts {
+fn declared(rule: Rule) -> RestartGuardModel {
+    let lost = [DataLoss::Locks, DataLoss::All].map(|lost| Fault::Restart(1, lost, Config::Weak));
+    RestartGuardModel {
         config: Config::Weak,
-        founding: Founding::Declared,
+        founding: InitialHistory::Declared,
         ..scenario(rule, &lost)
     }
 }
 
 /// Another server, which is old, becomes node 1; then the first one comes back.
-fn swapped(rule: Rule) -> Restarts {
-    Restarts {
+fn swapped(rule: Rule) -> RestartGuardModel {
+    RestartGuardModel {
         steps: 6,
         ..scenario(rule, &[Fault::Swap(1, 3), Fault::Swap(1, 1)])
     }
 }
 
 /// As `swapped`, with a server that has been the node before.
-fn in_turns(rule: Rule) -> Restarts {
-    Restarts {
-        founding: Founding::InTurns,
+fn in_turns(rule: Rule) -> RestartGuardModel {
+    RestartGuardModel {
+        founding: InitialHistory::InTurns,
         ..swapped(rule)
     }
 }
 
 /// The holder has a longer TTL than the next client, which may have observed some nodes before.
-fn unequal(rule: Rule) -> Restarts {
-    let mut model = scenario(rule, &[restart(Lost::All)]);
+fn unequal(rule: Rule) -> RestartGuardModel {
+    let mut model = scenario(rule, &[restart(DataLoss::All)]);
     model.menu.truncate(1);
     model.menu.extend(ALL.map(|node| Fault::Observe(1, node)));
     model.clients = vec![observer(3, LOCK), observer(1, LOCK)];
@@ -105,14 +109,14 @@ fn unequal(rule: Rule) -> Restarts {
 
 /// The second client observed a node before the holder came, and cannot observe it again when it wants the
 /// lock.
-fn stale(rule: Rule) -> Restarts {
+fn stale(rule: Rule) -> RestartGuardModel {
     let mut model = unequal(rule);
-    model.clients[0] = Observer {
+    model.clients[0] = ClientSpec {
         ttl: 3,
         meets: vec![0, 1],
-        aim: Aim::Lock,
+        aim: ClientGoal::Lock,
     };
-    model.clients[1] = Observer {
+    model.clients[1] = ClientSpec {
         ttl: 1,
         meets: vec![1, 2],
         aim: LOCK,
@@ -125,8 +129,8 @@ fn stale(rule: Rule) -> Restarts {
 }
 
 /// The node restarts, is observed, and restarts with an older file.
-fn rolled_back(rule: Rule) -> Restarts {
-    let kept = restart(Lost::Nothing);
+fn rolled_back(rule: Rule) -> RestartGuardModel {
+    let kept = restart(DataLoss::Nothing);
     let mut model = scenario(rule, &[Fault::Load(1)]);
     // The holder comes after the node has restarted once.
     model.menu.extend([Fault::Save(1), kept]);
@@ -136,9 +140,9 @@ fn rolled_back(rule: Rule) -> Restarts {
 }
 
 /// A holder that renews sets its key again where it is missing. Both nodes that granted the lock restart.
-fn healed(rule: Rule) -> Restarts {
-    let lost = [0, 1].map(|node| Fault::Restart(node, Lost::All, Config::Weak));
-    let mut model = Restarts {
+fn healed(rule: Rule) -> RestartGuardModel {
+    let lost = [0, 1].map(|node| Fault::Restart(node, DataLoss::All, Config::Weak));
+    let mut model = RestartGuardModel {
         config: Config::Weak,
         renewals: Renewals::Yes,
         ..scenario(rule, &lost)
@@ -148,22 +152,22 @@ fn healed(rule: Rule) -> Restarts {
 }
 
 /// A holder that has not met all of its nodes announces the nodes that it uses.
-fn partly_met(rule: Rule) -> Restarts {
+fn partly_met(rule: Rule) -> RestartGuardModel {
     let mut model = scenario(rule, &[Fault::Swap(1, 3)]);
-    model.founding = Founding::InTurns;
-    model.clients[0] = Observer {
+    model.founding = InitialHistory::InTurns;
+    model.clients[0] = ClientSpec {
         ttl: 2,
         meets: vec![1, 2],
-        aim: Aim::Lock,
+        aim: ClientGoal::Lock,
     };
     model.script = vec![Step::Start(0), Step::Execute(0, 1), Step::Execute(0, 2)];
     model
 }
 
 /// Servers of this machine keep nothing on a disk. All of them restart.
-fn here(rule: Rule) -> Restarts {
-    let restarts = ALL.map(|node| Fault::Restart(node, Lost::All, Config::Weak));
-    Restarts {
+fn here(rule: Rule) -> RestartGuardModel {
+    let restarts = ALL.map(|node| Fault::Restart(node, DataLoss::All, Config::Weak));
+    RestartGuardModel {
         config: Config::Weak,
         are_here: true,
         ..scenario(rule, &restarts)
@@ -171,8 +175,8 @@ fn here(rule: Rule) -> Restarts {
 }
 
 /// The same, where all load a snapshot from before the lock.
-fn here_loaded(rule: Rule) -> Restarts {
-    let restarts = ALL.map(|node| Fault::Restart(node, Lost::Locks, Config::Weak));
+fn here_loaded(rule: Rule) -> RestartGuardModel {
+    let restarts = ALL.map(|node| Fault::Restart(node, DataLoss::Locks, Config::Weak));
     let mut model = here(rule);
     model.menu.splice(..restarts.len(), restarts);
     model
@@ -180,9 +184,9 @@ fn here_loaded(rule: Rule) -> Restarts {
 
 /// The same, where all are flushed before the next client comes. Nobody can notice it between an observation
 /// and a grant.
-fn flushed(rule: Rule) -> Restarts {
+fn flushed(rule: Rule) -> RestartGuardModel {
     let flushes = ALL.map(Fault::Flush);
-    let mut model = Restarts {
+    let mut model = RestartGuardModel {
         menu: flushes.into(),
         steps: 6,
         ..here(rule)
@@ -193,8 +197,8 @@ fn flushed(rule: Rule) -> Restarts {
 }
 
 /// The same, where the address of one comes to lead to another server.
-fn here_swapped(rule: Rule) -> Restarts {
-    Restarts {
+fn here_swapped(rule: Rule) -> RestartGuardModel {
+    RestartGuardModel {
         are_here: true,
         ..swapped(rule)
     }
@@ -202,17 +206,17 @@ fn here_swapped(rule: Rule) -> Restarts {
 
 /// The address of one comes to lead to a server that nobody has used, and the next client cannot reach the
 /// node that would tell of the holder.
-fn here_idle(rule: Rule) -> Restarts {
-    let mut model = Restarts {
+fn here_idle(rule: Rule) -> RestartGuardModel {
+    let mut model = RestartGuardModel {
         are_here: true,
         ..scenario(rule, &[Fault::Swap(1, 3)])
     };
-    model.founding = Founding::BesideIdle;
+    model.founding = InitialHistory::BesideIdle;
     model.clients = [[1, 2], [0, 1]]
-        .map(|meets| Observer {
+        .map(|meets| ClientSpec {
             ttl: 2,
             meets: meets.into(),
-            aim: Aim::Lock,
+            aim: ClientGoal::Lock,
         })
         .into();
     model.menu.truncate(1);
@@ -220,7 +224,7 @@ fn here_idle(rule: Rule) -> Restarts {
     model
 }
 
-type Scenario = (&'static str, fn(Rule) -> Restarts);
+type Scenario = (&'static str, fn(Rule) -> RestartGuardModel);
 
 const SCENARIOS: [Scenario; 17] = [
     ("restarts, a promotion", promoted),
