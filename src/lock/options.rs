@@ -264,8 +264,10 @@ macro_rules! lock_methods {
             /// have set the key, and the next waiter continues immediately. A future that is kept
             /// but not polled, for example by a `select!` in a loop, loses its place one
             /// `node_timeout` after it was woken, and rejoins at the end of the queue when it is
-            /// polled again. If polling stops in the middle of an attempt, the keys stay until the
-            /// future is polled or dropped, or until they expire.
+            /// polled again. If other tasks of the process keep the lock busy, that can repeat
+            /// until `max_wait` is over: spawn the future if the other branches of the `select!`
+            /// take that long. If polling stops in the middle of an attempt, the keys stay until
+            /// the future is polled or dropped, or until they expire.
             pub async fn lock(&self) -> Result<crate::Guard, crate::LockError> {
                 self.locking.lock().await
             }
