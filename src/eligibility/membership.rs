@@ -107,7 +107,7 @@ impl EligibilityTracker {
 
     /// Returns the [older superset](superset_in_use) that excludes our voter set, according to the records
     /// of the connected nodes. `read` is the node that is being observed, with its new record and
-    /// clock reading.
+    /// the time up to which that record is complete.
     fn excluding_superset<'a>(
         &self,
         members: &'a [TrackedNode],
@@ -124,9 +124,14 @@ impl EligibilityTracker {
             .enumerate()
             .filter_map(|(i, member)| match read {
                 Some((node, record, clock)) if node.0 == i => Some((record, clock)),
-                Some(_) | None => member
-                    .view_if_connected()
-                    .map(|known| (&*known.record, known.reading.clock)),
+                Some(_) | None => member.view_if_connected().map(|known| {
+                    (
+                        &*known.record,
+                        known
+                            .record
+                            .complete_until(known.reading.clock, known.uptime),
+                    )
+                }),
             });
         superset_in_use(ours, &records.collect::<Vec<_>>())
     }

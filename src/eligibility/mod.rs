@@ -319,6 +319,7 @@ impl EligibilityTracker {
         node: NodeId,
         record: Option<&NodeRecord>,
         reading: ClockReading,
+        uptime: Duration,
     ) -> Observation<'a> {
         let ours = self.membership.with(Membership::clone);
         self.members.with(|members| {
@@ -348,12 +349,14 @@ impl EligibilityTracker {
                 let met = own.map(|own| own.record.version());
                 lacks.extend(met.filter(|met| !record.includes_version(met)));
             }
-            let read = record.map(|record| (node, record, reading.clock));
+            let read =
+                record.map(|record| (node, record, record.complete_until(reading.clock, uptime)));
             Observation {
                 is_excluded: self.is_excluded_by_superset(members, &list, read, reading.received),
                 membership_age: membership::membership_age(
                     &list,
-                    known.clone().map(|(_, other)| other),
+                    // Include this node's previous view: a single node has no other source.
+                    members.iter().filter_map(|member| member.view.as_ref()),
                     reading.received,
                 ),
                 is_declared_new: self.settings.new_nodes == NewNodes::Free,

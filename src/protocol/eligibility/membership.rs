@@ -28,6 +28,7 @@ use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::intervals::ALL_CLIENTS_OBSERVE_WITHIN;
 use super::record::{NodeRecord, Observation, evict_lowest_ranked, is_refresh_due};
 use crate::types::micros;
 
@@ -152,8 +153,8 @@ pub(crate) fn membership_refusal(
 }
 
 /// Returns the older superset that excludes a client with the membership `named`, if there is one.
-/// `records` are the records of the client's nodes, each with the time on that node's clock. An
-/// excluded client announces nothing and gets no votes.
+/// `records` are the records of the client's nodes, each with the time up to which it is
+/// [complete](NodeRecord::complete_until). An excluded client announces nothing and gets no votes.
 ///
 /// Example: clients use `2 of a b c`, and a new client arrives with `1 of a`. It could hold a lock
 /// on `a` while the others hold it on `b` and `c`. A voter set is therefore excluded if it is a
@@ -190,6 +191,16 @@ impl NodeRecord {
         let lately = self.lease_horizon();
         let lists = self.memberships.iter();
         lists.filter(move |(_, used)| used.is_in_use(now, lately))
+    }
+
+    /// Returns the time up to which this record shows which memberships are in use. That is `now`,
+    /// unless the server has only just started: clients could not announce while it was down, and
+    /// may not have reconnected yet.
+    pub(crate) fn complete_until(&self, now: u64, uptime: Duration) -> u64 {
+        let latest = self.memberships.values().map(|used| used.last).max();
+        latest
+            .filter(|_| uptime <= ALL_CLIENTS_OBSERVE_WITHIN)
+            .unwrap_or(now)
     }
 
     /// Whether the subset `part` has priority over its superset `whole` on this node, because

@@ -44,6 +44,8 @@ pub(crate) struct NodeView {
     pub(crate) persistence: Persistence,
     /// The reading of the node's clock taken during the observation.
     pub(crate) reading: ClockReading,
+    /// The server's uptime during the observation.
+    pub(crate) uptime: Duration,
     /// Whether the node is connected and can be observed.
     pub(crate) is_up: bool,
     /// The membership that we announced in the observation, or would have announced if we took

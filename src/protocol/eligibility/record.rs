@@ -169,7 +169,7 @@ pub(crate) struct Observation<'a> {
     pub(crate) retention: u64,
     /// The client's membership: the nodes and the quorum that it uses.
     pub(crate) membership: Membership,
-    /// How long the client's membership has been in use on its other nodes.
+    /// How long the client's membership has been in use, as far as the client has observed.
     pub(crate) membership_age: Duration,
     /// The membership that the client last announced to this node, if it now uses a different one.
     /// Empty otherwise.

@@ -16,6 +16,7 @@ impl NodeView {
             record: record.into(),
             persistence: Persistence::Durable,
             reading,
+            uptime: Duration::MAX,
             is_up: true,
             announced_membership: told.into(),
             is_excluded: false,
