@@ -325,8 +325,8 @@ impl Stream for DuplexStream {
 #[derive(Clone, Copy)]
 struct TokioTime {
     started: Instant,
-    /// The system's wall clock at `begun`, in microseconds. Fencing tokens derive from it, so they
-    /// also grow from one cluster to the next.
+    /// The system's wall clock at `started`, in microseconds. Fencing tokens derive from it, so
+    /// they also grow from one cluster to the next.
     started_micros: u64,
 }
 

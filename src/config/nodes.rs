@@ -49,7 +49,7 @@ pub(super) struct ConnectOptions {
 }
 
 /// Defines a builder method for each row of the form `setting(value: Type) => field = expression;`.
-/// The type must have a method `given`, which is called with the name of the setting.
+/// The type must have a method `mark_set_in_code`, which is called with the name of the setting.
 macro_rules! setters {
     ($($(#[$doc:meta])+ $setting:ident($($value:ident: $of:ty)?) => $($field:ident).+ = $to:expr;)+) => {$(
         $(#[$doc])+

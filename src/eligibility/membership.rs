@@ -105,9 +105,9 @@ impl EligibilityTracker {
         self.excluding_superset(members, ours, read).is_some()
     }
 
-    /// Returns the [older superset](superset_in_use) that excludes our voter set, according to the records
-    /// of the connected nodes. `read` is the node that is being observed, with its new record and
-    /// the time up to which that record is complete.
+    /// Returns the [older superset](superset_in_use) that excludes our voter set, according to the
+    /// records of the connected nodes. `read` is the node that is being observed, with its new
+    /// record and the time up to which that record is complete.
     fn excluding_superset<'a>(
         &self,
         members: &'a [TrackedNode],

@@ -60,7 +60,8 @@ struct TrackedNode {
     run_id: String,
     view: Option<NodeView>,
     other_clients: OtherClients,
-    /// The node's eligibility for each [`VotePurpose`], computed from the observations of all nodes.
+    /// The node's eligibility for each [`VotePurpose`], computed from the observations of all
+    /// nodes.
     eligibility: [Eligibility; 2],
 }
 

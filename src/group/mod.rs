@@ -149,8 +149,9 @@ impl NodeGroup {
         }
     }
 
-    /// Waits for the initial connection attempts, like [`wait_for_startup`](Self::wait_for_startup). Returns immediately
-    /// once any caller has completed that wait.
+    /// Waits for the initial connection attempts, like
+    /// [`wait_for_startup`](Self::wait_for_startup). Returns immediately once any caller has
+    /// completed that wait.
     pub(crate) async fn ensure_started(&self) {
         if !self.is_startup_done.load(Ordering::Relaxed) {
             // Each caller waits separately, because another caller's future may no longer be

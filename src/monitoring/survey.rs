@@ -105,7 +105,8 @@ impl NodeGroup {
     /// Returns the longest lease duration that any client of the nodes has announced.
     pub(crate) fn longest_max_ttl(&self) -> Duration {
         let longest = self.tracker.max_ttl().as_duration();
-        // Above `ANNOUNCED_TTL_MAX`, the milliseconds only identify the announcing client, so drop them.
+        // Above `ANNOUNCED_TTL_MAX`, the milliseconds only identify the announcing client, so drop
+        // them.
         if longest <= ANNOUNCED_TTL_MAX {
             longest
         } else {

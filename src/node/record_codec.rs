@@ -167,8 +167,8 @@ fn encode_record(record: &NodeRecord) -> EncodedFields {
     let optional = [
         ("durable", record.is_durable.then(|| "1".to_owned())),
         ("declared", record.is_declared_new.then(|| "1".to_owned())),
-        // Stored together with the `memory_since` to which it applies, because clients of 0.1.0 and
-        // 0.1.1 update `memory_since` without updating this field.
+        // Stored together with the `intact_since` to which it applies, because clients of 0.1.0 and
+        // 0.1.1 update `intact_since` without updating this field.
         (
             "unused",
             record.unused_since.map(|first| {

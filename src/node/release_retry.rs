@@ -132,8 +132,9 @@ impl Releases {
         }
     }
 
-    /// Waits until a release is added to the backlog. If [`set_wake_when_drained`](Self::set_wake_when_drained) is set,
-    /// also returns when the last release in flight completes. Cancel safe.
+    /// Waits until a release is added to the backlog. If
+    /// [`set_wake_when_drained`](Self::set_wake_when_drained) is set, also returns when the last
+    /// release in flight completes. Cancel safe.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }

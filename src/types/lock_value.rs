@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::{EndedLabel, LeaderLabel};
 
-/// The UUID versions that begin with a timestamp: `UUID_VERSION_TIMESTAMPED` marks a token with an owner label, and
-/// `UUID_VERSION_CUSTOM_VALUE` a token with a caller-supplied value.
+/// The UUID versions that begin with a timestamp: `UUID_VERSION_TIMESTAMPED` marks a token with an
+/// owner label, and `UUID_VERSION_CUSTOM_VALUE` a token with a caller-supplied value.
 const UUID_VERSION_TIMESTAMPED: usize = uuid::Version::SortRand as usize;
 const UUID_VERSION_CUSTOM_VALUE: usize = uuid::Version::Custom as usize;
 /// The start of the year 2200 in milliseconds since 1970: the bound for a plausible timestamp in a

@@ -13,8 +13,8 @@ pub(crate) enum Fault {
     Revival,
     /// An extension counts although its answer came after the deadline.
     LateExtension,
-    /// A renewal goes by what a lease was at first: one of a writer that has become a reader makes readers of
-    /// the others in its command.
+    /// A renewal goes by what a lease was at first: one of a writer that has become a reader makes
+    /// readers of the others in its command.
     StaleClaim,
     /// A renewal sets the key where it is gone.
     RevivedKey,
@@ -32,15 +32,15 @@ pub(crate) enum Fault {
     StaleCounted,
     /// Nodes that may have forgotten locks vote at once.
     NoQuarantine,
-    /// A server that no client has met remembers for as long as it runs, and is taken for the node that was
-    /// there before. The second half is a bug below, whose rule would hide this one.
+    /// A server that no client has met remembers for as long as it runs, and is taken for the node
+    /// that was there before. The second half is a bug below, whose rule would hide this one.
     UptimeBelieved,
     /// The `max_ttl`s of other clients are read from a node only once.
     MaxTtlReadOnce,
     /// A process that loads the record of another one has its memory, too.
     RestartBelieved,
-    /// A new replication id is taken for a sign of memory, and its server for the node that was there before,
-    /// as above.
+    /// A new replication id is taken for a sign of memory, and its server for the node that was
+    /// there before, as above.
     ReplicationIdBelieved,
     /// Nodes whose clocks ran ahead vote at once.
     NoClockGuard,

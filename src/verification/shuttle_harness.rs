@@ -27,8 +27,8 @@ use crate::verification::planted::{self, Fault};
 
 /// How many schedules [`explore_all`] tries at most. Its tests have a few hundred or thousand.
 const ALL_MAX: usize = 100_000;
-/// How many schedules at most are to show a mistake. The hardest of today, a notification that is lost, takes
-/// 10 216.
+/// How many schedules at most are to show a mistake. The hardest of today, a notification that is
+/// lost, takes 10 216.
 const FOUND_MAX: usize = 20_000;
 /// How many preemptions the PCT scheduler places: most bugs need one or two.
 const PREEMPTIONS: usize = 3;
@@ -50,15 +50,16 @@ pub(crate) fn explore_all(test: fn()) {
     report(&format!("all of its {schedules} schedules"));
 }
 
-/// Runs `test` under `SCHEDULES` (4000) schedules: half of them draw each step, half let a thread run until
-/// one of a few preemptions. The same schedules each time, unless `SCHEDULES_SEED` says otherwise.
+/// Runs `test` under `SCHEDULES` (4000) schedules: half of them draw each step, half let a thread
+/// run until one of a few preemptions. The same schedules each time, unless `SCHEDULES_SEED` says
+/// otherwise.
 pub(crate) fn explore(test: fn()) {
     let schedules = run_some(number("SCHEDULES", 4000), FailurePersistence::Print, test);
     report(&format!("{schedules} schedules"));
 }
 
-/// Expects that exploring the schedules of `test`, which has a mistake, ends with a message that contains
-/// `symptom`.
+/// Expects that exploring the schedules of `test`, which has a mistake, ends with a message that
+/// contains `symptom`.
 pub(crate) fn finds(symptom: &str, test: fn()) {
     let tried = Arc::new(AtomicUsize::new(0));
     let counted = {
@@ -120,7 +121,8 @@ fn number(variable: &str, default: usize) -> usize {
     std::env::var(variable).map_or(default, |number| number.parse().unwrap())
 }
 
-/// Prints a line that the test harness does not capture, because it is the result of a test that passes.
+/// Prints a line that the test harness does not capture, because it is the result of a test that
+/// passes.
 fn report(what: &str) {
     let line = format!("{}: {what}\n", std::thread::current().name().unwrap_or("?"));
     std::io::stdout().write_all(line.as_bytes()).unwrap();
@@ -179,8 +181,8 @@ impl Timer for ClockTimer {
     }
 }
 
-/// Calls `test` with the coordinator of a client of one node, which is never connected, and its clock. The
-/// tasks of nodes never run.
+/// Calls `test` with the coordinator of a client of one node, which is never connected, and its
+/// clock. The tasks of nodes never run.
 pub(crate) fn with_client(test: impl FnOnce(Arc<Coordinator>, Arc<Clock>)) {
     static SETTINGS: LazyLock<Settings> = LazyLock::new(|| {
         RedlockBuilder::new()

@@ -200,7 +200,8 @@ impl Queues {
         round_trip <= LATE_MARGIN || round_trip <= self.late_threshold()
     }
 
-    /// Returns the time after which a reply is late: the round trip of a quorum, plus [`LATE_MARGIN`].
+    /// Returns the time after which a reply is late: the round trip of a quorum, plus
+    /// [`LATE_MARGIN`].
     pub(crate) fn late_threshold(&self) -> Duration {
         let nodes = self.nodes.settings.quorum;
         let of_quorum = nodes.highest_reached_by_quorum(|node| {

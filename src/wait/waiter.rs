@@ -91,8 +91,8 @@ impl<'a> Waiter<'a> {
         tracing::trace!(elapsed = ?began.until(self.queues.nodes.now()), "woken");
     }
 
-    /// Sleeps until `until`. Returns [`RegisterOutcome::Lost`] if the connection to the watched queue
-    /// node closes, or if the queue has moved to another node by the end of the sleep.
+    /// Sleeps until `until`. Returns [`RegisterOutcome::Lost`] if the connection to the watched
+    /// queue node closes, or if the queue has moved to another node by the end of the sleep.
     async fn watch(
         &self,
         began: Moment,

@@ -261,8 +261,8 @@ impl Lock {
         ))
     }
 
-    /// Makes one try of [`run_transaction`](Self::run_transaction), with the state `found` that was read after
-    /// `asked`. Returns `None` if the lock is no longer in that state.
+    /// Makes one try of [`run_transaction`](Self::run_transaction), with the state `found` that was
+    /// read after `asked`. Returns `None` if the lock is no longer in that state.
     async fn try_transaction(
         &self,
         found: Option<&HeldLock>,

@@ -1,5 +1,5 @@
-//! A sandbox that runs the scripts of clients on a [`LockDraft`] of their lock. Uses Lua 5.1, as Redis
-//! does.
+//! A sandbox that runs the scripts of clients on a [`LockDraft`] of their lock. Uses Lua 5.1, as
+//! Redis does.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

@@ -40,8 +40,8 @@ impl ConnectionStatus {
         self.distrusted.notify_one();
     }
 
-    /// Waits until [`signal_node_changed`](Self::signal_node_changed) is called, which means that the node must be
-    /// observed again. Cancel safe.
+    /// Waits until [`signal_node_changed`](Self::signal_node_changed) is called, which means that
+    /// the node must be observed again. Cancel safe.
     pub(crate) async fn node_changed(&self) {
         self.distrusted.notified().await;
     }
@@ -77,8 +77,8 @@ impl ConnectionStatus {
     }
 }
 
-/// A stream wrapper that records faults in an [`ConnectionStatus`], and resets an abandoned connection on
-/// drop.
+/// A stream wrapper that records faults in a [`ConnectionStatus`], and resets an abandoned
+/// connection on drop.
 pub(crate) struct MonitoredStream {
     stream: Box<dyn Stream>,
     activity: Arc<ConnectionStatus>,

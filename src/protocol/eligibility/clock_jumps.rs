@@ -13,8 +13,8 @@
 //! A jump delays grants until the leases from before the jump have expired. The exception is a jump
 //! that is common to so many nodes that every quorum includes one of them. It is attributed to a
 //! stop of our own clock, which affects no other client, and delays grants only for
-//! [`ALL_CLIENTS_OBSERVE_WITHIN`]. If instead all node clocks were set forward equally, the other clients have
-//! noticed it by then.
+//! [`ALL_CLIENTS_OBSERVE_WITHIN`]. If instead all node clocks were set forward equally, the other
+//! clients have noticed it by then.
 //!
 //! Example: a lease of 10 s is acquired at 0 s, and our clock then stops for 3 s. The first
 //! readings afterwards, at 5 s on our clock, show a jump of 3 s. The lease now ends at 7 s. A grant
@@ -62,7 +62,7 @@ struct ClockJump {
     node: NodeId,
     /// The lower bound of the jump's size.
     size: Duration,
-    /// How much larger than `by` the jump may be. The node read its clock at an unknown moment
+    /// How much larger than `size` the jump may be. The node read its clock at an unknown moment
     /// within this round trip.
     round_trip: Duration,
     noticed: Moment,

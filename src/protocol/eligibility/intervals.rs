@@ -36,8 +36,8 @@ pub(crate) fn observation_interval(max_ttl: Ttl) -> Duration {
 /// observation interval.
 ///
 /// A client that was paused for longer must first observe the node again, because by then the nodes
-/// may have forgotten that the client uses them. The result includes half of [`QUARANTINE_MARGIN`] to allow
-/// for late observations.
+/// may have forgotten that the client uses them. The result includes half of [`QUARANTINE_MARGIN`]
+/// to allow for late observations.
 pub(crate) const fn observation_validity(observe_every: Duration) -> Duration {
     observe_every
         .saturating_mul(2)
@@ -54,8 +54,8 @@ pub(super) const ALL_CLIENTS_OBSERVE_WITHIN: Duration =
 ///
 /// A client derives that time from its own age. Its clock drifts against the node's clock by 1 %,
 /// and the record is not rewritten for differences below this tolerance. The tolerance is only a
-/// quarter of [`QUARANTINE_MARGIN`], because a lease length counts from its first announcement, so a time that
-/// is recorded too late would end a quarantine early.
+/// quarter of [`QUARANTINE_MARGIN`], because a lease length counts from its first announcement, so
+/// a time that is recorded too late would end a quarantine early.
 pub(super) const FIRST_ANNOUNCEMENT_TOLERANCE: Duration = Duration::from_millis(500);
 
 /// Returns the length of the quarantine for a node that may have lost leases of length `ttl`.

@@ -116,8 +116,8 @@ pub(crate) enum MembershipRefusal {
 impl MembershipUsage {
     /// Whether the membership was last announced at most `gap` before `now`.
     ///
-    /// [`NodeRecord::gap`] is no longer than a quarantine, so a node that replaced another one cannot
-    /// have voted within such a pause.
+    /// [`NodeRecord::max_announcement_gap`] is no longer than a quarantine, so a node that replaced
+    /// another one cannot have voted within such a pause.
     pub(crate) fn is_in_use(&self, now: u64, gap: Duration) -> bool {
         Duration::from_micros(now - self.last.min(now)) <= gap
     }
@@ -606,8 +606,9 @@ impl VoterSet {
             > self.shared_node_count(other)
     }
 
-    /// Whether this voter set [intersects](Self::meets) `list`, and still will once the clients of
-    /// `list` have seen its unseen nodes. `list` and `other` are the two voter sets of one change.
+    /// Whether this voter set [intersects](Self::intersects) `list`, and still will once the
+    /// clients of `list` have seen its unseen nodes. `list` and `other` are the two voter sets of
+    /// one change.
     ///
     /// Example: clients change from `3 of a b c d e` to `2 of c d e` while `d` is unreachable.
     /// Until `d` is back, the only quorum of the next set is `c` and `e`, and every quorum of the

@@ -327,9 +327,10 @@ impl EligibilityCheck<'_> {
     /// Returns the quarantine for a node that has replaced another server, on which clients' leases
     /// may still rely.
     ///
-    /// For each peer whose record has a [membership without this node](Self::memberships_without_node), two
-    /// conditions must hold before the quarantine ends: no client has used the peer without this
-    /// node for `span`, and the two nodes have been used together for `span`.
+    /// For each peer whose record has a [membership without this
+    /// node](Self::memberships_without_node), two conditions must hold before the quarantine ends:
+    /// no client has used the peer without this node for `span`, and the two nodes have been used
+    /// together for `span`.
     ///
     /// `span` is how long the leases that rely on the former server may last. It is zero if it
     /// suffices that no new such leases are acquired.

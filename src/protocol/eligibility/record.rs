@@ -7,17 +7,17 @@
 //! rests on this record. Uptime, the record's creator and the replication id prove nothing, because
 //! whether they change is independent of whether locks were lost.
 //!
-//! In this example, `r1` to `r4` are successive server processes, and `memory_since` is the time
+//! In this example, `r1` to `r4` are successive server processes, and `intact_since` is the time
 //! since which the state is intact:
 //!
 //! - 10 s: a client observes `r1`, which persists every write (`appendfsync always`) and has no
-//!   record. The record is created with `memory_since` 10 and the cause `Made`, and is marked
+//!   record. The record is created with `intact_since` 10 and the cause `NoRecord`, and is marked
 //!   durable.
-//! - 50 s: `r2` has loaded the file of `r1` and persists every write. `memory_since` stays 10,
+//! - 50 s: `r2` has loaded the file of `r1` and persists every write. `intact_since` stays 10,
 //!   because nothing can be missing.
-//! - 70 s: `r3` does not persist every write. `memory_since` becomes 70 with the cause `Restarted`,
+//! - 70 s: `r3` does not persist every write. `intact_since` becomes 70 with the cause `Restarted`,
 //!   and the record is marked not durable.
-//! - 90 s: `r4` persists every write. `memory_since` becomes 90 with the cause `Restarted`, because
+//! - 90 s: `r4` persists every write. `intact_since` becomes 90 with the cause `Restarted`, because
 //!   `r3` may have lost writes. The record is marked durable again.
 //!
 //! All times are on the node's own wall clock, in microseconds since 1970.
@@ -64,11 +64,11 @@ pub(crate) struct NodeRecord {
     /// The time since which the node's state is intact: it has lost no lock granted after this
     /// time.
     pub(crate) intact_since: u64,
-    /// The kind of state loss that was detected at `memory_since`.
+    /// The kind of state loss that was detected at `intact_since`.
     pub(crate) state_loss: StateLoss,
-    /// Whether an operator has declared that no lock was held on the node at `memory_since`.
+    /// Whether an operator has declared that no lock was held on the node at `intact_since`.
     pub(crate) is_declared_new: bool,
-    /// The start time of the server process that was running at `memory_since`, if no client had
+    /// The start time of the server process that was running at `intact_since`, if no client had
     /// used that process before. `None` if a client may have used it.
     pub(crate) unused_since: Option<u64>,
     /// The number of keys that the current server process has evicted.
@@ -161,7 +161,8 @@ pub(crate) struct Observation<'a> {
     /// Whether the client wants to take locks, but its voter set is [excluded by an older
     /// superset](super::membership::superset_in_use).
     pub(crate) is_excluded: bool,
-    /// The client's longest lease, capped at [`ANNOUNCED_TTL_MAX`](super::intervals::ANNOUNCED_TTL_MAX).
+    /// The client's longest lease, capped at
+    /// [`ANNOUNCED_TTL_MAX`](super::intervals::ANNOUNCED_TTL_MAX).
     pub(crate) max_ttl: Ttl,
     /// The age of the client. During this time it may have held leases of `max_ttl` on other nodes.
     pub(crate) client_age: Duration,

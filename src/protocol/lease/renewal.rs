@@ -10,8 +10,8 @@ use crate::types::{Moment, NodeId, Ttl};
 /// two more chances before the deadline.
 const PERIOD_DIVISOR: u32 = 3;
 /// The retry interval for nodes that have not renewed is the TTL divided by this number, and at
-/// most `RETRY_INTERVAL_MAX`. A short interval finds a recovered node quickly, and a node that is still
-/// unreachable costs only the local check.
+/// most `RETRY_INTERVAL_MAX`. A short interval finds a recovered node quickly, and a node that is
+/// still unreachable costs only the local check.
 const RETRY_DIVISOR: u32 = 20;
 const RETRY_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// Renewal times are rounded down to a multiple of this duration, or of an eighth of the period if

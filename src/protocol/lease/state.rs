@@ -478,8 +478,8 @@ impl LeaseState {
     /// `forgot`. Call this before counting the node's denial.
     ///
     /// The node's vote counts for no client while an earlier grant may still be valid, so our
-    /// earlier grant keeps its deadline. That deadline is capped at [`ANNOUNCED_TTL_MAX`], because no
-    /// quarantine covers more.
+    /// earlier grant keeps its deadline. That deadline is capped at [`ANNOUNCED_TTL_MAX`], because
+    /// no quarantine covers more.
     pub(crate) fn handle_state_loss(&mut self, node: NodeId, forgot: Moment) {
         let holding = &mut self.nodes[node.0].vote;
         if let VoteState::Granted(grant) = *holding
@@ -653,7 +653,7 @@ impl LeaseState {
             sent_at,
             // Renewing a grant that does not count yet must not make it count earlier.
             from: known.map_or(from, |known| from.max(known.from)),
-            // `allowed` caps the TTL of every command at `hold_until`.
+            // `cap_ttl` caps the TTL of every command at `hold_until`.
             until: self.hold_until.min(sent_at + self.drift.validity(ttl)),
         };
         let is_news = match (self.nodes[node.0].vote, known) {

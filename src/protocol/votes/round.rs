@@ -33,8 +33,8 @@ pub(crate) enum RoundFailure {
 
 /// The tally of the votes on one command, which decides the round as early as possible.
 ///
-/// A node that is in none of `granted`, `denied` and `open` has no vote: the command was not sent
-/// to it, or its vote is unknown.
+/// A node that is in none of `granted`, `denied` and `outstanding` has no vote: the command was not
+/// sent to it, or its vote is unknown.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Round {
     pub(crate) quorum: Quorum,

@@ -53,7 +53,8 @@ fn of(set: u8) -> impl Iterator<Item = usize> {
     (0..NODES).filter(move |node| set >> node & 1 == 1)
 }
 
-/// Whether both clients hold the lock at once, later than a node timeout after the first has gone on.
+/// Whether both clients hold the lock at once, later than a node timeout after the first has gone
+/// on.
 fn has_two_holders(rule: Rule, order: EventOrder) -> bool {
     let EventOrder {
         frozen_at,

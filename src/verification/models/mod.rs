@@ -1,9 +1,9 @@
 //! Models that are searched exhaustively for a counterexample.
 //!
-//! The models are in the library, not in `tests/`, because they use the shipped rules: `LeaseState` and
-//! `Round` decide in a model as they do in the library. Only nodes, network and time are modelled.
-//! Each model also contains rules that are known to be wrong, and the same search must find a
-//! counterexample to each.
+//! The models are in the library, not in `tests/`, because they use the shipped rules: `LeaseState`
+//! and `Round` decide in a model as they do in the library. Only nodes, network and time are
+//! modelled. Each model also contains rules that are known to be wrong, and the same search must
+//! find a counterexample to each.
 //!
 //! `make model` searches the full bounds in a release build, and prints the numbers of states. In a
 //! debug build, the tests visit only the first states of each model, and search for some of the
@@ -47,9 +47,9 @@ fn these<T>(quick: usize, all: &[T]) -> &[T] {
 /// For [`search`]: as many states as there are.
 const ALL: usize = usize::MAX;
 
-/// Visits the states that the model can reach, those with the fewest steps first: `limit` at most, and in a debug build
-/// [`QUICK_STATES`]. No state may break one of `rules`. If these are all states, some must reach each goal, because a
-/// model in which nothing happens breaks no rule.
+/// Visits the states that the model can reach, those with the fewest steps first: `limit` at most,
+/// and in a debug build [`QUICK_STATES`]. No state may break one of `rules`. If these are all
+/// states, some must reach each goal, because a model in which nothing happens breaks no rule.
 fn search<M>(name: &str, model: &M, rules: &[&'static str], limit: usize)
 where
     M: Model + Clone + Debug + Send + Sync + 'static,

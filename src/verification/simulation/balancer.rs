@@ -25,7 +25,8 @@ const QUARANTINE: Duration = Duration::from_secs(4);
 /// How many clients come through the balancer at most.
 const CLIENTS_MAX: usize = 5;
 /// How soon a client gets the lock after the balancer has been corrected: its longest pause between
-/// connections for each of three clean probes, a quarantine for another server, and the other clients.
+/// connections for each of three clean probes, a quarantine for another server, and the other
+/// clients.
 const RECOVERY_MAX: Duration = Duration::from_secs(30);
 
 /// The masters behind the balancer, which get its connections in turn.
@@ -77,9 +78,9 @@ fn builder(host: &str) -> RedlockBuilder {
     builder.ttl(TTL).max_ttl(TTL)
 }
 
-/// One seeded run. Some masters are used by their own addresses. Then clients come through a balancer
-/// that has several masters, from the start or from some moment on, and at most one client may hold
-/// the lock. When the balancer has one master again, every client must get the lock.
+/// One seeded run. Some masters are used by their own addresses. Then clients come through a
+/// balancer that has several masters, from the start or from some moment on, and at most one client
+/// may hold the lock. When the balancer has one master again, every client must get the lock.
 pub(super) async fn simulate(seed: u64) -> Outcome {
     let mut random = StdRng::seed_from_u64(seed);
     let crowd = Fleet::new();
@@ -94,7 +95,8 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
         outcome.lock().unwrap().violations.push(text);
     };
     for master in (0..NODES).filter(|_| random.random_bool(0.6)) {
-        // A client of its own for each master, because a client's random numbers become the node's id.
+        // A client of its own for each master, because a client's random numbers become the node's
+        // id.
         let direct = builder(&format!("n{master}"));
         crowd
             .connect_with(CLIENTS_MAX + master, direct)
@@ -159,8 +161,9 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
     outcome
 }
 
-/// The bug: the first of a thousand clients connected at once, and gave up the looks that came behind all other clients. It
-/// then had the vote of one master, and the others waited for two seconds before the next one looked.
+/// The bug: the first of a thousand clients connected at once, and gave up the looks that came
+/// behind all other clients. It then had the vote of one master, and the others waited for two
+/// seconds before the next one looked.
 #[tokio::test(start_paused = true)]
 async fn looks_are_awaited_while_the_first_connection_is_as_slow() {
     // Longer than the connect timeout, and shorter than the handshake timeout.

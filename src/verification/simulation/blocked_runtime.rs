@@ -154,8 +154,8 @@ async fn a_loss_says_why_the_watchdog_could_not_connect() {
     assert!(loss.contains("connection refused"), "{loss}");
 }
 
-/// The holder releases at each millisecond around a restore, and its process ends right afterwards, so
-/// that the main connection cannot repeat the release.
+/// The holder releases at each millisecond around a restore, and its process ends right afterwards,
+/// so that the main connection cannot repeat the release.
 #[tokio::test(start_paused = true)]
 async fn a_key_that_the_watchdog_restores_is_released() {
     let restored_after = {

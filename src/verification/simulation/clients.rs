@@ -35,7 +35,8 @@ const STRAY_MAX: Duration = Duration::from_secs(10);
 const LATEST: Duration = Duration::from_secs(5);
 /// How often a spare server was declared new, too.
 const SPARE_DECLARED_SHARE: f64 = 0.5;
-/// For how long the processes of a client live that runs short jobs, and how soon the next one comes.
+/// For how long the processes of a client live that runs short jobs, and how soon the next one
+/// comes.
 const JOB_LASTS: Range<u64> = 50..1000;
 const NEXT_JOB: Range<u64> = 10..1000;
 
@@ -98,7 +99,8 @@ impl ClientBarrier {
     }
 }
 
-/// The lengths of leases in a run. Long ones show what is left behind; short ones find more in the same time.
+/// The lengths of leases in a run. Long ones show what is left behind; short ones find more in the
+/// same time.
 #[derive(Clone, Debug)]
 pub(super) struct LeaseLengths {
     /// In milliseconds, as are all of these.
@@ -327,7 +329,8 @@ impl Client {
             if world.all.wait().await == Arrival::Last {
                 settle(world).await;
             }
-            // A long lease prolongs the quarantines of others, so that all have to be through with theirs.
+            // A long lease prolongs the quarantines of others, so that all have to be through with
+            // theirs.
             if world.ends_calmly {
                 until_all_vote(world, redlock).await;
             }
@@ -353,7 +356,8 @@ impl Client {
     }
 }
 
-/// The operator declares the nodes new, before anybody else has met them, and some of the spare servers.
+/// The operator declares the nodes new, before anybody else has met them, and some of the spare
+/// servers.
 pub(super) async fn declare(world: &World, client: usize, random: &mut StdRng) {
     let internet = &world.internet;
     for spare in internet.addresses()..internet.servers().len() {
@@ -415,8 +419,9 @@ fn weakened(builder: RedlockBuilder) -> RedlockBuilder {
     }
 }
 
-/// Waits until nothing is in the way: each node answers and votes, none is avoided for being slow, and its
-/// grants count at once. That takes hardly longer than the longest lease; the clock guard may take two.
+/// Waits until nothing is in the way: each node answers and votes, none is avoided for being slow,
+/// and its grants count at once. That takes hardly longer than the longest lease; the clock guard
+/// may take two.
 async fn until_all_vote(world: &World, redlock: &Redlock) {
     let time = world.internet.time();
     let limit = world.undisturbed() + world.scale.longest() + SETTLE;
@@ -431,8 +436,8 @@ async fn until_all_vote(world: &World, redlock: &Redlock) {
             || redlock.nodes().iter().any(|node| node.failure().is_some())
             || !queues.can_all_nodes_notify()
     };
-    // A distance of clocks that was written down is heeded for longer than a lease, and its age is told by a node's clock,
-    // which a failover may have set back by seconds (seed 25352).
+    // A distance of clocks that was written down is heeded for longer than a lease, and its age is
+    // told by a node's clock, which a failover may have set back by seconds (seed 25352).
     let may_heed_clocks = || {
         time.now() < limit + world.scale.longest()
             && nodes
@@ -446,8 +451,8 @@ async fn until_all_vote(world: &World, redlock: &Redlock) {
     }
 }
 
-/// Waits until the nodes have no locks any more, and keep no readers out. Nobody holds or waits for any now,
-/// so that all of this is left over from processes that were killed.
+/// Waits until the nodes have no locks any more, and keep no readers out. Nobody holds or waits for
+/// any now, so that all of this is left over from processes that were killed.
 async fn settle(world: &World) {
     let time = world.internet.time();
     let late = time.now() + STRAY_MAX;

@@ -246,7 +246,8 @@ impl Env for ClientEnv {
     }
 }
 
-/// A timer that goes off at once when its moment has passed while the process stood still, as a timerfd does.
+/// A timer that goes off at once when its moment has passed while the process stood still, as a
+/// timerfd does.
 struct SimTimer {
     sleeper: TokioTimer,
     shared: Arc<Shared>,

@@ -23,8 +23,8 @@ pub(super) enum FaultKind {
         longest: Duration,
         back: Duration,
     },
-    /// What a client says on its present connections to an address is held back, and delivered when the fault
-    /// is healed, even if they are closed by then. New connections work.
+    /// What a client says on its present connections to an address is held back, and delivered when
+    /// the fault is healed, even if they are closed by then. New connections work.
     Stall { client: usize, address: usize },
     /// Replies on the newest connection of a client to an address are held back until the fault is
     /// healed. Its requests, and its other connections, are not affected.
@@ -45,7 +45,8 @@ pub(super) enum FaultKind {
     Evict(usize),
     /// The server has a replica.
     Replica(usize),
-    /// The address leads to a replica, which is promoted when the fault is healed and lacks the last writes.
+    /// The address leads to a replica, which is promoted when the fault is healed and lacks the
+    /// last writes.
     Failover { address: usize, lag: Duration },
     /// The clients may not run this command.
     Revoke(usize, &'static str),
@@ -87,7 +88,8 @@ impl FaultKind {
         )
     }
 
-    /// Whether clients notice it only if it lasts for as long as [`WorldSize::observed`](super::faults::WorldSize).
+    /// Whether clients notice it only if it lasts for as long as
+    /// [`WorldSize::observed`](super::faults::WorldSize).
     pub(super) fn has_to_be_observed(self) -> bool {
         matches!(
             self,

@@ -44,8 +44,9 @@ pub(super) struct WorldSize {
     pub(super) spares: usize,
     /// When the last fault is healed.
     pub(super) faults_end: Duration,
-    /// How far apart the observations of a node by a client may be, and the clients' time to act on them.
-    /// Evictions, backups and promotions within that time nobody can notice: see docs/safety.md.
+    /// How far apart the observations of a node by a client may be, and the clients' time to act on
+    /// them. Evictions, backups and promotions within that time nobody can notice: see
+    /// docs/safety.md.
     pub(super) observed: Duration,
 }
 
@@ -62,12 +63,12 @@ const CLASS_SHARES: [f64; 3] = [0.15, 0.35, 0.6];
 /// How often a fault hits another target as well, at about the same time.
 const TWIN_SHARE: f64 = 0.25;
 const TWIN_WITHIN_MS: u64 = 300;
-/// How often a seed has favourite targets, and how often a fault of such a seed hits one. Many bugs need
-/// several faults of a few nodes, and a client that stays as it is.
+/// How often a seed has favourite targets, and how often a fault of such a seed hits one. Many bugs
+/// need several faults of a few nodes, and a client that stays as it is.
 const FAVOURITES_SHARE: f64 = 0.5;
 const FAVOURED_SHARE: f64 = 0.8;
-/// How often a fault begins while something is under way, and how long after it was sent: bytes travel for up
-/// to 3 ms.
+/// How often a fault begins while something is under way, and how long after it was sent: bytes
+/// travel for up to 3 ms.
 const AFTER_SENDING_SHARE: f64 = 0.3;
 const AFTER_SENDING_MS: u64 = 9;
 /// How long a fault waits at most until its client sends something.
@@ -76,7 +77,8 @@ pub(super) const SENDING_MAX: Duration = Duration::from_millis(400);
 const LASTS: Range<Duration> = Duration::from_millis(5)..Duration::from_secs(12);
 /// How far a replica is behind its master.
 const LAG: Range<Duration> = Duration::from_millis(10)..Duration::from_secs(4);
-/// How often a seed has faults in which nobody promises exclusion; fencing tokens are in order all the same.
+/// How often a seed has faults in which nobody promises exclusion; fencing tokens are in order all
+/// the same.
 const OUTSIDE_SHARE: f64 = 0.06;
 /// How often a seed has all nodes restarted one by one.
 const UPGRADE_SHARE: f64 = 0.1;
@@ -86,9 +88,9 @@ const CLOCKS_SHARE: f64 = 0.3;
 const STANDSTILL: Range<Duration> = Duration::from_millis(20)..Duration::from_secs(5);
 /// How far clocks are set back at most. Keys last longer by that.
 const BACK_MAX: Duration = Duration::from_secs(1);
-/// How often a seed has a client to which answers take long all the time, though not too long: what it counts
-/// from an answer, and not from its question, is late. When another fault that slows the client is healed, so
-/// is this one.
+/// How often a seed has a client to which answers take long all the time, though not too long: what
+/// it counts from an answer, and not from its question, is late. When another fault that slows the
+/// client is healed, so is this one.
 const FAR_SHARE: f64 = 0.1;
 const FAR: Duration = Duration::from_millis(150);
 
@@ -166,8 +168,8 @@ impl Fault {
         }
     }
 
-    /// Whether it is the same fault as one that is not healed by then: healing the first would end the second
-    /// half way, and what clients had to observe would be gone before they have.
+    /// Whether it is the same fault as one that is not healed by then: healing the first would end
+    /// the second half way, and what clients had to observe would be gone before they have.
     pub(super) fn overlaps(&self, earlier: &Self) -> bool {
         self.what == earlier.what && self.at <= earlier.at + earlier.lasts + SENDING_MAX * 2
     }
@@ -217,9 +219,9 @@ fn stand_still(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     }
 }
 
-/// Steps the clocks of a minority of the servers ahead, in some seeds. Not where a replica takes over: it
-/// gets the times at which keys end from its master's clock, and would keep them for as long as that clock is
-/// ahead.
+/// Steps the clocks of a minority of the servers ahead, in some seeds. Not where a replica takes
+/// over: it gets the times at which keys end from its master's clock, and would keep them for as
+/// long as that clock is ahead.
 fn step_clocks(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     let has_replica = list
         .iter()
@@ -394,8 +396,8 @@ fn what(
     }
 }
 
-/// What users may be forbidden to do. `publish` is not among them: a client that connects meanwhile goes by
-/// timers until it connects again.
+/// What users may be forbidden to do. `publish` is not among them: a client that connects meanwhile
+/// goes by timers until it connects again.
 const COMMANDS: [&str; 8] = [
     "set", "zadd", "get", "pexpire", "evalsha", "info", "config", "hset",
 ];

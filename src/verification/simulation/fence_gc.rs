@@ -54,7 +54,8 @@ async fn idle_clients_remove_the_tokens_of_one_that_has_gone() {
     assert!(remembered(&crowd) <= STEP, "{}", remembered(&crowd));
 }
 
-/// No node agrees with the clock of the client that writes the records, so that one removes nothing.
+/// No node agrees with the clock of the client that writes the records, so that one removes
+/// nothing.
 #[tokio::test(start_paused = true)]
 async fn a_client_that_adds_tokens_does_not_rely_on_others_to_remove_them() {
     let crowd = Fleet::new();

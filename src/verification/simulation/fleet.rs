@@ -92,8 +92,9 @@ fn exact() -> MachineClock {
     }
 }
 
-/// A power cut: the nodes forget a lock whose holder lives on, and all services start at once. The bug: a server that was
-/// busy with others was left after a second and connected to anew, so that none had a lock for half a minute, or ever.
+/// A power cut: the nodes forget a lock whose holder lives on, and all services start at once. The
+/// bug: a server that was busy with others was left after a second and connected to anew, so that
+/// none had a lock for half a minute, or ever.
 #[tokio::test(start_paused = true)]
 async fn many_clients_start_at_servers_that_have_just_restarted() {
     let crowd = Fleet::new();

@@ -20,7 +20,8 @@ const LASTS: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(
 
 /// Adds sequels to the faults of a run. `nodes` are as many as are a quorum.
 pub(super) fn add(random: &mut StdRng, size: WorldSize, nodes: &[usize], list: &mut Vec<Fault>) {
-    // To the end of a list that grows, because a node that was wiped as a sequel gets a replica, too.
+    // To the end of a list that grows, because a node that was wiped as a sequel gets a replica,
+    // too.
     for i in 0.. {
         let Some(Fault { what, .. }) = list.get(i) else {
             return;

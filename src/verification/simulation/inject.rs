@@ -241,8 +241,8 @@ impl FaultInjector {
         ActiveFault::Copied(spare)
     }
 
-    /// The master dies, and its replica takes its place. The master comes back later as a server that nobody
-    /// uses.
+    /// The master dies, and its replica takes its place. The master comes back later as a server
+    /// that nobody uses.
     fn promote(&self, address: usize, lag: Duration, begun: &ActiveFault) {
         let ActiveFault::Copied(number) = *begun else {
             return;
@@ -267,8 +267,8 @@ impl FaultInjector {
         self.excuse(self.server(server));
     }
 
-    /// A server has a lock that was released, or will be, and nobody can know: its data is from before the
-    /// release, or the release goes to another server. The lock lasts for its TTL.
+    /// A server has a lock that was released, or will be, and nobody can know: its data is from
+    /// before the release, or the release goes to another server. The lock lasts for its TTL.
     fn excuse(&self, server: &SimServer) {
         let holders = KEYS.iter().flat_map(|key| server.holders(key));
         holders.for_each(|holder| self.oracle.excuse(holder));

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// In the calm phase a free lock is had within this time: a few round trips, and a pause after attempts that
-/// collided, or the node timeout (250 ms) for which the nodes expect a client that was called. Two clients that want
-/// the same two locks, and were each called for another one, wait until that time is over. A waiter that is not
-/// woken sleeps for half a second at least.
+/// In the calm phase a free lock is had within this time: a few round trips, and a pause after
+/// attempts that collided, or the node timeout (250 ms) for which the nodes expect a client that
+/// was called. Two clients that want the same two locks, and were each called for another one, wait
+/// until that time is over. A waiter that is not woken sleeps for half a second at least.
 pub(super) const FREE_MAX: Duration = Duration::from_millis(400);
 
 /// The bound of docs/architecture.md: the longest poll interval, and a second for the node timeouts

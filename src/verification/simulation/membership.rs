@@ -32,14 +32,14 @@ const DOWN: Range<Duration> = Duration::from_millis(5)..Duration::from_secs(4);
 const BACK_SHARE: f64 = 0.2;
 /// How often the operator is in a hurry.
 const HURRY_SHARE: f64 = 0.4;
-/// The pause of a hurried operator is drawn up to this many milliseconds: shorter ones make a storm of
-/// connections.
+/// The pause of a hurried operator is drawn up to this many milliseconds: shorter ones make a storm
+/// of connections.
 const HURRIED_PAUSE: u64 = 3_000;
 /// How often the operator looks at the nodes.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// What a client names: the first list, the first and the second one, the second one, the second and the
-/// third one.
+/// What a client names: the first list, the first and the second one, the second one, the second
+/// and the third one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MembershipPhase(usize);
 
@@ -55,12 +55,13 @@ impl MembershipPhase {
 /// How the operator goes about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
-    /// By the book: clients name the next list alone when no client of the former one is left, and the change
-    /// is done.
+    /// By the book: clients name the next list alone when no client of the former one is left, and
+    /// the change is done.
     Careful,
-    /// At first clients are restarted with either list, or with both, again and again, after the nodes have
-    /// met a client of both. From then on the nodes have to keep clients of the one list and of the other
-    /// apart, so that no data is lost in such a seed: a node that loses its data forgets the change.
+    /// At first clients are restarted with either list, or with both, again and again, after the
+    /// nodes have met a client of both. From then on the nodes have to keep clients of the one list
+    /// and of the other apart, so that no data is lost in such a seed: a node that loses its data
+    /// forgets the change.
     Hurried,
     /// By the book, after the nodes that the next list lacks have died; then nodes restart without
     /// data. No other fault loses data, because some record has to remember the dead nodes: see
@@ -76,8 +77,8 @@ pub(super) struct NodeLists {
 }
 
 impl NodeLists {
-    /// Draws whether and how the node list changes, for a seed of so many nodes. The numbers are of a
-    /// generator of its own, so that seeds without a change stay as they are.
+    /// Draws whether and how the node list changes, for a seed of so many nodes. The numbers are of
+    /// a generator of its own, so that seeds without a change stay as they are.
     pub(super) fn draw(random: &mut StdRng, nodes: usize) -> Self {
         let first: Vec<usize> = (0..nodes).collect();
         if !random.random_bool(CHANGES_SHARE) {
@@ -195,7 +196,8 @@ impl NodeLists {
         }
     }
 
-    /// Whether enough nodes of each list that these clients name are among those that answer `is_so`.
+    /// Whether enough nodes of each list that these clients name are among those that answer
+    /// `is_so`.
     fn enough(
         &self,
         naming: MembershipPhase,
@@ -279,8 +281,8 @@ impl Operator {
             for naming in (1..=last.0).map(MembershipPhase) {
                 self.change_to(naming).await;
             }
-            // A node that was not there when the change was done gives clients of the next list alone no
-            // vote.
+            // A node that was not there when the change was done gives clients of the next list
+            // alone no vote.
             self.until_done(MembershipPhase(last.0 - 1), Nodes::All)
                 .await;
         }

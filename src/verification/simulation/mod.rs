@@ -72,9 +72,11 @@ use revivals::RevivalOracle;
 use stalled_waiters::Obstacle;
 use workload::Kinds;
 
-/// When the last fault is healed: most runs are short, because many short runs find more than few long ones.
+/// When the last fault is healed: most runs are short, because many short runs find more than few
+/// long ones.
 const FAULTS_END: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(7);
-/// How many clients there are. Most runs are small, because many small runs find more than few large ones.
+/// How many clients there are. Most runs are small, because many small runs find more than few
+/// large ones.
 const CLIENTS: [usize; 8] = [2, 2, 2, 2, 2, 3, 3, 4];
 /// How often there are five nodes instead of three.
 const FIVE_NODES_SHARE: f64 = 0.1;
@@ -199,7 +201,8 @@ async fn simulate(plan: &Plan) -> Outcome {
     let left_seed = left
         .random_bool(unrenewed_locks::SHARE)
         .then(|| left.random());
-    // Whoever has a token cannot tell that the machine stood still which took the lock, or that a clock was stepped.
+    // Whoever has a token cannot tell that the machine stood still which took the lock, or that a
+    // clock was stepped.
     let is_untold = |what| {
         matches!(
             what,
@@ -326,8 +329,9 @@ async fn tell_leftovers(world: &World) {
             oracle.violation(&format!("server {server} still has {key} of {owner}"));
         }
     }
-    // A process that was killed tries to release its locks for two leases: until its last command cannot be
-    // carried out any more, and then until the key has expired that the command may have set.
+    // A process that was killed tries to release its locks for two leases: until its last command
+    // cannot be carried out any more, and then until the key has expired that the command may have
+    // set.
     tokio::time::sleep(LEFTOVERS.max(world.scale.longest() * 2)).await;
     for (i, server) in world.internet.servers().iter().enumerate() {
         let mut left = server.keys();

@@ -246,7 +246,8 @@ impl SimulatedNetwork {
         })
     }
 
-    /// Delivers what the client writes, each piece after a delay, in order; also after the client has closed.
+    /// Delivers what the client writes, each piece after a delay, in order; also after the client
+    /// has closed.
     async fn carry_up(
         self: Arc<Self>,
         path: Path,
@@ -342,8 +343,8 @@ impl SimServer {
         self.with(|server| server.is_replica())
     }
 
-    /// What a crash leaves that loses the last second, if the server may lose any; one that keeps every write
-    /// may not.
+    /// What a crash leaves that loses the last second, if the server may lose any; one that keeps
+    /// every write may not.
     pub(super) fn lost_second(&self) -> Data {
         match self.with(|server| server.settings_mut().persistence) {
             Persistence::Always => Data::Kept,

@@ -16,8 +16,8 @@ use crate::protocol::ANNOUNCED_TTL_MAX;
 use crate::types::Moment;
 
 /// How late a holder that is not stopped may learn of the end of its lease. Timers are exact to a
-/// millisecond, but tokio's go by true time, from which the client's clock differs by 300 ms at the end of
-/// the longest lease, which is of 60 s.
+/// millisecond, but tokio's go by true time, from which the client's clock differs by 300 ms at the
+/// end of the longest lease, which is of 60 s.
 const TELL_MAX: Duration = Duration::from_millis(400);
 
 /// One process of a client. A client that is killed has another one later.
@@ -45,8 +45,8 @@ pub(super) struct Oracle {
     seen: Mutex<OracleState>,
 }
 
-/// Whether two holders are a violation. Faults outside of the assumptions of docs/safety.md make them
-/// possible.
+/// Whether two holders are a violation. Faults outside of the assumptions of docs/safety.md make
+/// them possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exclusion {
     Promised,
@@ -87,8 +87,8 @@ struct Held {
     deadline: Moment,
     raised_at: Duration,
     watch: LossWatch,
-    /// Since when it is over, in true time and by the client's clock as it goes on while the client stands
-    /// still.
+    /// Since when it is over, in true time and by the client's clock as it goes on while the client
+    /// stands still.
     over: Option<(Duration, Moment)>,
 }
 
@@ -156,8 +156,8 @@ impl Oracle {
         }
     }
 
-    /// A process has a lock from now on. In true time nobody else may hold it who does not share it, and its
-    /// token is larger than those before.
+    /// A process has a lock from now on. In true time nobody else may hold it who does not share
+    /// it, and its token is larger than those before.
     pub(super) fn handle_acquired(
         self: &Arc<Self>,
         process: &Process,
@@ -192,7 +192,8 @@ impl Oracle {
             let text = format!("two locks have the owner token {}", held.token);
             seen.violation(now, &text);
         }
-        // Its machine stood still after it had asked. Somebody else may have the lock, and a larger token.
+        // Its machine stood still after it had asked. Somebody else may have the lock, and a larger
+        // token.
         let exclusion = if held.knows_too_little() {
             Exclusion::NotPromised
         } else {
@@ -313,8 +314,9 @@ impl Oracle {
         ends.max().unwrap_or_default()
     }
 
-    /// Whether somebody else may have a lock that was granted or renewed last at `since`. docs/safety.md names this
-    /// limit: no quarantine covers more than 20 s, and then the nodes alone remember the lock.
+    /// Whether somebody else may have a lock that was granted or renewed last at `since`.
+    /// docs/safety.md names this limit: no quarantine covers more than 20 s, and then the nodes
+    /// alone remember the lock.
     fn is_excused(&self, since: Duration, token: &str) -> bool {
         let now = self.time.now();
         let has_key = |server: &&Arc<SimServer>| {
@@ -326,14 +328,14 @@ impl Oracle {
         since + ANNOUNCED_TTL_MAX < now && is_forgotten()
     }
 
-    /// The key of this owner token may be there although it was released, because a server has lost the
-    /// release.
+    /// The key of this owner token may be there although it was released, because a server has lost
+    /// the release.
     pub(super) fn excuse(&self, token: String) {
         self.seen.lock().unwrap().excused.insert(token);
     }
 
-    /// Whether a key with this owner token is of a lease that is held, or of a process that has ended early,
-    /// or excused.
+    /// Whether a key with this owner token is of a lease that is held, or of a process that has
+    /// ended early, or excused.
     pub(super) fn may_be_there(&self, token: &str) -> bool {
         let seen = self.seen.lock().unwrap();
         seen.excused.contains(token)
@@ -381,8 +383,9 @@ impl OracleState {
 }
 
 impl FencingTokenLog {
-    /// With exclusion, tokens grow from lock to lock. Without, and among those who share a lock, they differ,
-    /// and grow where one lock was asked for after another one was had. Returns an earlier one that breaks this.
+    /// With exclusion, tokens grow from lock to lock. Without, and among those who share a lock,
+    /// they differ, and grow where one lock was asked for after another one was had. Returns an
+    /// earlier one that breaks this.
     fn handle(
         &mut self,
         token: u64,
@@ -450,8 +453,9 @@ impl Held {
         format!("{} of {resources}", self.process.owner())
     }
 
-    /// Whether the machine of the holder has stood still, and the holder has not read so many clocks since
-    /// that no quorum can do without one of their nodes. docs/safety.md names this limit.
+    /// Whether the machine of the holder has stood still, and the holder has not read so many
+    /// clocks since that no quorum can do without one of their nodes. docs/safety.md names this
+    /// limit.
     fn knows_too_little(&self) -> bool {
         let Some(MachineFreeze { at, .. }) = self.process.ambient.last_standstill() else {
             return false;
@@ -463,8 +467,8 @@ impl Held {
         })
     }
 
-    /// Whether the lease would be over but for a standstill that is shorter than the round trips of two readings. No client
-    /// can tell that from a slow way. docs/safety.md names this limit.
+    /// Whether the lease would be over but for a standstill that is shorter than the round trips of
+    /// two readings. No client can tell that from a slow way. docs/safety.md names this limit.
     fn is_in_hidden_time(&self) -> bool {
         let ambient = &self.process.ambient;
         let (Some(MachineFreeze { lasted, .. }), Some(lease)) =

@@ -1,4 +1,5 @@
-//! The oracle of the restart guard: no client counts the vote of a server that has just lost its data.
+//! The oracle of the restart guard: no client counts the vote of a server that has just lost its
+//! data.
 //!
 //! Such a vote leads to two holders only if another client holds the lock at that moment, and the
 //! other nodes split accordingly. This oracle reports the vote itself.

@@ -13,8 +13,8 @@ pub(super) type Path = (usize, usize);
 /// Of one process. Pauses between its connections grow to a second.
 const CONNECTS_MAX: usize = 36;
 const CONNECTS_IN: Duration = Duration::from_secs(10);
-/// Commands in a second on one path. A client that polls for both locks all the time needs up to 950: three
-/// for each attempt, and a release where a node in quarantine granted.
+/// Commands in a second on one path. A client that polls for both locks all the time needs up to
+/// 950: three for each attempt, and a release where a node in quarantine granted.
 const COMMANDS_MAX: u64 = 1200;
 
 #[derive(Default)]

@@ -2,7 +2,8 @@
 //! seconds apart. A lock whose key is on a quorum must not be lost, and no other client may acquire
 //! it.
 //!
-//! 20,000 seeds: `SIM_SEEDS=20000 cargo test --profile sim --lib simulation::restarts -- --nocapture`
+//! 20,000 seeds:
+//! `SIM_SEEDS=20000 cargo test --profile sim --lib simulation::restarts -- --nocapture`
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -34,7 +35,8 @@ const RESTARTS: usize = 4;
 /// In milliseconds, as all ranges.
 const APART: Range<u64> = 5_000..12_000;
 const DOWN: Range<u64> = 5..1_000;
-/// A node that has restarted empty counts again after some 9 s. A shorter lease may not last until then.
+/// A node that has restarted empty counts again after some 9 s. A shorter lease may not last until
+/// then.
 const TTL: Range<u64> = 10_000..20_000;
 const HOLDS: Range<u64> = 10_000..120_000;
 /// Any restart comes first.

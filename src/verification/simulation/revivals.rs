@@ -23,8 +23,8 @@ struct KeyHistory {
 }
 
 impl RevivalOracle {
-    /// Looks at the keys on all servers: server, lock and owner token. Returns what has come back, of those
-    /// owners of which nothing may.
+    /// Looks at the keys on all servers: server, lock and owner token. Returns what has come back,
+    /// of those owners of which nothing may.
     pub(super) fn handle_look(
         &mut self,
         keys: Vec<(usize, &'static str, String)>,
@@ -67,9 +67,9 @@ impl RevivalOracle {
     }
 }
 
-/// The owner tokens in the requests of these bytes that acquire a lock. Where they arrive on a connection
-/// that the client has left, the release may have been faster on the next one. Then the key comes back, or
-/// comes, and stays for its TTL.
+/// The owner tokens in the requests of these bytes that acquire a lock. Where they arrive on a
+/// connection that the client has left, the release may have been faster on the next one. Then the
+/// key comes back, or comes, and stays for its TTL.
 pub(super) fn acquired_by(bytes: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
     let mut acquires = false;

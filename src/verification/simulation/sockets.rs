@@ -83,14 +83,14 @@ impl Sockets {
         to_it.filter_map(|(_, socket)| socket.upgrade()).collect()
     }
 
-    /// Resets the connections to an address. What the client has sent arrives, what the server has said is
-    /// lost.
+    /// Resets the connections to an address. What the client has sent arrives, what the server has
+    /// said is lost.
     pub(super) fn reset(&self, address: usize) {
         self.to(address).iter().for_each(|socket| close(socket));
     }
 
-    /// Holds back what is written on the present connections to an address. It is delivered after this time,
-    /// also if the connection is closed by then.
+    /// Holds back what is written on the present connections to an address. It is delivered after
+    /// this time, also if the connection is closed by then.
     pub(super) fn stall(&self, address: usize, lasts: Duration) {
         self.stall_all(self.to(address), lasts);
     }
@@ -100,8 +100,8 @@ impl Sockets {
         self.stall_all(self.to(address).pop(), lasts);
     }
 
-    /// Holds back what arrives on the newest connection to an address, for this time. What the client
-    /// writes gets through.
+    /// Holds back what arrives on the newest connection to an address, for this time. What the
+    /// client writes gets through.
     pub(super) fn delay_replies(&self, address: usize, lasts: Duration) {
         let Some(socket) = self.to(address).pop() else {
             return;
@@ -137,7 +137,8 @@ impl Sockets {
         }
     }
 
-    /// Kills the process: its connections are closed, and whatever is left of it reaches nobody any more.
+    /// Kills the process: its connections are closed, and whatever is left of it reaches nobody any
+    /// more.
     pub(super) fn kill(&self) {
         self.0.is_dead.store(true, Ordering::Relaxed);
         let open = std::mem::take(&mut *self.0.open.lock().unwrap());

@@ -40,8 +40,8 @@ impl Obstacle {
         random.random_bool(SHARE * 2.0).then_some(obstacle)
     }
 
-    /// For how long a lock may be free beside a live waiter. A future that stops in the middle of an
-    /// attempt keeps its keys for `ttl`.
+    /// For how long a lock may be free beside a live waiter. A future that stops in the middle of
+    /// an attempt keeps its keys for `ttl`.
     pub(super) fn free_max(self, ttl: Duration) -> Duration {
         match self {
             Self::CrashLoop => POLLED_WITHIN,

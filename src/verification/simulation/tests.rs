@@ -10,8 +10,8 @@ use crate::verification::planted::Fault;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How many seeds `make test` runs, in a build without optimization: a third of a second of processor time
-/// each.
+/// How many seeds `make test` runs, in a build without optimization: a third of a second of
+/// processor time each.
 const SEEDS: u64 = 100;
 
 #[test]
@@ -57,8 +57,8 @@ fn a_seed_is_the_same_run_again() {
     }
 }
 
-/// `make sim-bugs` looks for all of them, and prints how many seeds each took. `make test` looks for one,
-/// which takes few.
+/// `make sim-bugs` looks for all of them, and prints how many seeds each took. `make test` looks
+/// for one, which takes few.
 #[test]
 fn planted_bugs_are_found() {
     let few = [Fault::NoQuarantine];

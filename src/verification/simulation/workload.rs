@@ -24,7 +24,8 @@ const WORKERS: usize = 2;
 const HOLDS_ON: Duration = Duration::from_millis(500);
 /// How often a lease that is not renewed is extended at its very end.
 const LATE_SHARE: f64 = 0.3;
-/// Within this time after the last fault and the last mistaken client, every client gets a free lock.
+/// Within this time after the last fault and the last mistaken client, every client gets a free
+/// lock.
 const SERVED_WITHIN: Duration = Duration::from_secs(60);
 /// The wait of a client that asks only after that time, and may meet other clients at the lock.
 const HEALED_WAIT_MIN: Duration = Duration::from_secs(3);
@@ -42,8 +43,8 @@ const CALM_WAIT: Duration = Duration::from_secs(40);
 const CROWD_LASTS: Duration = Duration::from_secs(6);
 /// How long a lock is held in a crowd, in milliseconds.
 const CROWD_HOLDS: u64 = 40;
-/// How long a wait in a crowd lasts at most: a hundred times as long as a lock is held. The longest in 200
-/// seeds was 1.5 s, for all resources at once.
+/// How long a wait in a crowd lasts at most: a hundred times as long as a lock is held. The longest
+/// in 200 seeds was 1.5 s, for all resources at once.
 const FAIR_MAX: Duration = Duration::from_millis(100 * CROWD_HOLDS);
 
 /// Which kinds of locks a run has. Locks of different kinds share the names of their resources.
@@ -53,8 +54,8 @@ pub(super) struct Kinds {
     calm: Vec<Kind>,
 }
 
-/// The same as [`LeaseLengths::to_the_end`](super::clients::LeaseLengths) for a process that has started again with longer
-/// leases, of which the others have to learn.
+/// The same as [`LeaseLengths::to_the_end`](super::clients::LeaseLengths) for a process that has
+/// started again with longer leases, of which the others have to learn.
 const NEW_TO_THE_END: f64 = 0.6;
 /// How often a run has a kind of locks.
 const KIND_SHARE: f64 = 0.5;
@@ -247,8 +248,8 @@ async fn calm_section(session: &Session<'_>, random: &mut StdRng) {
     }
 }
 
-/// Contends without a pause for all locks of the run's kinds, so that somebody wants each of them all the
-/// time. Nobody starves, whatever the mixture.
+/// Contends without a pause for all locks of the run's kinds, so that somebody wants each of them
+/// all the time. Nobody starves, whatever the mixture.
 pub(super) async fn crowd(session: &Session<'_>, random: &mut StdRng) {
     let world = session.world;
     let time = world.internet.time();
@@ -330,8 +331,8 @@ async fn section(session: &Session<'_>, random: &mut StdRng) {
     let_go(session, holding, random).await;
 }
 
-/// Takes a lock of another resource on the same terms as the one that is held. Leases with the same short TTL
-/// are often renewed by one command, whatever their kinds.
+/// Takes a lock of another resource on the same terms as the one that is held. Leases with the same
+/// short TTL are often renewed by one command, whatever their kinds.
 async fn take_beside(
     session: &Session<'_>,
     held: &str,

@@ -32,7 +32,7 @@ pub(super) enum ConflictPolicy {
 ///
 /// # Errors
 ///
-/// [`Failure::ConflictPolicy`] if other clients use a conflicting node list, and that is not allowed.
+/// [`Failure::OtherLists`] if other clients use a conflicting node list, and that is not allowed.
 pub(super) async fn check(client: &Client) -> Result<(), Failure> {
     let Client {
         redlock, settings, ..

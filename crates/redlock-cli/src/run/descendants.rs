@@ -16,7 +16,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// kernel, or we lack permission to kill it.
 pub(super) const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The set of this process's descendants, except those in `strangers`.
+/// The set of this process's descendants, except those in `excluded`.
 #[derive(Debug)]
 pub(super) struct Descendants {
     /// The command's own process group, if it has one.

@@ -20,8 +20,8 @@ const READ_LIMIT: Duration = Duration::from_secs(1);
 /// The variables in which systemd names the process that receives its sockets and the process that
 /// must send watchdog pings.
 pub(super) const SYSTEMD_PID_VARIABLES: [&str; 2] = ["LISTEN_PID", "WATCHDOG_PID"];
-/// Placeholder in [`SYSTEMD_PID_VARIABLES`] variables for the command's pid, which is unknown until its
-/// process starts.
+/// Placeholder in [`SYSTEMD_PID_VARIABLES`] variables for the command's pid, which is unknown until
+/// its process starts.
 pub(super) const PID_PLACEHOLDER: &str = "the command of redlock run";
 
 /// The options of the program that the guardian starts.

@@ -50,8 +50,8 @@ pub(crate) struct Args {
 /// The guardian's initial configuration, passed on its command line.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct GuardianConfig {
-    /// The process group that the command joins. [`GROUP_OUTSIDE_NAMESPACE`] means the guardian's own group, and
-    /// `None` gives the command a new group.
+    /// The process group that the command joins. [`GROUP_OUTSIDE_NAMESPACE`] means the guardian's
+    /// own group, and `None` gives the command a new group.
     pub(super) group: Option<i32>,
     /// The lease deadline, in the format of [`ToGuardian::LeaseUntil`].
     pub(super) lease_until: u64,

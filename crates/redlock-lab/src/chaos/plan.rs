@@ -76,8 +76,8 @@ pub(crate) fn draw(scenario: &Scenario, quarantine: Duration, seed: u64) -> Vec<
 }
 
 impl Fault {
-    /// Returns the number of [`FaultAction`]s in one repetition of this scheduled fault, assuming that none
-    /// of its victims is already faulty.
+    /// Returns the number of [`FaultAction`]s in one repetition of this scheduled fault, assuming
+    /// that none of its victims is already faulty.
     pub(crate) fn action_count(&self, nodes: usize, clients: usize) -> usize {
         let all = match self.kind {
             FaultKind::Client(_) => clients,

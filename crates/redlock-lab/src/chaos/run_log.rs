@@ -75,7 +75,7 @@ pub(crate) struct ClientLog {
     pub(crate) unconfirmed: Vec<Vec<UnavailableNode>>,
     /// The lock that the client is currently trying to acquire.
     wanted: Option<PendingLock>,
-    /// The number of entries at the end of `visits` that belong to the most recent lock. A lock of
+    /// The number of entries at the end of `holds` that belong to the most recent lock. A lock of
     /// several resources has one entry per resource.
     last_lock_size: usize,
 }
@@ -354,7 +354,7 @@ impl RunLog {
             .get_or_insert(now);
     }
 
-    /// Records that a fault has taken effect, and returns its index in `hits`.
+    /// Records that a fault has taken effect, and returns its index in `faults`.
     pub(crate) fn handle_fault_applied(
         &mut self,
         planned: &PlannedFault,

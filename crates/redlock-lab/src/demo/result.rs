@@ -97,7 +97,7 @@ impl CounterHistory {
             ));
         }
         let told = std::mem::take(&mut judgement.failures).into_iter();
-        // `wrong` starts with one entry per violation, in the same order as `violations`.
+        // `told` starts with one entry per violation, in the same order as `violations`.
         let mut violations = judgement.violations.iter();
         wrong.extend(told.filter(|_| !violations.next().is_some_and(is_overlap)));
         judgement.failures = wrong;

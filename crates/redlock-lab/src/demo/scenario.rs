@@ -14,8 +14,8 @@ use redlock_testing::support::Random;
 /// The range of a fault's duration, in seconds. A client detects a hung node within 2 s, and should
 /// then run without that node for a while.
 const FAULT_SECONDS: (f64, f64) = (2.5, 3.3);
-/// The range of the first fault's start time, in seconds. `SECOND_FAULT_DELAY` is the range of the delay until
-/// the second fault, if the two faults overlap.
+/// The range of the first fault's start time, in seconds. `SECOND_FAULT_DELAY` is the range of the
+/// delay until the second fault, if the two faults overlap.
 const FIRST_FAULT_AT: (f64, f64) = (0.3, 0.8);
 const SECOND_FAULT_DELAY: (f64, f64) = (0.3, 1.2);
 /// The pause between the two faults if only one node may be down at a time. It lets clients

@@ -1,10 +1,10 @@
 //! A model of the clock guard: clients and three nodes whose clocks run fast and jump, without
 //! restarts.
 //!
-//! The shipped `ClockHistory`, `ClockJumps`, `ahead`, `NodeRecord::after` and `LeaseState` make the decisions.
-//! Time passes in steps of [`STEP`]. In each step, a node's clock may or may not run ahead by the
-//! drift factor. Each clock jump of a scenario happens at most once, at any time, between any two
-//! observations or commands of any client.
+//! The shipped `ClockHistory`, `ClockJumps`, `jump_against_peers`, `NodeRecord::after_observation`
+//! and `LeaseState` make the decisions. Time passes in steps of [`STEP`]. In each step, a node's
+//! clock may or may not run ahead by the drift factor. Each clock jump of a scenario happens at
+//! most once, at any time, between any two observations or commands of any client.
 //!
 //! Running clients observe all nodes whenever time has passed, except for the first client, which
 //! holds the lock and is partitioned. A client that starts later observes only the nodes from which
@@ -36,8 +36,8 @@ const RACE: Duration = Duration::from_millis(10);
 
 const ONE_HOLDER: &str = "one holder at a time";
 
-/// The rule by which attempts count grants. All variants but the first are wrong, because one rule is left
-/// out.
+/// The rule by which attempts count grants. All variants but the first are wrong, because one rule
+/// is left out.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
     Shipped,
@@ -288,8 +288,8 @@ impl ClockGuardModel {
         others.filter(is_settled).filter_map(distance).collect()
     }
 
-    /// The node executes the acquire, and the client reads the answer at once: a later reading proves no
-    /// more.
+    /// The node executes the acquire, and the client reads the answer at once: a later reading
+    /// proves no more.
     fn execute(&self, state: &mut State, number: usize, node: usize) -> Option<()> {
         let client = &state.clients[number];
         let is_asked = client.phase == Phase::Asking && client.votes[node].is_none();

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::super::{ALL, find, search, these};
 use super::{Arrival, ClockGuardModel, ONE_HOLDER, Plan, Rule, Step};
 
-/// The clock of node 1 steps by so many seconds. The first client holds the lock on nodes 0 and 1. The others reach
-/// nodes 1 and 2.
+/// The clock of node 1 steps by so many seconds. The first client holds the lock on nodes 0 and 1.
+/// The others reach nodes 1 and 2.
 fn scenario(rule: Rule, by: u64, ttls: &[u32], arrives: Arrival) -> ClockGuardModel {
     let mut clients: Vec<_> = ttls
         .iter()

@@ -40,7 +40,8 @@ struct FencingModel {
     /// Each attempt's wall clock, which is its proposal.
     walls: Vec<u8>,
     starts: StartOrder,
-    /// The possible initial scores of the nodes. Nodes are interchangeable, so their order does not matter.
+    /// The possible initial scores of the nodes. Nodes are interchangeable, so their order does not
+    /// matter.
     scores: Vec<[u8; NODES]>,
     /// How many times a node loses its data.
     losses: u8,
@@ -81,7 +82,8 @@ enum RequiredQuorums {
 enum Removal {
     /// Nodes keep their scores.
     Never,
-    /// The node's floor, which a client reads behind each raise. The raise counts only if the token is above it.
+    /// The node's floor, which a client reads behind each raise. The raise counts only if the token
+    /// is above it.
     Floor,
     /// Wrong where clocks go back: nothing.
     Nothing,
@@ -172,7 +174,7 @@ enum SecondRound {
     Answered(Raised),
 }
 
-/// [`Raise`], with an order.
+/// [`Raise`](crate::protocol::Raise), with an order.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 enum Raised {
     Yes,
@@ -200,8 +202,8 @@ enum Phase {
     GivenUp,
 }
 
-/// A step; where it has two numbers, the first is an attempt and the second a node. Nodes are numbered as in the state
-/// before.
+/// A step; where it has two numbers, the first is an attempt and the second a node. Nodes are
+/// numbered as in the state before.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
     Start(usize),
@@ -411,7 +413,8 @@ impl Model for FencingModel {
                 }
             }
         }
-        // Nodes of one list are interchangeable: states that differ only in their order are the same.
+        // Nodes of one list are interchangeable: states that differ only in their order are the
+        // same.
         let on_one_list = usize::from(!self.lists.is_empty());
         next.nodes[on_one_list..].sort_unstable();
         Some(next)

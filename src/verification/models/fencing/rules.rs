@@ -75,8 +75,8 @@ impl FencingModel {
         self.removal != Removal::Never && score > 0 && is_old
     }
 
-    /// Runs `ZADD GT CH` on a node, or what replaces it. Returns the answer, and the number that a counter
-    /// answers.
+    /// Runs `ZADD GT CH` on a node, or what replaces it. Returns the answer, and the number that a
+    /// counter answers.
     pub(super) fn zadd(&self, node: &mut Node, token: u8, granted: bool) -> (Raised, u8) {
         let raised = match self.rule {
             Rule::Shipped | Rule::StaleGrantCounts => token > node.score,
@@ -90,8 +90,8 @@ impl FencingModel {
         (if raised { Raised::Yes } else { Raised::No }, 0)
     }
 
-    /// A quorum has granted. Either the proposal becomes the token, or a second round follows on the nodes
-    /// that granted.
+    /// A quorum has granted. Either the proposal becomes the token, or a second round follows on
+    /// the nodes that granted.
     pub(super) fn decide(&self, state: &mut State, attempt: usize, seen: u8) {
         let token = state.attempts[attempt].proposal;
         let mut hold = ask(self.quorum(attempt), token);
@@ -132,8 +132,8 @@ impl FencingModel {
         };
     }
 
-    /// Chooses a token above all scores that a quorum of these nodes had, with a margin if an earlier round
-    /// failed.
+    /// Chooses a token above all scores that a quorum of these nodes had, with a margin if an
+    /// earlier round failed.
     pub(super) fn choose_token(&self, state: &mut State, attempt: usize) -> Option<()> {
         let score = |node: &Node| match node.messages[attempt].second {
             SecondRound::Read(score) => Some(f64::from(score)),
@@ -164,7 +164,8 @@ impl FencingModel {
         Some(())
     }
 
-    /// Ends a round: won if a quorum was raised strictly to the token, failed if that has become impossible.
+    /// Ends a round: won if a quorum was raised strictly to the token, failed if that has become
+    /// impossible.
     pub(super) fn end_round(&self, state: &mut State, attempt: usize) -> Option<()> {
         let Phase::Raising(token) = state.attempts[attempt].phase else {
             return None;
@@ -202,8 +203,8 @@ impl FencingModel {
         for node in &mut state.nodes {
             let messages = &mut node.messages[attempt];
             if messages.second == SecondRound::Raising {
-                // The values stay in ascending order. The first value is free, because at most as many rounds
-                // as values have failed.
+                // The values stay in ascending order. The first value is free, because at most as
+                // many rounds as values have failed.
                 messages.late[0] = token;
                 messages.late.sort_unstable();
             }

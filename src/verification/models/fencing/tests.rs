@@ -54,8 +54,8 @@ fn three_attempts() {
     search(name, &together, &rules, ALL);
 }
 
-/// If a node loses its scores, attempts that overlap may get the same token. Attempts that do not overlap
-/// still get growing tokens while their clocks grow.
+/// If a node loses its scores, attempts that overlap may get the same token. Attempts that do not
+/// overlap still get growing tokens while their clocks grow.
 #[test]
 fn nodes_that_forget_while_clocks_agree() {
     for losses in [1, 2] {
@@ -148,8 +148,8 @@ fn tokens_grow_on_two_lists_of_nodes_although_scores_are_removed() {
     }
 }
 
-/// Also where one of the clients is of 0.1.3 or before. While clocks are right, only scores go that are older than
-/// every attempt, and then no floor is needed.
+/// Also where one of the clients is of 0.1.3 or before. While clocks are right, only scores go that
+/// are older than every attempt, and then no floor is needed.
 #[test]
 fn only_the_floor_keeps_the_order_where_clocks_go_back() {
     let beside_floorless = FencingModel {

@@ -1,10 +1,10 @@
 //! A model of a membership change, with exact clocks. Clients use the old node list (0, 1, 2), both
 //! lists, or the new list (2, 3, 4).
 //!
-//! Nodes store real records, which only the shipped `NodeRecord::after` changes. The shipped `Quorum`
-//! and `NodeView::membership_refusal` decide attempts. A client observes some nodes and later makes an attempt on
-//! some nodes; anything may happen in between, including the passing of time. Each client does so a
-//! limited number of times.
+//! Nodes store real records, which only the shipped `NodeRecord::after_observation` changes. The
+//! shipped `Quorum` and `NodeView::membership_refusal` decide attempts. A client observes some
+//! nodes and later makes an attempt on some nodes; anything may happen in between, including the
+//! passing of time. Each client does so a limited number of times.
 //!
 //! Two mechanisms are left out, so that the membership rules alone must ensure mutual exclusion:
 //! quarantines, which deny the vote to a node that lacks the locks of the list in use, and the
@@ -33,8 +33,8 @@ const NEW: usize = 2;
 const LISTS: [&str; 3] = ["2 of a b c", "2 of a b c > 2 of c d e", "2 of c d e"];
 
 const STEP: Duration = Duration::from_secs(10);
-/// When the search begins. Leases of a client of the old list, which observed in the beginning, are just
-/// over.
+/// When the search begins. Leases of a client of the old list, which observed in the beginning, are
+/// just over.
 const BEGIN: u8 = 3;
 /// The TTL of all leases, in steps: 20 s, the default of [`Observation`].
 const TTL: u8 = 2;
@@ -89,7 +89,8 @@ struct Client {
     /// The client of both lists observes once in each step, the others once in the search.
     has_observed: bool,
     has_attempted: bool,
-    /// What the client saw last of each node: when, whether the node has a vote, and how far the change was.
+    /// What the client saw last of each node: when, whether the node has a vote, and how far the
+    /// change was.
     seen: [Option<(u8, Option<MembershipRefusal>, ChangeProgress)>; NODES],
     /// Until when the client holds the lock.
     holds: u8,

@@ -133,8 +133,8 @@ impl RestartGuardModel {
 }
 
 impl Client {
-    /// Whether the client may ask the node: there is a connection, the node was observed just now, and all
-    /// nodes that were met have been announced to it.
+    /// Whether the client may ask the node: there is a connection, the node was observed just now,
+    /// and all nodes that were met have been announced to it.
     fn can_ask(&self, node: usize, now: u8) -> bool {
         let seen = self.seen[node].as_ref();
         seen.is_some_and(|seen| seen.is_up && seen.at == now && seen.told == self.list)

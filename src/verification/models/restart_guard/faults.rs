@@ -107,7 +107,8 @@ impl State {
         (server.was_replica, server.has_replica) = (false, false);
     }
 
-    /// Commands that were not executed never are, and a client must observe the node again before it uses it.
+    /// Commands that were not executed never are, and a client must observe the node again before
+    /// it uses it.
     fn disconnect(&mut self, node: usize) {
         for client in &mut self.clients {
             if let Message::Sent(command) = client.messages[node] {

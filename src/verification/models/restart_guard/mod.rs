@@ -1,11 +1,11 @@
 //! A model of the restart guard, with exact clocks: clients and three nodes that restart, lose
 //! data, or are promoted, rolled back or replaced.
 //!
-//! Nodes store real records, which only the shipped `NodeRecord::after` changes. The shipped `Round`,
-//! `LeaseState` and `RestartGuard::eligibility` decide attempts. Time passes in steps of
-//! [`STEP`](observing::STEP), which are longer than the library's margins and pauses. Each scenario
-//! has a set of faults. Each fault happens at most once, in any order and at any time, between any
-//! two observations or commands of any client.
+//! Nodes store real records, which only the shipped `NodeRecord::after_observation` changes. The
+//! shipped `Round`, `LeaseState` and `RestartGuard::eligibility` decide attempts. Time passes in
+//! steps of [`STEP`](observing::STEP), which are longer than the library's margins and pauses. Each
+//! scenario has a set of faults. Each fault happens at most once, in any order and at any time,
+//! between any two observations or commands of any client.
 //!
 //! The model assumes the following, because clients could not detect a violation:
 //!
@@ -30,12 +30,13 @@ const BEGIN: u8 = 20;
 
 const ONE_HOLDER: &str = "one holder at a time";
 
-/// The rule by which attempts count grants. All variants but the first are wrong, because one rule is left
-/// out.
+/// The rule by which attempts count grants. All variants but the first are wrong, because one rule
+/// is left out.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
     Shipped,
-    /// A restarted node counts although no client had noted that the process before it keeps every write.
+    /// A restarted node counts although no client had noted that the process before it keeps every
+    /// write.
     DurabilityNotNoted,
     PromotionIgnored,
     /// A record that another process made counts, however young the record is.
@@ -111,8 +112,8 @@ enum Renewals {
 /// A fault of the node with this number.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
-    /// The client with the first number observes the node with the second one, before that client starts an
-    /// attempt.
+    /// The client with the first number observes the node with the second one, before that client
+    /// starts an attempt.
     Observe(usize, usize),
     Restart(usize, DataLoss, Config),
     /// The node forgets everything while it runs on.

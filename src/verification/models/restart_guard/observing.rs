@@ -96,8 +96,8 @@ impl RestartGuardModel {
         record
     }
 
-    /// Observes a node as its supervisor does, but in one step; in the library, a client that is overtaken by
-    /// another one begins again.
+    /// Observes a node as its supervisor does, but in one step; in the library, a client that is
+    /// overtaken by another one begins again.
     pub(super) fn observe(&self, state: &mut State, number: usize, node: usize) {
         let now = state.now;
         let server = state.names[node];

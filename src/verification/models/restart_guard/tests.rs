@@ -47,8 +47,8 @@ fn wiped(rule: Rule) -> RestartGuardModel {
     scenario(rule, &[restart(DataLoss::All), restart(DataLoss::Nothing)])
 }
 
-/// The server is weak at first, and durable when it is observed again. The record survives, but not the
-/// locks.
+/// The server is weak at first, and durable when it is observed again. The record survives, but not
+/// the locks.
 fn weak(rule: Rule) -> RestartGuardModel {
     RestartGuardModel {
         config: Config::Weak,
@@ -59,7 +59,8 @@ fn weak(rule: Rule) -> RestartGuardModel {
     }
 }
 
-/// A replica attaches to a durable master and takes its place before any client has observed it again.
+/// A replica attaches to a durable master and takes its place before any client has observed it
+/// again.
 fn promoted(rule: Rule) -> RestartGuardModel {
     scenario(rule, &[Fault::Attach(1), Fault::Promote(1)])
 }
@@ -107,8 +108,8 @@ fn unequal(rule: Rule) -> RestartGuardModel {
     model
 }
 
-/// The second client observed a node before the holder came, and cannot observe it again when it wants the
-/// lock.
+/// The second client observed a node before the holder came, and cannot observe it again when it
+/// wants the lock.
 fn stale(rule: Rule) -> RestartGuardModel {
     let mut model = unequal(rule);
     model.clients[0] = ClientSpec {
@@ -139,7 +140,8 @@ fn rolled_back(rule: Rule) -> RestartGuardModel {
     model
 }
 
-/// A holder that renews sets its key again where it is missing. Both nodes that granted the lock restart.
+/// A holder that renews sets its key again where it is missing. Both nodes that granted the lock
+/// restart.
 fn healed(rule: Rule) -> RestartGuardModel {
     let lost = [0, 1].map(|node| Fault::Restart(node, DataLoss::All, Config::Weak));
     let mut model = RestartGuardModel {
@@ -182,8 +184,8 @@ fn here_loaded(rule: Rule) -> RestartGuardModel {
     model
 }
 
-/// The same, where all are flushed before the next client comes. Nobody can notice it between an observation
-/// and a grant.
+/// The same, where all are flushed before the next client comes. Nobody can notice it between an
+/// observation and a grant.
 fn flushed(rule: Rule) -> RestartGuardModel {
     let flushes = ALL.map(Fault::Flush);
     let mut model = RestartGuardModel {
@@ -204,8 +206,8 @@ fn here_swapped(rule: Rule) -> RestartGuardModel {
     }
 }
 
-/// The address of one comes to lead to a server that nobody has used, and the next client cannot reach the
-/// node that would tell of the holder.
+/// The address of one comes to lead to a server that nobody has used, and the next client cannot
+/// reach the node that would tell of the holder.
 fn here_idle(rule: Rule) -> RestartGuardModel {
     let mut model = RestartGuardModel {
         are_here: true,

@@ -11,8 +11,8 @@ use crate::chaos::judge::{Counts, Finding, Starvation};
 
 /// The maximum number of failures shown. report.json has all of them.
 const SHOWN: usize = 10;
-/// The maximum number of starved clients shown. Only waits of at least [`STARVED_WAIT_MIN`] are shown;
-/// report.json has all of them.
+/// The maximum number of starved clients shown. Only waits of at least [`STARVED_WAIT_MIN`] are
+/// shown; report.json has all of them.
 const STARVED_SHOWN: usize = 3;
 const STARVED_WAIT_MIN: Duration = Duration::from_secs(1);
 
