@@ -29,7 +29,7 @@ planted      6  src/planted|crates/redlock-lab           make planted
 released     6  src|tests/released                       make released
 counts       7  src|benches|Cargo                        make counts
 newest       8  Cargo                                    sh scripts/newest.sh
-model        12 src/protocol                             make model
+model        12 src/protocol|src/verification/models     make model
 sim-bugs     30 src                                      make sim-bugs
 simulation   45 src                                      make sim SEEDS=100000
 servers      60 src/node|scripts/servers|scripts/matrix  make matrix

@@ -95,11 +95,8 @@ pub(crate) struct TokioTimer {
 }
 
 impl TokioTimer {
-    pub(crate) fn new(ambient: Arc<dyn Env>) -> Self {
-        Self {
-            env: ambient,
-            armed: None,
-        }
+    pub(crate) fn new(env: Arc<dyn Env>) -> Self {
+        Self { env, armed: None }
     }
 }
 

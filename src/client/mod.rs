@@ -800,11 +800,8 @@ impl RedlockBuilder {
 
     /// Like [`connect`](Self::connect), with the caller's sources of time and randomness.
     #[cfg(test)]
-    pub(crate) async fn connect_with(
-        self,
-        ambient: Arc<dyn Env>,
-    ) -> Result<Redlock, SettingsError> {
-        Ok(self.validate()?.connect_via(ambient, &TcpNetwork).await)
+    pub(crate) async fn connect_with(self, env: Arc<dyn Env>) -> Result<Redlock, SettingsError> {
+        Ok(self.validate()?.connect_via(env, &TcpNetwork).await)
     }
 }
 
@@ -827,17 +824,17 @@ impl Settings {
     /// Connects, using the given sources of time and randomness and the given network.
     pub(crate) async fn connect_via(
         self,
-        ambient: Arc<dyn Env>,
+        env: Arc<dyn Env>,
         network: &(dyn Network + Sync),
     ) -> Redlock {
-        let redlock = self.start(ambient, network);
+        let redlock = self.start(env, network);
         redlock.coordinator.nodes.ensure_ready().await;
         redlock
     }
 
     /// Creates the client, which starts connecting in the background. Logs warnings about
     /// suspicious settings.
-    fn start(self, ambient: Arc<dyn Env>, network: &dyn Network) -> Redlock {
+    fn start(self, env: Arc<dyn Env>, network: &dyn Network) -> Redlock {
         for list in self
             .quorum
             .lists()
@@ -856,7 +853,7 @@ impl Settings {
             );
         }
         Redlock {
-            coordinator: Coordinator::start(self, ambient, network),
+            coordinator: Coordinator::start(self, env, network),
         }
     }
 }

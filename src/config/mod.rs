@@ -422,19 +422,19 @@ impl RedlockBuilder {
     /// Returns all errors, at least one. Errors in a settings file come first, in file order. A
     /// value is not checked if its bounds depend on another value that is invalid.
     pub fn settings(mut self) -> Result<Settings, Vec<SettingsError>> {
-        let mut mistakes = ErrorCollector {
+        let mut errors = ErrorCollector {
             origins: &self.origins,
             errors: std::mem::take(&mut self.errors),
         };
-        let nodes = nodes::parse_all(&self.nodes, &self.next_nodes, &self.common, &mut mistakes);
-        let quorum = self.joint_quorum(nodes.as_ref(), &mut mistakes);
-        self.check_ranges(&mut mistakes);
-        let owner = mistakes.ok_or_record(settings::parse_owner(self.owner));
-        let key_prefix = mistakes.ok_or_record(settings::parse_prefix(&self.key_prefix));
+        let nodes = nodes::parse_all(&self.nodes, &self.next_nodes, &self.common, &mut errors);
+        let quorum = self.joint_quorum(nodes.as_ref(), &mut errors);
+        self.check_ranges(&mut errors);
+        let owner = errors.ok_or_record(settings::parse_owner(self.owner));
+        let key_prefix = errors.ok_or_record(settings::parse_prefix(&self.key_prefix));
         let (Some(ParsedNodes { nodes, .. }), Some(quorum), Some(owner), Some(key_prefix), []) =
-            (nodes, quorum, owner, key_prefix, &mistakes.errors[..])
+            (nodes, quorum, owner, key_prefix, &errors.errors[..])
         else {
-            return Err(mistakes.into_sorted());
+            return Err(errors.into_sorted());
         };
         Ok(Settings {
             all_nodes_local: nodes.iter().all(|node| node.location.is_this_machine()),
@@ -458,32 +458,32 @@ impl RedlockBuilder {
     fn joint_quorum(
         &self,
         nodes: Option<&ParsedNodes>,
-        mistakes: &mut ErrorCollector<'_>,
+        errors: &mut ErrorCollector<'_>,
     ) -> Option<Quorum> {
-        let present = mistakes.ok_or_record(nodes::current_quorum(self.nodes.len(), self.quorum));
+        let present = errors.ok_or_record(nodes::current_quorum(self.nodes.len(), self.quorum));
         if self.next_nodes.is_empty()
             && let QuorumSize::Exactly(quorum) = self.next_quorum
         {
-            mistakes.record(SettingsError::Malformed {
+            errors.record(SettingsError::Malformed {
                 setting: "next_quorum",
                 value: quorum.to_string(),
                 expected: "given together with next_nodes",
             });
         }
-        mistakes.ok_or_record(nodes?.quorum(present?, self.next_quorum))
+        errors.ok_or_record(nodes?.quorum(present?, self.next_quorum))
     }
 
     /// Checks the numeric settings against their bounds.
-    fn check_ranges(&self, mistakes: &mut ErrorCollector<'_>) {
+    fn check_ranges(&self, errors: &mut ErrorCollector<'_>) {
         let values = &self.values;
         let bound = format!("between {:?} and {LONGEST_LEASE:?}", Ttl::MIN);
         let is_in_range = (Ttl::MIN..=LONGEST_LEASE).contains(&self.max_ttl);
-        mistakes.ok_or_record(check("max_ttl", self.max_ttl, is_in_range, bound));
+        errors.ok_or_record(check("max_ttl", self.max_ttl, is_in_range, bound));
 
         let factor = values.drift.factor;
         let bound = format!("at least 0 and below {DRIFT_FACTOR_MAX}");
         let is_in_range = (0.0..DRIFT_FACTOR_MAX).contains(&factor);
-        mistakes.ok_or_record(check(
+        errors.ok_or_record(check(
             "clock_drift_factor",
             format_args!("{factor}"),
             is_in_range,
@@ -494,11 +494,11 @@ impl RedlockBuilder {
             ("max_clock_skew", values.max_clock_skew),
             ("connect_timeout", values.connect_timeout),
         ] {
-            mistakes.ok_or_record(check(setting, value, !value.is_zero(), "above zero"));
+            errors.ok_or_record(check(setting, value, !value.is_zero(), "above zero"));
         }
-        mistakes.ok_or_record(values.check_retention());
+        errors.ok_or_record(values.check_retention());
         let max_ttl = Ttl::from_duration(self.max_ttl);
-        mistakes.ok_or_record(LeaseTerms::check(
+        errors.ok_or_record(LeaseTerms::check(
             max_ttl,
             values.drift,
             self.ttl,
@@ -508,14 +508,14 @@ impl RedlockBuilder {
         let timeout = values.node_timeout;
         let bound = format!("above zero and below the ttl of {:?}", self.ttl);
         let is_in_range = !timeout.is_zero() && timeout < self.ttl;
-        mistakes.ok_or_record(check("node_timeout", timeout, is_in_range, bound));
-        mistakes.ok_or_record(values.keep.check());
-        self.check_retry(mistakes);
+        errors.ok_or_record(check("node_timeout", timeout, is_in_range, bound));
+        errors.ok_or_record(values.keep.check());
+        self.check_retry(errors);
     }
 
     /// Rejects retry settings from a file, a variable or a flag that the selected strategy does not
     /// use.
-    fn check_retry(&self, mistakes: &mut ErrorCollector<'_>) {
+    fn check_retry(&self, errors: &mut ErrorCollector<'_>) {
         let (unused, strategy) = settings::unused_retry_settings(self.values.retry.strategy);
         for setting in unused {
             let bound = format!("left out unless retry.strategy is {strategy:?}");
@@ -523,19 +523,15 @@ impl RedlockBuilder {
                 self.origins.origin_of(setting),
                 SettingOrigin::Default | SettingOrigin::Code
             );
-            mistakes.ok_or_record(check(setting, format_args!("given"), is_left_out, bound));
+            errors.ok_or_record(check(setting, format_args!("given"), is_left_out, bound));
         }
     }
 
     /// Like [`settings`](Self::settings), but returns only the first error.
     pub(crate) fn validate(self) -> Result<Settings, SettingsError> {
         // The list is never empty; the fallback only satisfies the type.
-        self.settings().map_err(|mistakes| {
-            mistakes
-                .into_iter()
-                .next()
-                .unwrap_or(SettingsError::NoNodes)
-        })
+        self.settings()
+            .map_err(|errors| errors.into_iter().next().unwrap_or(SettingsError::NoNodes))
     }
 
     /// Records that `setting` was set in code.

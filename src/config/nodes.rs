@@ -197,7 +197,7 @@ pub(super) fn parse_all(
     nodes: &[NodeOptions],
     next_nodes: &[NodeOptions],
     common: &ConnectOptions,
-    mistakes: &mut ErrorCollector<'_>,
+    errors: &mut ErrorCollector<'_>,
 ) -> Option<ParsedNodes> {
     let mut parsed = ParsedNodes::default();
     let mut clients = TlsClients::default();
@@ -210,17 +210,17 @@ pub(super) fn parse_all(
         };
         is_wrong = true;
         if error.setting().starts_with("nodes") {
-            mistakes.errors.push(error.with_origin(&options.origin));
+            errors.errors.push(error.with_origin(&options.origin));
         } else {
             // An error in a setting that all nodes share is reported only once.
-            mistakes.record(error);
+            errors.record(error);
         }
     }
     if is_wrong {
         return None;
     }
     if !parsed.nodes.is_empty() {
-        mistakes.ok_or_record(common.check_used(&parsed.nodes, common_setting_name));
+        errors.ok_or_record(common.check_used(&parsed.nodes, common_setting_name));
     }
     Some(parsed)
 }

@@ -422,7 +422,7 @@ impl TomlSource<'_> {
     /// Parses one entry of a node list. Returns `None` for a node without a URL.
     fn parse_node(
         &self,
-        mistakes: &mut Vec<SettingsError>,
+        errors: &mut Vec<SettingsError>,
         node: &Spanned<DeValue<'_>>,
     ) -> Option<NodeOptions> {
         let origin = self.origin(&node.span());
@@ -431,7 +431,7 @@ impl TomlSource<'_> {
             ..NodeOptions::new("")
         };
         let url = if let DeValue::Table(table) = node.get_ref() {
-            self.parse_node_options(mistakes, &mut options, table);
+            self.parse_node_options(errors, &mut options, table);
             table.get("url")
         } else {
             Some(node).filter(|node| node.get_ref().is_str())
@@ -446,14 +446,14 @@ impl TomlSource<'_> {
                 .malformed_error(NODES_KIND)
                 .with_origin(&origin)),
         };
-        options.url = Secret::new(url.map_err(|error| mistakes.push(error)).ok()?.to_owned());
+        options.url = Secret::new(url.map_err(|error| errors.push(error)).ok()?.to_owned());
         Some(options)
     }
 
     /// Reads the fields of a node's table, except for its URL.
     fn parse_node_options(
         &self,
-        mistakes: &mut Vec<SettingsError>,
+        errors: &mut Vec<SettingsError>,
         options: &mut NodeOptions,
         table: &DeTable<'_>,
     ) {
@@ -482,9 +482,9 @@ impl TomlSource<'_> {
                 }
                 .with_origin(&key_origin))
             };
-            mistakes.extend(set.err().map(|error| error.with_origin(&origin)));
+            errors.extend(set.err().map(|error| error.with_origin(&origin)));
         }
-        mistakes.extend(find_conflict(&given));
+        errors.extend(find_conflict(&given));
     }
 
     fn raw_value<'v>(&'v self, setting: &'static str, value: &'v DeValue<'_>) -> RawValue<'v> {

@@ -94,7 +94,7 @@ struct Totals {
 }
 
 impl Counters {
-    pub(crate) fn new(names: &[Arc<str>], ambient: Arc<dyn Env>) -> Self {
+    pub(crate) fn new(names: &[Arc<str>], env: Arc<dyn Env>) -> Self {
         metrics::describe();
         // Initialize the series with zero, so that an alert on an increase sees the first loss in
         // the process.
@@ -107,7 +107,7 @@ impl Counters {
             update_metric("redlock_attempts_total", None, &labels, Update::Counter(0));
         }
         Self {
-            env: ambient,
+            env,
             totals: Totals::default(),
             nodes: names.iter().map(NodeCounters::new).collect(),
         }

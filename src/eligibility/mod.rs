@@ -86,7 +86,7 @@ impl EligibilityTracker {
         now: Moment,
         clocks: ClockGuard,
     ) -> Self {
-        let roster = Self {
+        let tracker = Self {
             members: Published::new(vec![TrackedNode::default(); names.len()]),
             names,
             quorum,
@@ -100,10 +100,10 @@ impl EligibilityTracker {
             clock_guard: clocks,
         };
         // Compute the initial eligibility: without the restart guard, even unobserved nodes count.
-        roster.members.change(|members| {
-            roster.recompute_eligibility(members);
+        tracker.members.change(|members| {
+            tracker.recompute_eligibility(members);
         });
-        roster
+        tracker
     }
 
     /// Returns the time since the client was created.
@@ -159,8 +159,8 @@ impl EligibilityTracker {
     ) -> bool {
         self.members.with(|members| {
             let member = &members[node.0];
-            let standing = &member.eligibility[purpose as usize];
-            member.is_process(run_id) && standing.counts_during.contains(&sent_at)
+            let eligibility = &member.eligibility[purpose as usize];
+            member.is_process(run_id) && eligibility.counts_during.contains(&sent_at)
         })
     }
 
@@ -287,11 +287,11 @@ impl EligibilityTracker {
 
     /// Waits until the wall clocks of a quorum agree with ours, and returns our wall clock in
     /// microseconds since 1970. Cancel safe.
-    pub(crate) async fn confirmed_wall_clock(&self, max_skew: Duration, ambient: &dyn Env) -> u64 {
+    pub(crate) async fn confirmed_wall_clock(&self, max_skew: Duration, env: &dyn Env) -> u64 {
         loop {
             let version = self.members.version();
-            let ours = ambient.wall_micros();
-            if self.quorum_confirms_clock(ours, ambient.now(), max_skew) {
+            let ours = env.wall_micros();
+            if self.quorum_confirms_clock(ours, env.now(), max_skew) {
                 return ours;
             }
             self.members.changed_since(version).await;

@@ -15,7 +15,7 @@ const CLOCK: u64 = 5_000_000_000;
 const STEP: u64 = 50_000_000;
 
 /// Other clients have written that all clocks are alike.
-fn look(roster: &Roster, node: usize) {
+fn look(tracker: &Roster, node: usize) {
     let alike = PeerClock {
         at: CLOCK,
         least: 0,
@@ -24,13 +24,13 @@ fn look(roster: &Roster, node: usize) {
     let others = ["a", "b", "c"].into_iter().enumerate();
     let others = others.filter(|(other, _)| *other != node);
     let record = Record {
-        id: roster.names[node].to_string(),
+        id: tracker.names[node].to_string(),
         clocks: others.map(|(_, id)| (id.to_owned(), alike)).collect(),
         ..NodeRecord::default()
     };
     let clock = if node == 0 { CLOCK + STEP } else { CLOCK };
     let seen = NodeView::new(record, ClockReading::at(NOW, clock), "");
-    roster.handle_observed(NodeId(node), seen, &Observation::default());
+    tracker.handle_observed(NodeId(node), seen, &Observation::default());
 }
 
 /// The bug: the look that came first wrote last that no clock was ahead, and which nodes we had met. The node whose
@@ -38,16 +38,16 @@ fn look(roster: &Roster, node: usize) {
 #[test]
 fn what_all_nodes_tell_is_seen_when_they_are_met_at_once() {
     explore(|| {
-        let roster = Arc::new(client_of_three(TTL, NOW));
+        let tracker = Arc::new(client_of_three(TTL, NOW));
         let looks = [0, 1, 2].map(|node| {
-            let roster = Arc::clone(&roster);
-            thread::spawn(move || look(&roster, node))
+            let tracker = Arc::clone(&tracker);
+            thread::spawn(move || look(&tracker, node))
         });
         for look in looks {
             look.join().unwrap();
         }
-        assert!(roster.clocks.gains.delay(NodeId(0), NOW).is_some());
-        assert!(roster.list.with(Membership::is_complete));
+        assert!(tracker.clocks.gains.delay(NodeId(0), NOW).is_some());
+        assert!(tracker.list.with(Membership::is_complete));
     });
 }
 
@@ -56,14 +56,14 @@ fn what_all_nodes_tell_is_seen_when_they_are_met_at_once() {
 #[test]
 fn a_grant_heeds_a_gain_that_another_reading_has_shown() {
     explore(|| {
-        let roster = Arc::new(client_of_three(TTL, NOW));
-        roster.handle_reading(NodeId(0), ClockReading::at(NOW, CLOCK));
+        let tracker = Arc::new(client_of_three(TTL, NOW));
+        tracker.handle_reading(NodeId(0), ClockReading::at(NOW, CLOCK));
         let readings = [1, 2].map(|millis| {
-            let roster = Arc::clone(&roster);
+            let tracker = Arc::clone(&tracker);
             let later = NOW + Duration::from_millis(millis);
             thread::spawn(move || {
-                roster.handle_reading(NodeId(0), ClockReading::at(later, CLOCK + STEP));
-                assert!(roster.clocks.gains.delay(NodeId(0), later).is_some());
+                tracker.handle_reading(NodeId(0), ClockReading::at(later, CLOCK + STEP));
+                assert!(tracker.clocks.gains.delay(NodeId(0), later).is_some());
             })
         });
         for reading in readings {

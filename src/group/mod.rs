@@ -100,7 +100,7 @@ impl NodeGroup {
     /// called to have all leases checked when their deadlines may have moved.
     pub(crate) fn start(
         settings: Settings,
-        ambient: Arc<dyn Env>,
+        env: Arc<dyn Env>,
         network: &dyn Network,
         notifications: Notifications,
         check_leases: impl Fn() + Send + Sync + 'static,
@@ -111,8 +111,8 @@ impl NodeGroup {
             .iter()
             .map(|url| Arc::clone(&url.name))
             .collect();
-        let counts = Arc::new(Counters::new(&names, Arc::clone(&ambient)));
-        let roster = Arc::new(new_tracker(&settings, names, ambient.now(), check_leases));
+        let counts = Arc::new(Counters::new(&names, Arc::clone(&env)));
+        let tracker = Arc::new(new_tracker(&settings, names, env.now(), check_leases));
         let notifications = Arc::new(notifications);
         let nodes = settings.nodes.iter().enumerate().map(|(i, url)| {
             Node::start(NodeContext {
@@ -130,17 +130,17 @@ impl NodeGroup {
                 fence_gc: (!values.only_looks)
                     .then(|| FenceGc::new(values.fence_retention(), values.max_clock_skew)),
                 node: NodeId(i),
-                tracker: Arc::clone(&roster),
+                tracker: Arc::clone(&tracker),
                 counters: Arc::clone(&counts),
-                env: Arc::clone(&ambient),
+                env: Arc::clone(&env),
             })
         });
         let nodes = nodes.collect();
         Self {
-            filter: Arc::new(VoteFilter::new(&settings, Arc::clone(&roster))),
+            filter: Arc::new(VoteFilter::new(&settings, Arc::clone(&tracker))),
             settings,
-            env: ambient,
-            tracker: roster,
+            env,
+            tracker,
             counters: counts,
             notifications,
             runtime: Handle::current(),

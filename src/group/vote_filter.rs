@@ -22,9 +22,9 @@ pub(crate) struct VoteFilter {
 }
 
 impl VoteFilter {
-    pub(crate) fn new(settings: &Settings, roster: Arc<EligibilityTracker>) -> Self {
+    pub(crate) fn new(settings: &Settings, tracker: Arc<EligibilityTracker>) -> Self {
         Self {
-            tracker: roster,
+            tracker,
             node_timeout: settings.node_timeout(),
             default_max_delay: settings.values.drift.validity(settings.ttl),
         }
@@ -39,8 +39,8 @@ impl VoteFilter {
         latest_start: Moment,
     ) -> Option<NodeFailure> {
         self.tracker
-            .with_eligibility(node, VotePurpose::Grant, |standing| {
-                eligibility_refusal(standing, now)
+            .with_eligibility(node, VotePurpose::Grant, |eligibility| {
+                eligibility_refusal(eligibility, now)
             })
             .or_else(|| self.clock_refusal(node, now, latest_start))
     }
@@ -106,8 +106,8 @@ impl VoteFilter {
     /// before that time may be missing.
     pub(crate) fn state_lost_at(&self, node: NodeId) -> Option<Moment> {
         self.tracker
-            .with_eligibility(node, VotePurpose::Grant, |standing| {
-                standing
+            .with_eligibility(node, VotePurpose::Grant, |eligibility| {
+                eligibility
                     .quarantine
                     .map(|quarantine| quarantine.state_lost_at)
             })
@@ -173,16 +173,16 @@ impl PendingAcquire {
 }
 
 /// The reason why a node with this eligibility cannot grant at `now`; `None` if it can.
-fn eligibility_refusal(standing: &Eligibility, now: Moment) -> Option<NodeFailure> {
-    if standing.counts_during.contains(&now) {
+fn eligibility_refusal(eligibility: &Eligibility, now: Moment) -> Option<NodeFailure> {
+    if eligibility.counts_during.contains(&now) {
         return None;
     }
-    Some(match standing.refusal {
+    Some(match eligibility.refusal {
         Some(MembershipRefusal::ChangeNotDone) => NodeFailure::NodesNotYetInUse,
         Some(MembershipRefusal::Retired) => NodeFailure::NodesGivenUp,
         Some(MembershipRefusal::Conflict) => NodeFailure::NodesInDispute,
         Some(MembershipRefusal::SubsetOfOlder) => NodeFailure::NodesLeftOut,
-        None => match standing.quarantine {
+        None => match eligibility.quarantine {
             Some(Quarantine { until, cause, .. }) if now < until => NodeFailure::Quarantined {
                 left: now.until(until),
                 cause,

@@ -27,7 +27,7 @@ pub(crate) async fn lock(
 ) -> Result<Arc<SharedLease>, LockError> {
     let started = coordinator.nodes.now();
     let span = tracing::debug_span!("lock", resource = request.claim.name());
-    let manner = if request.max_wait.is_zero() {
+    let mode = if request.max_wait.is_zero() {
         WaitMode::Once
     } else if request.retry.strategy == Strategy::Fifo {
         WaitMode::InQueue
@@ -36,10 +36,10 @@ pub(crate) async fn lock(
     };
     let mut waited = coordinator.nodes.counters.start_wait();
     // Pin the future first, because it is too large to move cheaply.
-    let mut held = pin!(wait(coordinator, request, manner, started))
+    let mut held = pin!(wait(coordinator, request, mode, started))
         .instrument(span.clone())
         .await;
-    if manner == WaitMode::Once {
+    if mode == WaitMode::Once {
         held = held.map_err(|error| {
             if is_permanent(&error) {
                 error
@@ -76,13 +76,13 @@ pub(crate) async fn try_lock(
 async fn wait(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
-    manner: WaitMode,
+    mode: WaitMode,
     mut now: Moment,
 ) -> Result<Arc<SharedLease>, LockError> {
     let node_timeout = coordinator.settings().node_timeout();
-    let is_once = manner == WaitMode::Once;
+    let is_once = mode == WaitMode::Once;
     let terms = WaitTerms {
-        mode: manner,
+        mode,
         retry: request.retry,
         deadline: now
             + if is_once {

@@ -38,12 +38,12 @@ pub(super) fn register_lease(lease: &Arc<SharedLease>, keep: HoldOptions) -> Res
     }
     // Construct the renewer outside the future, so that its `Drop` runs even if a runtime that has
     // ended drops the task before its first poll.
-    let keeper = Renewer {
+    let renewer = Renewer {
         schedule: Arc::clone(schedule),
-        ambient: Arc::clone(&coordinator.nodes.env),
+        env: Arc::clone(&coordinator.nodes.env),
         has_finished: false,
     };
-    coordinator.nodes.spawn(keeper.run());
+    coordinator.nodes.spawn(renewer.run());
     // If the runtime has ended, dropping the task has just ended the lease.
     coordinator.check_open()
 }
@@ -51,7 +51,7 @@ pub(super) fn register_lease(lease: &Arc<SharedLease>, keep: HoldOptions) -> Res
 /// The state of the renewer task. It does not keep its client alive.
 struct Renewer {
     schedule: Arc<Schedule<Arc<SharedLease>>>,
-    ambient: Arc<dyn Env>,
+    env: Arc<dyn Env>,
     /// Whether the task exited normally, because no leases were left.
     has_finished: bool,
 }
@@ -59,11 +59,11 @@ struct Renewer {
 impl Renewer {
     async fn run(mut self) {
         let schedule = &self.schedule;
-        let mut timer = self.ambient.timer();
+        let mut timer = self.env.timer();
         let mut work = InFlightRenewals::default();
         let mut idle = None;
         loop {
-            let now = self.ambient.now();
+            let now = self.env.now();
             if schedule.check(now, |due| work.check(&due, now)) == CHECKS_MAX {
                 tokio::task::yield_now().await;
             }

@@ -83,9 +83,9 @@ impl SharedLease {
         let nodes = &coordinator.nodes;
         let quorum = nodes.settings.quorum;
         let drift = nodes.settings.values.drift;
-        let gains = Arc::clone(&nodes.tracker.clock_guard.clock_jumps);
+        let jumps = Arc::clone(&nodes.tracker.clock_guard.clock_jumps);
         let state = LeaseInner {
-            state: LeaseState::new(quorum, drift, gains, terms, fence, nodes.now()),
+            state: LeaseState::new(quorum, drift, jumps, terms, fence, nodes.now()),
             late_replies: Vec::new(),
             check_at: Moment::NEVER,
             loss: None,
@@ -262,13 +262,13 @@ impl SharedLease {
         vote: Vote,
         handle: impl FnOnce(&mut LeaseState, Moment) -> T,
     ) -> T {
-        let forgot = match vote {
+        let lost_at = match vote {
             Vote::Denied => self.coordinator.nodes.filter.state_lost_at(node),
             Vote::Granted | Vote::Unknown => None,
         };
         self.update(|hold, now| {
-            if let Some(forgot) = forgot {
-                hold.handle_state_loss(node, forgot);
+            if let Some(lost_at) = lost_at {
+                hold.handle_state_loss(node, lost_at);
             }
             handle(hold, now)
         })

@@ -71,8 +71,8 @@ impl<T> Future for Lock<T> {
             let locking = self.locking.clone()?;
             self.acquiring = Some((self.start_acquire)(locking));
         }
-        let taking = self.acquiring.as_mut().expect("it has just begun");
-        taking.as_mut().poll(cx)
+        let acquiring = self.acquiring.as_mut().expect("the acquisition was just started");
+        acquiring.as_mut().poll(cx)
     }
 }
 

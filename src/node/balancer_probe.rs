@@ -86,7 +86,7 @@ impl Dialer {
         began: Moment,
     ) -> bool {
         let NodeContext {
-            tracker: roster,
+            tracker,
             node,
             connector,
             connect_timeout,
@@ -99,7 +99,7 @@ impl Dialer {
             return false;
         }
         let key = result_key(&address);
-        let only_looks = roster.settings.is_read_only;
+        let only_looks = tracker.settings.is_read_only;
         let took = began.until(self.config.env.now());
         let is_suspicious = self.clean_probes_needed.load(Ordering::Relaxed) > 0;
         if !only_looks
@@ -110,7 +110,7 @@ impl Dialer {
         {
             return false;
         }
-        let id = roster.id(*node);
+        let id = tracker.id(*node);
         let probes = (0..PROBE_CONNECTIONS).map(|_| self.reaches_another_master(login, &id));
         // Take the results in order of completion, because a connection may lead to a hung master.
         let mut probes: FuturesUnordered<_> = probes.collect();

@@ -74,8 +74,8 @@ impl FenceGc {
 /// Runs the garbage collection on one connection. The first step runs right after connecting, so
 /// that short-lived clients do their share. Further steps follow every ten seconds, or more often
 /// while there are old tokens.
-pub(super) async fn run_fence_gc(wire: &Multiplexer, config: &NodeContext) -> Infallible {
-    let Some(trimming) = &config.fence_gc else {
+pub(super) async fn run_fence_gc(mux: &Multiplexer, config: &NodeContext) -> Infallible {
+    let Some(fence_gc) = &config.fence_gc else {
         return std::future::pending().await;
     };
     let mut pause = PAUSE_MAX;
@@ -84,17 +84,17 @@ pub(super) async fn run_fence_gc(wire: &Multiplexer, config: &NodeContext) -> In
         // even if that host's clock is wrong.
         let ours = config
             .tracker
-            .confirmed_wall_clock(trimming.max_clock_skew, &*config.env)
+            .confirmed_wall_clock(fence_gc.max_clock_skew, &*config.env)
             .await;
-        let step = Command::new(trimming.step(ours), |replies| replies.parse("EVALSHA"));
-        let connections: u32 = wire.send(step).await.unwrap_or_else(|failure| {
+        let step = Command::new(fence_gc.step(ours), |replies| replies.parse("EVALSHA"));
+        let connections: u32 = mux.send(step).await.unwrap_or_else(|failure| {
             debug!(reason = %failure, "old fencing tokens were not removed");
             0
         });
-        trimming.is_behind.store(connections > 0, Ordering::Relaxed);
+        fence_gc.is_behind.store(connections > 0, Ordering::Relaxed);
         if connections > 0 {
             // Ignore a failure: the server then only uses more memory.
-            let _ = wire.send(shrink_table()).await;
+            let _ = mux.send(shrink_table()).await;
         }
         pause = next_pause(pause, connections);
         if !pause.is_zero() {

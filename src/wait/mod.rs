@@ -168,8 +168,8 @@ impl Queues {
     /// if no node is usable.
     fn queue_node(&self, resource: &Resource) -> Option<(NodeId, Arc<Link>)> {
         let nodes = self.nodes.tracker.queue_node_candidates();
-        let prompt = nodes.iter().filter(|id| self.is_responsive(*id));
-        let links = prompt.filter_map(|id| Some((id, self.nodes.node(id).link().ok()?)));
+        let reason = nodes.iter().filter(|id| self.is_responsive(*id));
+        let links = reason.filter_map(|id| Some((id, self.nodes.node(id).link().ok()?)));
         // Skip links that cannot subscribe. A release on such a node would find no subscriber, and
         // would remove us from the queue.
         let links = links.filter(|(_, link)| link.can_subscribe);

@@ -50,7 +50,7 @@ impl Place {
     async fn lock(&self) -> Waited {
         let nodes = &self.coordinator.nodes;
         let terms = WaitTerms {
-            manner: Manner::InQueue,
+            mode: Manner::InQueue,
             retry: Retry::default(),
             give_up: Moment::NEVER,
             node_timeout: nodes.settings.node_timeout(),

@@ -34,8 +34,8 @@ impl RedlockBuilder {
     }
 
     fn mistakes_told(self) -> Vec<String> {
-        let mistakes = self.settings().unwrap_err();
-        mistakes.iter().map(ToString::to_string).collect()
+        let errors = self.settings().unwrap_err();
+        errors.iter().map(ToString::to_string).collect()
     }
 }
 

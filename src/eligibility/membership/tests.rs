@@ -30,8 +30,8 @@ fn client_of(names: &[&str], max_ttl: Ttl, now: Moment) -> EligibilityTracker {
 }
 
 /// Observes the node, which has lost its record unless that has this id.
-fn observe(roster: &EligibilityTracker, node: usize, id: &str) {
-    observe_at(roster, node, id, 0);
+fn observe(tracker: &EligibilityTracker, node: usize, id: &str) {
+    observe_at(tracker, node, id, 0);
 }
 
 /// Returns a reading at which both our clock and the node's clock show `seconds`.
@@ -40,35 +40,35 @@ fn reading_at(seconds: u64) -> ClockReading {
     ClockReading::at(Moment::default() + elapsed, micros(elapsed))
 }
 
-fn observe_at(roster: &EligibilityTracker, node: usize, id: &str, seconds: u64) {
+fn observe_at(tracker: &EligibilityTracker, node: usize, id: &str, seconds: u64) {
     let reading = reading_at(seconds);
-    let known = roster.node_views().swap_remove(node);
+    let known = tracker.node_views().swap_remove(node);
     let old = known.as_ref().map(|known| &*known.record);
     let old = old.filter(|record| record.id == id);
-    let look = Observation {
+    let observation = Observation {
         now: reading.clock,
         new_id: id.to_owned(),
-        ..roster.announcement(NodeId(node), old, reading, Duration::MAX)
+        ..tracker.announcement(NodeId(node), old, reading, Duration::MAX)
     };
     let seen = NodeView::new(
-        NodeRecord::after_observation(old, &look),
+        NodeRecord::after_observation(old, &observation),
         reading,
-        look.membership.clone(),
+        observation.membership.clone(),
     );
-    roster.handle_observed(NodeId(node), seen, &look);
+    tracker.handle_observed(NodeId(node), seen, &observation);
 }
 
 /// All nodes are flushed. The client announces `2 of b c x` to the first, and then meets `y` and `z`. The bug: it told
 /// the first node that it had left `2 of c x y`, and `2 of b c x` looked like the list of another client.
 #[test]
 fn a_node_learns_that_the_list_is_left_which_it_was_told() {
-    let roster = client_of_three(Ttl::default(), Moment::default());
+    let tracker = client_of_three(Ttl::default(), Moment::default());
     let before = [(0, "a"), (1, "b"), (2, "c")];
     let after = [(0, "x"), (0, "x"), (1, "y"), (2, "z"), (0, "x")];
     for (node, id) in before.into_iter().chain(after) {
-        observe(&roster, node, id);
+        observe(&tracker, node, id);
     }
-    let lists = roster.recorded_memberships(NodeId(0));
+    let lists = tracker.recorded_memberships(NodeId(0));
     assert!(lists.iter().any(|list| list.list == "2 of b c x"));
     assert!(lists.iter().all(|list| !list.misses_ours), "{lists:#?}");
 }

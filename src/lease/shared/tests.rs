@@ -6,13 +6,13 @@ use crate::types::{Env, Epoch};
 use tokio::runtime::{Builder, Runtime};
 
 /// A client of one node in a runtime that does not run.
-pub(in crate::lease) fn unconnected(ambient: impl Env + 'static) -> (Runtime, Arc<Coordinator>) {
+pub(in crate::lease) fn unconnected(env: impl Env + 'static) -> (Runtime, Arc<Coordinator>) {
     let home = Builder::new_current_thread().enable_all().build().unwrap();
     let settings = RedlockBuilder::new().nodes(["redis://127.0.0.1:1"]);
     let _entered = home.enter();
     let coordinator = Coordinator::start(
         settings.validate().unwrap(),
-        Arc::new(ambient),
+        Arc::new(env),
         &NetworkWithoutWatchdog,
     );
     (home, coordinator)

@@ -19,22 +19,22 @@ use crate::types::{
 
 /// A node that the tests play, and the connection to it.
 struct Node {
-    wire: Multiplexer,
+    mux: Multiplexer,
     peer: DuplexStream,
 }
 
 impl Node {
     /// A node to which the connection has sent all scripts.
     fn new() -> Self {
-        let (wire, mut driver, peer) = wired(Arc::default());
+        let (mux, mut driver, peer) = wired(Arc::default());
         driver.assume_cached_scripts();
         tokio::spawn(driver);
-        Self { wire, peer }
+        Self { mux, peer }
     }
 
     /// Asks for these locks, now.
     fn take(&self, claims: Vec<Claim>) -> JoinAll<Pending<AcquireReply>> {
-        let take = |claim: Claim| self.wire.send(acquire(&claim, ReaderPrecedence::New));
+        let take = |claim: Claim| self.mux.send(acquire(&claim, ReaderPrecedence::New));
         join_all(claims.into_iter().map(take))
     }
 
@@ -42,7 +42,7 @@ impl Node {
     fn remove(&self, claims: Vec<Claim>) -> JoinAll<Pending<DeleteReply>> {
         let remove = |claim: Claim| {
             let command = delete_key(&claim, b"me", KeySet::EMPTY, Duration::from_secs(1));
-            self.wire.send(command)
+            self.mux.send(command)
         };
         join_all(claims.into_iter().map(remove))
     }
@@ -178,7 +178,7 @@ async fn an_attempt_is_made_again_where_the_node_has_forgotten_its_script() {
 async fn a_key_that_is_set_again_is_not_asked_for_twice() {
     let mut node = Node::new();
     let again = acquire(&Claim::reader("a"), ReaderPrecedence::Restore);
-    let call = node.wire.send(again);
+    let call = node.mux.send(again);
     let (lost, _) = node.play(call, &["-NOSCRIPT :1 _ TIME"]).await;
     let is_lost = matches!(lost, Err(NodeFailure::Unexpected { .. }));
     assert!(is_lost, "{lost:?}");
@@ -211,7 +211,7 @@ async fn a_lock_that_is_refused_keeps_nobody_else_from_theirs() {
 async fn a_command_that_was_sent_before_is_not_withdrawn() {
     let mut node = Node::new();
     let take = |name| {
-        node.wire
+        node.mux
             .send(acquire(&Claim::reader(name), ReaderPrecedence::New))
     };
     let [mut again, _other] = ["a", "b"].map(take);
@@ -251,11 +251,11 @@ async fn a_fencing_token_counts_only_above_the_floor() {
 /// A step removes 100.
 #[tokio::test]
 async fn a_step_that_removes_old_tokens_goes_out_with_every_fiftieth_token() {
-    let (wire, peer) = connected_by(Arc::new(Still {
+    let (mux, peer) = connected_by(Arc::new(Still {
         has_old_tokens: true,
         ..Still::default()
     }));
-    let mut node = Node { wire, peer };
+    let mut node = Node { mux, peer };
     for write in 1..=100 {
         let calls = node.take(mutexes("a"));
         let is_due = write % 50 == 0;
@@ -292,7 +292,7 @@ async fn tokens_of_readers_that_overtook_each_other_go_out_in_order() {
     let _calls = [6666, 5555].map(|fence| {
         let (ttl, fence) = (Ttl::from_millis(1000), Some(FencingToken::new(fence)));
         let command = commands::acquire(&claim, ReaderPrecedence::New, &token, ttl, fence, true);
-        node.wire.send(command)
+        node.mux.send(command)
     });
     let mut received = vec![0; 1 << 16];
     let length = node.peer.read(&mut received).await.unwrap();
@@ -303,8 +303,8 @@ async fn tokens_of_readers_that_overtook_each_other_go_out_in_order() {
 /// The bug: a server with 16 scripts of other programs was assumed to have ours.
 #[tokio::test]
 async fn a_connection_sends_a_script_as_text_with_its_first_call() {
-    let (wire, peer) = connected();
-    let mut node = Node { wire, peer };
+    let (mux, peer) = connected();
+    let mut node = Node { mux, peer };
     for command in ["EVAL", "EVALSHA"] {
         let call = node.remove(mutexes("a"));
         let (removed, sent) = node.play(call, &[":1"]).await;
@@ -326,7 +326,7 @@ async fn releases_go_out_again_where_the_node_has_forgotten_their_script() {
 #[tokio::test]
 async fn a_server_deletes_by_its_own_command_until_it_refuses() {
     let mut node = Node::new();
-    node.wire.set_delete_command(CompareAndDelete::Delex);
+    node.mux.set_delete_command(CompareAndDelete::Delex);
     for (replies, commands, is_ours) in [
         (&[":1"][..], "DELEX", true),
         (&["-NOPERM", ":0"], "DELEX EVALSHA", false),

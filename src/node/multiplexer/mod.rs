@@ -195,8 +195,8 @@ impl Multiplexer {
 
     /// Sets the stall timeout: from the next write on, the connection is abandoned if no reply
     /// arrives for this long.
-    pub(super) fn set_stall_timeout(&self, silence: Duration) {
-        self.0.state.lock().stall_timeout = Some(silence);
+    pub(super) fn set_stall_timeout(&self, detector: Duration) {
+        self.0.state.lock().stall_timeout = Some(detector);
     }
 
     /// Hints that this process is about to queue more commands: another release, or an attempt on

@@ -84,28 +84,28 @@ impl Shared {
     /// does the work. The state is unlocked during IO, because the stream calls other code.
     pub(super) fn drive_detached(self: &Arc<Self>, release: Option<EncodedCall>) {
         let mut state = self.state.lock();
-        let Some(orphan) = &mut state.detached else {
+        let Some(detached) = &mut state.detached else {
             return;
         };
         if let Some(release) = release {
-            release.write_unbatched(&mut orphan.releases, &mut orphan.uncached);
+            release.write_unbatched(&mut detached.releases, &mut detached.uncached);
         }
-        orphan.has_work = true;
-        let Some(mut stream) = orphan.stream.take() else {
+        detached.has_work = true;
+        let Some(mut stream) = detached.stream.take() else {
             return;
         };
         drop(state);
         let waker = Waker::from(Arc::new(DrainWaker(Arc::downgrade(self))));
         loop {
             let mut state = self.state.lock();
-            let Some(orphan) = &mut state.detached else {
+            let Some(detached) = &mut state.detached else {
                 return;
             };
-            if !std::mem::take(&mut orphan.has_work) {
-                orphan.stream = Some(stream);
+            if !std::mem::take(&mut detached.has_work) {
+                detached.stream = Some(stream);
                 return;
             }
-            let releases = std::mem::take(&mut orphan.releases);
+            let releases = std::mem::take(&mut detached.releases);
             drop(state);
             if !write_and_drain(&mut stream, &releases, &waker) {
                 self.state.lock().detached = None;

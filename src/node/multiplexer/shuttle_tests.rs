@@ -9,21 +9,21 @@ use crate::verification::shuttle_harness::{ALL_WAIT, explore, finds};
 
 /// A wire, and its peer.
 fn connected() -> (Wire, DuplexStream) {
-    let (wire, driver, peer) = wired(Arc::default());
+    let (mux, driver, peer) = wired(Arc::default());
     drop(future::spawn(driver));
-    (wire, peer)
+    (mux, peer)
 }
 
 /// A wire whose peer answers all commands of [`call`].
 fn answered() -> Wire {
-    let (wire, peer) = connected();
+    let (mux, peer) = connected();
     drop(future::spawn(answer(peer, usize::MAX)));
-    wire
+    mux
 }
 
 /// Sends a command of which the peer makes the reply `number`.
-async fn call(wire: Wire, number: u8) -> RedisResult<Value> {
-    wire.ask(&echo(&number.to_string())).await
+async fn call(mux: Wire, number: u8) -> RedisResult<Value> {
+    mux.ask(&echo(&number.to_string())).await
 }
 
 /// Answers this many commands of [`call`].
@@ -41,16 +41,16 @@ async fn answer(mut peer: DuplexStream, commands: usize) {
 #[test]
 fn each_caller_gets_its_own_reply() {
     explore(|| {
-        let wire = answered();
-        let [first, dropped] = [1, 2].map(|number| future::spawn(call(wire.clone(), number)));
+        let mux = answered();
+        let [first, dropped] = [1, 2].map(|number| future::spawn(call(mux.clone(), number)));
         dropped.abort();
         assert_eq!(future::block_on(first).unwrap().unwrap(), Value::Int(1));
         if let Ok(reply) = future::block_on(dropped) {
             assert_eq!(reply.unwrap(), Value::Int(2));
         }
-        let last = future::block_on(call(wire.clone(), 3));
+        let last = future::block_on(call(mux.clone(), 3));
         assert_eq!(last.unwrap(), Value::Int(3));
-        let state = wire.0.state.lock();
+        let state = mux.0.state.lock();
         assert!(state.calls.slots().is_empty(), "a slot is lost");
     });
 }
@@ -58,8 +58,8 @@ fn each_caller_gets_its_own_reply() {
 #[test]
 fn the_end_of_the_connection_ends_all_calls() {
     explore(|| {
-        let (wire, peer) = connected();
-        let calls = [1, 2].map(|number| future::spawn(call(wire.clone(), number)));
+        let (mux, peer) = connected();
+        let calls = [1, 2].map(|number| future::spawn(call(mux.clone(), number)));
         future::block_on(answer(peer, 1));
         let replies = calls.map(|call| future::block_on(call).unwrap());
         let answered = replies.iter().filter(|reply| reply.is_ok());
@@ -71,8 +71,8 @@ fn the_end_of_the_connection_ends_all_calls() {
 #[test]
 fn a_caller_that_is_not_woken_is_found() {
     finds(ALL_WAIT, || {
-        let wire = answered();
-        let mut call = wire.call(EncodedCall::from(&echo("1")), None);
+        let mux = answered();
+        let mut call = mux.call(EncodedCall::from(&echo("1")), None);
         let nobody = Waker::noop();
         let _ = future::block_on(std::future::poll_fn(|_| {
             call.poll_unpin(&mut Context::from_waker(nobody))

@@ -19,8 +19,8 @@ const PIPE: usize = 64 * 1024;
 /// A wire, its driver, which does not run yet, and its peer.
 pub(super) fn wired(client: Arc<Still>) -> (Multiplexer, Driver, DuplexStream) {
     let (ours, peer) = duplex(PIPE);
-    let (wire, driver) = Multiplexer::new(MonitoredStream::new(Box::new(ours)), client);
-    (wire, driver, peer)
+    let (mux, driver) = Multiplexer::new(MonitoredStream::new(Box::new(ours)), client);
+    (mux, driver, peer)
 }
 
 pub(super) fn connected() -> (Multiplexer, DuplexStream) {
@@ -28,9 +28,9 @@ pub(super) fn connected() -> (Multiplexer, DuplexStream) {
 }
 
 pub(super) fn connected_by(client: Arc<Still>) -> (Multiplexer, DuplexStream) {
-    let (wire, driver, peer) = wired(client);
+    let (mux, driver, peer) = wired(client);
     tokio::spawn(driver);
-    (wire, peer)
+    (mux, peer)
 }
 
 /// A client whose clock stands still.
@@ -84,24 +84,24 @@ async fn answer(peer: &mut DuplexStream, bytes: usize, reply: &str) -> String {
 }
 
 /// Sends a command that the peer answers.
-async fn ask(wire: &Multiplexer, peer: &mut DuplexStream, reply: &str) -> RedisResult<Value> {
-    let question = echo("a");
+async fn ask(mux: &Multiplexer, peer: &mut DuplexStream, reply: &str) -> RedisResult<Value> {
+    let request = echo("a");
     let answer = answer(peer, length("a"), reply);
-    join(wire.request(&question), answer).await.0
+    join(mux.request(&request), answer).await.0
 }
 
-fn is_closed(wire: &Multiplexer) -> bool {
-    let reply = wire.request(&echo("a")).now_or_never();
+fn is_closed(mux: &Multiplexer) -> bool {
+    let reply = mux.request(&echo("a")).now_or_never();
     reply.is_some_and(|reply| reply.is_err())
 }
 
 #[tokio::test]
 async fn commands_go_out_in_order_and_replies_come_back_in_order() {
-    let (wire, mut peer) = connected();
+    let (mux, mut peer) = connected();
     let first = echo("a");
     let mut pipeline = Pipeline::default();
     pipeline.push(&echo("b")).push(&echo("c"));
-    let calls = join(wire.request(&first), wire.request_all(pipeline));
+    let calls = join(mux.request(&first), mux.request_all(pipeline));
     let answer = answer(&mut peer, 3 * length("a"), "+OK\r\n:1\r\n:2\r\n");
     let ((first, others), sent) = join(calls, answer).await;
     let order = ["\na\r", "\nb\r", "\nc\r"].map(|text| sent.find(text).unwrap());
@@ -112,35 +112,35 @@ async fn commands_go_out_in_order_and_replies_come_back_in_order() {
 
 #[tokio::test]
 async fn the_reply_to_a_call_that_was_dropped_goes_to_nobody_else() {
-    let (wire, mut peer) = connected();
-    let call = wire.call(packed("a"), None);
+    let (mux, mut peer) = connected();
+    let call = mux.call(packed("a"), None);
     answer(&mut peer, length("a"), "").await;
     drop(call);
-    let reply = ask(&wire, &mut peer, ":1\r\n:2\r\n").await;
+    let reply = ask(&mux, &mut peer, ":1\r\n:2\r\n").await;
     assert_eq!(reply.unwrap(), Value::Int(2));
-    let state = wire.0.state.lock();
+    let state = mux.0.state.lock();
     assert!(state.calls.slots().is_empty(), "a slot is lost");
 }
 
 #[tokio::test]
 async fn a_write_waits_for_the_command_that_is_expected() {
-    let (wire, mut peer) = connected();
+    let (mux, mut peer) = connected();
     let first_read = tokio::spawn(async move { peer.read(&mut [0; 100]).await.unwrap() });
     tokio::task::yield_now().await;
-    wire.expect_more();
-    let _first = wire.call(packed("a"), None);
-    let _second = tokio::spawn(async move { wire.call(packed("b"), None).await });
+    mux.expect_more();
+    let _first = mux.call(packed("a"), None);
+    let _second = tokio::spawn(async move { mux.call(packed("b"), None).await });
     assert_eq!(first_read.await.unwrap(), 2 * length("a"));
 }
 
 #[tokio::test]
 async fn a_write_waits_once_however_often_more_is_expected() {
-    let (wire, mut peer) = connected();
-    wire.expect_more();
-    let call = wire.call(packed("a"), None);
+    let (mux, mut peer) = connected();
+    mux.expect_more();
+    let call = mux.call(packed("a"), None);
     let mut turns = 0;
     let restless = poll_fn(move |cx| {
-        wire.expect_more();
+        mux.expect_more();
         turns += 1;
         cx.waker().wake_by_ref();
         if peer.read(&mut [0; 100]).now_or_never().is_some() || turns == 50 {
@@ -156,18 +156,18 @@ async fn a_write_waits_once_however_often_more_is_expected() {
 /// A peer that hangs is owed nothing that nobody awaits any more.
 #[tokio::test]
 async fn commands_that_have_not_left_are_withdrawn() {
-    let (wire, mut peer) = connected();
+    let (mux, mut peer) = connected();
     let long = "x".repeat(2 * PIPE);
-    let under_way = wire.call(packed(&long), None);
+    let under_way = mux.call(packed(&long), None);
     // The driver is stuck with the first command from here on.
     tokio::task::yield_now().await;
     for _ in 0..100 {
-        drop(wire.call(packed("withdrawn"), None));
+        drop(mux.call(packed("withdrawn"), None));
     }
     let kept = echo("kept");
     let bytes = length(&long) + length("kept");
     let answer = answer(&mut peer, bytes, ":1\r\n:2\r\n");
-    let (reply, sent) = join(wire.request(&kept), answer).await;
+    let (reply, sent) = join(mux.request(&kept), answer).await;
     assert!(sent.ends_with("kept\r\n") && !sent.contains("withdrawn"));
     assert_eq!(reply.unwrap(), Value::Int(2));
     let first = under_way.await;
@@ -176,18 +176,18 @@ async fn commands_that_have_not_left_are_withdrawn() {
 
 #[tokio::test]
 async fn the_end_of_the_stream_ends_all_calls() {
-    let (wire, peer) = connected();
-    let question = echo("a");
-    let calls = join(wire.request(&question), wire.request(&question));
+    let (mux, peer) = connected();
+    let request = echo("a");
+    let calls = join(mux.request(&request), mux.request(&request));
     let ((one, other), ()) = join(calls, async { drop(peer) }).await;
-    assert!(one.is_err() && other.is_err() && is_closed(&wire));
+    assert!(one.is_err() && other.is_err() && is_closed(&mux));
 }
 
 #[tokio::test]
 async fn a_driver_that_is_dropped_with_its_runtime_ends_all_calls() {
-    let (wire, driver, _peer) = wired(Arc::default());
-    let question = echo("a");
-    let (reply, ()) = join(wire.request(&question), async { drop(driver) }).await;
+    let (mux, driver, _peer) = wired(Arc::default());
+    let request = echo("a");
+    let (reply, ()) = join(mux.request(&request), async { drop(driver) }).await;
     assert!(reply.is_err());
 }
 
@@ -207,17 +207,17 @@ fn release(name: &str) -> EncodedCall {
 /// out either.
 #[tokio::test]
 async fn a_driver_that_is_dropped_lets_releases_out_and_nothing_else() {
-    let (wire, driver, mut peer) = wired(Arc::default());
-    let awaited = [set("awaited"), release("kept")].map(|packed| wire.call(packed, None));
+    let (mux, driver, mut peer) = wired(Arc::default());
+    let awaited = [set("awaited"), release("kept")].map(|packed| mux.call(packed, None));
     for packed in [set("gone"), release("gone")] {
-        drop(wire.call(packed, None));
+        drop(mux.call(packed, None));
     }
     drop(driver);
     for packed in [set("late"), release("late")] {
-        drop(wire.call(packed, None));
+        drop(mux.call(packed, None));
     }
     // The stream is closed with the last handle.
-    drop((awaited, wire));
+    drop((awaited, mux));
     let mut sent = String::new();
     peer.read_to_string(&mut sent).await.unwrap();
     let times = |text| sent.split("\r\n").filter(|word| *word == text).count();
@@ -229,18 +229,18 @@ async fn a_driver_that_is_dropped_lets_releases_out_and_nothing_else() {
 /// release is repeated with the text of its script, which later releases can then call by hash.
 #[tokio::test]
 async fn a_driver_that_is_dropped_repeats_unanswered_releases_with_their_script() {
-    let (wire, mut driver, mut peer) = wired(Arc::default());
+    let (mux, mut driver, mut peer) = wired(Arc::default());
     let mut written = vec![0; PIPE];
-    let answered = wire.call(release("answered"), None);
+    let answered = mux.call(release("answered"), None);
     assert!((&mut driver).now_or_never().is_none());
     assert!(peer.read(&mut written).await.unwrap() > 0);
     peer.write_all(b":1\r\n").await.unwrap();
-    drop(wire.call(release("unanswered"), None));
+    drop(mux.call(release("unanswered"), None));
     assert!((&mut driver).now_or_never().is_none());
     assert!(peer.read(&mut written).await.unwrap() > 0);
     drop(driver);
-    drop(wire.call(release("late"), None));
-    drop((answered, wire));
+    drop(mux.call(release("late"), None));
+    drop((answered, mux));
     let mut sent = String::new();
     peer.read_to_string(&mut sent).await.unwrap();
     let wanted = ["EVAL", "EVALSHA", "answered", "unanswered", "late"];
@@ -252,12 +252,12 @@ async fn a_driver_that_is_dropped_repeats_unanswered_releases_with_their_script(
 /// What follows half of a command would be taken for its other half.
 #[tokio::test]
 async fn nothing_goes_out_behind_half_of_a_command() {
-    let (wire, mut driver, mut peer) = wired(Arc::default());
-    let under_way = wire.call(packed(&"x".repeat(2 * PIPE)), None);
+    let (mux, mut driver, mut peer) = wired(Arc::default());
+    let under_way = mux.call(packed(&"x".repeat(2 * PIPE)), None);
     assert!((&mut driver).now_or_never().is_none());
     answer(&mut peer, PIPE / 2, "").await;
-    drop(wire.call(release("behind"), None));
-    drop((driver, under_way, wire));
+    drop(mux.call(release("behind"), None));
+    drop((driver, under_way, mux));
     let mut sent = String::new();
     peer.read_to_string(&mut sent).await.unwrap();
     assert_eq!(sent.len(), PIPE / 2);
@@ -266,11 +266,11 @@ async fn nothing_goes_out_behind_half_of_a_command() {
 #[tokio::test]
 async fn pushes_are_no_replies_but_those_of_subscriptions() {
     let client = Arc::<Still>::default();
-    let (wire, mut peer) = connected_by(Arc::clone(&client));
+    let (mux, mut peer) = connected_by(Arc::clone(&client));
     let message = ">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nx\r\n";
     let subscribed = ">3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n";
     let said = format!("{message}{subscribed}{message}");
-    let reply = ask(&wire, &mut peer, &said).await.unwrap();
+    let reply = ask(&mux, &mut peer, &said).await.unwrap();
     let Value::Push { kind, .. } = reply else {
         panic!("{reply:?}")
     };
@@ -306,7 +306,7 @@ async fn replies_are_decoded_wherever_they_are_cut() {
     ] {
         let expected = [redis::parse_redis_value(reply.as_bytes()).unwrap()];
         for cut in 0..=reply.len() {
-            let (wire, mut peer) = connected();
+            let (mux, mut peer) = connected();
             let (before, after) = reply.split_at(cut);
             let mut pipeline = Pipeline::default();
             pipeline.push(&echo("a"));
@@ -315,7 +315,7 @@ async fn replies_are_decoded_wherever_they_are_cut() {
                 tokio::task::yield_now().await;
                 peer.write_all(after.as_bytes()).await.unwrap();
             };
-            let (decoded, ()) = join(wire.request_all(pipeline), answers).await;
+            let (decoded, ()) = join(mux.request_all(pipeline), answers).await;
             assert_eq!(decoded.unwrap(), expected, "{reply:?} at {cut}");
         }
     }
@@ -325,10 +325,10 @@ async fn replies_are_decoded_wherever_they_are_cut() {
 /// the odd one.
 #[tokio::test]
 async fn a_reply_to_nothing_ends_the_connection() {
-    let (wire, mut peer) = connected();
-    let reply = ask(&wire, &mut peer, ":1\r\n:2\r\n").await;
+    let (mux, mut peer) = connected();
+    let reply = ask(&mux, &mut peer, ":1\r\n:2\r\n").await;
     assert_eq!(reply.unwrap_err().kind(), redis::ErrorKind::Parse);
-    assert!(is_closed(&wire));
+    assert!(is_closed(&mux));
 }
 
 #[tokio::test]
@@ -345,9 +345,9 @@ async fn nonsense_ends_the_connection() {
         "$5\r\nabcdefg\r\n",
         ":x\r\n",
     ] {
-        let (wire, mut peer) = connected();
-        let question = echo("a");
-        let calls = join(wire.request(&question), wire.request(&question));
+        let (mux, mut peer) = connected();
+        let request = echo("a");
+        let calls = join(mux.request(&request), mux.request(&request));
         let answer = answer(&mut peer, 2 * length("a"), nonsense);
         let ((one, other), _) = join(calls, answer).await;
         for reply in [one, other] {
@@ -364,43 +364,43 @@ const LIMIT: Duration = Duration::from_secs(1);
 
 #[tokio::test(start_paused = true)]
 async fn a_single_unanswered_write_ends_the_connection_and_silence_after_an_answer_does_not() {
-    let (wire, mut peer) = connected();
-    wire.set_stall_timeout(LIMIT);
-    ask(&wire, &mut peer, "+OK\r\n").await.unwrap();
+    let (mux, mut peer) = connected();
+    mux.set_stall_timeout(LIMIT);
+    ask(&mux, &mut peer, "+OK\r\n").await.unwrap();
     sleep(LIMIT * 100).await;
-    assert!(!is_closed(&wire));
-    let mut call = wire.call(packed("a"), None);
+    assert!(!is_closed(&mux));
+    let mut call = mux.call(packed("a"), None);
     sleep(LIMIT * 9 / 10).await;
     assert!((&mut call).now_or_never().is_none());
     sleep(LIMIT / 5).await;
     assert!(call.now_or_never().unwrap().is_err());
-    let fault = wire.activity().fault();
+    let fault = mux.activity().fault();
     assert_eq!(fault, Some(failure::of_hung_connection(LIMIT)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_answers_keep_the_connection_and_their_end_is_noticed_soon() {
-    let (wire, mut peer) = connected();
-    wire.set_stall_timeout(LIMIT);
-    let _calls: Vec<_> = (0..50).map(|_| wire.call(packed("a"), None)).collect();
+    let (mux, mut peer) = connected();
+    mux.set_stall_timeout(LIMIT);
+    let _calls: Vec<_> = (0..50).map(|_| mux.call(packed("a"), None)).collect();
     let mut more = Vec::new();
     for _ in 0..50 {
         sleep(LIMIT * 9 / 10).await;
         answer(&mut peer, length("a"), "+OK\r\n").await;
-        more.push(wire.call(packed("a"), None));
+        more.push(mux.call(packed("a"), None));
     }
-    assert!(!is_closed(&wire));
+    assert!(!is_closed(&mux));
     sleep(LIMIT * 3 / 2).await;
-    assert!(is_closed(&wire));
+    assert!(is_closed(&mux));
 }
 
 /// The bug: the driver waited behind thousands of tasks with the answer unread, while another task found the server silent.
 /// After a pause of the whole process, the timer may go off before the answer is seen.
 #[tokio::test(start_paused = true)]
 async fn a_driver_that_does_not_run_takes_no_server_for_hung() {
-    let (wire, mut driver, mut peer) = wired(Arc::default());
-    wire.set_stall_timeout(LIMIT);
-    let call = wire.call(packed("a"), None);
+    let (mux, mut driver, mut peer) = wired(Arc::default());
+    mux.set_stall_timeout(LIMIT);
+    let call = mux.call(packed("a"), None);
     for _ in 0..2 {
         assert!((&mut driver).now_or_never().is_none());
         sleep(LIMIT * 10).await;
@@ -409,5 +409,5 @@ async fn a_driver_that_does_not_run_takes_no_server_for_hung() {
     tokio::spawn(driver);
     assert!(call.await.is_ok());
     sleep(LIMIT * 10).await;
-    assert!(!is_closed(&wire));
+    assert!(!is_closed(&mux));
 }

@@ -109,8 +109,8 @@ impl JumpLog {
 
     /// Returns an upper bound for the sum of the node's jumps noticed since `at`.
     fn max_jump_since(&self, node: NodeId, at: Moment) -> Duration {
-        let gains = self.jumps.iter();
-        let hidden = gains
+        let jumps = self.jumps.iter();
+        let hidden = jumps
             .filter(|gain| gain.node == node && at <= gain.noticed)
             .map(|gain| gain.round_trip)
             .max();
@@ -212,8 +212,8 @@ impl ClockJumps {
             return None;
         }
         let log = self.log();
-        let gains = log.jumps.iter().filter(|gain| gain.node == node);
-        let last = gains.map(|gain| gain.noticed).max().unwrap_or_default();
+        let jumps = log.jumps.iter().filter(|gain| gain.node == node);
+        let last = jumps.map(|gain| gain.noticed).max().unwrap_or_default();
         let fresh = log.min_jump_since(node, now.saturating_sub(ALL_CLIENTS_OBSERVE_WITHIN));
         let fresh_until = last + ALL_CLIENTS_OBSERVE_WITHIN;
         let fresh = GrantDelay {

@@ -42,14 +42,14 @@ impl ClockOffset {
 /// Returns how far the clock of `node` has jumped ahead of the other nodes' clocks since their
 /// offsets were recorded, and for how much longer the jump may endanger leases.
 ///
-/// Every client that acquires a lease also records offsets. An offset older than `lately` can
+/// Every client that acquires a lease also records offsets. An offset older than `horizon` can
 /// therefore be ignored: the leases from before it have expired.
 pub(crate) fn jump_against_peers(
     node: usize,
     known: &[Option<NodeView>],
     quorum: Quorum,
     rule: DriftAllowance,
-    lately: Duration,
+    horizon: Duration,
 ) -> Option<(Duration, Duration)> {
     let own = known[node].as_ref()?;
     let mut ahead = None;
@@ -58,7 +58,7 @@ pub(crate) fn jump_against_peers(
         match other
             .as_ref()
             .filter(|other| other.is_up)
-            .and_then(|other| jump_against_peer(own, other, rule, lately))
+            .and_then(|other| jump_against_peer(own, other, rule, horizon))
         {
             Some((Duration::ZERO, _)) => alike.insert(NodeId(i)),
             gained => ahead = ahead.max(gained),
@@ -77,7 +77,7 @@ fn jump_against_peer(
     own: &NodeView,
     other: &NodeView,
     rule: DriftAllowance,
-    lately: Duration,
+    horizon: Duration,
 ) -> Option<(Duration, Duration)> {
     let before = own.record.clock_offsets.get(&other.record.id)?;
     let now = ClockOffset::between(own.reading, other.reading);
@@ -87,7 +87,7 @@ fn jump_against_peer(
         .at
         .saturating_add_signed(before.least.saturating_neg());
     let age = other.reading.clock.saturating_sub(then);
-    let left = lately.checked_sub(Duration::from_micros(age))?;
+    let left = horizon.checked_sub(Duration::from_micros(age))?;
     let apart = own.reading.clock.saturating_sub(now.at);
     let allowed = rule.allowed_drift(Duration::from_micros(age.saturating_add(apart)));
     let is_other_ahead = allowed < excess_over(before.least, now.most);

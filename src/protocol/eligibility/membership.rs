@@ -188,9 +188,9 @@ impl NodeRecord {
         &self,
         now: u64,
     ) -> impl Iterator<Item = (&Membership, &MembershipUsage)> {
-        let lately = self.lease_horizon();
+        let horizon = self.lease_horizon();
         let lists = self.memberships.iter();
-        lists.filter(move |(_, used)| used.is_in_use(now, lately))
+        lists.filter(move |(_, used)| used.is_in_use(now, horizon))
     }
 
     /// Returns the time up to which this record shows which memberships are in use. That is `now`,
@@ -222,10 +222,10 @@ impl NodeRecord {
     }
 
     /// Records the membership that the client announces, and marks the membership that it has left.
-    pub(super) fn record_membership(&mut self, look: &Observation<'_>) {
-        let now = look.now;
+    pub(super) fn record_membership(&mut self, observation: &Observation<'_>) {
+        let now = observation.now;
         let gap = self.max_announcement_gap();
-        let progress = self.progress_so_far(look);
+        let progress = self.progress_so_far(observation);
         // The announced membership inherits the age of its predecessor in two cases:
         //
         // - The client has seen more of its nodes, and goes from `2 of n b ~` to `2 of n b c`. The
@@ -235,16 +235,17 @@ impl NodeRecord {
         // In both cases the client's leases date from the predecessor. Without the inherited age, a
         // client that arrived in between with `2 of a x y` would count as the older one.
         let before = self.memberships.iter().filter(|(list, used)| {
-            (**list == look.previous_membership || list.is_incomplete_form_of(&look.membership))
+            (**list == observation.previous_membership
+                || list.is_incomplete_form_of(&observation.membership))
                 && used.is_in_use(now, gap)
         });
         let first = before.map(|(_, used)| used.first).min().unwrap_or(now);
         self.memberships
-            .retain(|list, _| !list.is_incomplete_form_of(&look.membership));
-        if let Some(left) = self.memberships.get_mut(&look.previous_membership) {
+            .retain(|list, _| !list.is_incomplete_form_of(&observation.membership));
+        if let Some(left) = self.memberships.get_mut(&observation.previous_membership) {
             left.is_left = true;
         }
-        if look.membership.is_empty() {
+        if observation.membership.is_empty() {
             return;
         }
         let fresh = MembershipUsage {
@@ -256,13 +257,13 @@ impl NodeRecord {
         let has_forgotten = !self.is_declared_new && now - self.intact_since < micros(gap);
         let list = self
             .memberships
-            .entry(look.membership.clone())
+            .entry(observation.membership.clone())
             .or_insert(fresh);
         // After a pause, a single voter set starts over. A change resumes where it was, because the
         // node has kept recording all clients that do not intersect its next voter set.
-        if !list.is_in_use(now, gap) && look.membership.next.is_none() {
+        if !list.is_in_use(now, gap) && observation.membership.next.is_none() {
             *list = fresh;
-        } else if is_refresh_due(list.last, look) {
+        } else if is_refresh_due(list.last, observation) {
             list.last = now;
             // Clear the flag only with a due refresh. When a node gets a new id, thousands of
             // clients leave a membership one after another, and each client that has yet to leave
@@ -272,16 +273,16 @@ impl NodeRecord {
         // A node that has lost its data learns the age of a membership from the other nodes, so
         // that priority does not go to the client that reconnects first. The node does so only
         // during its quarantine.
-        if has_forgotten && list.last == now && look.membership.next.is_none() {
+        if has_forgotten && list.last == now && observation.membership.next.is_none() {
             list.first = list
                 .first
-                .min(now.saturating_sub(micros(look.membership_age)));
+                .min(now.saturating_sub(micros(observation.membership_age)));
         }
-        self.advance_change(look);
+        self.advance_change(observation);
         // Evict closed and done changes last, because they exclude the clients of retired voter
         // sets.
         evict_lowest_ranked(&mut self.memberships, MEMBERSHIPS_MAX, |list, used| {
-            (*list == look.membership, used.progress, used.last)
+            (*list == observation.membership, used.progress, used.last)
         });
     }
 
@@ -292,8 +293,8 @@ impl NodeRecord {
     /// the change would refuse the clients of its own next voter set. The completed change `2 of a
     /// b c > 2 of a b d` refuses only the clients of the former set. A change that is still in use
     /// stays as its clients announce it.
-    pub(super) fn resolve_unseen_nodes(&mut self, look: &Observation<'_>) {
-        while let Some((change, used, completions)) = self.next_change_to_resolve(look) {
+    pub(super) fn resolve_unseen_nodes(&mut self, observation: &Observation<'_>) {
+        while let Some((change, used, completions)) = self.next_change_to_resolve(observation) {
             self.memberships.remove(&change);
             for completion in completions.into_iter().take(COMPLETIONS_MAX) {
                 let known = self.memberships.entry(completion).or_insert(used);
@@ -365,7 +366,7 @@ impl NodeRecord {
             return;
         };
         let now = observation.now;
-        let lately = self.lease_horizon();
+        let horizon = self.lease_horizon();
         let is_alone = !self
             .memberships_in_use(now)
             .any(|(list, _)| list.blocks_change(&observation.membership));
@@ -373,7 +374,7 @@ impl NodeRecord {
             return;
         };
         match change.progress {
-            ChangeProgress::Begun if is_alone && micros(lately) < now - change.first => {
+            ChangeProgress::Begun if is_alone && micros(horizon) < now - change.first => {
                 change.progress = ChangeProgress::Closed;
                 // Clean up only at this transition. A client that arrives late or keeps running
                 // must not undo a subsequent change.
@@ -440,10 +441,10 @@ impl NodeRecord {
     /// the earlier change were then repeated, that node would consider it done, although clients
     /// still use the voter set that it retires.
     fn remove_reverted_changes(&mut self, closed: &Membership, next: &VoterSet, now: u64) {
-        let lately = self.lease_horizon();
+        let horizon = self.lease_horizon();
         self.memberships.retain(|list, used| {
             let given_up = &list.present;
-            let is_over = used.is_abandoned(now, lately);
+            let is_over = used.is_abandoned(now, horizon);
             let is_used_again = *given_up == *next || is_over && given_up.intersects(next);
             list == closed || list.next.is_none() || !is_used_again
         });
@@ -457,10 +458,10 @@ impl NodeRecord {
     /// No client is left to advance those changes, so they would exclude the clients of `next`
     /// forever.
     fn finish_equivalent_changes(&mut self, next: &VoterSet, now: u64) {
-        let lately = self.lease_horizon();
+        let horizon = self.lease_horizon();
         for (list, used) in &mut self.memberships {
             let leads_to_it = list.next.as_ref().is_some_and(|goal| goal.intersects(next));
-            if leads_to_it && used.is_abandoned(now, lately) {
+            if leads_to_it && used.is_abandoned(now, horizon) {
                 used.progress = ChangeProgress::Done;
             }
         }
@@ -579,12 +580,12 @@ impl From<VoterSet> for Membership {
 impl VoterSet {
     fn parse(text: &str) -> Option<Self> {
         let (needed, ids) = text.split_once(" of ")?;
-        let (unmet, members): (Vec<_>, Vec<_>) =
+        let (unseen, members): (Vec<_>, Vec<_>) =
             ids.split(' ').partition(|id| *id == UNSEEN_PLACEHOLDER);
         Some(Self {
             needed: needed.parse().ok()?,
             members: members.into_iter().map(str::to_owned).collect(),
-            unseen: unmet.len(),
+            unseen: unseen.len(),
         })
     }
 
@@ -694,9 +695,9 @@ impl fmt::Display for Membership {
 impl fmt::Display for VoterSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of", self.needed)?;
-        let unmet = iter::repeat_n(UNSEEN_PLACEHOLDER, self.unseen);
+        let unseen = iter::repeat_n(UNSEEN_PLACEHOLDER, self.unseen);
         let ids = self.members.iter().map(String::as_str);
-        ids.chain(unmet).try_for_each(|id| write!(f, " {id}"))
+        ids.chain(unseen).try_for_each(|id| write!(f, " {id}"))
     }
 }
 

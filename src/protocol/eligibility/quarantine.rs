@@ -117,7 +117,7 @@ impl RestartGuard {
         let Some(own) = &known[node] else {
             return Eligibility::default();
         };
-        let judge = EligibilityCheck {
+        let check = EligibilityCheck {
             guard: self,
             node,
             own,
@@ -125,30 +125,30 @@ impl RestartGuard {
             longest: longest_lease(known, self.max_ttl),
         };
         let quarantine = match purpose {
-            VotePurpose::Grant => judge.quarantine(),
-            VotePurpose::Renewal => judge.replacement_quarantine(Duration::ZERO),
+            VotePurpose::Grant => check.quarantine(),
+            VotePurpose::Renewal => check.replacement_quarantine(Duration::ZERO),
         };
-        let bar = own
+        let refusal = own
             .membership_refusal()
             .or_else(|| {
-                judge
+                check
                     .is_excluded_by_superset()
                     .then_some(MembershipRefusal::SubsetOfOlder)
             })
             .or_else(|| {
-                judge
+                check
                     .has_membership_conflict()
                     .then_some(MembershipRefusal::Conflict)
             });
         let from = quarantine.map_or(Moment::default(), |quarantine| quarantine.until);
-        let until = if bar.is_none() && is_announced_to_all(node, known) {
+        let until = if refusal.is_none() && is_announced_to_all(node, known) {
             own.reading.sent + observation_validity(observation_interval(self.max_ttl))
         } else {
             Moment::default()
         };
         Eligibility {
             counts_during: from..until,
-            refusal: bar,
+            refusal,
             quarantine,
         }
     }
@@ -277,14 +277,14 @@ impl EligibilityCheck<'_> {
     /// For example, after a state loss at 90 s, a `max_ttl` of 20 s announced at 0 s counts, but a
     /// `max_ttl` of 60 s announced at 93 s does not.
     fn state_loss_quarantine(&self) -> Option<Quarantine> {
-        let memory_since = self.intact_since()?;
+        let intact_since = self.intact_since()?;
         let known = self.known.iter().flatten();
         // The node cannot have lost a lease whose length was first announced after the state loss.
         let lengths = known.clone().flat_map(|known| {
             let announced = known.record.announced_ttls.iter();
             announced
                 .filter(move |(_, told)| {
-                    known.to_local_earliest(told.first) <= memory_since + QUARANTINE_MARGIN
+                    known.to_local_earliest(told.first) <= intact_since + QUARANTINE_MARGIN
                 })
                 .map(|(length, _)| *length)
         });
@@ -295,14 +295,14 @@ impl EligibilityCheck<'_> {
         // If another connected node was last observed before the state loss, a longer lease may
         // have been announced there, and acquired, in the meantime.
         let mut connected = known.filter(|known| known.is_up);
-        let is_stale = connected.any(|known| known.reading.sent < memory_since);
+        let is_stale = connected.any(|known| known.reading.sent < intact_since);
         let since = if is_stale {
             self.own.reading.received
         } else {
-            memory_since
+            intact_since
         };
         Some(Quarantine {
-            state_lost_at: memory_since,
+            state_lost_at: intact_since,
             until: since + self.quarantine_length(longest),
             cause: self.own.quarantine_cause(),
         })
@@ -316,10 +316,10 @@ impl EligibilityCheck<'_> {
             .record
             .last_eviction
             .filter(|_| self.guard.eviction == Eviction::Refused)?;
-        let forgot = self.own.to_local_latest(evicted);
+        let lost_at = self.own.to_local_latest(evicted);
         Some(Quarantine {
-            state_lost_at: forgot,
-            until: forgot + self.quarantine_length(self.longest),
+            state_lost_at: lost_at,
+            until: lost_at + self.quarantine_length(self.longest),
             cause: QuarantineCause::Evicted,
         })
     }

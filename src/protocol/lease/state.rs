@@ -7,8 +7,8 @@
 //! nodes are in quarantine.
 //!
 //! ```text
-//! Asking ──► Raising ──► Raised ──► Held ──► Lost ──► Over
-//!   └─────────────────────────────────┘ └── released ──┘
+//! Acquiring ──► Raising ──► Raised ──► Held ──► Lost ──► Over
+//!   └────────────────────────────────────┘ └── released ──┘
 //! ```
 //!
 //! A failed attempt is over once its keys are released. A reply counts however late it arrives, but
@@ -175,7 +175,7 @@ impl LeaseState {
     pub(crate) fn new(
         quorum: Quorum,
         drift: Drift,
-        gains: Arc<ClockJumps>,
+        jumps: Arc<ClockJumps>,
         terms: LeaseTerms,
         fence: Fence,
         now: Moment,
@@ -187,7 +187,7 @@ impl LeaseState {
         Self {
             quorum,
             drift,
-            clock_jumps: gains,
+            clock_jumps: jumps,
             terms,
             longest_ttl: terms.ttl,
             stage: Stage::Acquiring,
@@ -475,15 +475,15 @@ impl LeaseState {
     }
 
     /// Records that `node` is in quarantine, because it has lost the keys that were set before
-    /// `forgot`. Call this before counting the node's denial.
+    /// `lost_at`. Call this before counting the node's denial.
     ///
     /// The node's vote counts for no client while an earlier grant may still be valid, so our
     /// earlier grant keeps its deadline. That deadline is capped at [`ANNOUNCED_TTL_MAX`], because
     /// no quarantine covers more.
-    pub(crate) fn handle_state_loss(&mut self, node: NodeId, forgot: Moment) {
+    pub(crate) fn handle_state_loss(&mut self, node: NodeId, lost_at: Moment) {
         let holding = &mut self.nodes[node.0].vote;
         if let VoteState::Granted(grant) = *holding
-            && grant.sent_at < forgot
+            && grant.sent_at < lost_at
         {
             let longest = self.drift.validity(Ttl::from_duration(ANNOUNCED_TTL_MAX));
             *holding = VoteState::Forgotten(Grant {

@@ -115,10 +115,10 @@ impl<W: Clone, E> WaitQueue<W, E> {
         }
     }
 
-    pub(super) fn join(&mut self, number: u64, waker: W, company: Sharing) {
+    pub(super) fn join(&mut self, number: u64, waker: W, sharing: Sharing) {
         let waiting = WaiterEntry {
             waker,
-            sharing: company,
+            sharing,
             follower_state: FollowerState::Waiting,
             due: Moment::NEVER,
             is_woken: false,

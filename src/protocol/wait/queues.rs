@@ -199,7 +199,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
         &mut self,
         resource: &Resource,
         waker: W,
-        company: Sharing,
+        sharing: Sharing,
         is_wanted: bool,
     ) -> u64 {
         let number = self.next_number();
@@ -207,7 +207,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
         if !self.is_closed {
             let queue = self.queues.entry(resource.clone());
             let queue = queue.or_insert_with(|| WaitQueue::new(is_wanted));
-            queue.join(number, waker, company);
+            queue.join(number, waker, sharing);
         }
         number
     }

@@ -509,21 +509,21 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         let Some(queue) = self.number.and_then(|_| queues.queue_mut(self.resource())) else {
             return;
         };
-        let contender = &mut queue.head_state;
-        let is_first = self.failures == 0 && contender.ticket().is_none();
+        let head_state = &mut queue.head_state;
+        let is_first = self.failures == 0 && head_state.ticket().is_none();
         let is_lost = matches!(answer, RegisterOutcome::Lost);
         match answer {
             RegisterOutcome::Registered(registered, subscription) => {
                 return self.handle_registered(queues, registered, subscription, now, random);
             }
             RegisterOutcome::Missing => {}
-            RegisterOutcome::Lost => contender.handle_queue_lost(now, random),
+            RegisterOutcome::Lost => head_state.handle_queue_lost(now, random),
             RegisterOutcome::NoNode => {
-                contender.handle_outage(self.terms.retry, Duration::ZERO, now, random);
+                head_state.handle_outage(self.terms.retry, Duration::ZERO, now, random);
             }
         }
-        if self.terms.mode == WaitMode::Once || is_first && contender.is_registering() {
-            contender.handle_attempt();
+        if self.terms.mode == WaitMode::Once || is_first && head_state.is_registering() {
+            head_state.handle_attempt();
         }
         if is_lost {
             self.leave_queue_node(queues);
@@ -558,23 +558,23 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         queue.holder = registered
             .holder
             .filter(|_| !(is_read && self.claim.is_shared()));
-        let contender = &mut queue.head_state;
+        let head_state = &mut queue.head_state;
         if let Some(ahead) = ahead {
-            contender.handle_rank(ahead, now);
+            head_state.handle_rank(ahead, now);
         }
         let soonest = self.terms.retry.look_again;
         let interval = match subscription {
             Subscription::Active => poll_interval(ahead.unwrap_or(0)).max(soonest),
-            Subscription::Absent => contender.unsubscribed_poll_interval(now),
+            Subscription::Absent => head_state.unsubscribed_poll_interval(now),
         };
-        contender.handle_registered(reply, registered.ticket, interval, now, random);
+        head_state.handle_registered(reply, registered.ticket, interval, now, random);
         let is_once = self.terms.mode == WaitMode::Once;
         // A key on the queue node alone proves little: it may be a stale key of a former holder.
         if is_once
             && !matches!(reply, QueueReply::OtherNotified(_))
-            && !contender.is_behind_others()
+            && !head_state.is_behind_others()
         {
-            contender.handle_attempt();
+            head_state.handle_attempt();
         }
         if reply == QueueReply::OurTurn {
             queues.wanted.remove(resource);
@@ -782,14 +782,14 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
 
     /// Joins the end of the wait queue of resource `at`, and then leaves the previous queue.
     fn join(&mut self, queues: &mut WaitQueues<W, E>, at: usize, is_wanted: bool) {
-        let company = match self.claim {
+        let sharing = match self.claim {
             Claim::Shared { .. } | Claim::Slot(_) => Sharing::Shared,
             Claim::Exclusive { .. } | Claim::Many { .. } => Sharing::Exclusive,
         };
         let number = queues.join(
             &self.claim.resources()[at],
             self.waker.clone(),
-            company,
+            sharing,
             is_wanted,
         );
         if let Some(before) = self.number.replace(number) {

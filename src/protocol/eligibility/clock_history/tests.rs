@@ -134,7 +134,7 @@ proptest! {
     ) {
         let node = NodeId(0);
         // The clocks of the other two run well.
-        let gains = ClockJumps::new(Quorum::majority(3), Duration::ZERO, Duration::from_secs(21));
+        let jumps = ClockJumps::new(Quorum::majority(3), Duration::ZERO, Duration::from_secs(21));
         let drift = Drift::USUAL.for_ttl(Ttl::from_millis(ttl));
         let (mut history, mut now, mut ahead, mut granted) = (ClockHistory::default(), 1_000, 0, Vec::new());
         for (pause, step, every) in steps {
@@ -142,14 +142,14 @@ proptest! {
             // Most steps are none.
             ahead += if every == 0 { step * 100 } else { 0 };
             let reading = reading(now, ahead);
-            gains.handle_reading(node, reading, history.handle_reading(reading, rule()));
+            jumps.handle_reading(node, reading, history.handle_reading(reading, rule()));
             for (sent, then) in &granted {
                 let is_gone = now + ahead >= sent + then + ttl;
                 let deadline = ms(sent + ttl).saturating_sub(drift);
                 // 1 ms for our rounding here.
-                let noticed = deadline.saturating_sub(gains.max_jump_since(node, ms(*sent))) <= ms(now + 1);
+                let noticed = deadline.saturating_sub(jumps.max_jump_since(node, ms(*sent))) <= ms(now + 1);
                 prop_assert!(!is_gone || noticed, "{ttl} ms at {now}: {granted:?}");
-                let from = gains.grant_delay(node, ms(now)).map_or(ms(now), |delay| delay.counts_from);
+                let from = jumps.grant_delay(node, ms(now)).map_or(ms(now), |delay| delay.counts_from);
                 prop_assert!(!is_gone || deadline <= from + Duration::from_millis(1), "{ttl} ms at {now}: {granted:?}");
             }
             granted.push((now, ahead));

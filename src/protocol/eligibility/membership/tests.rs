@@ -82,13 +82,13 @@ impl Node {
     /// is closed.
     fn announced(&self, list: &str, left: &str, is_present_closed: bool) -> Self {
         let mut node = self.later(2);
-        let look = Observation {
+        let observation = Observation {
             membership: list.into(),
             previous_membership: left.into(),
             is_present_closed,
             ..Observation::of_durable(node.now)
         };
-        node.record = NodeRecord::after_observation(Some(&self.record), &look);
+        node.record = NodeRecord::after_observation(Some(&self.record), &observation);
         node
     }
 
@@ -359,11 +359,11 @@ fn a_change_that_only_looks_like_a_former_one_begins_anew() {
 #[test]
 fn a_change_under_another_id_of_a_node_ends_with_the_change_that_follows() {
     let other = "2 of a b x > 2 of c d e";
-    let unmet = "2 of a ~ ~ > 2 of d e ~";
+    let unseen = "2 of a ~ ~ > 2 of d e ~";
     for (before, left, late) in [
         (other, other, Some(MembershipRefusal::Retired)),
         (other, "", Some(MembershipRefusal::Retired)),
-        (unmet, "", None),
+        (unseen, "", None),
     ] {
         let node = Node::new().used(before, 10).announced(BOTH, left, false);
         let node = node.changed(BOTH);
@@ -471,12 +471,12 @@ fn a_node_that_never_knew_the_dead_one_needs_the_record_of_another() {
     let node = Node::new().changed(change).later(100).told("2 of a b x");
     assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
     assert_eq!(node.bar("2 of a b x"), Some(MembershipRefusal::Retired));
-    let look = Observation {
+    let observation = Observation {
         membership: "2 of a b x".into(),
         peer_records: vec![Node::of_list(OLD).changed(change).record.into()],
         ..Observation::of_durable(node.now)
     };
-    let record = NodeRecord::after_observation(Some(&node.record), &look);
+    let record = NodeRecord::after_observation(Some(&node.record), &observation);
     let node = Node { record, ..node };
     assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
     assert_eq!(node.bar("2 of a b x"), None);
@@ -534,12 +534,12 @@ fn the_list_that_was_in_use_first_has_priority() {
 fn a_node_in_quarantine_learns_the_age_of_a_list() {
     for (since_restart, is_older) in [(2, true), (30, false)] {
         let mut node = Node::new().later(since_restart).told("1 of a").later(1);
-        let look = Observation {
+        let observation = Observation {
             membership: OLD.into(),
             membership_age: Duration::from_secs(60),
             ..Observation::of_durable(node.now)
         };
-        node.record = NodeRecord::after_observation(Some(&node.record), &look);
+        node.record = NodeRecord::after_observation(Some(&node.record), &observation);
         assert_eq!(is_kept_out("1 of a", &[&node]), is_older);
     }
 }

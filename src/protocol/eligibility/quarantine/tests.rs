@@ -78,8 +78,8 @@ fn judged_by(
 ) -> Option<(u64, QuarantineCause)> {
     let mut known = ["a", "b", "c"].map(|id| node(id, 0));
     change(&mut known);
-    let standing = guard.eligibility(0, &known.map(Some), VotePurpose::Grant);
-    let Quarantine { until, cause, .. } = standing.quarantine?;
+    let eligibility = guard.eligibility(0, &known.map(Some), VotePurpose::Grant);
+    let Quarantine { until, cause, .. } = eligibility.quarantine?;
     Some((at(0).until(until).as_secs(), cause))
 }
 
@@ -291,9 +291,9 @@ fn no_node_counts_while_one_was_not_told_a_list_that_is_kept_out() {
         let mut known = ["a", "b", "c"].map(|id| node(id, 0));
         known[kept_out].is_excluded = true;
         known[kept_out].is_up = is_up;
-        let standing = GUARD.eligibility(0, &known.map(Some), VotePurpose::Renewal);
+        let eligibility = GUARD.eligibility(0, &known.map(Some), VotePurpose::Renewal);
         assert_eq!(
-            standing.counts_during.contains(&at(100)),
+            eligibility.counts_during.contains(&at(100)),
             expected,
             "{kept_out}"
         );

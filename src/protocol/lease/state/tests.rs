@@ -16,9 +16,9 @@ impl LeaseState {
     }
 
     /// Goes by these from now on.
-    pub(crate) fn set_clocks(&mut self, drift: Drift, gains: &Arc<ClockJumps>) {
+    pub(crate) fn set_clocks(&mut self, drift: Drift, jumps: &Arc<ClockJumps>) {
         self.drift = drift;
-        self.clock_jumps = Arc::clone(gains);
+        self.clock_jumps = Arc::clone(jumps);
     }
 }
 
@@ -238,19 +238,19 @@ fn no_command_asks_for_more_than_is_left_of_max_hold() {
 #[test]
 fn a_renewal_counts_for_no_longer_than_max_hold_lets_it_ask_for() {
     let mut hold = of_exact_clocks(1, QuorumSize::Majority);
-    let gains = Arc::new(ClockJumps::new(
+    let jumps = Arc::new(ClockJumps::new(
         hold.quorum,
         Duration::ZERO,
         TTL.as_duration(),
     ));
-    hold.set_clocks(Drift::NONE, &gains);
+    hold.set_clocks(Drift::NONE, &jumps);
     hold.granted(0, Raise::Off);
     assert_eq!(hold.next_step(at(2)), AttemptStep::Held);
     hold.start_holding(None, Some(Duration::from_millis(1198)), at(2));
     hold.handle_renewed(NodeId(0), at(700), Vote::Granted, at(701));
     assert_eq!(hold.deadline(at(701)), Some(at(1200)));
     let gain = Duration::from_millis(100);
-    gains.handle_reading(NodeId(0), ClockReading::at(at(800), 0), gain);
+    jumps.handle_reading(NodeId(0), ClockReading::at(at(800), 0), gain);
     assert_eq!(hold.deadline(at(800)), Some(at(1100)));
 }
 

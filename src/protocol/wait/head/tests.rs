@@ -34,35 +34,35 @@ impl HeadState {
 
 /// All nodes denied the attempt, and then the queue node said `reply`.
 fn waiting(reply: QueueReply) -> HeadState {
-    let mut contender = HeadState::new(false);
-    contender.lose();
-    contender.register(reply, 0, NONE);
-    contender
+    let mut head_state = HeadState::new(false);
+    head_state.lose();
+    head_state.register(reply, 0, NONE);
+    head_state
 }
 
 #[test]
 fn after_a_denial_the_queue_node_alone_is_asked() {
-    let mut contender = HeadState::new(false);
-    assert_eq!(contender.plan(at(0)), Plan::Attempt);
-    contender.lose();
+    let mut head_state = HeadState::new(false);
+    assert_eq!(head_state.plan(at(0)), Plan::Attempt);
+    head_state.lose();
     let register = Plan::Register(NotifyTarget::Next);
-    assert_eq!(contender.plan(at(0)), register);
-    contender.register(QueueReply::OurTurn, 0, NONE);
-    assert_eq!(contender.plan(at(0)), Plan::Attempt, "when it says so");
+    assert_eq!(head_state.plan(at(0)), register);
+    head_state.register(QueueReply::OurTurn, 0, NONE);
+    assert_eq!(head_state.plan(at(0)), Plan::Attempt, "when it says so");
     // Others are known to want the lock.
     assert_eq!(HeadState::new(true).plan(at(0)), register);
 }
 
 #[test]
 fn the_first_in_line_sleeps_until_the_holders_ttl_is_over() {
-    let mut contender = HeadState::new(true);
-    contender.handle_rank(EXPIRY_POLLERS, at(0));
-    contender.register(others(100), 0, NONE);
-    assert_eq!(contender.wakes_at(0), 500, "not the first");
-    contender.handle_rank(0, at(0));
-    contender.register(others(500), 0, NONE);
-    assert_eq!(contender.wakes_at(501), 502);
-    assert_eq!(contender.plan(at(502)), Plan::Register(NotifyTarget::Next));
+    let mut head_state = HeadState::new(true);
+    head_state.handle_rank(EXPIRY_POLLERS, at(0));
+    head_state.register(others(100), 0, NONE);
+    assert_eq!(head_state.wakes_at(0), 500, "not the first");
+    head_state.handle_rank(0, at(0));
+    head_state.register(others(500), 0, NONE);
+    assert_eq!(head_state.wakes_at(501), 502);
+    assert_eq!(head_state.plan(at(502)), Plan::Register(NotifyTarget::Next));
     // A client that was notified is waited for only as long as it is expected.
     let expected = QueueReply::OtherNotified(Duration::from_millis(250));
     assert_eq!(waiting(expected).wakes_at(0), 252);
@@ -72,9 +72,9 @@ fn the_first_in_line_sleeps_until_the_holders_ttl_is_over() {
 fn it_looks_again_once_a_second_whatever_it_was_told() {
     for reply in [others(60_000), QueueReply::HeldWithoutExpiry] {
         for random in [NONE, ALL] {
-            let mut contender = waiting(reply);
-            contender.register(reply, 0, random);
-            let until = contender.wakes_at(0);
+            let mut head_state = waiting(reply);
+            head_state.register(reply, 0, random);
+            let until = head_state.wakes_at(0);
             assert!((500..=1000).contains(&until), "{until}");
         }
     }
@@ -85,31 +85,31 @@ fn it_looks_again_once_a_second_whatever_it_was_told() {
 #[test]
 fn whoever_becomes_the_first_looks_within_a_second() {
     const LONG: Duration = Duration::from_secs(15);
-    let asleep = |contender: &mut HeadState, now| {
-        contender.handle_registered(others(60_000), Ticket::new("1"), LONG, at(now), ALL);
+    let asleep = |head_state: &mut HeadState, now| {
+        head_state.handle_registered(others(60_000), Ticket::new("1"), LONG, at(now), ALL);
     };
-    let mut contender = HeadState::new(true);
-    asleep(&mut contender, 0);
-    assert!(contender.wakes_at(0) > 14_000);
-    contender.handle_first_in_line(at(5000), ALL);
-    assert!((5500..=6000).contains(&contender.wakes_at(5000)));
-    asleep(&mut contender, 6000);
-    assert!(contender.wakes_at(6000) <= 7000);
-    asleep(&mut contender, 7000);
-    assert!(contender.wakes_at(7000) > 21_000, "it counts once");
+    let mut head_state = HeadState::new(true);
+    asleep(&mut head_state, 0);
+    assert!(head_state.wakes_at(0) > 14_000);
+    head_state.handle_first_in_line(at(5000), ALL);
+    assert!((5500..=6000).contains(&head_state.wakes_at(5000)));
+    asleep(&mut head_state, 6000);
+    assert!(head_state.wakes_at(6000) <= 7000);
+    asleep(&mut head_state, 7000);
+    assert!(head_state.wakes_at(7000) > 21_000, "it counts once");
 }
 
 /// The queue node alone may have a key that nobody releases.
 #[test]
 fn the_first_in_line_attempts_now_and_then_and_nobody_else() {
     for (ahead, expected) in [(0, 30), (1, 0)] {
-        let mut contender = waiting(others(60_000));
+        let mut head_state = waiting(others(60_000));
         let mut attempts = 0;
         for now in (1..=60).map(|second| second * 1000) {
-            contender.handle_rank(ahead, at(now));
-            contender.register(others(60_000), now, ALL);
-            if contender.plan(at(now + 1000)) == Plan::Attempt {
-                contender.lose();
+            head_state.handle_rank(ahead, at(now));
+            head_state.register(others(60_000), now, ALL);
+            if head_state.plan(at(now + 1000)) == Plan::Attempt {
+                head_state.lose();
                 attempts += 1;
             }
         }
@@ -121,7 +121,7 @@ fn the_first_in_line_attempts_now_and_then_and_nobody_else() {
 /// lock. Who had just had the lock had it again, and others waited for ever.
 #[test]
 fn without_notifications_the_first_in_line_looks_most_often() {
-    let mut contender = waiting(others(60_000));
+    let mut head_state = waiting(others(60_000));
     for (ahead, now, pause) in [
         (3, 0, UNSUBSCRIBED_POLL_STEP * 4),
         (0, 100, UNSUBSCRIBED_POLL_STEP),
@@ -129,8 +129,8 @@ fn without_notifications_the_first_in_line_looks_most_often() {
         (0, 900, Duration::from_millis(100)),
         (0, 60_000, UNSUBSCRIBED_FIRST_POLL_MAX),
     ] {
-        contender.handle_rank(ahead, at(now));
-        assert_eq!(contender.unsubscribed_poll_interval(at(now)), pause);
+        head_state.handle_rank(ahead, at(now));
+        assert_eq!(head_state.unsubscribed_poll_interval(at(now)), pause);
     }
 }
 
@@ -144,41 +144,43 @@ fn an_attempt_that_is_given_up_half_way_is_made_by_the_next() {
         QueueReply::OurTurn,
         QueueReply::Free,
     ] {
-        let mut contender = waiting(reply);
-        contender.handle_notified();
-        contender.handle_attempt();
-        assert_eq!(contender.plan(at(1)), Plan::Attempt, "{reply:?}");
-        contender.lose();
+        let mut head_state = waiting(reply);
+        head_state.handle_notified();
+        head_state.handle_attempt();
+        assert_eq!(head_state.plan(at(1)), Plan::Attempt, "{reply:?}");
+        head_state.lose();
         // Somebody was faster, and the notification is answered.
-        assert_eq!(contender.plan(at(1)), Plan::Register(NotifyTarget::Nobody));
-        assert!(contender.ticket().is_some(), "the old ticket is kept");
+        assert_eq!(head_state.plan(at(1)), Plan::Register(NotifyTarget::Nobody));
+        assert!(head_state.ticket().is_some(), "the old ticket is kept");
     }
 }
 
 #[test]
 fn a_call_that_comes_during_an_attempt_is_not_lost() {
-    let mut contender = waiting(QueueReply::OurTurn);
-    contender.handle_attempt();
-    contender.handle_notified();
-    contender.handle_contended();
-    assert_eq!(contender.plan(at(0)), Plan::Attempt);
-    contender.lose();
-    assert_ne!(contender.plan(at(0)), Plan::Attempt, "it counts once");
+    let mut head_state = waiting(QueueReply::OurTurn);
+    head_state.handle_attempt();
+    head_state.handle_notified();
+    head_state.handle_contended();
+    assert_eq!(head_state.plan(at(0)), Plan::Attempt);
+    head_state.lose();
+    assert_ne!(head_state.plan(at(0)), Plan::Attempt, "it counts once");
 }
 
 /// A queue node that lacks the key of a lock that others hold says "your turn" each time it is asked.
 #[test]
 fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
-    let mut contender = waiting(QueueReply::OurTurn);
+    let mut head_state = waiting(QueueReply::OurTurn);
     let (mut now, mut attempts) = (0, 0);
     while now < 10_000 {
-        match contender.plan(at(now)) {
+        match head_state.plan(at(now)) {
             Plan::Attempt => {
                 attempts += 1;
-                contender.lose();
+                head_state.lose();
             }
-            Plan::Register(NotifyTarget::Next) => contender.register(QueueReply::OurTurn, now, ALL),
-            Plan::Register(NotifyTarget::Nobody) => contender.register(QueueReply::Free, now, ALL),
+            Plan::Register(NotifyTarget::Next) => {
+                head_state.register(QueueReply::OurTurn, now, ALL)
+            }
+            Plan::Register(NotifyTarget::Nobody) => head_state.register(QueueReply::Free, now, ALL),
             Plan::Sleep(until) => now = until.as_nanos() / 1_000_000 + 1,
         }
     }
@@ -187,33 +189,33 @@ fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
 
 #[test]
 fn an_outage_is_waited_out_with_growing_pauses() {
-    let mut contender = HeadState::new(false);
+    let mut head_state = HeadState::new(false);
     for pause in [5, 10, 20, 40, 80, 160, 200, 200] {
-        assert_eq!(contender.plan(at(0)), Plan::Attempt);
-        contender.handle_attempt();
-        contender.handle_outage(Retry::fifo(), Duration::ZERO, at(0), ALL);
-        let until = contender.wakes_at(0);
+        assert_eq!(head_state.plan(at(0)), Plan::Attempt);
+        head_state.handle_attempt();
+        head_state.handle_outage(Retry::fifo(), Duration::ZERO, at(0), ALL);
+        let until = head_state.wakes_at(0);
         assert!((pause - 1..=pause).contains(&until), "{until} of {pause}");
         // A lost queue node disturbs nobody who does not wait there.
-        contender.handle_queue_lost(at(0), ALL);
-        assert_eq!(contender.wakes_at(0), until);
-        contender.handle_notified();
+        head_state.handle_queue_lost(at(0), ALL);
+        assert_eq!(head_state.wakes_at(0), until);
+        head_state.handle_notified();
     }
-    let mut contender = waiting(others(10_000));
-    contender.handle_queue_lost(at(0), ALL);
-    assert_eq!(contender.plan(at(0)), Plan::Register(NotifyTarget::Next));
+    let mut head_state = waiting(others(10_000));
+    head_state.handle_queue_lost(at(0), ALL);
+    assert_eq!(head_state.plan(at(0)), Plan::Register(NotifyTarget::Next));
     // The bug: the first in line slept on, and nobody notified it.
-    contender.handle_rank(0, at(0));
-    contender.register(others(10_000), 2_000, ALL);
-    contender.handle_queue_lost(at(2_000), ALL);
+    head_state.handle_rank(0, at(0));
+    head_state.register(others(10_000), 2_000, ALL);
+    head_state.handle_queue_lost(at(2_000), ALL);
     assert_eq!(
-        contender.plan(at(2_000)),
+        head_state.plan(at(2_000)),
         Plan::Register(NotifyTarget::Next)
     );
     // Thousands would be too many at once.
-    contender.handle_rank(IMMEDIATE_REGISTRATIONS, at(2_000));
-    contender.handle_queue_lost(at(2_000), ALL);
-    assert!((2_999..=3_000).contains(&contender.wakes_at(2_000)));
+    head_state.handle_rank(IMMEDIATE_REGISTRATIONS, at(2_000));
+    head_state.handle_queue_lost(at(2_000), ALL);
+    assert!((2_999..=3_000).contains(&head_state.wakes_at(2_000)));
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -245,17 +247,17 @@ proptest! {
     /// In any order of events, a waiter never sleeps for longer than a second.
     #[test]
     fn nobody_oversleeps(events in prop::collection::vec((event(), any::<u64>()), 0..40)) {
-        let mut contender = HeadState::new(false);
+        let mut head_state = HeadState::new(false);
         for (now, (event, random)) in (0..).zip(events) {
             match event {
-                Event::Lost => contender.lose(),
-                Event::Outage => contender.handle_outage(Retry::fifo(), Duration::ZERO, at(now), random),
-                Event::Registered(reply) => contender.register(reply, now, random),
-                Event::Called => contender.handle_notified(),
-                Event::QueueLost => contender.handle_queue_lost(at(now), random),
+                Event::Lost => head_state.lose(),
+                Event::Outage => head_state.handle_outage(Retry::fifo(), Duration::ZERO, at(now), random),
+                Event::Registered(reply) => head_state.register(reply, now, random),
+                Event::Called => head_state.handle_notified(),
+                Event::QueueLost => head_state.handle_queue_lost(at(now), random),
             }
-            if let Plan::Sleep(until) = contender.plan(at(now)) {
-                prop_assert!(until <= at(now) + POLL_INTERVAL, "{contender:?}");
+            if let Plan::Sleep(until) = head_state.plan(at(now)) {
+                prop_assert!(until <= at(now) + POLL_INTERVAL, "{head_state:?}");
             }
         }
     }

@@ -12,9 +12,9 @@ fn line(n: u64) -> WaitQueue<u64, ()> {
     line_of(n, Sharing::Exclusive)
 }
 
-fn line_of(n: u64, company: Sharing) -> WaitQueue<u64, ()> {
+fn line_of(n: u64, sharing: Sharing) -> WaitQueue<u64, ()> {
     let mut line = WaitQueue::new(true);
-    (1..=n).for_each(|number| line.join(number, number, company));
+    (1..=n).for_each(|number| line.join(number, number, sharing));
     line
 }
 
@@ -191,8 +191,8 @@ fn a_reader_looks_at_once_when_the_writer_before_it_has_given_up() {
     assert_eq!(line.head_state.plan(at(0)), sleeps, "a writer has the lock");
     line.is_held_by_readers = true;
     assert_eq!(line.handle_left(2), AfterLeaving::NewHead(3));
-    let look = Plan::Register(NotifyTarget::Next);
-    assert_eq!(line.head_state.plan(at(0)), look);
+    let observation = Plan::Register(NotifyTarget::Next);
+    assert_eq!(line.head_state.plan(at(0)), observation);
 }
 
 #[test]

@@ -18,13 +18,13 @@ fn at(ms: u64) -> Moment {
 }
 
 /// A wait of 30 s.
-fn caller(claim: &Claim, manner: WaitMode, name: char) -> Caller<'_> {
-    let retry = match manner {
+fn caller(claim: &Claim, mode: WaitMode, name: char) -> Caller<'_> {
+    let retry = match mode {
         WaitMode::InQueue | WaitMode::Once => Retry::fifo(),
         WaitMode::Backoff => Retry::exponential(NODE_TIMEOUT, NODE_TIMEOUT),
     };
     let terms = WaitTerms {
-        mode: manner,
+        mode,
         retry,
         deadline: at(30_000),
         node_timeout: NODE_TIMEOUT,
@@ -103,9 +103,9 @@ fn behind(ahead: usize) -> RegisterReply {
 #[test]
 fn a_free_lock_costs_one_attempt_and_no_message() {
     let claim = Claim::mutex("job");
-    for manner in [WaitMode::InQueue, WaitMode::Backoff, WaitMode::Once] {
+    for mode in [WaitMode::InQueue, WaitMode::Backoff, WaitMode::Once] {
         let mut queues = Queues::new();
-        let mut wait = caller(&claim, manner, 'a');
+        let mut wait = caller(&claim, mode, 'a');
         assert_eq!(wait.attempts(&mut queues, 0).limit, NODE_TIMEOUT);
         wait.handle_acquired(&mut queues);
         assert!(!wait.is_waiting() && !queues.is_waited_for(claim.first()));
