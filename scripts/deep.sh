@@ -25,7 +25,7 @@ differential 5  crates/redlock-sim|src/node/commands     cargo test --locked -p 
 fuzz         5  src/config|src/node|src/protocol|fuzz    make fuzz
 foreign      5  tests/foreign|docs/key-formats           make foreign
 docker       5  docker|crates/redlock-testing            make docker-test
-planted      6  src/planted|crates/redlock-lab           make planted
+planted      6  src/verification/planted|crates/redlock-lab make planted
 released     6  src|tests/released                       make released
 counts       7  src|benches|Cargo                        make counts
 newest       8  Cargo                                    sh scripts/newest.sh
