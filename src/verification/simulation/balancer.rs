@@ -22,26 +22,27 @@ use crate::{Redlock, RedlockBuilder};
 const TTL: Duration = Duration::from_secs(1);
 /// Longer than the quarantine of a new node.
 const QUARANTINE: Duration = Duration::from_secs(4);
-/// How many clients come through the balancer at most.
+/// The maximum number of clients that connect through the balancer.
 const CLIENTS_MAX: usize = 5;
-/// How soon a client gets the lock after the balancer has been corrected: its longest pause between
-/// connections for each of three clean probes, a quarantine for another server, and the other
-/// clients.
+/// The time within which a client must acquire the lock after the balancer has been corrected. It
+/// allows for the longest reconnect backoff before each of three clean probes, for the quarantine
+/// of a different server, and for the turns of the other clients.
 const RECOVERY_MAX: Duration = Duration::from_secs(30);
 
-/// The masters behind the balancer, which get its connections in turn.
+/// The masters behind the balancer, which receive its connections round-robin.
 #[derive(Default)]
 struct Backends {
     masters: Mutex<Vec<usize>>,
     connections: AtomicUsize,
 }
 
-/// The balancer as one client reaches it.
+/// One client's view of the balancer.
 #[derive(Clone)]
 struct Balancer {
     backends: Arc<Backends>,
     sockets: Sockets,
-    /// How long each connection but the very first one takes longer, and the first one stalls.
+    /// The extra time that every connection after the first needs to open. The first connection
+    /// stalls for the same time when the second is opened.
     congestion: Duration,
 }
 
@@ -78,16 +79,17 @@ fn builder(host: &str) -> RedlockBuilder {
     builder.ttl(TTL).max_ttl(TTL)
 }
 
-/// One seeded run. Some masters are used by their own addresses. Then clients come through a
-/// balancer that has several masters, from the start or from some moment on, and at most one client
-/// may hold the lock. When the balancer has one master again, every client must get the lock.
+/// Runs one seed. First, some masters are used directly, by their own addresses. Then clients
+/// connect through a balancer that leads to several masters, either from the start or from a random
+/// moment on. At most one client may hold the lock at a time. Once the balancer leads to a single
+/// master again, every client must acquire the lock.
 pub(super) async fn simulate(seed: u64) -> Outcome {
     let mut random = StdRng::seed_from_u64(seed);
-    let crowd = Fleet::new();
-    crowd.internet.enable_probes();
+    let fleet = Fleet::new();
+    fleet.internet.enable_probes();
     let outcome = Mutex::new(Outcome::default());
     let note = |text: String| {
-        let line = format!("{:>8.3} {text}", crowd.time.now().as_secs_f64());
+        let line = format!("{:>8.3} {text}", fleet.time.now().as_secs_f64());
         outcome.lock().unwrap().log.push(line);
     };
     let violation = |text: String| {
@@ -95,10 +97,10 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
         outcome.lock().unwrap().violations.push(text);
     };
     for master in (0..NODES).filter(|_| random.random_bool(0.6)) {
-        // A client of its own for each master, because a client's random numbers become the node's
-        // id.
+        // Each master gets a different client, because the node's id comes from the client's random
+        // numbers.
         let direct = builder(&format!("n{master}"));
-        crowd
+        fleet
             .connect_with(CLIENTS_MAX + master, direct)
             .await
             .shutdown()
@@ -106,29 +108,33 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
         note(format!("master {master} was used by its own address"));
     }
     let backends = Arc::new(Backends::default());
-    let lead_to = |masters: usize| {
+    let set_master_count = |masters: usize| {
         *backends.masters.lock().unwrap() = (0..masters).collect();
         note(format!("the balancer has {masters} masters"));
     };
     let several = random.random_range(2..=NODES);
-    let several_after = QUARANTINE.mul_f64(random.random_range(-1.0..1.0_f64).max(0.0));
-    lead_to(if several_after.is_zero() { several } else { 1 });
+    let misconfigured_after = QUARANTINE.mul_f64(random.random_range(-1.0..1.0_f64).max(0.0));
+    set_master_count(if misconfigured_after.is_zero() {
+        several
+    } else {
+        1
+    });
     let holders = AtomicUsize::new(0);
     let starts: Vec<_> = (0..random.random_range(2..=CLIENTS_MAX))
         .map(|_| QUARANTINE.mul_f64(random.random_range(-0.5..2.0_f64).max(0.0)))
         .collect();
-    let corrected_at = crowd.time.now() + QUARANTINE * 4;
+    let corrected_at = fleet.time.now() + QUARANTINE * 4;
     let clients = starts.into_iter().enumerate().map(async |(client, start)| {
         sleep(start).await;
         let balancer = Balancer {
             backends: Arc::clone(&backends),
-            sockets: crowd.sockets(client),
+            sockets: fleet.sockets(client),
             congestion: Duration::ZERO,
         };
         let settings = builder("balancer").validate().unwrap();
-        let redlock = settings.connect_via(crowd.ambient(client), &balancer).await;
+        let redlock = settings.connect_via(fleet.ambient(client), &balancer).await;
         loop {
-            let is_corrected = corrected_at <= crowd.time.now();
+            let is_corrected = corrected_at <= fleet.time.now();
             let max_wait = if is_corrected { RECOVERY_MAX } else { TTL };
             match redlock.lock("job").max_wait(max_wait).await {
                 Ok(_guard) => {
@@ -149,37 +155,37 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
         }
     });
     let operator = async {
-        sleep(several_after).await;
-        lead_to(several);
-        tokio::time::sleep_until(crowd.time.at(corrected_at)).await;
-        lead_to(1);
+        sleep(misconfigured_after).await;
+        set_master_count(several);
+        tokio::time::sleep_until(fleet.time.at(corrected_at)).await;
+        set_master_count(1);
     };
     tokio::join!(biased; join_all(clients), operator);
     let mut outcome = outcome.into_inner().unwrap();
     outcome.count("balancer with several masters", 1);
-    outcome.lasted = crowd.time.now();
+    outcome.lasted = fleet.time.now();
     outcome
 }
 
-/// The bug: the first of a thousand clients connected at once, and gave up the looks that came
-/// behind all other clients. It then had the vote of one master, and the others waited for two
-/// seconds before the next one looked.
+/// The bug: the first of a thousand clients connected immediately, but its probe connections queued
+/// behind all other clients, and it abandoned them. It then had the vote of one master, while the
+/// other clients waited for two seconds before the next client probed.
 #[tokio::test(start_paused = true)]
 async fn looks_are_awaited_while_the_first_connection_is_as_slow() {
     // Longer than the connect timeout, and shorter than the handshake timeout.
     const BUSY: Duration = Duration::from_millis(1800);
-    let crowd = Fleet::new();
+    let fleet = Fleet::new();
     let balancer = Balancer {
         backends: Arc::default(),
-        sockets: crowd.sockets(0),
+        sockets: fleet.sockets(0),
         congestion: BUSY,
     };
     *balancer.backends.masters.lock().unwrap() = vec![0, 1];
     let one = Redlock::builder().nodes(["redis://n0"]).validate().unwrap();
-    let redlock = one.connect_via(crowd.ambient(0), &balancer).await;
+    let redlock = one.connect_via(fleet.ambient(0), &balancer).await;
     while redlock.nodes()[0].failure() != Some(&NodeFailure::SeveralMasters) {
         assert!(!redlock.nodes()[0].is_connected());
-        assert!(crowd.time.now() < BUSY * 2, "{redlock:?}");
+        assert!(fleet.time.now() < BUSY * 2, "{redlock:?}");
         sleep(BUSY / 100).await;
     }
 }

@@ -24,15 +24,17 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 const READY: Duration = Duration::from_secs(30);
 const KEY: &str = "job";
 
-/// How often a seed has blocked runtimes.
+/// The share of seeds in which runtimes are blocked.
 const SHARE: f64 = 0.3;
 const BLOCKS_FOR: Range<Duration> = Duration::from_millis(200)..Duration::from_secs(8);
-/// How late replies are, and how many connections have late replies during one block.
+/// The delay of late replies.
 const LATE_BY: Range<Duration> = Duration::from_millis(200)..Duration::from_secs(2);
+/// The maximum number of connections with late replies during one block.
 const LATE_CONNECTIONS_MAX: usize = 4;
-/// How often replies are late across the end of the block, when both connections are in use.
+/// The probability that the delay spans the end of the block, when the main connection and the side
+/// connection are both in use.
 const AT_THE_END_SHARE: f64 = 0.6;
-/// How often a server restarts while its replies are on their way.
+/// The probability that a server restarts while its replies are in flight.
 const CRASH_SHARE: f64 = 0.4;
 
 /// Blocks runtimes in some seeds. While a runtime is blocked, replies on some connections are late,
@@ -80,8 +82,8 @@ struct Service {
 }
 
 impl Service {
-    async fn start(crowd: &Fleet, builder: RedlockBuilder, sockets: Sockets) -> Self {
-        let ambient = crowd.ambient(0);
+    async fn start(fleet: &Fleet, builder: RedlockBuilder, sockets: Sockets) -> Self {
+        let ambient = fleet.ambient(0);
         let settings = builder.validate().unwrap();
         let redlock = settings
             .connect_via(Arc::<ClientEnv>::clone(&ambient), &sockets)
@@ -95,9 +97,9 @@ impl Service {
         }
     }
 
-    /// Starts a client of all nodes, takes the lock, and blocks the runtime.
-    async fn blocked_under_lock(crowd: &Fleet) -> (Self, Guard) {
-        let service = Self::start(crowd, Fleet::builder(), crowd.sockets(0)).await;
+    /// Starts a client that uses all nodes, acquires the lock, and blocks the client's runtime.
+    async fn blocked_under_lock(fleet: &Fleet) -> (Self, Guard) {
+        let service = Self::start(fleet, Fleet::builder(), fleet.sockets(0)).await;
         let guard = service.redlock.lock(KEY).await.unwrap();
         sleep(SECOND / 10).await;
         service.ambient.block();
@@ -105,25 +107,25 @@ impl Service {
     }
 }
 
-fn wipe(crowd: &Fleet, node: usize) {
-    let server = &crowd.internet.servers()[node];
+fn wipe(fleet: &Fleet, node: usize) {
+    let server = &fleet.internet.servers()[node];
     server.crash();
     server.restart(Data::Wiped);
 }
 
-fn has_key(crowd: &Fleet, node: usize) -> bool {
-    !crowd.internet.servers()[node].holders(KEY).is_empty()
+fn has_key(fleet: &Fleet, node: usize) -> bool {
+    !fleet.internet.servers()[node].holders(KEY).is_empty()
 }
 
-/// The bug: the watchdog did not restore keys, so the second restart took the lock.
+/// The bug: the watchdog did not restore keys, so the lock was lost at the second restart.
 #[tokio::test(start_paused = true)]
 async fn nodes_that_restart_empty_ten_seconds_apart_take_no_lock() {
     for first_after in [1, 4, 7, 13] {
-        let crowd = Fleet::new();
-        let (_service, guard) = Service::blocked_under_lock(&crowd).await;
+        let fleet = Fleet::new();
+        let (_service, guard) = Service::blocked_under_lock(&fleet).await;
         sleep(SECOND * first_after).await;
         for node in 0..NODES {
-            wipe(&crowd, node);
+            wipe(&fleet, node);
             sleep(SECOND * if first_after < 7 { 15 } else { 10 }).await;
             assert_eq!(guard.check(), Ok(()), "{first_after} s, node {node}");
         }
@@ -133,54 +135,55 @@ async fn nodes_that_restart_empty_ten_seconds_apart_take_no_lock() {
 /// The lock is won on two nodes, because the third has another client's key for a moment.
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_was_won_on_two_nodes_survives_the_death_of_one() {
-    let crowd = Fleet::new();
-    let (_service, guard) = Service::blocked_under_lock(&crowd).await;
-    crowd.internet.servers()[2].delete(&[KEY.to_owned()]);
+    let fleet = Fleet::new();
+    let (_service, guard) = Service::blocked_under_lock(&fleet).await;
+    fleet.internet.servers()[2].delete(&[KEY.to_owned()]);
     sleep(SECOND * 15).await;
-    crowd.internet.servers()[0].crash();
+    fleet.internet.servers()[0].crash();
     sleep(SECOND * 30).await;
     assert_eq!(guard.check(), Ok(()));
 }
 
-/// The bug: the loss blamed the process, although the nodes refused the watchdog's connections.
+/// The bug: the reported loss blamed the client's process, although the cause was that the nodes
+/// refused the watchdog's connections.
 #[tokio::test(start_paused = true)]
 async fn a_loss_says_why_the_watchdog_could_not_connect() {
-    let crowd = Fleet::new();
-    let (_service, guard) = Service::blocked_under_lock(&crowd).await;
-    for server in crowd.internet.servers() {
+    let fleet = Fleet::new();
+    let (_service, guard) = Service::blocked_under_lock(&fleet).await;
+    for server in fleet.internet.servers() {
         server.crash();
     }
     let loss = guard.lost().await.to_string();
     assert!(loss.contains("connection refused"), "{loss}");
 }
 
-/// The holder releases at each millisecond around a restore, and its process ends right afterwards,
-/// so that the main connection cannot repeat the release.
+/// The holder releases the lock at each millisecond around the watchdog's restore of the key. Its
+/// process ends right afterwards, so that the main connection cannot repeat the release.
 #[tokio::test(start_paused = true)]
 async fn a_key_that_the_watchdog_restores_is_released() {
     let restored_after = {
-        let crowd = Fleet::new();
-        let _blocked = Service::blocked_under_lock(&crowd).await;
-        crowd.internet.servers()[2].delete(&[KEY.to_owned()]);
-        let began = crowd.time.now();
-        while !has_key(&crowd, 2) {
+        let fleet = Fleet::new();
+        let _blocked = Service::blocked_under_lock(&fleet).await;
+        fleet.internet.servers()[2].delete(&[KEY.to_owned()]);
+        let began = fleet.time.now();
+        while !has_key(&fleet, 2) {
             sleep(MILLISECOND).await;
         }
-        crowd.time.now() - began
+        fleet.time.now() - began
     };
     for early in 0..8 {
-        let crowd = Fleet::new();
-        let (service, guard) = Service::blocked_under_lock(&crowd).await;
-        crowd.internet.servers()[2].delete(&[KEY.to_owned()]);
+        let fleet = Fleet::new();
+        let (service, guard) = Service::blocked_under_lock(&fleet).await;
+        fleet.internet.servers()[2].delete(&[KEY.to_owned()]);
         sleep(restored_after - MILLISECOND * early).await;
-        // What is on its way to the node is slow, and what is sent from now on overtakes it.
+        // Stalls the side connection, so that the release overtakes the restore.
         service.sockets.stall_newest(2, SECOND / 4);
         service.ambient.unblock();
         guard.finish().await.unwrap();
         sleep(SECOND / 2).await;
         service.sockets.kill();
         assert!(
-            !has_key(&crowd, 2),
+            !has_key(&fleet, 2),
             "released {early} ms before the restore"
         );
     }
@@ -191,16 +194,16 @@ async fn a_key_that_the_watchdog_restores_is_released() {
 /// 1. B's runtime is blocked. Its watchdog observes the only node, and the last reply is late.
 /// 2. A takes the lock. The node restarts without it.
 /// 3. B's runtime runs again, connects, and puts the node into quarantine.
-/// 4. The late reply arrives, and replaced that observation. B got the lock that A held.
+/// 4. The late reply arrives and replaces that observation. B acquires the lock that A holds.
 #[tokio::test(start_paused = true)]
 async fn a_late_reply_on_a_side_connection_lifts_no_quarantine() {
     let one = || Redlock::builder().nodes(["redis://n0"]);
     for replies in 0..6 {
-        let crowd = Fleet::new();
-        let b = Service::start(&crowd, one(), crowd.sockets(0)).await;
-        let a = crowd.connect_with(1, one()).await;
+        let fleet = Fleet::new();
+        let b = Service::start(&fleet, one(), fleet.sockets(0)).await;
+        let a = fleet.connect_with(1, one()).await;
         let _own = b.redlock.lock("own").await.unwrap();
-        let server = &crowd.internet.servers()[0];
+        let server = &fleet.internet.servers()[0];
         let snapshot = server.with(|server| server.snapshot());
         b.ambient.block();
         for _ in 0..=replies {
@@ -220,24 +223,24 @@ async fn a_late_reply_on_a_side_connection_lifts_no_quarantine() {
     }
 }
 
-/// All threads of the runtime wait for each other, for ever.
+/// Simulates a permanent deadlock of all threads of the runtime.
 #[tokio::test(start_paused = true)]
 async fn other_clients_get_the_locks_of_a_deadlocked_runtime() {
-    let crowd = Fleet::new();
-    let (_service, guard) = Service::blocked_under_lock(&crowd).await;
+    let fleet = Fleet::new();
+    let (_service, guard) = Service::blocked_under_lock(&fleet).await;
     sleep(SECOND * 9 * 60).await;
     assert!(guard.is_valid());
     sleep(SECOND * 90).await;
-    assert!(!guard.is_valid() && !has_key(&crowd, 0));
+    assert!(!guard.is_valid() && !has_key(&fleet, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn more_clients_than_may_take_over_at_once_keep_their_locks() {
-    let crowd = Fleet::new();
-    let process = crowd.sockets(0);
+    let fleet = Fleet::new();
+    let process = fleet.sockets(0);
     let mut services = Vec::new();
     for _ in 0..TAKEOVERS_MAX + 2 {
-        services.push(Service::start(&crowd, Fleet::builder(), process.clone()).await);
+        services.push(Service::start(&fleet, Fleet::builder(), process.clone()).await);
     }
     let mut guards = Vec::new();
     for (number, service) in services.iter().enumerate() {

@@ -25,22 +25,23 @@ use crate::protocol::NodeView;
 use crate::types::Published;
 use crate::verification::planted::{self, Fault};
 
-/// How long after the end of the faults all of them are healed: some begin later than planned.
+/// The time after `faults_end` by which all faults are healed. Some faults begin later than
+/// planned, and therefore end later.
 pub(super) const LAST_HEALED: Duration = Duration::from_millis(500);
-/// How long connections need at most after the last fault before nothing is in the way any more.
+/// The longest time that connections need to recover after the last fault.
 const SETTLE: Duration = Duration::from_secs(6);
-/// For how long a key may be there that belongs to nobody: a release is repeated every 8 s.
+/// How long a key may remain that no client holds. A failed release is retried every 8 s.
 const STRAY_MAX: Duration = Duration::from_secs(10);
-/// How much later than the first a process may come.
+/// The longest delay before a process starts.
 const LATEST: Duration = Duration::from_secs(5);
-/// How often a spare server was declared new, too.
+/// The probability that the operator also declares a spare server new.
 const SPARE_DECLARED_SHARE: f64 = 0.5;
-/// For how long the processes of a client live that runs short jobs, and how soon the next one
-/// comes.
+/// The lifetime of each process of a client that runs short jobs.
 const JOB_LASTS: Range<u64> = 50..1000;
+/// The time between the end of one job and the start of the next.
 const NEXT_JOB: Range<u64> = 10..1000;
 
-/// What all clients share.
+/// The state and the parameters of a run that all clients share.
 pub(super) struct World {
     pub(super) internet: Arc<SimulatedNetwork>,
     pub(super) oracle: Arc<Oracle>,
@@ -48,21 +49,21 @@ pub(super) struct World {
     pub(super) scale: LeaseLengths,
     pub(super) faults_end: Duration,
     pub(super) kinds: Kinds,
-    /// Whether there is a calm phase.
+    /// Whether the run ends with a calm phase, in which clients contend without faults.
     pub(super) ends_calmly: bool,
-    /// What is in the way of waiters after the calm phase.
+    /// The obstacle that blocks waiters after the calm phase, if the run has one.
     pub(super) obstacle: Option<Obstacle>,
     pub(super) all: ClientBarrier,
     pub(super) members: NodeLists,
-    /// Whether all nodes are addresses of this machine.
+    /// Whether all nodes have addresses on the client's own machine.
     pub(super) are_here: bool,
-    /// For the locks that nobody renews, in runs that have some.
+    /// The seed for the locks that are never renewed. `None` if the run has no such locks.
     pub(super) left_seed: Option<u64>,
-    /// Since when the node list does not change any more.
+    /// The time of the last change of the node list. `None` while further changes may follow.
     pub(super) unchanged_since: Published<Option<Duration>>,
 }
 
-/// Where all clients wait for one another, again and again.
+/// A reusable barrier at which all clients wait for one another.
 pub(super) struct ClientBarrier {
     clients: usize,
     arrived: Published<usize>,
@@ -99,37 +100,40 @@ impl ClientBarrier {
     }
 }
 
-/// The lengths of leases in a run. Long ones show what is left behind; short ones find more in the
-/// same time.
+/// The lease lengths of a run, and the times that depend on them. Long leases reveal keys that are
+/// left behind; short leases find more bugs in the same time.
 #[derive(Clone, Debug)]
 pub(super) struct LeaseLengths {
-    /// In milliseconds, as are all of these.
+    /// In milliseconds, as are `max_ttls` and `longest_hold`.
     pub(super) shortest_ttl: u64,
+    /// The possible values of `max_ttl`: the usual value, a longer one and a shorter one.
     pub(super) max_ttls: [u64; 3],
-    /// How often a client has another `max_ttl` than the first.
+    /// The probability that a process does not use the first value of `max_ttls`.
     pub(super) differ: f64,
     pub(super) longer: LongerLeaseTiming,
     pub(super) longest_hold: u64,
-    /// How often a lock is taken for as long as it may be, and neither renewed nor released.
+    /// The probability that a lock is held for its whole validity, and neither renewed nor
+    /// released.
     pub(super) to_the_end: f64,
-    /// How long after all is healed every client has had each lock: a minute, and more where the
-    /// locks of killed processes last long.
+    /// The time after the faults are healed within which every client must have acquired each lock.
+    /// It is a minute, or more if the locks of killed processes take long to expire.
     pub(super) patience: Duration,
     pub(super) faults_end: Range<Duration>,
-    /// How far apart observations are at most; see [`WorldSize`](super::faults::WorldSize).
+    /// See [`WorldSize::observation_window`](super::faults::WorldSize::observation_window).
     pub(super) observed: Duration,
 }
 
-/// When processes come that have longer leases than the first.
+/// When processes with a longer `max_ttl` than usual may start.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LongerLeaseTiming {
     FromTheStart,
-    /// Only processes that start later. Those that know the nodes already have to learn of them.
+    /// Only a client's later processes have longer leases. Processes that are already connected to
+    /// the nodes then have to learn of these leases.
     Later,
 }
 
 impl LeaseLengths {
-    /// What every client may ask for.
+    /// The longest TTL that every client may request, in milliseconds.
     pub(super) fn shortest_max_ttl(&self) -> u64 {
         self.max_ttls.into_iter().min().unwrap_or(self.shortest_ttl)
     }
@@ -139,20 +143,20 @@ impl LeaseLengths {
     }
 }
 
-/// A client: the machine that it runs on, and how faults reach its present process.
+/// A simulated client machine, with the handles through which faults reach its current process.
 pub(super) struct Client {
     index: usize,
-    /// Whether one process follows the other, as in a crontab, until the faults are over.
+    /// Whether the client runs a series of short processes, like cron jobs, until the faults end.
     runs_jobs: bool,
     ambient: Arc<ClientEnv>,
     sockets: Mutex<Option<Sockets>>,
     kills: Published<u64>,
     sendings: Arc<Published<u64>>,
-    /// How often its process was asked to end.
+    /// The number of times that its processes were asked to shut down.
     requests: Published<u64>,
-    /// What its next process is to name.
+    /// The phase that determines the node lists of its next process.
     wanted: Mutex<MembershipPhase>,
-    /// What its present process names.
+    /// The phase that determines the node lists of its current process. `None` between processes.
     names: Published<Option<MembershipPhase>>,
 }
 
@@ -160,8 +164,9 @@ pub(super) struct Client {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ProcessExit {
     Killed,
-    /// It gives up what it holds, and shuts down.
+    /// The process releases its locks and shuts down, because it was asked to or its job is over.
     Asked,
+    /// The process has survived to the end of the run.
     WithTheRun,
 }
 
@@ -180,7 +185,7 @@ impl Client {
         })
     }
 
-    /// Returns when the client sends something.
+    /// Waits until the client next sends bytes to a node.
     pub(super) async fn sends(&self) {
         self.sendings.changed_since(self.sendings.version()).await;
     }
@@ -189,7 +194,7 @@ impl Client {
         &self.ambient
     }
 
-    /// The connections of its present process, or its last one.
+    /// The connections of the current process, or of the last process if none is running.
     pub(super) fn sockets(&self) -> Option<Sockets> {
         self.sockets.lock().unwrap().clone()
     }
@@ -201,24 +206,25 @@ impl Client {
         self.kills.change(|kills| *kills += 1);
     }
 
-    /// The next process is to name these nodes.
+    /// Configures the next process with the node lists of this phase.
     pub(super) fn prepare(&self, naming: MembershipPhase) {
         *self.wanted.lock().unwrap() = naming;
     }
 
-    /// Asks the process to end.
+    /// Asks the current process to shut down.
     pub(super) fn ask_to_end(&self) {
         self.requests.change(|requests| *requests += 1);
     }
 
-    /// Returns when the present process names these nodes.
+    /// Waits until the current process is configured with the node lists of this phase.
     pub(super) async fn until_it_names(&self, naming: MembershipPhase) {
         self.names.wait_for(|names| *names == Some(naming)).await;
     }
 
+    /// Runs one process after another, until a process survives to the end of the run.
     pub(super) async fn live(self: Arc<Self>, world: Arc<World>, mut random: StdRng) {
         for number in 0.. {
-            // Some come later than others, but not after the faults.
+            // Some processes start late, but the delay is never longer than the fault phase.
             let latest = world.faults_end.min(LATEST);
             let late = latest.mul_f64(random.random_range(0.0..1.0));
             let is_late = random.random_bool(0.5);
@@ -243,20 +249,20 @@ impl Client {
             let naming = *self.wanted.lock().unwrap();
             self.names.set(Some(naming));
             let run = self.run(&world, &process, naming, requests, &sockets, &mut random);
-            let ending = tokio::select! {
+            let exit = tokio::select! {
                 biased;
                 () = self.kills.changed_since(kills) => ProcessExit::Killed,
-                ending = self.ambient.work(run) => ending,
+                exit = self.ambient.work(run) => exit,
             };
             self.names.set(None);
-            if ending == ProcessExit::WithTheRun {
+            if exit == ProcessExit::WithTheRun {
                 return;
             }
             world.oracle.handle_gone(&process);
         }
     }
 
-    /// One process, until it is asked to end again or to the end of the run.
+    /// Runs one process until the next shutdown request, the end of its job, or the end of the run.
     async fn run(
         &self,
         world: &World,
@@ -290,8 +296,8 @@ impl Client {
         let ambient = Arc::<ClientEnv>::clone(&process.ambient);
         let redlock = settings.connect_via(ambient, sockets).await;
         oracle.note(&format!("{owner} is connected, max_ttl {max_ttl} ms"));
-        let counted = StatsCollector { redlock, oracle };
-        let redlock = &counted.redlock;
+        let collector = StatsCollector { redlock, oracle };
+        let redlock = &collector.redlock;
         let session = Session {
             world,
             process,
@@ -312,16 +318,17 @@ impl Client {
             work(&session, random).await;
             world.unchanged_since.wait_for(Option::is_some).await;
         };
-        let ending = tokio::select! {
+        let exit = tokio::select! {
             biased;
             () = self.requests.changed_since(requests) => ProcessExit::Asked,
             () = tokio::time::sleep(lasts), if is_job => ProcessExit::Asked,
             () = working => ProcessExit::WithTheRun,
             never = quarantines::check(world, process, redlock) => match never {},
         };
-        if ending == ProcessExit::WithTheRun {
+        if exit == ProcessExit::WithTheRun {
             tokio::time::sleep_until(time.at(world.faults_end + LAST_HEALED)).await;
-            // Others wait for their first lock until there is a quorum.
+            // Some clients wait here for all nodes. The others start to acquire at once, and wait
+            // there for a quorum.
             if world.ends_calmly && random.random_bool(0.5) {
                 until_all_vote(world, redlock).await;
             }
@@ -329,8 +336,8 @@ impl Client {
             if world.all.wait().await == Arrival::Last {
                 settle(world).await;
             }
-            // A long lease prolongs the quarantines of others, so that all have to be through with
-            // theirs.
+            // One client's long lease prolongs the quarantines that other clients impose, so all
+            // clients must have finished with their locks before this wait.
             if world.ends_calmly {
                 until_all_vote(world, redlock).await;
             }
@@ -351,13 +358,13 @@ impl Client {
             }
             world.all.wait().await;
         }
-        counted.redlock.shutdown().await;
-        ending
+        collector.redlock.shutdown().await;
+        exit
     }
 }
 
-/// The operator declares the nodes new, before anybody else has met them, and some of the spare
-/// servers.
+/// Acts as the operator: declares all nodes and some of the spare servers new, before any other
+/// client has connected to them.
 pub(super) async fn declare(world: &World, client: usize, random: &mut StdRng) {
     let internet = &world.internet;
     for spare in internet.addresses()..internet.servers().len() {
@@ -378,7 +385,7 @@ async fn declare_alone(world: &World, client: usize, address: usize) {
     declare_all(world, client, builder).await;
 }
 
-/// Declares the servers new that these addresses lead to.
+/// Declares as new the servers behind the nodes of `builder`.
 async fn declare_all(world: &World, client: usize, builder: RedlockBuilder) {
     let redlock = operator(world, client, builder).await;
     let declared = redlock.dangerous_declare_new().await;
@@ -386,7 +393,7 @@ async fn declare_all(world: &World, client: usize, builder: RedlockBuilder) {
     redlock.shutdown().await;
 }
 
-/// A client of the operator, on a machine that nothing is wrong with.
+/// Connects a client for the operator, on a machine with an exact clock and no faults.
 pub(super) async fn operator(world: &World, client: usize, builder: RedlockBuilder) -> Redlock {
     let sendings = Arc::new(Published::new(0));
     let sockets = Sockets::new(&world.internet, &world.storms, client, sendings);
@@ -395,7 +402,7 @@ pub(super) async fn operator(world: &World, client: usize, builder: RedlockBuild
         wall_offset_micros: 0,
     };
     let time = world.internet.time();
-    // Another client each time, which gives new nodes other ids.
+    // A different seed each time, so that new nodes get different ids.
     let ambient = ClientEnv::new(time, exact, time.now().as_nanos() as u64);
     let builder = lengths(builder, &world.scale, world.scale.max_ttls[0]);
     let settings = builder.validate().expect("the settings are good");
@@ -408,7 +415,7 @@ fn lengths(builder: RedlockBuilder, scale: &LeaseLengths, max_ttl: u64) -> Redlo
         .max_ttl(Duration::from_millis(max_ttl))
 }
 
-/// Plants the bugs that are settings.
+/// Applies the planted bug, if it is one that a builder setting can cause.
 fn weakened(builder: RedlockBuilder) -> RedlockBuilder {
     if planted::is(Fault::NoQuarantine) {
         builder.dangerous_no_restart_guard()
@@ -419,9 +426,9 @@ fn weakened(builder: RedlockBuilder) -> RedlockBuilder {
     }
 }
 
-/// Waits until nothing is in the way: each node answers and votes, none is avoided for being slow,
-/// and its grants count at once. That takes hardly longer than the longest lease; the clock guard
-/// may take two.
+/// Waits until every node is fully usable: it replies and votes, it is not avoided for being slow,
+/// and its grants count immediately. That takes little more than the longest lease, or twice as
+/// long if the clock guard is active.
 async fn until_all_vote(world: &World, redlock: &Redlock) {
     let time = world.internet.time();
     let limit = world.undisturbed() + world.scale.longest() + SETTLE;
@@ -436,8 +443,8 @@ async fn until_all_vote(world: &World, redlock: &Redlock) {
             || redlock.nodes().iter().any(|node| node.failure().is_some())
             || !queues.can_all_nodes_notify()
     };
-    // A distance of clocks that was written down is heeded for longer than a lease, and its age is
-    // told by a node's clock, which a failover may have set back by seconds (seed 25352).
+    // A recorded clock offset stays in effect for longer than a lease. Its age is measured by a
+    // node's clock, which a failover may have set back by seconds (seed 25352).
     let may_heed_clocks = || {
         time.now() < limit + world.scale.longest()
             && nodes
@@ -451,15 +458,16 @@ async fn until_all_vote(world: &World, redlock: &Redlock) {
     }
 }
 
-/// Waits until the nodes have no locks any more, and keep no readers out. Nobody holds or waits for
-/// any now, so that all of this is left over from processes that were killed.
+/// Waits until the servers have no lock keys and no writer intents. No client holds or waits for a
+/// lock at this point, so these keys are left over from killed processes. Any other key that
+/// remains for longer than [`STRAY_KEY_MAX`] is a violation.
 async fn settle(world: &World) {
     let time = world.internet.time();
     let late = time.now() + STRAY_MAX;
     loop {
         let left = world.locks();
-        let mut left_by = left.iter();
-        let stray = left_by.find(|(.., owner)| !world.oracle.may_be_there(owner));
+        let mut remaining = left.iter();
+        let stray = remaining.find(|(.., owner)| !world.oracle.may_be_there(owner));
         if let Some((server, key, owner)) = stray
             && time.now() > late
         {
@@ -474,14 +482,14 @@ async fn settle(world: &World) {
 }
 
 impl World {
-    /// When the last fault was healed, the node list was changed for the last time, and the last
-    /// mistaken client had gone.
+    /// The time by which all disturbances had ended: the last fault was healed, the node list had
+    /// its last change, and the last client with a mistaken node list had exited.
     pub(super) fn undisturbed(&self) -> Duration {
         self.unchanged_since
             .with(|since| since.unwrap_or_default().max(self.faults_end))
     }
 
-    /// Whether a node keeps readers out for a writer.
+    /// Whether any server has an intent key, which blocks new readers while a writer waits.
     fn has_intents(&self) -> bool {
         let mut keys = self
             .internet
@@ -491,7 +499,7 @@ impl World {
         keys.any(|key| key.starts_with("redlock-quorum:intent:"))
     }
 
-    /// The locks on all servers: server, key and owner.
+    /// The lock keys on all servers, each as the server's index, the key and the owner token.
     pub(super) fn locks(&self) -> Vec<(usize, &'static str, String)> {
         let mut locks = Vec::new();
         for (i, server) in self.internet.servers().iter().enumerate() {
@@ -504,7 +512,8 @@ impl World {
     }
 }
 
-/// Adds to the sum what a client has counted, also when its process is killed.
+/// Adds a client's counters to the outcome of the run on drop, so that the counters of a killed
+/// process are included.
 struct StatsCollector<'a> {
     redlock: Redlock,
     oracle: &'a Oracle,

@@ -14,10 +14,10 @@ use tokio::time::Instant;
 use crate::clock::{CLOCK_OFFSET_NANOS, TokioTimer};
 use crate::types::{Env, Moment, Timer};
 
-/// Any day will do.
+/// The wall-clock time at which a run starts. The value is arbitrary.
 const EPOCH_MICROS: u64 = 1_800_000_000_000_000;
 
-/// The paused time of tokio since the beginning of the run.
+/// The reference clock of a run: the time since its start, by tokio's paused clock.
 #[derive(Clone, Copy)]
 pub(super) struct TrueTime(Instant);
 
@@ -39,7 +39,7 @@ impl TrueTime {
     }
 }
 
-/// The clock of a machine: its rate against true time, and how far its wall clock is off.
+/// The clock of a machine: its rate relative to true time, and the offset of its wall clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MachineClock {
     pub(super) rate: f64,
@@ -62,34 +62,38 @@ impl MachineClock {
     }
 }
 
-/// Time and randomness of one client.
+/// The clock and the random numbers of one client. Faults use it to pause the client's process or
+/// to block its runtime.
 pub(super) struct ClientEnv(Arc<Shared>);
 
 struct Shared {
     time: TrueTime,
     rate: MachineClock,
     stands: Mutex<PauseState>,
-    /// Timers and work that were looked at while the process stood still.
+    /// The wakers of the timers and tasks that were polled while the process was paused or the
+    /// runtime was blocked.
     overslept: Mutex<Vec<Waker>>,
     random: Mutex<StdRng>,
 }
 
-/// Whether and how a client stands still.
+/// Whether and how a client is paused.
 #[derive(Clone, Copy, Default)]
 struct PauseState {
-    /// Since when the process stands still: its clock then does, too, for whoever reads it.
+    /// The true time at which the current pause began. During the pause, the client's clock keeps
+    /// returning the value that it had then.
     since: Option<Duration>,
-    /// How much time the clock has lost, because the whole machine stood still.
+    /// The total time that the clock has lost in freezes of the whole machine.
     lost: Duration,
     last: Option<MachineFreeze>,
-    /// Whether synchronous work blocks the client's runtime. The clock and the watchdog go on.
+    /// Whether synchronous work blocks the client's runtime. The clock and the watchdog keep
+    /// running.
     is_blocked: bool,
 }
 
-/// A time in which a machine stood still with its clock.
+/// A period in which a whole machine was frozen, including its clock.
 #[derive(Clone, Copy)]
 pub(super) struct MachineFreeze {
-    /// By the machine's own clock.
+    /// When the freeze began, by the machine's own clock.
     pub(super) at: Moment,
     pub(super) lasted: Duration,
 }
@@ -106,7 +110,7 @@ impl ClientEnv {
         })))
     }
 
-    /// Stops the clock; one that is stopped already stays so.
+    /// Pauses the process and stops its clock. Has no effect if the process is already paused.
     pub(super) fn freeze(&self) {
         self.0
             .stands
@@ -116,12 +120,12 @@ impl ClientEnv {
             .get_or_insert(self.0.time.now());
     }
 
-    /// The process goes on, and its clock has gone on meanwhile.
+    /// Ends the pause as a process pause: the clock jumps ahead by the length of the pause.
     pub(super) fn thaw(&self) {
         self.0.stands.lock().unwrap().since = None;
     }
 
-    /// The machine goes on, and so does its clock.
+    /// Ends the pause as a freeze of the whole machine: the clock continues from where it stopped.
     pub(super) fn thaw_machine(&self) {
         let mut stands = self.0.stands.lock().unwrap();
         let Some(since) = stands.since.take() else {
@@ -133,14 +137,14 @@ impl ClientEnv {
         stands.lost += lasted;
     }
 
-    /// Suspends the work and all tasks on the client's runtime.
+    /// Suspends the workload and all tasks on the client's runtime.
     pub(super) fn block(&self) {
         self.0.stands.lock().unwrap().is_blocked = true;
     }
 
     pub(super) fn unblock(&self) {
         self.0.stands.lock().unwrap().is_blocked = false;
-        // Work that is woken while the process stands still goes back to sleep.
+        // If the process is also paused, the workload suspends itself again.
         self.wake();
     }
 
@@ -152,7 +156,7 @@ impl ClientEnv {
         self.0.stands.lock().unwrap().last
     }
 
-    /// Works, except while the process stands still or its runtime is blocked.
+    /// Runs `work`, but does not poll it while the process is paused or its runtime is blocked.
     pub(super) async fn work<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|cx| {
@@ -165,7 +169,7 @@ impl ClientEnv {
         .await
     }
 
-    /// Lets work go on, and timers go off whose moment has passed while the process stood still.
+    /// Wakes the suspended tasks, and fires the timers that became due during the pause.
     pub(super) fn wake(&self) {
         std::mem::take(&mut *self.0.overslept.lock().unwrap())
             .into_iter()
@@ -176,7 +180,7 @@ impl ClientEnv {
         self.0.stands.lock().unwrap().since.is_some()
     }
 
-    /// What the clock says, or would say if the process did not stand still.
+    /// The time on the client's clock, as if the current pause had not stopped the clock.
     pub(super) fn truly_now(&self) -> Moment {
         self.0
             .moment(self.0.time.now() - self.0.stands.lock().unwrap().lost)
@@ -188,7 +192,7 @@ impl Shared {
         Moment::from_nanos(CLOCK_OFFSET_NANOS + self.rate.nanos(time))
     }
 
-    /// Whether the process stands still. Then the task is woken when it goes on.
+    /// Returns whether the process is paused. If so, registers the task to be woken on resume.
     fn stands_still(&self, cx: &Context<'_>) -> bool {
         let stands_still = self.stands.lock().unwrap().since.is_some();
         if stands_still {
@@ -197,7 +201,7 @@ impl Shared {
         stands_still
     }
 
-    /// Whether the runtime is blocked. Then the task is woken when it runs again.
+    /// Returns whether the runtime is blocked. If so, registers the task to be woken on unblock.
     fn is_blocked(&self, cx: &Context<'_>) -> bool {
         let is_blocked = self.stands.lock().unwrap().is_blocked;
         if is_blocked {
@@ -206,6 +210,8 @@ impl Shared {
         is_blocked
     }
 
+    /// The elapsed true time that the client can see. It does not advance during a pause, and
+    /// excludes past freezes of the machine.
     fn read(&self) -> Duration {
         let PauseState { since, lost, .. } = *self.stands.lock().unwrap();
         since.unwrap_or_else(|| self.time.now()) - lost
@@ -238,24 +244,24 @@ impl Env for ClientEnv {
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        let sleeper = TokioTimer::new(Arc::new(Self(Arc::clone(&self.0))));
+        let inner = TokioTimer::new(Arc::new(Self(Arc::clone(&self.0))));
         Box::new(SimTimer {
-            sleeper,
+            inner,
             shared: Arc::clone(&self.0),
         })
     }
 }
 
-/// A timer that goes off at once when its moment has passed while the process stood still, as a
+/// A timer that fires immediately on resume if it became due while the process was paused, as a
 /// timerfd does.
 struct SimTimer {
-    sleeper: TokioTimer,
+    inner: TokioTimer,
     shared: Arc<Shared>,
 }
 
 impl Timer for SimTimer {
     fn poll_reached(&mut self, at: Moment, cx: &mut Context<'_>) -> Poll<()> {
         self.shared.stands_still(cx);
-        self.sleeper.poll_reached(at, cx)
+        self.inner.poll_reached(at, cx)
     }
 }

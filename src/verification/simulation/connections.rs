@@ -11,11 +11,11 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Longer than the quarantine of new nodes.
 const READY: Duration = Duration::from_secs(30);
 
-/// A cloud closes all connections at once, because their tokens expire together. The bug: every
-/// `try_lock` failed until the new connections were there.
+/// A cloud provider closes all connections at once, because their access tokens expire together.
+/// The bug: every `try_lock` failed until the client had reconnected.
 #[tokio::test(start_paused = true)]
 async fn try_lock_waits_for_reconnects_that_are_under_way() {
-    let crowd = Fleet::new();
+    let fleet = Fleet::new();
     let provider = |_| async {
         sleep(SECOND / 10).await;
         Ok::<_, String>(Login {
@@ -23,11 +23,11 @@ async fn try_lock_waits_for_reconnects_that_are_under_way() {
             password: None,
         })
     };
-    let redlock = crowd
+    let redlock = fleet
         .connect_with(0, Fleet::builder().credentials(provider))
         .await;
     redlock.ready(READY).await.unwrap();
-    // The connections are closed before the request, under it, and after its reply.
+    // The connections are closed before the request, while it is in flight, and after its reply.
     for close_after in (0..8).map(Duration::from_millis) {
         sleep(SECOND * 6).await;
         let trying = async {
@@ -36,7 +36,7 @@ async fn try_lock_waits_for_reconnects_that_are_under_way() {
         };
         let closing = async {
             sleep(close_after).await;
-            for server in crowd.internet.servers() {
+            for server in fleet.internet.servers() {
                 server.drop_connections();
             }
         };
@@ -47,30 +47,30 @@ async fn try_lock_waits_for_reconnects_that_are_under_way() {
 
 #[tokio::test(start_paused = true)]
 async fn try_lock_does_not_wait_for_nodes_that_refuse_connections() {
-    let crowd = Fleet::new();
-    let redlock = crowd.connect(0).await;
+    let fleet = Fleet::new();
+    let redlock = fleet.connect(0).await;
     redlock.ready(READY).await.unwrap();
-    for server in crowd.internet.servers() {
+    for server in fleet.internet.servers() {
         server.crash();
     }
-    let began = crowd.time.now();
+    let began = fleet.time.now();
     assert!(redlock.try_lock("job").await.is_err());
     let node_timeout = redlock.coordinator.settings().node_timeout();
-    assert!(crowd.time.now() - began < node_timeout / 4);
+    assert!(fleet.time.now() - began < node_timeout / 4);
 }
 
 /// The server at an address accepts connections and never answers. Later the address leads to a
 /// healthy server, while the old connection stays open. The bug: the client waited for 30 s.
 #[tokio::test(start_paused = true)]
 async fn a_hung_server_is_abandoned_when_its_address_has_moved() {
-    // The longest handshake timeout, and the longest pause.
+    // The longest handshake timeout plus the longest reconnect backoff.
     let longest = SECOND * (4 + 3);
     for (hangs_for, within) in [(SECOND * 4, SECOND * 3), (SECOND * 60, longest)] {
-        let crowd = Fleet::new();
-        crowd.internet.servers()[0].pause(true);
+        let fleet = Fleet::new();
+        fleet.internet.servers()[0].pause(true);
         let one = Redlock::builder().nodes(["redis://n0"]);
-        let (redlock, ()) = tokio::join!(biased; crowd.connect_with(0, one), sleep(hangs_for));
-        crowd.internet.redirect(0, NODES - 1);
+        let (redlock, ()) = tokio::join!(biased; fleet.connect_with(0, one), sleep(hangs_for));
+        fleet.internet.redirect(0, NODES - 1);
         sleep(within).await;
         assert!(redlock.nodes()[0].is_connected(), "{redlock:?}");
     }

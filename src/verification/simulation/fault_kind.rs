@@ -2,73 +2,76 @@
 
 use std::time::Duration;
 
-/// What goes wrong.
+/// A kind of fault and its target. An unnamed `usize` is the index of the server, client or address
+/// that the variant's comment mentions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FaultKind {
-    /// Bytes between a client and an address wait; in one direction or in both.
+    /// Traffic between a client and an address is held back, in one direction or in both.
     Cut {
         client: usize,
         address: usize,
         directions: [bool; 2],
     },
-    /// Every piece between a client and an address takes up to this long.
+    /// Each packet between a client and an address is delayed by up to `longest`.
     Slow {
         client: usize,
         address: usize,
         longest: Duration,
     },
-    /// The same between a client and all addresses. The way back takes longer by `back`.
+    /// Each packet between a client and any address is delayed by up to `longest`. Replies are
+    /// delayed by a further `back`.
     SlowClient {
         client: usize,
         longest: Duration,
         back: Duration,
     },
-    /// What a client says on its present connections to an address is held back, and delivered when
-    /// the fault is healed, even if they are closed by then. New connections work.
+    /// Requests on a client's existing connections to an address are held back. They are delivered
+    /// when the fault is healed, even if the connections are closed by then. New connections work.
     Stall { client: usize, address: usize },
     /// Replies on the newest connection of a client to an address are held back until the fault is
     /// healed. Its requests, and its other connections, are not affected.
     LateReplies { client: usize, address: usize },
-    /// The connections of a client to an address are reset. What it has sent arrives all the same.
+    /// The connections of a client to an address are reset. Bytes already sent still arrive.
     Reset { client: usize, address: usize },
     /// The server closes all its connections.
     Disconnect(usize),
-    /// The server stands still.
+    /// The server's process is paused.
     Pause(usize),
     /// The server is killed, and starts again when the fault is healed.
     Crash(usize, Loss),
-    /// The server runs on, is then killed, and starts with what it had when the fault began.
+    /// The server keeps running. When the fault is healed, the server is killed and restarts with
+    /// the data that it had when the fault began.
     Restore(usize),
     /// The server has no memory left.
     Full(usize),
-    /// The server may evict, and some seconds later evicts all locks.
+    /// The server gets a policy that allows eviction, and evicts all lock keys some seconds later.
     Evict(usize),
-    /// The server has a replica.
+    /// A replica attaches to the server.
     Replica(usize),
-    /// The address leads to a replica, which is promoted when the fault is healed and lacks the
-    /// last writes.
+    /// The server at the address gets a replica. When the fault is healed, the replica is promoted
+    /// and takes over the address, without the writes of the last `lag`.
     Failover { address: usize, lag: Duration },
-    /// The clients may not run this command.
+    /// The server denies all users the permission to run this command.
     Revoke(usize, &'static str),
-    /// The process of a client stands still.
+    /// The process of a client is paused, while its machine's clock keeps running.
     Freeze(usize),
-    /// Synchronous work blocks the runtime of a client. Its watchdog goes on.
+    /// Synchronous work blocks the runtime of a client. Its watchdog keeps running.
     Block(usize),
-    /// The machine of a client stands still, and its clock with it.
+    /// The whole machine of a client is frozen, including its clock.
     StandStill(usize),
     /// The process of a client is killed. The next one starts when the fault is healed.
     Kill(usize),
-    /// The address leads to a spare server, and back when the fault is healed.
+    /// The address leads to a spare server until the fault is healed.
     Swap(usize),
     /// The server's clock is stepped ahead.
     StepClock(usize, Duration),
     /// The server's clock is set back.
     SetClockBack(usize, Duration),
-    /// Somebody deletes the keys of all locks, again and again.
+    /// The keys of all locks are deleted repeatedly, on all servers.
     Delete,
 }
 
-/// What a crash loses.
+/// The data that a server loses in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Loss {
     Nothing,
@@ -88,8 +91,8 @@ impl FaultKind {
         )
     }
 
-    /// Whether clients notice it only if it lasts for as long as
-    /// [`WorldSize::observed`](super::faults::WorldSize).
+    /// Whether clients are sure to notice the fault only if it lasts for at least
+    /// [`WorldSize::observation_window`](super::faults::WorldSize::observation_window).
     pub(super) fn has_to_be_observed(self) -> bool {
         matches!(
             self,
@@ -97,6 +100,7 @@ impl FaultKind {
         )
     }
 
+    /// The name under which the outcome of a run counts this kind of fault.
     pub(super) fn kind(self) -> &'static str {
         match self {
             Self::Cut { .. } => "cut off",

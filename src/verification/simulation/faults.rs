@@ -12,7 +12,7 @@ use super::fault_kind::{FaultKind, Loss};
 use super::oracle::Exclusion;
 use super::{CALM_WIRE, blocked_runtime, follow_up_faults, random_of};
 
-/// One fault: it begins, lasts, and is healed.
+/// A scheduled fault, which begins at `at` and is healed after `lasts`.
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
     pub(super) at: Duration,
@@ -21,80 +21,83 @@ pub(super) struct Fault {
     pub(super) what: FaultKind,
 }
 
-/// When a fault begins, once its time has come.
+/// What starts a fault once its scheduled time has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FaultTrigger {
     AtOnce,
-    /// This long after this client sends something, so that the fault hits what is under way.
+    /// The fault begins `pause` after the client's next send, so that it hits a request in flight.
     AfterSending {
         client: usize,
         pause: Duration,
     },
 }
 
-/// Of which size the world is.
+/// The parameters of a run from which its fault schedule is generated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WorldSize {
     pub(super) seed: u64,
     pub(super) clients: usize,
     pub(super) addresses: usize,
-    /// How many nodes are no majority, whichever list clients name.
+    /// The largest number of nodes that is a minority in every node list of the run.
     pub(super) minority: usize,
     /// Servers that no address leads to at first.
     pub(super) spares: usize,
     /// When the last fault is healed.
     pub(super) faults_end: Duration,
-    /// How far apart the observations of a node by a client may be, and the clients' time to act on
-    /// them. Evictions, backups and promotions within that time nobody can notice: see
-    /// docs/safety.md.
+    /// The longest interval between a client's observations of a node, plus the time that the
+    /// client needs to react. No client can be relied on to notice an eviction, a restored backup
+    /// or a promotion within this time: see docs/safety.md.
     pub(super) observed: Duration,
 }
 
-/// The faults of a run.
+/// The faults of a run, and whether mutual exclusion is promised under them.
 pub(super) struct Faults {
     pub(super) list: Vec<Fault>,
     pub(super) exclusion: Exclusion,
 }
 
-/// Classes of faults inside the assumptions of docs/safety.md.
+/// The number of fault classes that stay within the assumptions of docs/safety.md.
 const CLASSES: usize = 18;
-/// How often a seed has a class of faults: some seeds have few classes, others most of them.
+/// The probability that a class is enabled. Each seed picks one of these values, so that some seeds
+/// have few classes and others have most of them.
 const CLASS_SHARES: [f64; 3] = [0.15, 0.35, 0.6];
-/// How often a fault hits another target as well, at about the same time.
+/// The probability that a second fault of the same class begins at about the same time.
 const TWIN_SHARE: f64 = 0.25;
 const TWIN_WITHIN_MS: u64 = 300;
-/// How often a seed has favourite targets, and how often a fault of such a seed hits one. Many bugs
-/// need several faults of a few nodes, and a client that stays as it is.
+/// The share of seeds that have [`PreferredTargets`]. Many bugs need several faults on the same few
+/// nodes, and a client that is not affected.
 const FAVOURITES_SHARE: f64 = 0.5;
+/// The probability that a fault of such a seed hits a preferred target.
 const FAVOURED_SHARE: f64 = 0.8;
-/// How often a fault begins while something is under way, and how long after it was sent: bytes
-/// travel for up to 3 ms.
+/// The probability that a fault is triggered by a client's send.
 const AFTER_SENDING_SHARE: f64 = 0.3;
+/// The upper bound of the delay between that send and the fault. A packet takes up to 3 ms.
 const AFTER_SENDING_MS: u64 = 9;
-/// How long a fault waits at most until its client sends something.
+/// The longest time that a fault waits for its client to send something.
 pub(super) const SENDING_MAX: Duration = Duration::from_millis(400);
-/// How long a fault lasts: most are short, and some outlast the longest quarantine of short leases.
+/// The duration of a fault. Most are short; some outlast the longest quarantine of short leases.
 const LASTS: Range<Duration> = Duration::from_millis(5)..Duration::from_secs(12);
-/// How far a replica is behind its master.
+/// How far a replica lags behind its master.
 const LAG: Range<Duration> = Duration::from_millis(10)..Duration::from_secs(4);
-/// How often a seed has faults in which nobody promises exclusion; fencing tokens are in order all
-/// the same.
+/// The share of seeds with faults outside the assumptions of docs/safety.md. Mutual exclusion is
+/// not promised in these seeds, but fencing tokens must still be in order.
 const OUTSIDE_SHARE: f64 = 0.06;
-/// How often a seed has all nodes restarted one by one.
+/// The share of seeds in which all nodes are restarted one by one.
 const UPGRADE_SHARE: f64 = 0.1;
-/// How often a seed has clocks that are stepped.
+/// The share of seeds in which clocks are stepped ahead. The same share applies, independently, to
+/// machine freezes and clocks that are set back.
 const CLOCKS_SHARE: f64 = 0.3;
-/// For how long machines stand still.
+/// How long a client's machine is frozen.
 const STANDSTILL: Range<Duration> = Duration::from_millis(20)..Duration::from_secs(5);
-/// How far clocks are set back at most. Keys last longer by that.
+/// The largest step by which a server's clock is set back. Keys expire later by that amount.
 const BACK_MAX: Duration = Duration::from_secs(1);
-/// How often a seed has a client to which answers take long all the time, though not too long: what
-/// it counts from an answer, and not from its question, is late. When another fault that slows the
-/// client is healed, so is this one.
+/// The share of seeds in which one client's replies are always slow, though within the timeout.
+/// This reveals a deadline that is too late because it is measured from the reply instead of the
+/// request. Healing another fault that slows the client also ends this one.
 const FAR_SHARE: f64 = 0.1;
 const FAR: Duration = Duration::from_millis(150);
 
-/// Draws the faults of a run.
+/// Generates the fault schedule of a run.
 pub(super) fn draw(random: &mut StdRng, size: WorldSize) -> Faults {
     let share = CLASS_SHARES[random.random_range(0..CLASS_SHARES.len())];
     let mut classes: Vec<usize> = (0..CLASSES).filter(|_| random.random_bool(share)).collect();
@@ -104,34 +107,35 @@ pub(super) fn draw(random: &mut StdRng, size: WorldSize) -> Faults {
     } else {
         Exclusion::Promised
     };
-    let mean = random.random_range(200..3000_u64);
+    let mean_interval_ms = random.random_range(200..3000_u64);
     let mut at = Duration::from_millis(random.random_range(200..3000));
-    let favourites = PreferredTargets::draw(random, size);
+    let preferred = PreferredTargets::draw(random, size);
     let mut list: Vec<Fault> = Vec::new();
     while at < size.faults_end && !classes.is_empty() {
         let class = classes[random.random_range(0..classes.len())];
         let mut add = |fault: Option<Fault>| {
             list.extend(fault.filter(|fault| list.iter().all(|earlier| !fault.overlaps(earlier))));
         };
-        let first = fault(random, size, favourites, class, at);
+        let first = fault(random, size, preferred, class, at);
         if random.random_bool(TWIN_SHARE) {
             let at = at + Duration::from_millis(random.random_range(0..TWIN_WITHIN_MS));
-            let twin = fault(random, size, favourites, class, at);
-            let is_healed_along = random.random_bool(0.5);
+            let second = fault(random, size, preferred, class, at);
+            let has_same_duration = random.random_bool(0.5);
             let lasts = first
                 .as_ref()
-                .filter(|_| is_healed_along)
+                .filter(|_| has_same_duration)
                 .map(|first| first.lasts);
-            add(twin.map(|twin| Fault {
-                lasts: lasts.unwrap_or(twin.lasts),
-                ..twin
+            add(second.map(|second| Fault {
+                lasts: lasts.unwrap_or(second.lasts),
+                ..second
             }));
         }
         add(first);
-        at += Duration::from_millis(random.random_range(1..2 * mean));
+        at += Duration::from_millis(random.random_range(1..2 * mean_interval_ms));
     }
-    // The numbers of generators of their own, so that the other faults of a seed stay as they were.
-    let nodes = favourites.nodes(size);
+    // Each of these steps has its own random generator, so that adding or changing a step does not
+    // change the other faults of a seed.
+    let nodes = preferred.nodes(size);
     follow_up_faults::add(&mut random_of(size.seed, 32), size, &nodes, &mut list);
     stand_still(&mut random_of(size.seed, 48), size, &mut list);
     blocked_runtime::add_faults(&mut random_of(size.seed, 56), size, &mut list);
@@ -160,7 +164,7 @@ impl Fault {
         }
     }
 
-    /// Adds it, unless it overlaps another one.
+    /// Adds this fault to `list`, unless it overlaps a fault in the list.
     pub(super) fn add_to(self, list: &mut Vec<Self>) {
         let overlaps = |other: &Self| self.overlaps(other) || other.overlaps(&self);
         if !list.iter().any(overlaps) {
@@ -168,14 +172,15 @@ impl Fault {
         }
     }
 
-    /// Whether it is the same fault as one that is not healed by then: healing the first would end
-    /// the second half way, and what clients had to observe would be gone before they have.
+    /// Whether `earlier` has the same kind and target, and may still be active when this fault
+    /// begins. Such pairs are avoided: healing the first fault would cut the second short, before
+    /// clients have had time to observe it.
     pub(super) fn overlaps(&self, earlier: &Self) -> bool {
         self.what == earlier.what && self.at <= earlier.at + earlier.lasts + SENDING_MAX * 2
     }
 }
 
-/// Restarts all nodes one by one, in some seeds.
+/// In some seeds, adds crashes that restart all nodes one by one.
 fn upgrade(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     if !random.random_bool(UPGRADE_SHARE) {
         return;
@@ -191,7 +196,8 @@ fn upgrade(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     }
 }
 
-/// Lets machines of clients stand still, in some seeds, and sets clocks of servers back.
+/// In some seeds, adds faults that freeze the machines of clients or set the clocks of servers
+/// back.
 fn stand_still(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     if !random.random_bool(CLOCKS_SHARE) {
         return;
@@ -210,18 +216,18 @@ fn stand_still(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
             FaultKind::StandStill(client)
         };
         let fault = Fault::at_once(at, lasts, what);
-        // A client stands still in one way at a time.
-        let stands =
+        // A machine freeze must not coincide with a process pause or another freeze of that client.
+        let conflicts =
             |other: &Fault| other.what == FaultKind::Freeze(client) || fault.overlaps(other);
-        if !list.iter().any(stands) {
+        if !list.iter().any(conflicts) {
             list.push(fault);
         }
     }
 }
 
-/// Steps the clocks of a minority of the servers ahead, in some seeds. Not where a replica takes
-/// over: it gets the times at which keys end from its master's clock, and would keep them for as
-/// long as that clock is ahead.
+/// In some seeds, adds faults that step the clocks of a minority of the servers ahead. Seeds with a
+/// failover are skipped: the replica gets its expiry times from its master's clock, so it would
+/// keep keys too long by as much as that clock is ahead.
 fn step_clocks(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     let has_replica = list
         .iter()
@@ -245,7 +251,8 @@ fn step_clocks(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     }
 }
 
-/// A duration of the range: a short one is as likely as one that is ten times as long.
+/// A random duration in `range`, distributed log-uniformly: each order of magnitude is equally
+/// likely.
 pub(super) fn any_length(random: &mut StdRng, range: &Range<Duration>) -> Duration {
     let longest = range.end.as_secs_f64() / range.start.as_secs_f64();
     range
@@ -253,10 +260,11 @@ pub(super) fn any_length(random: &mut StdRng, range: &Range<Duration>) -> Durati
         .mul_f64(longest.powf(random.random_range(0.0..1.0)))
 }
 
-/// One client and as many neighbouring nodes as are a quorum.
+/// The targets that faults hit more often than others: one client, and a quorum of consecutive
+/// addresses.
 #[derive(Clone, Copy)]
 struct PreferredTargets {
-    /// How often a fault hits them.
+    /// The probability that a fault hits one of these targets.
     share: f64,
     client: usize,
     first: usize,
@@ -297,7 +305,8 @@ impl PreferredTargets {
             .collect()
     }
 
-    /// At first each address leads to the server of its number.
+    /// Picks a server. An address can serve as a server's index, because each address initially
+    /// leads to the server with the same index.
     fn server(self, random: &mut StdRng, size: WorldSize) -> usize {
         if random.random_bool(self.share) {
             self.address(random, size)
@@ -307,16 +316,18 @@ impl PreferredTargets {
     }
 }
 
+/// Generates a fault of `class` that is scheduled for `at`. Returns `None` if too little of the
+/// fault phase is left for it.
 fn fault(
     random: &mut StdRng,
     size: WorldSize,
-    favourites: PreferredTargets,
+    preferred: PreferredTargets,
     class: usize,
     at: Duration,
 ) -> Option<Fault> {
-    let what = what(random, size, favourites, class);
+    let what = what(random, size, preferred, class);
     let begins = if random.random_bool(AFTER_SENDING_SHARE) {
-        let client = favourites.client(random, size);
+        let client = preferred.client(random, size);
         let pause = Duration::from_millis(random.random_range(0..AFTER_SENDING_MS));
         FaultTrigger::AfterSending { client, pause }
     } else {
@@ -340,12 +351,12 @@ fn fault(
 fn what(
     random: &mut StdRng,
     size: WorldSize,
-    favourites: PreferredTargets,
+    preferred: PreferredTargets,
     class: usize,
 ) -> FaultKind {
-    let client = favourites.client(random, size);
-    let address = favourites.address(random, size);
-    let server = favourites.server(random, size);
+    let client = preferred.client(random, size);
+    let address = preferred.address(random, size);
+    let server = preferred.server(random, size);
     match class {
         0 => {
             let directions =
@@ -396,8 +407,8 @@ fn what(
     }
 }
 
-/// What users may be forbidden to do. `publish` is not among them: a client that connects meanwhile
-/// goes by timers until it connects again.
+/// The commands whose permission a fault may revoke. `publish` is excluded, because a client that
+/// connects while it is denied falls back to polling until it reconnects.
 const COMMANDS: [&str; 8] = [
     "set", "zadd", "get", "pexpire", "evalsha", "info", "config", "hset",
 ];

@@ -1,5 +1,5 @@
-//! Scenarios for the garbage collection of fencing tokens: resource names that are used only once,
-//! and which clients remove their tokens.
+//! Scenarios for the garbage collection of fencing tokens. They use each resource name only once,
+//! and check which clients remove the old tokens.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use crate::node::FENCES;
 use crate::types::internal_key;
 
 const NAMES: usize = 500;
-/// Fewer old tokens stay than one step removes.
+/// The number of old tokens that one garbage collection step removes. Fewer than this may remain.
 const STEP: usize = 100;
 const MINUTE: Duration = Duration::from_secs(60);
 const RETENTION: Duration = Duration::from_secs(10 * 60);
-/// The client that is earlier by this writes the records.
+/// A client that connects this much earlier than the others is the one that updates the records.
 const LATER: Duration = Duration::from_millis(100);
 
 async fn use_names(redlock: &Redlock) {
@@ -27,9 +27,9 @@ async fn use_names(redlock: &Redlock) {
     join_all(locks).await;
 }
 
-/// How many tokens the fullest node remembers.
-fn remembered(crowd: &Fleet) -> usize {
-    let counts = crowd.internet.servers().iter().map(|server| {
+/// The largest number of fencing tokens that any node stores.
+fn remembered(fleet: &Fleet) -> usize {
+    let counts = fleet.internet.servers().iter().map(|server| {
         let now = server.wall();
         let key = internal_key(FENCES);
         server.with(|server| server.members_alive(0, key.as_bytes(), now).len())
@@ -39,37 +39,37 @@ fn remembered(crowd: &Fleet) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn idle_clients_remove_the_tokens_of_one_that_has_gone() {
-    let crowd = Fleet::new();
-    let gone = crowd.connect(0).await;
+    let fleet = Fleet::new();
+    let gone = fleet.connect(0).await;
     let mut idle = Vec::new();
     for client in 1..=2 * NODES {
         sleep(LATER).await;
-        idle.push(crowd.connect(client).await);
+        idle.push(fleet.connect(client).await);
     }
     use_names(&gone).await;
     sleep(RETENTION - MINUTE).await;
     drop(gone);
-    assert_eq!(remembered(&crowd), NAMES);
+    assert_eq!(remembered(&fleet), NAMES);
     sleep(MINUTE * 2).await;
-    assert!(remembered(&crowd) <= STEP, "{}", remembered(&crowd));
+    assert!(remembered(&fleet) <= STEP, "{}", remembered(&fleet));
 }
 
-/// No node agrees with the clock of the client that writes the records, so that one removes
-/// nothing.
+/// The client that updates the records finds the clock skew of every node too large, so it removes
+/// no tokens.
 #[tokio::test(start_paused = true)]
 async fn a_client_that_adds_tokens_does_not_rely_on_others_to_remove_them() {
-    let crowd = Fleet::new();
-    use_names(&crowd.connect(0).await).await;
+    let fleet = Fleet::new();
+    use_names(&fleet.connect(0).await).await;
     sleep(RETENTION - MINUTE).await;
     let strict = Fleet::builder().max_clock_skew(Duration::from_nanos(1));
-    let _writer = crowd.connect_with(1, strict).await;
+    let _writer = fleet.connect_with(1, strict).await;
     sleep(LATER).await;
-    let busy = crowd.connect(2).await;
-    assert_eq!(remembered(&crowd), NAMES);
-    let until = crowd.time.now() + MINUTE * 3 / 2;
-    while crowd.time.now() < until {
+    let busy = fleet.connect(2).await;
+    assert_eq!(remembered(&fleet), NAMES);
+    let until = fleet.time.now() + MINUTE * 3 / 2;
+    while fleet.time.now() < until {
         busy.lock("again").await.unwrap().finish().await.unwrap();
         sleep(LATER).await;
     }
-    assert!(remembered(&crowd) <= STEP, "{}", remembered(&crowd));
+    assert!(remembered(&fleet) <= STEP, "{}", remembered(&fleet));
 }

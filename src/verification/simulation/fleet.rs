@@ -16,13 +16,14 @@ use crate::{Redlock, RedlockBuilder};
 
 const CLIENTS: usize = 100;
 pub(super) const NODES: usize = 3;
-/// For each piece of a client. To connect all clients takes longer than the connect timeout.
+/// The time that a server needs for each packet from a client. With it, connecting all clients
+/// takes longer than the connect timeout.
 const WORK: Duration = Duration::from_millis(3);
-/// Every tenth client wants the lock that was held.
+/// Every tenth client competes for the lock that was held before the restart.
 const RIVALS: usize = 10;
 const TTL: Duration = Duration::from_secs(10);
 
-/// Clients and three nodes that keep nothing.
+/// A test fixture: three nodes without persistence, and a network for up to [`CLIENTS`] clients.
 pub(super) struct Fleet {
     pub(super) time: TrueTime,
     pub(super) internet: Arc<SimulatedNetwork>,
@@ -77,7 +78,8 @@ impl Fleet {
         server.restart(Data::Kept);
     }
 
-    /// How often a client has connected to a node at most, within ten seconds.
+    /// The largest number of connections that one client has opened to one node within ten seconds.
+    /// Panics if a rate limit was exceeded.
     fn connects(&self) -> usize {
         let (most, wrong) = self.storms.take();
         assert!(wrong.is_empty(), "{wrong:?}");
@@ -92,22 +94,22 @@ fn exact() -> MachineClock {
     }
 }
 
-/// A power cut: the nodes forget a lock whose holder lives on, and all services start at once. The
-/// bug: a server that was busy with others was left after a second and connected to anew, so that
-/// none had a lock for half a minute, or ever.
+/// After a power cut, the nodes have lost a lock whose holder is still running, and all services
+/// start at once. The bug: a client abandoned a busy server after a second and reconnected, so that
+/// no client acquired a lock for half a minute, or at all.
 #[tokio::test(start_paused = true)]
 async fn many_clients_start_at_servers_that_have_just_restarted() {
-    let crowd = Fleet::new();
-    let holder = crowd.connect(0).await;
+    let fleet = Fleet::new();
+    let holder = fleet.connect(0).await;
     let held = holder.lock("held").ttl(TTL).max_wait(TTL * 3);
     let held = held.keep_alive(false).await.unwrap();
     for node in 0..NODES {
-        crowd.restart(node);
-        crowd.internet.servers()[node].work_for(WORK);
+        fleet.restart(node);
+        fleet.internet.servers()[node].work_for(WORK);
     }
-    let restarted = crowd.time.now();
+    let restarted = fleet.time.now();
     let clients = join_all((1..CLIENTS).map(async |client| {
-        let redlock = crowd.connect(client).await;
+        let redlock = fleet.connect(client).await;
         let is_rival = client % RIVALS == 0;
         let name = if is_rival {
             "held"
@@ -127,8 +129,8 @@ async fn many_clients_start_at_servers_that_have_just_restarted() {
         redlock
     }));
     let clients = clients.await;
-    let lasted = crowd.time.now() - restarted;
+    let lasted = fleet.time.now() - restarted;
     assert!(lasted < TTL * 6, "{lasted:?}");
-    assert_eq!(crowd.connects(), 1);
+    assert_eq!(fleet.connects(), 1);
     drop(clients);
 }

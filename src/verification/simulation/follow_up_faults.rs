@@ -11,17 +11,20 @@ use rand::rngs::StdRng;
 use super::fault_kind::{FaultKind, Loss};
 use super::faults::{Fault, WorldSize, any_length};
 
-/// How often a fault has a sequel, when after its end, and for how long.
+/// The probability that a crash with data loss, or a killed client, has a follow-up fault.
 const SHARE: f64 = 0.7;
+/// The first fault is shortened to a duration in this range.
 const FIRST_LASTS: Range<Duration> = Duration::from_millis(50)..Duration::from_secs(4);
+/// The delay from the end of a crash until a replica attaches.
 const REPLICA_AFTER: Range<Duration> = Duration::from_millis(30)..Duration::from_secs(1);
+/// The delay from the end of a client's kill fault until the nodes are wiped.
 const WIPED_AFTER: Range<Duration> = Duration::from_millis(30)..Duration::from_secs(3);
 const LASTS: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(500);
 
-/// Adds sequels to the faults of a run. `nodes` are as many as are a quorum.
+/// Adds follow-up faults to `list`. `nodes` is the quorum that is wiped after a client is killed.
 pub(super) fn add(random: &mut StdRng, size: WorldSize, nodes: &[usize], list: &mut Vec<Fault>) {
-    // To the end of a list that grows, because a node that was wiped as a sequel gets a replica,
-    // too.
+    // The loop also visits the faults that it appends, so that a node that was wiped by a follow-up
+    // fault can get a replica, too.
     for i in 0.. {
         let Some(Fault { what, .. }) = list.get(i) else {
             return;
@@ -42,7 +45,8 @@ pub(super) fn add(random: &mut StdRng, size: WorldSize, nodes: &[usize], list: &
         } else {
             &WIPED_AFTER
         };
-        // Soon enough for the sequel to be over with the faults, and to hit what is still held.
+        // Shortens the first fault, so that the follow-up ends within the fault phase and hits
+        // locks that are still held.
         let first = list[i].lasts.min(any_length(random, &FIRST_LASTS));
         let at = list[i].at + first + any_length(random, pause);
         let lasts = any_length(random, &LASTS);

@@ -11,33 +11,33 @@ use crate::{QuarantineCause, Redlock};
 const CLIENTS: usize = 5;
 /// Long enough for the quarantine of the new nodes to end.
 const REST: Duration = Duration::from_secs(60);
-/// The observation interval.
+/// The interval at which a client observes each node.
 const INTERVAL: Duration = Duration::from_millis(2500);
-/// Enough for an observation.
+/// Long enough for the round trips of one observation.
 const ROUND_TRIPS: Duration = Duration::from_millis(100);
 
 /// Clients that connected at different times, and have been idle since.
 struct IdleClients {
-    crowd: Fleet,
+    fleet: Fleet,
     clients: Vec<Redlock>,
 }
 
 impl IdleClients {
     async fn new() -> Self {
-        let crowd = Fleet::new();
+        let fleet = Fleet::new();
         let mut clients = Vec::new();
         for client in 0..CLIENTS {
-            clients.push(crowd.connect(client).await);
+            clients.push(fleet.connect(client).await);
             sleep(Duration::from_millis(430)).await;
         }
         sleep(REST).await;
-        Self { crowd, clients }
+        Self { fleet, clients }
     }
 
     fn set_round_trip(&self, round_trip: Duration) {
         for client in 0..CLIENTS {
             for node in 0..NODES {
-                let wire = self.crowd.internet.wire((client, node));
+                let wire = self.fleet.internet.wire((client, node));
                 wire.change(|wire| {
                     (wire.shortest, wire.longest) = (round_trip / 2, round_trip / 2);
                 });
@@ -46,8 +46,8 @@ impl IdleClients {
     }
 }
 
-/// A client that has to observe its nodes before its first lock needs two round trips within one
-/// node timeout, and is refused a free lock.
+/// If a client had to observe its nodes before its first lock after an idle period, it would need
+/// two round trips within one node timeout, and would fail to acquire a free lock.
 #[tokio::test(start_paused = true)]
 async fn the_first_try_lock_after_a_rest_succeeds_on_far_nodes() {
     for round_trip in [90, 130].map(Duration::from_millis) {
@@ -67,10 +67,10 @@ async fn the_first_try_lock_after_a_rest_succeeds_on_far_nodes() {
 async fn has_quorum_turns_false_soon_after_all_nodes_hang() {
     let idle = IdleClients::new().await;
     assert!(idle.clients.iter().all(Redlock::has_quorum));
-    for server in idle.crowd.internet.servers() {
+    for server in idle.fleet.internet.servers() {
         server.pause(true);
     }
-    // The next observation, and the second after which a silent connection is closed.
+    // Waits for the next observation, plus the second after which a silent connection is closed.
     sleep(INTERVAL + Duration::from_secs(1) + ROUND_TRIPS).await;
     assert!(!idle.clients.iter().any(Redlock::has_quorum));
 }
@@ -80,7 +80,7 @@ async fn every_client_notices_an_eviction_with_its_next_observation() {
     let idle = IdleClients::new().await;
     let _held = idle.clients[0].lock("held").await.unwrap();
     sleep(ROUND_TRIPS).await;
-    let server = &idle.crowd.internet.servers()[0];
+    let server = &idle.fleet.internet.servers()[0];
     let now = server.wall();
     server.with(|server| server.evict(0, b"held", now));
     sleep(INTERVAL + ROUND_TRIPS).await;
@@ -99,8 +99,8 @@ async fn every_client_notices_an_eviction_with_its_next_observation() {
 async fn every_client_refuses_a_node_that_begins_to_evict() {
     let idle = IdleClients::new().await;
     let lenient = Fleet::builder().dangerous_allow_eviction();
-    let _lenient = idle.crowd.connect_with(CLIENTS, lenient).await;
-    idle.crowd.internet.servers()[0].with(|server| {
+    let _lenient = idle.fleet.connect_with(CLIENTS, lenient).await;
+    idle.fleet.internet.servers()[0].with(|server| {
         server.settings_mut().max_memory = 1 << 30;
         server.settings_mut().max_memory_policy = "allkeys-lru".into();
     });

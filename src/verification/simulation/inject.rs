@@ -13,31 +13,35 @@ use super::locks::KEYS;
 use super::network::{RouteState, SimServer, SimulatedNetwork};
 use super::oracle::Oracle;
 
-/// How often keys are deleted.
+/// The interval at which [`FaultKind::DeleteKeys`] deletes the keys.
 const DELETE_EVERY: Duration = Duration::from_millis(40);
 
-/// What faults are played on.
+/// Applies faults to the network, the servers and the clients of a run.
 #[derive(Clone)]
 pub(super) struct FaultInjector {
     pub(super) internet: Arc<SimulatedNetwork>,
     pub(super) clients: Vec<Arc<Client>>,
     pub(super) oracle: Arc<Oracle>,
-    /// See [`WorldSize`](super::faults::WorldSize).
+    /// See [`WorldSize::observation_window`](super::faults::WorldSize::observation_window).
     pub(super) observed: Duration,
 }
 
-/// What healing a fault needs to know.
+/// The state that is saved when a fault is injected, and is needed to heal it.
 enum ActiveFault {
+    /// Healing needs no saved state.
     Plainly,
+    /// The server's data at the start of the fault.
     With(Snapshot),
-    /// The address led there before.
+    /// The index of the server to which the address led before the fault.
     From(usize),
-    /// The replica is there.
+    /// The index of the spare server that became a replica.
     Copied(usize),
+    /// The fault was skipped, because no spare server was free or a server was down.
     NotAtAll,
 }
 
 impl FaultInjector {
+    /// Waits for the fault's time and trigger, injects it, and heals it after its duration.
     pub(super) async fn play(self, fault: Fault) {
         let Fault { what, lasts, .. } = fault;
         let time = self.internet.time();
@@ -47,10 +51,10 @@ impl FaultInjector {
             tokio::time::sleep(if sent.is_ok() { pause } else { Duration::ZERO }).await;
         }
         self.oracle.handle_fault(what.kind(), &format!("{what:?}"));
-        let begun = self.begin(what, lasts);
+        let context = self.begin(what, lasts);
         self.go_on(what, lasts).await;
         self.oracle.note(&format!("healed: {what:?}"));
-        self.heal(what, begun);
+        self.heal(what, context);
     }
 
     fn begin(&self, what: FaultKind, lasts: Duration) -> ActiveFault {
@@ -121,6 +125,8 @@ impl FaultInjector {
         ActiveFault::Plainly
     }
 
+    /// Waits for the duration of the fault, and meanwhile evicts or deletes keys if the fault calls
+    /// for it.
     async fn go_on(&self, what: FaultKind, lasts: Duration) {
         if let FaultKind::Evict(server) = what {
             let first = self.observed.min(lasts);
@@ -145,7 +151,7 @@ impl FaultInjector {
         }
     }
 
-    fn heal(&self, what: FaultKind, begun: ActiveFault) {
+    fn heal(&self, what: FaultKind, context: ActiveFault) {
         let RouteState {
             longest,
             back,
@@ -180,7 +186,7 @@ impl FaultInjector {
                 self.excuse(server);
             }
             FaultKind::Restore(server) => {
-                if let ActiveFault::With(snapshot) = begun {
+                if let ActiveFault::With(snapshot) = context {
                     let server = self.server(server);
                     server.crash();
                     server.restart(Data::Saved(snapshot));
@@ -190,7 +196,7 @@ impl FaultInjector {
             FaultKind::Full(server) => self.server(server).with(|server| server.set_full(false)),
             FaultKind::Evict(server) => self.set_policy(server, 0, "noeviction"),
             FaultKind::Replica(server) => self.server(server).with(Server::detach_replica),
-            FaultKind::Failover { address, lag } => self.promote(address, lag, &begun),
+            FaultKind::Failover { address, lag } => self.promote(address, lag, &context),
             FaultKind::Revoke(server, command) => self.server(server).with(|server| {
                 for user in server.settings_mut().users.values_mut() {
                     user.denied.remove(command);
@@ -205,16 +211,17 @@ impl FaultInjector {
                     ambient.thaw_machine();
                 }
                 self.open_wires(client, true);
-                // The answers that have come meanwhile are read before or after the work goes on.
-                let is_after = self.internet.time().now().as_micros().is_multiple_of(2);
-                let pause = Duration::from_millis(if is_after { 2 } else { 0 });
+                // Varies whether the replies that arrived during the pause are read before or after
+                // the workload resumes.
+                let reads_replies_first = self.internet.time().now().as_micros().is_multiple_of(2);
+                let pause = Duration::from_millis(if reads_replies_first { 2 } else { 0 });
                 tokio::spawn(async move {
                     tokio::time::sleep(pause).await;
                     machine.ambient().wake();
                 });
             }
             FaultKind::Swap(address) => {
-                if let ActiveFault::From(before) = begun
+                if let ActiveFault::From(before) = context
                     && self.internet.is_free(before)
                     && !self.server(before).is_replica()
                 {
@@ -224,7 +231,7 @@ impl FaultInjector {
         }
     }
 
-    /// Makes a spare server a replica of the one at the address.
+    /// Makes a spare server a replica of the server at `address`.
     fn copy(&self, address: usize) -> ActiveFault {
         let Some(spare) = self.internet.spare() else {
             return ActiveFault::NotAtAll;
@@ -241,16 +248,16 @@ impl FaultInjector {
         ActiveFault::Copied(spare)
     }
 
-    /// The master dies, and its replica takes its place. The master comes back later as a server
-    /// that nobody uses.
-    fn promote(&self, address: usize, lag: Duration, begun: &ActiveFault) {
-        let ActiveFault::Copied(number) = *begun else {
+    /// Crashes the master and promotes its replica, which takes over the address. The old master
+    /// restarts as a spare server.
+    fn promote(&self, address: usize, lag: Duration, context: &ActiveFault) {
+        let ActiveFault::Copied(number) = *context else {
             return;
         };
         let master = self.internet.server_at(address);
         let replica = self.server(number);
-        let is_there = replica.with(|replica| replica.is_up() && replica.is_replica());
-        if !is_there || !self.internet.is_free(number) {
+        let is_replica_ready = replica.with(|replica| replica.is_up() && replica.is_replica());
+        if !is_replica_ready || !self.internet.is_free(number) {
             return;
         }
         replica.follow(master, lag);
@@ -261,14 +268,15 @@ impl FaultInjector {
     }
 
     fn lead(&self, address: usize, server: usize) {
-        // A release that is under way goes to the wrong server.
+        // A release that is in flight may reach the wrong server.
         self.excuse(self.internet.server_at(address));
         self.internet.lead(address, server);
         self.excuse(self.server(server));
     }
 
-    /// A server has a lock that was released, or will be, and nobody can know: its data is from
-    /// before the release, or the release goes to another server. The lock lasts for its TTL.
+    /// Tells the oracle that the lock keys now on `server` may outlive their release, until their
+    /// TTL expires. No client can prevent that: the server's data predates the release, or the
+    /// release goes to another server.
     fn excuse(&self, server: &SimServer) {
         let holders = KEYS.iter().flat_map(|key| server.holders(key));
         holders.for_each(|holder| self.oracle.excuse(holder));
@@ -288,7 +296,7 @@ impl FaultInjector {
         });
     }
 
-    /// The same to all addresses.
+    /// Sets the delays of the client's routes to all addresses.
     fn slow_all(&self, client: usize, longest: Duration, back: Duration) {
         let addresses = 0..self.internet.addresses();
         addresses.for_each(|address| self.slow(client, address, longest, back));
@@ -309,7 +317,8 @@ impl FaultInjector {
     }
 }
 
-/// Only what the master tells of its replica matters.
+/// Makes `master` report a replica. No replica server exists, because clients see only what the
+/// master reports.
 fn attach_replica(master: &SimServer) {
     let now = master.wall();
     master.with(|master| drop(master.attach_replica("of nobody", now)));
