@@ -4,20 +4,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// In the calm phase a free lock is had within this time: a few round trips, and a pause after
-/// attempts that collided, or the node timeout (250 ms) for which the nodes expect a client that
-/// was called. Two clients that want the same two locks, and were each called for another one, wait
-/// until that time is over. A waiter that is not woken sleeps for half a second at least.
+/// In the calm phase, a free lock must be acquired within this time. It covers a few round trips,
+/// plus either the backoff after colliding attempts or the node timeout (250 ms) for which the
+/// nodes wait for a notified client. Two clients that want the same two locks, and were each
+/// notified for a different one, wait for that whole timeout. A waiter that is not woken sleeps for
+/// at least half a second, and so exceeds this bound.
 pub(super) const FREE_MAX: Duration = Duration::from_millis(400);
 
-/// The bound of docs/architecture.md: the longest poll interval, and a second for the node timeouts
-/// and round trips after it.
+/// The bound of docs/architecture.md for a waiter that finds a free lock by polling: the longest
+/// poll interval, plus a second for the node timeouts and round trips after it.
 pub(super) const POLLED_WITHIN: Duration = Duration::from_secs(16);
 
 #[derive(Default)]
 pub(super) struct Waits {
     calm_since: Option<Duration>,
-    /// The bound in place of [`FREE_MAX`], while an obstacle is in the way.
+    /// The bound that replaces [`FREE_TIME_MAX`] while there are stalled waiters.
     allowed: Option<Duration>,
     resources: BTreeMap<String, Resource>,
     waiters: BTreeMap<u64, Waiter>,
@@ -31,9 +32,9 @@ struct Resource {
 }
 
 struct Waiter {
-    /// All of them at once.
+    /// The resources that the waiter needs, all at the same time.
     wants: Vec<String>,
-    /// As long as each has fewer holders, they are free.
+    /// A resource counts as free for this waiter while it has fewer holders than this.
     served: usize,
     since: Duration,
 }
@@ -47,7 +48,7 @@ impl Waits {
         self.allowed = Some(free_max);
     }
 
-    /// For how long a lock may be free beside a waiter.
+    /// Returns how long a lock may stay free while it has a waiter.
     pub(super) fn free_max(&self) -> Duration {
         self.allowed.unwrap_or(FREE_MAX)
     }
@@ -63,13 +64,14 @@ impl Waits {
         self.numbers
     }
 
-    /// Returns for how long the waiter could have had what it wanted.
+    /// Removes a waiter. Returns how long its resources have been free while it waited.
     pub(super) fn end(&mut self, number: u64, now: Duration) -> Duration {
         let waiter = self.waiters.remove(&number);
         waiter.map_or(Duration::ZERO, |waiter| self.free_for(&waiter, now))
     }
 
-    /// Returns for how long anybody could have had any of it who waits.
+    /// Records a new holder of `resources`. Returns the longest time for which a waiter for any of
+    /// them could already have acquired its lock.
     pub(super) fn taken(&mut self, resources: &[String], now: Duration) -> Duration {
         let meets = |waiter: &&Waiter| waiter.wants.iter().any(|wanted| resources.contains(wanted));
         let waiters = self.waiters.values().filter(meets);
@@ -77,7 +79,7 @@ impl Waits {
         for resource in resources {
             let resource = self.resources.entry(resource.clone()).or_default();
             resource.holders += 1;
-            // From now on it is the next waiter's turn.
+            // The free time of the next waiter counts from now.
             resource.free_since = now;
         }
         free.unwrap_or_default()
@@ -91,7 +93,8 @@ impl Waits {
         }
     }
 
-    /// For how long all that a waiter wants has been free while it waited.
+    /// Returns how long all resources of `waiter` have been free while it waited. Only time in the
+    /// calm phase counts.
     fn free_for(&self, waiter: &Waiter, now: Duration) -> Duration {
         let Some(calm_since) = self.calm_since else {
             return Duration::ZERO;

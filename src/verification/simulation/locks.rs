@@ -1,5 +1,6 @@
-//! The kinds of locks that simulated clients acquire. To add a primitive, add a variant of [`Kind`]
-//! and its operations here. The oracle distinguishes kinds only by how many holders they allow.
+//! The kinds of locks that simulated clients acquire. To add a primitive, add a variant of
+//! [`LockKind`] and its operations here. The oracle distinguishes kinds only by how many holders
+//! they allow.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -11,10 +12,10 @@ use crate::lock::{Guard, WriteGuard};
 use crate::protocol::Retry;
 use crate::types::Resource;
 
-/// The permits of each semaphore.
+/// The number of permits of each semaphore.
 const PERMITS: usize = 2;
 
-/// The keys that nodes have while somebody holds a lock.
+/// All keys that can exist on a node while a lock is held.
 pub(super) static KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let keys = RESOURCES.iter().flat_map(|name| {
         let plain = Resource::named(name);
@@ -25,11 +26,11 @@ pub(super) static KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
     keys.collect()
 });
 
-/// What is locked, and with whom it is shared.
+/// The locking primitive, which determines what is locked and who may share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Mutex,
-    /// All resources at once.
+    /// One lock on all resources at once.
     Multi,
     Reader,
     Writer,
@@ -47,7 +48,8 @@ impl Kind {
         Self::Leader,
     ];
 
-    /// What is held by whoever gets it: a semaphore is another resource than the mutex of its name.
+    /// Returns the oracle's names for the resources that this kind of lock claims. A semaphore is a
+    /// different resource than the mutex with the same name.
     pub(super) fn wants(self, resource: &str) -> Vec<String> {
         match self {
             Self::Mutex | Self::Reader | Self::Writer | Self::Leader => vec![resource.to_owned()],
@@ -56,7 +58,7 @@ impl Kind {
         }
     }
 
-    /// As long as fewer hold it, whoever waits has to be served.
+    /// Returns the number of holders below which a waiter of this kind must be served.
     pub(super) fn served(self) -> usize {
         match self {
             Self::Mutex | Self::Multi | Self::Reader | Self::Writer | Self::Leader => 1,
@@ -64,7 +66,7 @@ impl Kind {
         }
     }
 
-    /// How many may hold the resource at once, this one included.
+    /// Returns how many holders the resource may have at once, including a holder of this kind.
     pub(super) fn holders_max(self) -> usize {
         if self == Self::Reader {
             usize::MAX
@@ -78,7 +80,7 @@ impl Kind {
     }
 }
 
-/// On what terms a lock is taken.
+/// The options with which a lock is acquired.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Terms {
     pub(super) max_wait: Duration,
@@ -86,11 +88,11 @@ pub(super) struct Terms {
     pub(super) keep_alive: bool,
     pub(super) retry: Retry,
     pub(super) max_hold: Option<Duration>,
-    /// Whether there is a single attempt.
+    /// Whether to make a single attempt instead of waiting.
     pub(super) tries: bool,
 }
 
-/// Takes a lock of a resource, or of all of them.
+/// Acquires a lock on `resource`, or on all resources for [`LockKind::Multi`].
 pub(super) async fn lock(
     redlock: &Redlock,
     kind: Kind,
@@ -124,7 +126,7 @@ pub(super) async fn lock(
             let semaphore = redlock.semaphore(resource, PERMITS);
             HeldLock::Guard(take!(semaphore, acquire, try_acquire)?.into())
         }
-        // A candidate that does not wait is none.
+        // An election has no single-attempt variant: a candidate always waits.
         Kind::Leader => {
             let election = redlock.election(resource);
             HeldLock::Guard(take!(election, campaign, campaign)?.into())
@@ -132,10 +134,10 @@ pub(super) async fn lock(
     })
 }
 
-/// A lock that is held.
+/// The guard of a held lock of any kind.
 pub(super) enum HeldLock {
     Guard(Guard),
-    /// A writer, which may become a reader.
+    /// A write lock, which can be downgraded to a read lock.
     Writer(WriteGuard),
 }
 
@@ -147,7 +149,7 @@ impl HeldLock {
         }
     }
 
-    /// Makes a reader of a writer.
+    /// Downgrades a write lock to a read lock. Any other lock is returned unchanged.
     pub(super) async fn downgrade(self) -> Self {
         match self {
             Self::Guard(guard) => Self::Guard(guard),

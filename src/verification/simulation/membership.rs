@@ -18,28 +18,29 @@ use crate::config::RedlockBuilder;
 use crate::protocol::ChangeProgress;
 use crate::{ListInUse, NodeStatus, OtherClients, Redlock};
 
-/// How often the node list changes.
+/// The share of seeds with a planned change of the node list.
 const CHANGES_SHARE: f64 = 0.02;
-/// How often, among the other seeds, nodes die and the list changes to one without them.
+/// Among the other seeds, the share in which nodes die and the list changes to one without them.
 const REPLACEMENT_SHARE: f64 = 0.01;
-/// How often, among the seeds without a change, a client has a mistaken list.
+/// Among the seeds without a change, the share in which a client has a misconfigured node list.
 const MISTAKE_SHARE: f64 = 0.03;
-/// How many nodes restart at most after dead ones were replaced.
+/// The maximum number of node restarts after dead nodes were replaced.
 const RESTARTS_MAX: usize = 2;
 /// How long a node is down when the operator restarts it.
 const DOWN: Range<Duration> = Duration::from_millis(5)..Duration::from_secs(4);
-/// How often a change is changed back afterwards.
+/// The share of careful changes that are reverted afterwards.
 const BACK_SHARE: f64 = 0.2;
-/// How often the operator is in a hurry.
+/// The share of planned changes that use [`ChangeProcedure::Hurried`].
 const HURRY_SHARE: f64 = 0.4;
-/// The pause of a hurried operator is drawn up to this many milliseconds: shorter ones make a storm
-/// of connections.
+/// A hurried operator draws its pause between client restarts from a range up to at least this
+/// value. Shorter pauses would cause a connection storm.
 const HURRIED_PAUSE: u64 = 3_000;
-/// How often the operator looks at the nodes.
+/// How often the operator polls the status of the nodes.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// What a client names: the first list, the first and the second one, the second one, the second
-/// and the third one.
+/// The step of a membership change that a client is configured for. In phase 0 the client uses the
+/// first node list, in phase 1 the first and the second, in phase 2 the second, in phase 3 the
+/// second and the third, and so on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MembershipPhase(usize);
 
@@ -52,24 +53,24 @@ impl MembershipPhase {
     }
 }
 
-/// How the operator goes about it.
+/// How the operator carries out a change of the node list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
-    /// By the book: clients name the next list alone when no client of the former one is left, and
-    /// the change is done.
+    /// The documented procedure: clients switch to the next list alone only after all clients of
+    /// the former list are gone and the change is done.
     Careful,
-    /// At first clients are restarted with either list, or with both, again and again, after the
-    /// nodes have met a client of both. From then on the nodes have to keep clients of the one list
-    /// and of the other apart, so that no data is lost in such a seed: a node that loses its data
-    /// forgets the change.
+    /// Once the nodes have seen a client that uses both lists, the operator repeatedly restarts
+    /// clients with either list or with both, and only then follows the documented procedure. The
+    /// nodes have to keep the clients of the two lists from holding a lock together. Such a seed
+    /// has no faults that lose data, because a node that loses its data forgets the change.
     Hurried,
-    /// By the book, after the nodes that the next list lacks have died; then nodes restart without
-    /// data. No other fault loses data, because some record has to remember the dead nodes: see
-    /// docs/safety.md.
+    /// The nodes that are missing from the next list die, the operator follows the documented
+    /// procedure, and then nodes restart without data. No other fault loses data, because some
+    /// record has to remember the dead nodes: see docs/safety.md.
     Replacing,
 }
 
-/// The lists of nodes that clients change to, each by the addresses of its nodes.
+/// The successive node lists of a run. Each list contains the addresses of its nodes.
 pub(super) struct NodeLists {
     lists: Vec<Vec<usize>>,
     pub(super) operation: Operation,
@@ -77,8 +78,8 @@ pub(super) struct NodeLists {
 }
 
 impl NodeLists {
-    /// Draws whether and how the node list changes, for a seed of so many nodes. The numbers are of
-    /// a generator of its own, so that seeds without a change stay as they are.
+    /// Draws whether and how the node list changes, starting from `nodes` nodes. `random` is a
+    /// separate generator, so that these draws do not affect seeds without a change.
     pub(super) fn draw(random: &mut StdRng, nodes: usize) -> Self {
         let first: Vec<usize> = (0..nodes).collect();
         if !random.random_bool(CHANGES_SHARE) {
@@ -90,14 +91,14 @@ impl NodeLists {
             Operation::Careful
         };
         let others = match (random.random_range(0..4), nodes) {
-            // Another size.
+            // Change the number of nodes.
             (0, 3) => 0..5,
             (0, _) => 2..5,
-            // Some of the nodes.
+            // Replace a majority of the nodes.
             (1, _) => nodes / 2 + 1..nodes + nodes / 2 + 1,
-            // All nodes.
+            // Replace all nodes.
             (2, _) => nodes..2 * nodes,
-            // One node.
+            // Replace one node.
             (_, _) => 1..nodes + 1,
         };
         let mut lists = vec![first.clone(), others.collect()];
@@ -111,7 +112,8 @@ impl NodeLists {
         }
     }
 
-    /// Draws what happens to a list that the operator did not mean to change: mostly nothing.
+    /// Draws the lists for a seed without a planned change. Usually the list stays the same.
+    /// Rarely, dead nodes are replaced or a misconfigured client connects.
     fn draw_unplanned(random: &mut StdRng, first: Vec<usize>) -> Self {
         if !random.random_bool(REPLACEMENT_SHARE) {
             let is_mistaken = random.random_bool(MISTAKE_SHARE);
@@ -132,7 +134,7 @@ impl NodeLists {
         }
     }
 
-    /// The addresses of the nodes that die.
+    /// Returns the addresses of the nodes that die.
     fn dead(&self) -> Range<usize> {
         match self.operation {
             Operation::Replacing => 0..self.lists[1][0],
@@ -144,14 +146,14 @@ impl NodeLists {
         self.lists.len() > 1
     }
 
-    /// The number of addresses on all lists.
+    /// Returns the number of addresses across all lists, including the misconfigured one.
     pub(super) fn addresses(&self) -> usize {
         let mistaken = self.mistake.as_ref().map(MisconfiguredClient::list);
         let addresses = self.lists.iter().chain(mistaken).flatten();
         addresses.max().map_or(0, |last| last + 1)
     }
 
-    /// The number of nodes that are no majority of any list.
+    /// Returns the largest number of nodes that is a minority of every list.
     pub(super) fn minority(&self) -> usize {
         self.lists
             .iter()
@@ -160,7 +162,8 @@ impl NodeLists {
             .unwrap_or(0)
     }
 
-    /// How much longer faults happen than without a change, so that most of it is under faults.
+    /// Draws the time by which a change prolongs the fault phase, so that most of the change
+    /// happens under faults.
     pub(super) fn prolongs(&self, random: &mut StdRng, scale: &LeaseLengths) -> Duration {
         if !self.has_change() {
             return Duration::ZERO;
@@ -172,46 +175,47 @@ impl NodeLists {
         MembershipPhase(2 * (self.lists.len() - 1))
     }
 
-    /// The nodes that no client names at first.
+    /// Returns the addresses that are not on the first list.
     pub(super) fn later(&self) -> impl Iterator<Item = usize> {
         (0..self.addresses()).filter(|address| !self.lists[0].contains(address))
     }
 
-    pub(super) fn builder(&self, naming: MembershipPhase) -> RedlockBuilder {
-        let builder = Redlock::builder().nodes(urls(&self.lists[naming.0 / 2]));
-        if naming.is_change() {
-            builder.next_nodes(urls(&self.lists[naming.0 / 2 + 1]))
+    pub(super) fn builder(&self, phase: MembershipPhase) -> RedlockBuilder {
+        let builder = Redlock::builder().nodes(urls(&self.lists[phase.0 / 2]));
+        if phase.is_change() {
+            builder.next_nodes(urls(&self.lists[phase.0 / 2 + 1]))
         } else {
             builder
         }
     }
 
-    /// What a client names, for the log.
-    pub(super) fn text(&self, naming: MembershipPhase) -> String {
-        let present = format!("{:?}", self.lists[naming.0 / 2]);
-        if naming.is_change() {
-            format!("{present} > {:?}", self.lists[naming.0 / 2 + 1])
+    /// Formats the node lists of `phase` for the log.
+    pub(super) fn text(&self, phase: MembershipPhase) -> String {
+        let present = format!("{:?}", self.lists[phase.0 / 2]);
+        if phase.is_change() {
+            format!("{present} > {:?}", self.lists[phase.0 / 2 + 1])
         } else {
             present
         }
     }
 
-    /// Whether enough nodes of each list that these clients name are among those that answer
-    /// `is_so`.
+    /// Returns whether `condition` holds for a majority of each node list of `phase`.
     fn enough(
         &self,
-        naming: MembershipPhase,
+        phase: MembershipPhase,
         nodes: &[NodeStatus],
-        is_so: impl Fn(&NodeStatus) -> bool,
+        condition: impl Fn(&NodeStatus) -> bool,
     ) -> bool {
-        let so = |address: &&usize| {
+        let satisfies = |address: &&usize| {
             let name = format!("n{address}:6379");
-            nodes.iter().any(|node| node.name() == name && is_so(node))
+            nodes
+                .iter()
+                .any(|node| node.name() == name && condition(node))
         };
-        let lists = &self.lists[naming.0 / 2..=naming.0.div_ceil(2)];
+        let lists = &self.lists[phase.0 / 2..=phase.0.div_ceil(2)];
         lists
             .iter()
-            .all(|list| list.iter().filter(so).count() > list.len() / 2)
+            .all(|list| list.iter().filter(satisfies).count() > list.len() / 2)
     }
 }
 
@@ -234,21 +238,21 @@ pub(super) async fn restart_empty(world: &World, address: usize, random: &mut St
     server.restart(Data::Wiped);
 }
 
-/// Which nodes have to know that a change is done.
+/// Which nodes have to report that a change is done.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Nodes {
-    /// Those that can be reached, if they are enough.
+    /// All reachable nodes, which must include a majority of each list.
     Reached,
-    /// All but the dead ones.
+    /// All nodes except the dead ones.
     All,
 }
 
-/// Whoever restarts the clients.
+/// The simulated operator, who restarts clients and nodes to change the node list.
 pub(super) struct Operator {
     world: Arc<World>,
     clients: Vec<Arc<Client>>,
     random: StdRng,
-    /// How far apart restarts are at most, in milliseconds.
+    /// The maximum pause between two client restarts.
     pause: u64,
 }
 
@@ -263,7 +267,7 @@ impl Operator {
         }
     }
 
-    /// Changes the list to the last one, or runs the mistaken client.
+    /// Carries out all changes of the node list, or runs the misconfigured client.
     pub(super) async fn work(mut self) {
         let world = Arc::clone(&self.world);
         let last = world.members.last();
@@ -278,11 +282,11 @@ impl Operator {
                 Operation::Hurried => self.hurry().await,
                 Operation::Replacing => self.lose_nodes().await,
             }
-            for naming in (1..=last.0).map(MembershipPhase) {
-                self.change_to(naming).await;
+            for phase in (1..=last.0).map(MembershipPhase) {
+                self.change_to(phase).await;
             }
-            // A node that was not there when the change was done gives clients of the next list
-            // alone no vote.
+            // Wait for all nodes: a node that missed the end of the change does not vote for
+            // clients that use only the next list.
             self.until_done(MembershipPhase(last.0 - 1), Nodes::All)
                 .await;
         }
@@ -310,8 +314,8 @@ impl Operator {
             members.builder(MembershipPhase::FIRST),
         )
         .await;
-        let is_told = |node: &NodeStatus| *node.other_clients() == OtherClients::Same;
-        while !first.nodes().iter().all(is_told) {
+        let has_recorded_list = |node: &NodeStatus| *node.other_clients() == OtherClients::Same;
+        while !first.nodes().iter().all(has_recorded_list) {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         first.shutdown().await;
@@ -330,7 +334,7 @@ impl Operator {
         }
     }
 
-    /// Restarts one of these nodes without its data, after a pause.
+    /// Pauses, and then restarts a random node of `addresses` without its data.
     async fn restart_node(&mut self, addresses: &[usize]) {
         let longest = self.world.scale.longest();
         tokio::time::sleep(any_length(&mut self.random, &(longest / 20..longest * 2))).await;
@@ -338,7 +342,8 @@ impl Operator {
         restart_empty(&self.world, address, &mut self.random).await;
     }
 
-    /// Restarts clients with any lists.
+    /// Waits until the nodes have seen a client that uses both lists. Then restarts random clients
+    /// with random membership phases until the faults end.
     async fn hurry(&mut self) {
         let world = Arc::clone(&self.world);
         let (members, time) = (&world.members, world.internet.time());
@@ -348,9 +353,12 @@ impl Operator {
             members.builder(MembershipPhase::FIRST_CHANGE),
         )
         .await;
-        let is_told = |node: &NodeStatus| node.lists().iter().any(|list| list.is_ours);
-        while !members.enough(MembershipPhase::FIRST_CHANGE, &both.nodes(), is_told)
-            && time.now() < world.faults_end
+        let has_recorded_list = |node: &NodeStatus| node.lists().iter().any(|list| list.is_ours);
+        while !members.enough(
+            MembershipPhase::FIRST_CHANGE,
+            &both.nodes(),
+            has_recorded_list,
+        ) && time.now() < world.faults_end
         {
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -358,45 +366,46 @@ impl Operator {
         self.pause = self.pause.max(HURRIED_PAUSE);
         while time.now() < world.faults_end {
             let client = self.random.random_range(0..self.clients.len());
-            let naming = MembershipPhase(self.random.random_range(0..=members.last().0));
-            self.restart(client, naming, "in a hurry").await;
+            let phase = MembershipPhase(self.random.random_range(0..=members.last().0));
+            self.restart(client, phase, "in a hurry").await;
         }
     }
 
-    /// Restarts all clients, once the time for that has come.
-    async fn change_to(&mut self, naming: MembershipPhase) {
-        if !naming.is_change() {
-            self.until_done(MembershipPhase(naming.0 - 1), Nodes::Reached)
+    /// Restarts all clients with the node lists of `phase`. If that phase completes a change, first
+    /// waits until the nodes report the change as done.
+    async fn change_to(&mut self, phase: MembershipPhase) {
+        if !phase.is_change() {
+            self.until_done(MembershipPhase(phase.0 - 1), Nodes::Reached)
                 .await;
         }
         let mut order: Vec<_> = (0..self.clients.len()).collect();
         order.shuffle(&mut self.random);
         for client in order {
-            self.restart(client, naming, "in turn").await;
+            self.restart(client, phase, "in turn").await;
             if self.random.random_bool(0.5) {
-                self.clients[client].until_it_names(naming).await;
+                self.clients[client].until_it_names(phase).await;
             }
         }
         for client in &self.clients {
-            client.until_it_names(naming).await;
+            client.until_it_names(phase).await;
         }
-        if !naming.is_change() {
+        if !phase.is_change() {
             self.world
                 .oracle
                 .handle_fault("node list changed", "all clients name the next list alone");
         }
     }
 
-    async fn restart(&mut self, client: usize, naming: MembershipPhase, how: &str) {
+    async fn restart(&mut self, client: usize, phase: MembershipPhase, how: &str) {
         let pause = self.random.random_range(0..self.pause);
         tokio::time::sleep(Duration::from_millis(pause)).await;
         let World {
             members, oracle, ..
         } = &*self.world;
-        let named = members.text(naming);
+        let named = members.text(phase);
         let text = format!("client {client} is to name {named}, {how}");
         let client = &self.clients[client];
-        client.prepare(naming);
+        client.prepare(phase);
         if self.random.random_bool(0.5) {
             oracle.handle_fault("client killed to name other nodes", &text);
             client.kill();
@@ -406,20 +415,20 @@ impl Operator {
         }
     }
 
-    /// Waits until the nodes say that the change is done, as `redlock members` does.
-    async fn until_done(&self, naming: MembershipPhase, which: Nodes) {
+    /// Waits until the nodes report that the change is done, as `redlock members` does.
+    async fn until_done(&self, phase: MembershipPhase, which: Nodes) {
         let World {
             oracle, members, ..
         } = &*self.world;
         let time = self.world.internet.time();
-        let redlock = operator(&self.world, self.clients.len(), members.builder(naming)).await;
+        let redlock = operator(&self.world, self.clients.len(), members.builder(phase)).await;
         let limit = time.now().max(self.world.faults_end) + self.world.scale.patience;
-        let change = members.text(naming);
+        let change = members.text(phase);
         let is_done = |list: &ListInUse| list.progress == Some(ChangeProgress::Done);
         let is_under_way = |list: &ListInUse| {
             list.may_hold_locks && list.progress.is_some() && !list.is_ours && !is_done(list)
         };
-        let ours = |node: &NodeStatus| {
+        let reports_done = |node: &NodeStatus| {
             let lists = node.lists();
             let is_ours_done = lists.iter().any(|list| list.is_ours && is_done(list));
             is_ours_done && !lists.iter().any(is_under_way)
@@ -428,11 +437,13 @@ impl Operator {
             let nodes = redlock.nodes();
             let is_enough = match which {
                 Nodes::Reached => {
-                    nodes.iter().all(|node| !node.is_connected() || ours(node))
-                        && members.enough(naming, &nodes, ours)
+                    nodes
+                        .iter()
+                        .all(|node| !node.is_connected() || reports_done(node))
+                        && members.enough(phase, &nodes, reports_done)
                 }
-                // The dead nodes come first.
-                Nodes::All => nodes[members.dead().end..].iter().all(ours),
+                // The dead nodes are at the start of the list.
+                Nodes::All => nodes[members.dead().end..].iter().all(reports_done),
             };
             if is_enough {
                 oracle.note(&format!("the operator: the change {change} is done"));

@@ -15,12 +15,12 @@ use super::membership::{MembershipPhase, restart_empty, urls};
 use crate::Redlock;
 use crate::lock::Guard;
 
-/// How long a mistaken client stays, and how long it stays away.
+/// How long the misconfigured client stays connected, and how long it stays away.
 const VISIT: Range<Duration> = Duration::from_millis(100)..Duration::from_secs(10);
 /// How often the status of the nodes is polled.
 const POLL_EVERY: Duration = Duration::from_millis(250);
 
-/// A mistaken list, and when its client runs.
+/// A client with a wrong node list, and the time at which it runs.
 pub(super) struct MisconfiguredClient {
     list: Vec<usize>,
     timing: Timing,
@@ -28,15 +28,16 @@ pub(super) struct MisconfiguredClient {
 
 #[derive(Clone, Copy)]
 enum Timing {
-    /// The client comes and goes during the faults, and may be the first client of the nodes. It
-    /// may lock the others out, but only until a minute after it has gone.
+    /// The client connects and disconnects during the faults, and may be the first client that the
+    /// nodes see. It may lock the other clients out, but only until a minute after it has gone.
     DuringFaults,
-    /// The client comes after the faults, while the correct list is in use, which keeps its votes.
+    /// The client connects after the faults, while the correct list is in use. Clients of the
+    /// correct list must keep their votes.
     BesideHolder,
 }
 
 impl MisconfiguredClient {
-    /// Draws a mistake for a correct list of the first `nodes` addresses.
+    /// Draws a wrong list and a timing. The correct list consists of the first `nodes` addresses.
     pub(super) fn draw(random: &mut StdRng, nodes: usize) -> Self {
         let length = if random.random_bool(0.5) {
             nodes - 2
@@ -58,7 +59,8 @@ impl MisconfiguredClient {
         &self.list
     }
 
-    /// Returns when the mistaken client has gone for good. `machine` is that of the operator.
+    /// Runs the misconfigured client until it has disconnected for the last time. `machine` is the
+    /// index of the operator's machine.
     pub(super) async fn play(&self, world: &World, machine: usize, random: &mut StdRng) {
         match self.timing {
             Timing::DuringFaults => self.come_and_go(world, machine, random).await,
@@ -82,8 +84,9 @@ impl MisconfiguredClient {
         }
     }
 
-    /// A service holds a lock, the mistaken client comes, and a node restarts without data. The
-    /// service has to keep its lock, and a new client of its list has to get another one.
+    /// A service holds a lock, the misconfigured client connects, and a node restarts without data.
+    /// The service must keep its lock, and a new client with the service's list must acquire
+    /// another lock.
     async fn join_holder(&self, world: &World, machine: usize, random: &mut StdRng) {
         let time = world.internet.time();
         sleep_until(time.at(world.faults_end + LAST_HEALED)).await;
@@ -128,7 +131,8 @@ impl MisconfiguredClient {
     }
 }
 
-/// Takes a lock that no other client wants, with the correct list. A failure is a violation.
+/// Acquires an uncontended lock through a client with the correct list. A failure is reported as a
+/// violation.
 async fn lock(world: &World, redlock: &Redlock, name: &str) -> Option<Guard> {
     let ttl = Duration::from_millis(world.scale.max_ttls[0]);
     let locked = redlock

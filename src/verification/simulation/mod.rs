@@ -72,43 +72,44 @@ use revivals::RevivalOracle;
 use stalled_waiters::Obstacle;
 use workload::Kinds;
 
-/// When the last fault is healed: most runs are short, because many short runs find more than few
-/// long ones.
+/// The range of times at which the last fault is healed. Most runs are short, because many short
+/// runs find more bugs than a few long ones.
 const FAULTS_END: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(7);
-/// How many clients there are. Most runs are small, because many small runs find more than few
-/// large ones.
+/// The number of clients is drawn from this list. Most runs are small, because many small runs find
+/// more bugs than a few large ones.
 const CLIENTS: [usize; 8] = [2, 2, 2, 2, 2, 3, 3, 4];
-/// How often there are five nodes instead of three.
+/// The share of runs with five nodes instead of three.
 const FIVE_NODES_SHARE: f64 = 0.1;
-/// How often leases are long.
+/// The share of runs with long leases.
 const LONG_SHARE: f64 = 0.02;
-/// The same where leases are long.
+/// Replaces [`FAULTS_END`] in runs with long leases.
 const LONG_FAULTS_END: Range<Duration> = Duration::from_secs(10)..Duration::from_secs(50);
-/// A run that lasts longer than this never ends.
+/// A run that lasts longer than this is considered to hang.
 const LONGEST: Duration = Duration::from_secs(3600);
-/// After a shutdown no lock is left for longer.
+/// All lock keys must be gone this long after the clients have shut down.
 const LAST_RELEASES: Duration = Duration::from_secs(1);
-/// After a shutdown nothing is left for longer: a long wait queue lives for 50 s.
+/// All other temporary keys and all tasks must be gone after this further time. A long wait queue
+/// expires after 50 s.
 const LEFTOVERS: Duration = Duration::from_secs(55);
-/// How often the nodes of a seed are declared new, so that they have a vote from the beginning.
+/// The share of runs in which the nodes are declared new, so that they vote from the start.
 const DECLARED_SHARE: f64 = 0.85;
-/// How often the nodes are addresses of one machine, and new.
+/// The share of runs in which all nodes are new, and are addresses of the local machine.
 const HERE_SHARE: f64 = 0.15;
-/// How often a client runs short jobs.
+/// The share of clients that run a series of short-lived processes.
 const JOBS_SHARE: f64 = 0.15;
-/// How often clients probe the addresses of the nodes for several masters.
+/// The share of runs in which clients probe the nodes' addresses for a load balancer.
 const PROBES_SHARE: f64 = 0.2;
-/// How often a run is about a load balancer in front of several masters.
+/// The share of runs that simulate a load balancer in front of several masters.
 const BALANCER_SHARE: f64 = 0.03;
-/// How often a run has a calm phase, for which it waits until all nodes have a vote again.
+/// The share of runs with a calm phase. Such a run first waits until all nodes vote again.
 const CALM_SHARE: f64 = 0.5;
-/// How often the oracle looks at all leases.
+/// How often the oracle checks all leases.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// The keys on the servers are looked at each such number of times.
+/// The keys on the servers are checked once per this many checks of the leases.
 const LOOKS_AT_KEYS: u64 = 10;
-/// The locks.
+/// The names of the locks that the clients contend for.
 const RESOURCES: [&str; 2] = ["r0", "r1"];
-/// A wire that nothing is wrong with.
+/// The state of a route without faults.
 const CALM_WIRE: RouteState = RouteState {
     shortest: Duration::ZERO,
     longest: Duration::from_millis(3),
@@ -116,7 +117,7 @@ const CALM_WIRE: RouteState = RouteState {
     is_open: [true; 2],
 };
 
-/// What is run.
+/// The inputs that determine one run: the seed, the planted bug, and the faults to inject.
 #[derive(Clone, Debug)]
 struct Plan {
     seed: u64,
@@ -124,7 +125,7 @@ struct Plan {
     kept: FaultSelection,
 }
 
-/// Which of the faults of a seed happen.
+/// Which of a seed's faults are injected.
 #[derive(Clone, Debug)]
 enum FaultSelection {
     All,
@@ -150,10 +151,10 @@ async fn simulate(plan: &Plan) -> Outcome {
     let time = TrueTime::start();
     let scale = scale(&mut random);
     let clients = CLIENTS[random.random_range(0..CLIENTS.len())];
-    // The numbers of a generator of its own, so that seeds without a change stay as they were.
-    let mut changes = StdRng::seed_from_u64(plan.seed ^ 1 << 63);
+    // Membership changes use a separate generator, so that they do not affect other seeds' draws.
+    let mut membership_random = StdRng::seed_from_u64(plan.seed ^ 1 << 63);
     let is_large = random.random_bool(FIVE_NODES_SHARE);
-    let members = NodeLists::draw(&mut changes, if is_large { 5 } else { 3 });
+    let members = NodeLists::draw(&mut membership_random, if is_large { 5 } else { 3 });
     let size = WorldSize {
         seed: plan.seed,
         clients,
@@ -161,7 +162,7 @@ async fn simulate(plan: &Plan) -> Outcome {
         minority: members.minority(),
         spares: random.random_range(1..=3),
         faults_end: faults::any_length(&mut random, &scale.faults_end)
-            + members.prolongs(&mut changes, &scale),
+            + members.prolongs(&mut membership_random, &scale),
         observed: scale.observed,
     };
     let spread = if random.random_bool(0.5) {
@@ -180,9 +181,9 @@ async fn simulate(plan: &Plan) -> Outcome {
         (settings, rate(&mut random, spread))
     };
     let servers = (0..size.addresses + size.spares).map(server).collect();
-    // One more is for the operator.
-    let wires = vec![vec![CALM_WIRE; size.addresses]; size.clients + 1];
-    let internet = SimulatedNetwork::new(time, servers, size.addresses, wires, random.random());
+    // The additional machine is the operator's.
+    let routes = vec![vec![CALM_WIRE; size.addresses]; size.clients + 1];
+    let internet = SimulatedNetwork::new(time, servers, size.addresses, routes, random.random());
     if random_of(plan.seed, 20).random_bool(PROBES_SHARE) {
         internet.enable_probes();
     }
@@ -191,9 +192,9 @@ async fn simulate(plan: &Plan) -> Outcome {
         exclusion,
     } = faults::draw(&mut random, size);
     list.retain(|fault| !keeps_data || !fault.what.loses_data());
-    // docs/safety.md: a backup from before a change has to be forgotten by hand.
+    // docs/safety.md: restoring a backup from before a change requires `redlock nodes forget`.
     list.retain(|fault| !members.has_change() || !matches!(fault.what, FaultKind::Restore(_)));
-    // The addresses of a machine lead to no other server.
+    // A local address is never redirected to another server.
     list.retain(|fault| {
         !are_here || !matches!(fault.what, FaultKind::Swap(_) | FaultKind::Failover { .. })
     });
@@ -201,16 +202,16 @@ async fn simulate(plan: &Plan) -> Outcome {
     let left_seed = left
         .random_bool(unrenewed_locks::SHARE)
         .then(|| left.random());
-    // Whoever has a token cannot tell that the machine stood still which took the lock, or that a
-    // clock was stepped.
-    let is_untold = |what| {
+    // A client that has only a lock's token cannot detect that the acquiring machine was frozen, or
+    // that a clock was stepped.
+    let is_undetectable = |what| {
         matches!(
             what,
             FaultKind::StandStill(_) | FaultKind::Freeze(_) | FaultKind::StepClock(..)
         )
     };
-    list.retain(|fault| left_seed.is_none() || !is_untold(fault.what));
-    // docs/safety.md: a change of the nodes does not wait for leases of more than 20 s.
+    list.retain(|fault| left_seed.is_none() || !is_undetectable(fault.what));
+    // docs/safety.md: a membership change does not wait for leases of more than 20 s.
     let minority = if members.has_change() {
         usize::MAX
     } else {
@@ -239,7 +240,7 @@ async fn simulate(plan: &Plan) -> Outcome {
         left_seed,
         unchanged_since: Published::new(None),
     });
-    let stage = FaultInjector {
+    let injector = FaultInjector {
         internet,
         clients: clients.clone(),
         oracle: Arc::clone(&oracle),
@@ -253,33 +254,33 @@ async fn simulate(plan: &Plan) -> Outcome {
             FaultSelection::Only(kept) => kept.contains(&i),
         };
         if is_kept {
-            tokio::spawn(stage.clone().play(fault));
+            tokio::spawn(injector.clone().play(fault));
         }
     }
-    let looking = tokio::spawn(look(Arc::clone(&world)));
+    let checker = tokio::spawn(look(Arc::clone(&world)));
     if random.random_bool(DECLARED_SHARE) && !are_here {
         clients::declare(&world, size.clients, &mut random).await;
     }
-    let operator = Operator::new(Arc::clone(&world), clients.clone(), changes);
-    let mut lives = vec![tokio::spawn(operator.work())];
+    let operator = Operator::new(Arc::clone(&world), clients.clone(), membership_random);
+    let mut tasks = vec![tokio::spawn(operator.work())];
     let processes = clients.into_iter().map(|client| {
         let random = StdRng::seed_from_u64(random.random());
         tokio::spawn(client.live(Arc::clone(&world), random))
     });
-    lives.extend(processes);
-    for mut life in lives {
-        match tokio::time::timeout_at(time.at(LONGEST), &mut life).await {
+    tasks.extend(processes);
+    for mut task in tasks {
+        match tokio::time::timeout_at(time.at(LONGEST), &mut task).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 oracle.violation(&format!("a client or the operator panicked: {error}"));
             }
             Err(_) => {
-                life.abort();
+                task.abort();
                 oracle.violation("a client or the operator does not end");
             }
         }
     }
-    looking.abort();
+    checker.abort();
     oracle.note(&format!("{} pieces arrived", world.internet.arrived()));
     tell_leftovers(&world).await;
     let (most, storms) = world.storms.take();
@@ -291,7 +292,7 @@ async fn simulate(plan: &Plan) -> Outcome {
     }
 }
 
-/// Looks at all leases and keys, again and again.
+/// Checks all leases and the keys on all servers periodically, until the task is aborted.
 async fn look(world: Arc<World>) {
     let World {
         internet, oracle, ..
@@ -307,7 +308,7 @@ async fn look(world: Arc<World>) {
         let late = internet.take_late();
         late.into_iter().for_each(|owner| oracle.excuse(owner));
         let mut keys = world.locks();
-        // A replica copies what its master had.
+        // Skip replicas, which only copy the keys of their master.
         keys.retain(|(server, ..)| !servers[*server].is_replica());
         for (server, key, owner) in &keys {
             if oracle.excludes_readers(owner) && servers[*server].is_shared(key) {
@@ -320,7 +321,8 @@ async fn look(world: Arc<World>) {
     }
 }
 
-/// What must be gone after all clients are shut down: locks at once, then wait queues and tasks.
+/// Reports what is left after all clients have shut down. Lock keys must be gone almost at once,
+/// wait queues and tasks later.
 async fn tell_leftovers(world: &World) {
     let oracle = &world.oracle;
     tokio::time::sleep(LAST_RELEASES).await;
@@ -329,9 +331,8 @@ async fn tell_leftovers(world: &World) {
             oracle.violation(&format!("server {server} still has {key} of {owner}"));
         }
     }
-    // A process that was killed tries to release its locks for two leases: until its last command
-    // cannot be carried out any more, and then until the key has expired that the command may have
-    // set.
+    // A killed process retries its releases for up to two lease lengths: until its last command can
+    // no longer be executed, and then until a key set by that command has expired.
     tokio::time::sleep(LEFTOVERS.max(world.scale.longest() * 2)).await;
     for (i, server) in world.internet.servers().iter().enumerate() {
         let mut left = server.keys();
@@ -347,13 +348,14 @@ async fn tell_leftovers(world: &World) {
     }
 }
 
-/// What nodes keep for good, or for ten minutes: records, fencing tokens and the results of probes.
+/// Returns whether nodes keep this key permanently or for ten minutes. That applies to records,
+/// fencing tokens and probe results.
 fn is_kept(key: &str) -> bool {
     let name = key.strip_prefix("redlock-quorum:").unwrap_or_default();
     matches!(name, "node" | "fences" | "several") || name.starts_with("probed:")
 }
 
-/// A generator of its own, so that what the others draw stays as it is.
+/// Derives a separate generator from the seed, so that its use does not change any other draws.
 fn random_of(seed: u64, number: u32) -> StdRng {
     StdRng::seed_from_u64(seed.rotate_left(number))
 }
@@ -422,11 +424,11 @@ fn settings(random: &mut StdRng, versions: bool) -> Settings {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ClockRateSpread {
     Between,
-    /// As far apart as they may be, because a deadline that is a little too late shows only there.
+    /// The rates differ as much as allowed, because only that exposes a slightly late deadline.
     Edges,
 }
 
-/// Two clocks differ by less than the drift factor of 0.01.
+/// Draws a machine's clock. The rates of any two clocks differ by less than the drift factor, 0.01.
 fn rate(random: &mut StdRng, spread: ClockRateSpread) -> MachineClock {
     let rate = match spread {
         ClockRateSpread::Between => random.random_range(-0.004..0.004),

@@ -20,55 +20,56 @@ use super::wire_trace::tell_wire;
 use crate::error::NodeFailure;
 use crate::types::Published;
 
-/// The servers, the addresses that lead to them, and the wires between clients and addresses.
+/// The servers, the addresses that lead to them, and the routes between clients and addresses.
 pub(super) struct SimulatedNetwork {
     time: TrueTime,
     servers: Vec<Arc<SimServer>>,
-    /// Which server each address leads to.
+    /// For each address, the index of the server that it leads to.
     addresses: Mutex<Vec<usize>>,
-    /// Whether clients probe addresses for several masters, as they do over TCP.
+    /// Whether clients probe addresses for a load balancer, as they do over TCP.
     are_probed: AtomicBool,
     wires: Vec<Vec<Route>>,
     random: Mutex<StdRng>,
-    /// Chunks of bytes that arrived at servers.
+    /// The number of packets that were delivered to servers.
     arrived: Mutex<u64>,
-    /// The owners that asked for a lock on a connection that they had left when it arrived.
+    /// The tokens of acquire requests that reached a server after the client had closed the
+    /// connection.
     late: Mutex<Vec<String>>,
 }
 
-/// The way from one client to one address, and back.
+/// The network route between one client and one address, in both directions.
 pub(super) type Route = Published<RouteState>;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RouteState {
     pub(super) shortest: Duration,
     pub(super) longest: Duration,
-    /// How much longer it takes on the way back.
+    /// The additional delay from the server to the client.
     pub(super) back: Duration,
-    /// Whether bytes get to the server, and back.
+    /// Whether packets pass, indexed by [`TO_SERVER`] and [`TO_CLIENT`].
     pub(super) is_open: [bool; 2],
 }
 
-/// How long servers have been running before the first client comes.
+/// How long the servers have been running when the simulation starts.
 const UP_FOR: Duration = Duration::from_secs(3600);
 
 const TO_SERVER: usize = 0;
 const TO_CLIENT: usize = 1;
 
-/// Bytes, and when they were sent.
+/// The time at which a chunk of bytes was sent, and the bytes.
 type Packet = (Duration, Vec<u8>);
 
 /// The client's end of a connection.
 pub(super) struct ClientEndpoint {
     to_server: UnboundedSender<Packet>,
     from_server: UnboundedReceiver<Vec<u8>>,
-    /// What has arrived, and how much of it was read.
+    /// The last packet that was received. The client has read it up to `read_position`.
     arrived: Vec<u8>,
     read: usize,
 }
 
 impl ClientEndpoint {
-    /// Returns whether anybody is there.
+    /// Sends bytes to the server. Returns `false` if the other end of the connection is gone.
     pub(super) fn send(&self, now: Duration, bytes: &[u8]) -> bool {
         self.to_server.send((now, bytes.to_vec())).is_ok()
     }
@@ -95,12 +96,13 @@ pub(super) struct SimServer {
     server: Mutex<Server>,
     time: TrueTime,
     rate: MachineClock,
-    /// How far the clock was stepped ahead in all, and how far it was set back.
+    /// The total time by which the clock was stepped forward, and the total by which it was stepped
+    /// back.
     stepped: Mutex<[Duration; 2]>,
-    /// When the server last started without data, unless its clock was stepped ahead since.
+    /// When the server last started without data. `None` if its clock was stepped forward since.
     wiped_at: Mutex<Option<Duration>>,
     is_running: Published<bool>,
-    /// How long it takes for each piece, and until when it is busy.
+    /// The processing time per packet, and the time until which the server is busy.
     work: Mutex<[Duration; 2]>,
     outputs: Mutex<BTreeMap<ConnectionId, UnboundedSender<Packet>>>,
 }
@@ -142,7 +144,8 @@ impl SimulatedNetwork {
         })
     }
 
-    /// Lets clients probe addresses. Most runs do without, because a probe costs eight connections.
+    /// Lets clients probe addresses for a load balancer. Most runs leave this off, because a probe
+    /// costs eight connections.
     pub(super) fn enable_probes(&self) {
         self.are_probed.store(true, Ordering::Relaxed);
     }
@@ -159,7 +162,7 @@ impl SimulatedNetwork {
         &self.servers[self.leads_to(address)]
     }
 
-    /// A master that no address leads to.
+    /// Returns the index of a master that no address leads to.
     pub(super) fn spare(&self) -> Option<usize> {
         let is_spare =
             |server: &usize| self.is_free(*server) && !self.servers[*server].is_replica();
@@ -183,18 +186,19 @@ impl SimulatedNetwork {
         &self.servers
     }
 
-    /// From now on connections to the address reach another server; those that exist are broken.
+    /// Closes the connections of the server at `address`, and routes new connections to `server`.
     pub(super) fn lead(&self, address: usize, server: usize) {
         self.server_at(address).drop_connections();
         self.redirect(address, server);
     }
 
-    /// From now on connections to the address reach another server; those that exist stay open.
+    /// Routes new connections to `address` to `server`. Existing connections stay open.
     pub(super) fn redirect(&self, address: usize, server: usize) {
         self.addresses.lock().unwrap()[address] = server;
     }
 
-    /// The owners that asked for a lock too late, since the last call.
+    /// Returns the tokens of the acquire requests that have arrived on closed connections since the
+    /// last call.
     pub(super) fn take_late(&self) -> Vec<String> {
         std::mem::take(&mut self.late.lock().unwrap())
     }
@@ -207,8 +211,8 @@ impl SimulatedNetwork {
         self.time
     }
 
-    fn delay(&self, wire: &Route) -> Duration {
-        let state = wire.with(|state| *state);
+    fn delay(&self, route: &Route) -> Duration {
+        let state = route.with(|state| *state);
         let [shortest, longest] =
             [state.shortest, state.longest].map(|delay| delay.as_micros() as u64);
         let micros = self.random.lock().unwrap().random_range(shortest..=longest);
@@ -220,10 +224,10 @@ impl SimulatedNetwork {
         self: &Arc<Self>,
         path: Path,
     ) -> Result<ClientEndpoint, NodeFailure> {
-        let wire = self.wire(path);
+        let route = self.wire(path);
         for direction in [TO_SERVER, TO_CLIENT] {
-            until_open(wire, direction).await;
-            tokio::time::sleep(self.delay(wire)).await;
+            until_open(route, direction).await;
+            tokio::time::sleep(self.delay(route)).await;
         }
         let (_, address) = path;
         let server = Arc::clone(self.server_at(address));
@@ -246,25 +250,25 @@ impl SimulatedNetwork {
         })
     }
 
-    /// Delivers what the client writes, each piece after a delay, in order; also after the client
-    /// has closed.
+    /// Delivers the client's packets to the server in order, each after a delay. Packets in flight
+    /// are delivered even after the client has closed the connection.
     async fn carry_up(
         self: Arc<Self>,
         path: Path,
         server: Arc<SimServer>,
         id: ConnectionId,
-        mut pieces: UnboundedReceiver<Packet>,
+        mut packets: UnboundedReceiver<Packet>,
     ) {
-        let wire = self.wire(path);
+        let route = self.wire(path);
         let mut last = Duration::ZERO;
-        while let Some((sent, bytes)) = pieces.recv().await {
-            last = last.max(sent + self.delay(wire));
+        while let Some((sent, bytes)) = packets.recv().await {
+            last = last.max(sent + self.delay(route));
             tokio::time::sleep_until(self.time.at(last)).await;
-            until_open(wire, TO_SERVER).await;
+            until_open(route, TO_SERVER).await;
             server.is_running.wait_for(|is_running| *is_running).await;
             server.has_time().await;
             *self.arrived.lock().unwrap() += 1;
-            if pieces.sender_strong_count() == 0 {
+            if packets.sender_strong_count() == 0 {
                 let late = revivals::acquired_by(&bytes);
                 self.late.lock().unwrap().extend(late);
             }
@@ -274,34 +278,34 @@ impl SimulatedNetwork {
         server.outputs.lock().unwrap().remove(&id);
     }
 
-    /// Delivers what the server says, each piece after a delay, in order.
+    /// Delivers the server's packets to the client in order, each after a delay.
     async fn carry_down(
         self: Arc<Self>,
         path: Path,
         mut outputs: UnboundedReceiver<Packet>,
         to_client: UnboundedSender<Vec<u8>>,
     ) {
-        let wire = self.wire(path);
+        let route = self.wire(path);
         let mut last = Duration::ZERO;
-        while let Some((said, bytes)) = outputs.recv().await {
-            last = last.max(said + self.delay(wire) + wire.with(|state| state.back));
+        while let Some((sent, bytes)) = outputs.recv().await {
+            last = last.max(sent + self.delay(route) + route.with(|state| state.back));
             tokio::time::sleep_until(self.time.at(last)).await;
-            until_open(wire, TO_CLIENT).await;
+            until_open(route, TO_CLIENT).await;
             if to_client.send(bytes).is_err() {
                 return;
             }
         }
-        // The server has gone, and the client hears of it unless the wire is cut.
-        until_open(wire, TO_CLIENT).await;
+        // The server has closed the connection. The client notices only once the route is open.
+        until_open(route, TO_CLIENT).await;
     }
 }
 
-async fn until_open(wire: &Route, direction: usize) {
-    wire.wait_for(|state| state.is_open[direction]).await;
+async fn until_open(route: &Route, direction: usize) {
+    route.wait_for(|state| state.is_open[direction]).await;
 }
 
 impl SimServer {
-    /// From now on each piece takes the server this long, one after the other.
+    /// Makes the server process packets one at a time from now on, and take `each` per packet.
     pub(super) fn work_for(&self, each: Duration) {
         *self.work.lock().unwrap() = [each, Duration::ZERO];
     }
@@ -324,7 +328,8 @@ impl SimServer {
         self.outputs.lock().unwrap().clear();
     }
 
-    /// Where crashes overlap, a process may still run. Its connections end with it.
+    /// Starts a new server process. If crash faults overlap, a previous process may still be
+    /// running, and its connections are closed.
     pub(super) fn restart(&self, data: Data) {
         let now = self.wall();
         *self.wiped_at.lock().unwrap() = matches!(data, Data::Wiped).then(|| self.time.now());
@@ -332,7 +337,8 @@ impl SimServer {
         self.outputs.lock().unwrap().clear();
     }
 
-    /// How long ago the process `run_id` of this server started without data, if it did.
+    /// Returns how long ago the server started without data. Returns `None` if it kept its data, or
+    /// if `run_id` is not its current process.
     pub(super) fn wiped_ago(&self, run_id: &str) -> Option<Duration> {
         let wiped_at = (*self.wiped_at.lock().unwrap())?;
         let is_running = self.with(|server| server.run_id() == run_id);
@@ -343,8 +349,8 @@ impl SimServer {
         self.with(|server| server.is_replica())
     }
 
-    /// What a crash leaves that loses the last second, if the server may lose any; one that keeps
-    /// every write may not.
+    /// Returns which data survives a crash that loses unsynced writes. The server loses the last
+    /// second, unless it syncs every write.
     pub(super) fn lost_second(&self) -> Data {
         match self.with(|server| server.settings_mut().persistence) {
             Persistence::Always => Data::Kept,
@@ -352,7 +358,7 @@ impl SimServer {
         }
     }
 
-    /// Copies a master as it was some time ago, as a replica does.
+    /// Makes this server a replica of `master`, with the data that the master had `lag` ago.
     pub(super) fn follow(&self, master: &Self, lag: Duration) {
         let now = master.wall();
         master.with(|master| self.with(|replica| replica.follow(master, lag, now)));
@@ -373,7 +379,8 @@ impl SimServer {
         });
     }
 
-    /// Who holds a lock.
+    /// Returns the tokens under a lock's key: that of the exclusive holder, or those of all
+    /// readers.
     pub(super) fn holders(&self, key: &str) -> Vec<String> {
         let now = self.wall();
         let holders = self.with(|server| match server.text(0, key.as_bytes(), now) {
@@ -383,7 +390,7 @@ impl SimServer {
         texts(&holders)
     }
 
-    /// Whether a lock is a readers' lock.
+    /// Returns whether the lock's key holds unexpired readers.
     pub(super) fn is_shared(&self, key: &str) -> bool {
         let now = self.wall();
         self.with(|server| !server.members_alive(0, key.as_bytes(), now).is_empty())
@@ -424,7 +431,7 @@ impl SimServer {
         self.stepped.lock().unwrap()[1] += by;
     }
 
-    /// Hands bytes to the server, and its output to the connections that it is for.
+    /// Passes bytes to the server, and sends the resulting output to the connections it belongs to.
     fn receive(&self, id: ConnectionId, bytes: &[u8]) {
         let time = self.time.now();
         let mut server = self.server.lock().unwrap();

@@ -16,7 +16,7 @@ use crate::{NodeFailure, Redlock, RedlockBuilder};
 
 const NODES: usize = 5;
 const MINUTE: Duration = Duration::from_secs(60);
-/// The machines of the clients.
+/// The indexes of the clients' machines.
 const SERVICE: usize = 0;
 const JOB: usize = 1;
 const OTHER: usize = 2;
@@ -53,14 +53,15 @@ impl Deployment {
         settings.connect_via(ambient, &sockets).await
     }
 
-    /// Runs a job that has to get its lock within a minute.
+    /// Runs a short-lived client that must acquire its lock within a minute.
     async fn run_job(&self, nodes: &[usize]) {
         let job = self.connect(JOB, list(nodes)).await;
         job.lock("job").await.unwrap().finish().await.unwrap();
         job.shutdown().await;
     }
 
-    /// Changes the list by way of both lists, after the nodes that the new list lacks have died.
+    /// Kills the nodes that are missing from `new`, and then completes the change from `old` to
+    /// `new` with a client that uses both lists.
     async fn replace(&self, old: &[usize], new: &[usize]) {
         self.run_job(old).await;
         let dead = old.iter().filter(|node| !new.contains(node));
@@ -98,26 +99,26 @@ async fn assert_refused(redlock: &Redlock, expected: &NodeFailure) {
     assert!(failures.any(|(_, failure)| failure == expected), "{error}");
 }
 
-/// The bug: the new id of the restarted node matched the placeholder of a dead one, and no client
-/// got a lock any more.
+/// Regression test: the new id of the restarted node matched the placeholder of a dead node, and no
+/// client could acquire a lock any more.
 #[tokio::test(start_paused = true)]
 async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
     let cases: [(&[usize], &[usize]); 2] =
         [(&[0, 1, 2], &[3, 0, 1]), (&[0, 1, 2, 3, 4], &[0, 1, 2])];
     for (old, new) in cases {
-        let site = Deployment::new();
-        site.replace(old, new).await;
-        let service = site.connect(SERVICE, list(new)).await;
+        let deployment = Deployment::new();
+        deployment.replace(old, new).await;
+        let service = deployment.connect(SERVICE, list(new)).await;
         let guard = service.lock("service").await.unwrap();
         sleep(MINUTE).await;
-        site.restart(new[0], Data::Wiped);
+        deployment.restart(new[0], Data::Wiped);
         sleep(MINUTE).await;
         guard.check().unwrap();
-        site.run_job(new).await;
+        deployment.run_job(new).await;
 
         let dead = old.iter().filter(|node| !new.contains(node));
-        dead.for_each(|node| site.restart(*node, Data::Kept));
-        let late = site.connect(OTHER, list(old)).await;
+        dead.for_each(|node| deployment.restart(*node, Data::Kept));
+        let late = deployment.connect(OTHER, list(old)).await;
         sleep(MINUTE).await;
         // docs/safety.md: a late client may go unnoticed if a node of its list has lost its data.
         if !old.contains(&new[0]) {
@@ -127,59 +128,60 @@ async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
     }
 }
 
-/// The new node is down, and a late client uses the former list. The bug: the service took over
-/// that list, and with it the refusal.
+/// The new node is down, and a late client uses the former list. Regression test: the service
+/// adopted that retired list, and was then refused too.
 #[tokio::test(start_paused = true)]
 async fn a_client_does_not_take_over_a_list_that_was_given_up() {
-    let site = Deployment::new();
-    site.replace(&[0, 1, 2], &[0, 1, 3]).await;
-    let service = site.connect(SERVICE, list(&[0, 1, 3])).await;
+    let deployment = Deployment::new();
+    deployment.replace(&[0, 1, 2], &[0, 1, 3]).await;
+    let service = deployment.connect(SERVICE, list(&[0, 1, 3])).await;
     let guard = service.lock("service").await.unwrap();
-    site.restart(2, Data::Kept);
-    let _late = site.connect(OTHER, list(&[0, 1, 2])).await;
-    site.0.server_at(3).crash();
+    deployment.restart(2, Data::Kept);
+    let _late = deployment.connect(OTHER, list(&[0, 1, 2])).await;
+    deployment.0.server_at(3).crash();
     sleep(MINUTE).await;
     guard.check().unwrap();
 }
 
-/// A node restarts without data, and a later client with a mistaken list reconnects first. The
-/// bug: that client had priority then, and the service lost its lock.
+/// A node restarts without data, and a later client with a wrong list reconnects first. Regression
+/// test: that client then had priority, and the service lost its lock.
 #[tokio::test(start_paused = true)]
 async fn a_list_in_use_keeps_its_votes_when_a_node_restarts() {
     for mistaken in [&[0, 1, 2, 3, 4][..], &[0]] {
-        let site = Deployment::new();
-        let service = site.connect(SERVICE, list(&[0, 1, 2])).await;
+        let deployment = Deployment::new();
+        let service = deployment.connect(SERVICE, list(&[0, 1, 2])).await;
         let guard = service.lock("service").await.unwrap();
-        let other = site.connect(OTHER, list(mistaken)).await;
+        let other = deployment.connect(OTHER, list(mistaken)).await;
         sleep(MINUTE).await;
-        site.restart(0, Data::Wiped);
-        site.cut_off(SERVICE, 0, Duration::from_secs(5)).await;
+        deployment.restart(0, Data::Wiped);
+        deployment.cut_off(SERVICE, 0, Duration::from_secs(5)).await;
         sleep(MINUTE).await;
         guard.check().unwrap();
-        site.run_job(&[0, 1, 2]).await;
+        deployment.run_job(&[0, 1, 2]).await;
         if mistaken.len() == 1 {
             assert_refused(&other, &NodeFailure::NodesLeftOut).await;
         }
     }
 }
 
-/// A service with a longer list comes while the client of one node is cut off, and is the older
-/// one then. The bug: jobs of that node stayed refused for eight days after the service had gone.
+/// A service with a longer list connects while the client of a single node is partitioned, so the
+/// longer list becomes the older one. Regression test: jobs that used the single node were still
+/// refused for eight days after the service had gone.
 #[tokio::test(start_paused = true)]
 async fn a_longer_list_refuses_only_new_clients_and_only_while_it_is_in_use() {
-    let site = Deployment::new();
-    let single = site.connect(SERVICE, list(&[0])).await;
+    let deployment = Deployment::new();
+    let single = deployment.connect(SERVICE, list(&[0])).await;
     single.lock("any").await.unwrap().finish().await.unwrap();
     let later = async {
         sleep(MINUTE).await;
-        site.connect(OTHER, list(&[0, 1, 2])).await
+        deployment.connect(OTHER, list(&[0, 1, 2])).await
     };
-    let ((), longer) = tokio::join!(biased; site.cut_off(SERVICE, 0, MINUTE * 2), later);
+    let ((), longer) = tokio::join!(biased; deployment.cut_off(SERVICE, 0, MINUTE * 2), later);
     sleep(MINUTE).await;
     single.lock("any").await.unwrap().finish().await.unwrap();
     single.shutdown().await;
 
-    let job = site.connect(JOB, list(&[0])).await;
+    let job = deployment.connect(JOB, list(&[0])).await;
     assert_refused(&job, &NodeFailure::NodesLeftOut).await;
     sleep(MINUTE).await;
     longer.shutdown().await;

@@ -15,12 +15,12 @@ use crate::lock::Guard;
 use crate::protocol::ANNOUNCED_TTL_MAX;
 use crate::types::Moment;
 
-/// How late a holder that is not stopped may learn of the end of its lease. Timers are exact to a
-/// millisecond, but tokio's go by true time, from which the client's clock differs by 300 ms at the
-/// end of the longest lease, which is of 60 s.
+/// How late a running holder may be notified of the end of its lease. Timers are exact to a
+/// millisecond, but tokio's timers follow true time, and the client's clock drifts from true time
+/// by 300 ms during the longest lease (60 s).
 const TELL_MAX: Duration = Duration::from_millis(400);
 
-/// One process of a client. A client that is killed has another one later.
+/// One process of a client. A client that is killed starts a new process later.
 #[derive(Clone)]
 pub(super) struct Process {
     pub(super) client: usize,
@@ -29,24 +29,24 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// The label that all its keys bear.
+    /// Returns the owner label that is part of all lock tokens of this process.
     pub(super) fn owner(&self) -> String {
         format!("client-{}-{}", self.client, self.number)
     }
 }
 
-/// The locks that are held, the tokens, the log, and what went wrong.
+/// Tracks the held locks and their tokens, checks them, and records the log and the violations.
 pub(super) struct Oracle {
     time: TrueTime,
     internet: Arc<SimulatedNetwork>,
     exclusion: Exclusion,
-    /// How many nodes are no majority.
+    /// The largest number of nodes that is not a majority.
     minority: usize,
     seen: Mutex<OracleState>,
 }
 
-/// Whether two holders are a violation. Faults outside of the assumptions of docs/safety.md make
-/// them possible.
+/// Whether mutual exclusion is guaranteed in a run. Faults outside the assumptions of
+/// docs/safety.md make two holders possible, which is then not a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exclusion {
     Promised,
@@ -65,7 +65,7 @@ struct OracleState {
     outcome: Outcome,
 }
 
-/// A lock that nobody renews, and from when to when nobody else may have it.
+/// A lock that is not renewed, and the interval in which no other client may hold its resource.
 struct UnrenewedLock {
     resource: String,
     token: String,
@@ -73,7 +73,7 @@ struct UnrenewedLock {
     until: Duration,
 }
 
-/// The fencing tokens of a resource, when each was handed out, and to whom.
+/// The fencing tokens of a resource, each with the time it was issued and the kind of the lock.
 #[derive(Default)]
 struct FencingTokenLog(Vec<(u64, Duration, Kind)>);
 
@@ -83,16 +83,16 @@ struct Held {
     resources: Vec<String>,
     token: String,
     lease: Weak<SharedLease>,
-    /// The latest deadline that was seen, and when it was seen first.
+    /// The latest deadline that the oracle has seen. `raised_at` is when the oracle first saw it.
     deadline: Moment,
     raised_at: Duration,
     watch: LossWatch,
-    /// Since when it is over, in true time and by the client's clock as it goes on while the client
-    /// stands still.
+    /// When the lease was found to have ended: in true time, and by the client's clock, including
+    /// any time for which the process was paused.
     over: Option<(Duration, Moment)>,
 }
 
-/// Whether the holder waits to be told of the end of its lease.
+/// Whether the holder is waiting to be notified of the loss of its lease.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LossWatch {
     Watching,
@@ -128,22 +128,22 @@ impl Oracle {
         self.note(text);
     }
 
-    /// A process has ended before its time, and its keys may last for as long as their TTL.
+    /// Records that a process was terminated early. Its keys may remain until their TTL expires.
     pub(super) fn handle_gone(&self, process: &Process) {
         self.seen.lock().unwrap().gone.push(process.owner());
     }
 
-    /// From now on nothing is in the way, and a free lock has to be taken at once.
+    /// Starts the calm phase: no faults remain, so a free lock must be acquired immediately.
     pub(super) fn begin_calm(&self) {
         self.seen.lock().unwrap().waits.begin_calm(self.time.now());
     }
 
-    /// From now on a lock may be free for this long beside a waiter.
+    /// Sets how long a lock may stay free while it has a waiter.
     pub(super) fn allow_free(&self, free_max: Duration) {
         self.seen.lock().unwrap().waits.allow(free_max);
     }
 
-    /// Somebody waits for a lock until the value is dropped.
+    /// Registers a waiter for a lock, until the returned value is dropped.
     pub(super) fn start_wait(self: &Arc<Self>, kind: Kind, resource: &str) -> Wait {
         let since = self.time.now();
         let wants = kind.wants(resource);
@@ -156,8 +156,8 @@ impl Oracle {
         }
     }
 
-    /// A process has a lock from now on. In true time nobody else may hold it who does not share
-    /// it, and its token is larger than those before.
+    /// Records that a process has acquired a lock. Checks that no conflicting holder exists in true
+    /// time, and that the fencing token is larger than the earlier ones.
     pub(super) fn handle_acquired(
         self: &Arc<Self>,
         process: &Process,
@@ -192,8 +192,8 @@ impl Oracle {
             let text = format!("two locks have the owner token {}", held.token);
             seen.violation(now, &text);
         }
-        // Its machine stood still after it had asked. Somebody else may have the lock, and a larger
-        // token.
+        // If the machine was frozen after it had sent the request, another client may hold the lock
+        // by now, with a larger fencing token.
         let exclusion = if held.knows_too_little() {
             Exclusion::NotPromised
         } else {
@@ -219,7 +219,7 @@ impl Oracle {
         }
     }
 
-    /// A call has ended without a lock.
+    /// Records that an acquire call has returned an error.
     pub(super) fn handle_failed(&self, process: &Process, kind: Kind, why: &str) {
         self.with_outcome(|outcome| outcome.count(format!("calls in vain: {kind:?}"), 1));
         self.note(&format!(
@@ -228,28 +228,29 @@ impl Oracle {
         ));
     }
 
-    /// Looks at all leases: at each acquisition, and now and then.
+    /// Checks all leases for mutual exclusion and for timely loss notification. Runs at each
+    /// acquisition, and periodically.
     pub(super) fn look(&self) {
         let now = self.time.now();
         let mut seen = self.seen.lock().unwrap();
-        let mut wrong = Vec::new();
+        let mut violations = Vec::new();
         for held in seen.held.values_mut() {
-            wrong.extend(held.look(now));
+            violations.extend(held.look(now));
         }
         if self.exclusion == Exclusion::Promised {
-            let knows = |held: &&Held| {
+            let is_guaranteed = |held: &&Held| {
                 held.is_valid() && !held.knows_too_little() && !held.is_in_hidden_time()
             };
-            let valid: Vec<_> = seen.held.values().filter(knows).collect();
+            let valid: Vec<_> = seen.held.values().filter(is_guaranteed).collect();
             let resources: BTreeSet<_> = valid.iter().flat_map(|held| &held.resources).collect();
             for resource in resources {
                 let holds = |held: &&&Held| held.resources.contains(resource);
                 let holders: Vec<_> = valid.iter().filter(holds).collect();
-                let is_one_too_many = |held: &&&Held| held.kind.holders_max() < holders.len();
+                let exceeds_capacity = |held: &&&Held| held.kind.holders_max() < holders.len();
                 let is_excused = |held: &&&Held| self.is_excused(held.raised_at, &held.token);
-                if holders.iter().any(is_one_too_many) && !holders.iter().any(is_excused) {
+                if holders.iter().any(exceeds_capacity) && !holders.iter().any(is_excused) {
                     let owners: Vec<_> = holders.iter().map(|held| held.process.owner()).collect();
-                    wrong.push(format!("{} hold {resource}", owners.join(" and ")));
+                    violations.push(format!("{} hold {resource}", owners.join(" and ")));
                 }
             }
             for left in seen.left.iter().filter(|left| now < left.until) {
@@ -261,19 +262,20 @@ impl Oracle {
                     && !self.is_excused(left.since, &left.token)
                 {
                     let owner = held.process.owner();
-                    wrong.push(format!("{} and {owner} hold {}", left.token, left.resource));
+                    violations.push(format!("{} and {owner} hold {}", left.token, left.resource));
                 }
             }
         }
-        for text in wrong {
+        for text in violations {
             seen.violation(now, &text);
         }
     }
 
-    /// Nobody else may have the resource for this long from now on, and nobody renews the lock.
+    /// Records a lock that is not renewed. No other client may hold `resource` for `lasts` from
+    /// now.
     pub(super) fn handle_left(&self, resource: &str, token: &str, lasts: Duration) {
         let now = self.time.now();
-        // The nodes' clocks run at other rates.
+        // Allow for the drift of the nodes' clocks.
         let lasts = lasts
             .mul_f64(0.98)
             .saturating_sub(Duration::from_millis(50));
@@ -301,22 +303,22 @@ impl Oracle {
         self.look();
     }
 
-    /// The lock of this token is about to be released.
+    /// Stops tracking the unrenewed lock with this token, which is about to be released.
     pub(super) fn handle_left_over(&self, token: &str) {
         let mut seen = self.seen.lock().unwrap();
         seen.left.retain(|left| left.token != token);
     }
 
-    /// When the last lock ends that nobody renews.
+    /// Returns the time at which the last unrenewed lock expires.
     pub(super) fn left_until(&self) -> Duration {
         let seen = self.seen.lock().unwrap();
         let ends = seen.left.iter().map(|left| left.until);
         ends.max().unwrap_or_default()
     }
 
-    /// Whether somebody else may have a lock that was granted or renewed last at `since`.
-    /// docs/safety.md names this limit: no quarantine covers more than 20 s, and then the nodes
-    /// alone remember the lock.
+    /// Returns whether another client may hold a lock that was last granted or renewed at `since`.
+    /// This is a limit that docs/safety.md states: no quarantine covers more than 20 s, so an older
+    /// lock is protected only while a majority of the nodes still has its key.
     fn is_excused(&self, since: Duration, token: &str) -> bool {
         let now = self.time.now();
         let has_key = |server: &&Arc<SimServer>| {
@@ -328,23 +330,23 @@ impl Oracle {
         since + ANNOUNCED_TTL_MAX < now && is_forgotten()
     }
 
-    /// The key of this owner token may be there although it was released, because a server has lost
-    /// the release.
+    /// Allows keys with this token to remain after the lease has ended, for example because a
+    /// server has lost the release.
     pub(super) fn excuse(&self, token: String) {
         self.seen.lock().unwrap().excused.insert(token);
     }
 
-    /// Whether a key with this owner token is of a lease that is held, or of a process that has
-    /// ended early, or excused.
+    /// Returns whether a key with this token may exist: its lease is held, its process was
+    /// terminated early, or the token was passed to [`Self::tolerate_leftover_key`].
     pub(super) fn may_be_there(&self, token: &str) -> bool {
         let seen = self.seen.lock().unwrap();
         seen.excused.contains(token)
             || seen.held.values().any(|held| held.token == token)
-            // The label of a leader is behind its term.
+            // In a leader's token, the owner label follows the term.
             || seen.gone.iter().any(|owner| token.split(':').any(|part| part == owner))
     }
 
-    /// Whether the key of this owner token keeps readers out, too.
+    /// Returns whether this token belongs to a held lock that also excludes readers.
     pub(super) fn excludes_readers(&self, token: &str) -> bool {
         let seen = self.seen.lock().unwrap();
         let mut held = seen.held.values();
@@ -371,7 +373,8 @@ impl OracleState {
         self.outcome.violations.push(text.to_owned());
     }
 
-    /// What is wanted was free for so long while somebody waited.
+    /// Records that `wants` was free for the time `free` while it had a waiter, and reports a
+    /// violation if that exceeds the limit.
     fn judge_wait(&mut self, wants: &[String], free: Duration, now: Duration) {
         self.outcome.longest_free = self.outcome.longest_free.max(free);
         if free > self.waits.free_max() {
@@ -383,30 +386,37 @@ impl OracleState {
 }
 
 impl FencingTokenLog {
-    /// With exclusion, tokens grow from lock to lock. Without, and among those who share a lock,
-    /// they differ, and grow where one lock was asked for after another one was had. Returns an
-    /// earlier one that breaks this.
+    /// Records a fencing token, and returns an earlier token that conflicts with it. Tokens must
+    /// always be unique. If exclusion is promised, they must increase between locks that exclude
+    /// each other. Otherwise, and among shared locks, they must increase only if a lock was
+    /// requested after the other one was acquired.
     fn handle(
         &mut self,
         token: u64,
         kind: Kind,
-        asked: Duration,
+        requested_at: Duration,
         now: Duration,
         exclusion: Exclusion,
     ) -> Option<u64> {
-        let is_wrong = |(other, had, its_kind): &&(u64, Duration, Kind)| {
+        let conflicts = |(other, acquired_at, its_kind): &&(u64, Duration, Kind)| {
             let excluded = kind.is_exclusive() || its_kind.is_exclusive();
-            let is_ordered = excluded && exclusion == Exclusion::Promised || *had < asked;
+            let is_ordered =
+                excluded && exclusion == Exclusion::Promised || *acquired_at < requested_at;
             token == *other || token < *other && is_ordered
         };
-        let wrong = self.0.iter().rev().find(is_wrong).map(|(other, ..)| *other);
+        let conflict = self
+            .0
+            .iter()
+            .rev()
+            .find(conflicts)
+            .map(|(other, ..)| *other);
         self.0.push((token, now, kind));
-        wrong
+        conflict
     }
 }
 
 impl Held {
-    /// Looks at the lease. Returns what is wrong.
+    /// Updates the tracked state from the lease. Returns the violation, if there is one.
     fn look(&mut self, now: Duration) -> Option<String> {
         let lease = self.lease.upgrade();
         if let Some((_, deadline)) = lease.and_then(|lease| lease.deadline())
@@ -425,7 +435,8 @@ impl Held {
             (true, None) => {}
             (true, Some((_, at))) => {
                 self.over = None;
-                // The machine may have stood still with its clock, by which `max_hold` goes.
+                // The machine may have been frozen together with its clock, by which `max_hold` is
+                // measured.
                 if clock >= at {
                     return Some(format!(
                         "the lease of {} is valid after its end",
@@ -434,7 +445,7 @@ impl Held {
                 }
             }
             (false, None) => self.over = Some((now, clock)),
-            // The holder cannot learn of it before it goes on.
+            // The holder cannot be notified until it resumes.
             (false, Some(_)) if ambient.is_frozen() || ambient.is_blocked() => {
                 self.over = Some((now, clock));
             }
@@ -453,9 +464,9 @@ impl Held {
         format!("{} of {resources}", self.process.owner())
     }
 
-    /// Whether the machine of the holder has stood still, and the holder has not read so many
-    /// clocks since that no quorum can do without one of their nodes. docs/safety.md names this
-    /// limit.
+    /// Returns whether the holder's machine was frozen, and the holder has not yet read the clocks
+    /// of enough nodes to intersect every quorum. Until then, the holder cannot detect the freeze.
+    /// docs/safety.md states this limit.
     fn knows_too_little(&self) -> bool {
         let Some(MachineFreeze { at, .. }) = self.process.ambient.last_standstill() else {
             return false;
@@ -467,8 +478,9 @@ impl Held {
         })
     }
 
-    /// Whether the lease would be over but for a standstill that is shorter than the round trips of
-    /// two readings. No client can tell that from a slow way. docs/safety.md names this limit.
+    /// Returns whether the lease is valid only because the holder's clock stopped during a freeze
+    /// shorter than the round trips of two clock readings. A client cannot distinguish such a
+    /// freeze from network latency. docs/safety.md states this limit.
     fn is_in_hidden_time(&self) -> bool {
         let ambient = &self.process.ambient;
         let (Some(MachineFreeze { lasted, .. }), Some(lease)) =
@@ -492,7 +504,7 @@ impl Held {
     }
 }
 
-/// A wait for a lock, until it is dropped.
+/// A waiter that is registered with the oracle until this value is dropped.
 pub(super) struct Wait {
     oracle: Arc<Oracle>,
     wants: Vec<String>,
@@ -509,7 +521,7 @@ impl Drop for Wait {
     }
 }
 
-/// A lock that a process holds, until it is dropped or released.
+/// A held lock that the oracle tracks until it is dropped or released.
 pub(super) struct HeldLockGuard {
     oracle: Arc<Oracle>,
     number: u64,
@@ -522,7 +534,7 @@ impl HeldLockGuard {
         self.locked.as_ref().expect("it is held").guard()
     }
 
-    /// Waits for the loss of the lease, for this time at most. Returns whether it was lost.
+    /// Waits at most `time` for the loss of the lease. Returns whether the lease was lost.
     pub(super) async fn is_lost_within(&mut self, time: Duration) -> bool {
         self.change(|held| held.watch = LossWatch::Watching);
         let lost = tokio::time::timeout(time, self.guard().lost()).await;
@@ -537,7 +549,8 @@ impl HeldLockGuard {
         lost.is_ok()
     }
 
-    /// Makes a reader of a writer: from the call on, others may read.
+    /// Downgrades a write lock to a read lock. Other readers are allowed from the start of the
+    /// call.
     pub(super) async fn downgrade(&mut self) {
         self.change(|held| held.kind = Kind::Reader);
         let locked = self.locked.take().expect("it is held").downgrade().await;

@@ -9,15 +9,15 @@ use super::rate_limits::PeakTraffic;
 pub(super) struct Outcome {
     pub(super) log: Vec<String>,
     pub(super) violations: Vec<String>,
-    /// The faults of the run, by number.
+    /// Descriptions of the seed's faults, indexed by fault number.
     pub(super) planned: Vec<String>,
-    /// How many locks were had.
+    /// The number of locks that were acquired.
     pub(super) leases: u64,
-    /// How often other things happened.
+    /// Counters of other events, by name.
     pub(super) counts: BTreeMap<String, u64>,
-    /// How long the run was in its own time.
+    /// The duration of the run in simulated time.
     pub(super) lasted: Duration,
-    /// The longest time that a lock was free in the calm phase although somebody waited.
+    /// The longest time in the calm phase for which a lock was free although it had a waiter.
     pub(super) longest_free: Duration,
     pub(super) most: PeakTraffic,
 }

@@ -14,7 +14,8 @@ use crate::Redlock;
 /// Every quarantine lasts longer than this.
 const QUARANTINE_MIN: Duration = Duration::from_secs(2);
 
-/// Checks the client's votes whenever it learns something about a node.
+/// Reports a violation if the client counts the votes of a recently wiped server. The check is
+/// repeated whenever the client learns something new about a node.
 pub(super) async fn check(world: &World, process: &Process, redlock: &Redlock) -> Infallible {
     let nodes = &redlock.coordinator.nodes;
     loop {

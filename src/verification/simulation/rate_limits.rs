@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use memchr::memmem;
 
-/// A client and an address.
+/// The index of a client and the index of an address.
 pub(super) type Path = (usize, usize);
 
-/// Of one process. Pauses between its connections grow to a second.
+/// The maximum number of connection attempts by one process to one address within
+/// [`CONNECTS_WINDOW`]. The backoff between attempts grows to a second.
 const CONNECTS_MAX: usize = 36;
 const CONNECTS_IN: Duration = Duration::from_secs(10);
-/// Commands in a second on one path. A client that polls for both locks all the time needs up to
-/// 950: three for each attempt, and a release where a node in quarantine granted.
+/// The maximum number of commands per second on one path. A client that polls for both locks
+/// continuously needs up to 950: three per attempt, plus a release if a node in quarantine granted
+/// the lock.
 const COMMANDS_MAX: u64 = 1200;
 
 #[derive(Default)]
@@ -23,13 +25,13 @@ pub(super) struct RateOracle(Mutex<TrafficCounts>);
 #[derive(Default)]
 struct TrafficCounts {
     connects: BTreeMap<Path, VecDeque<Duration>>,
-    /// The present second, and the commands in it.
+    /// For each path, the current second and the number of commands sent in it.
     commands: BTreeMap<Path, (u64, u64)>,
     most: PeakTraffic,
     violations: Vec<String>,
 }
 
-/// The most that was seen on any path.
+/// The highest connection rate and command rate that were seen on any path.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PeakTraffic {
     pub(super) connects: usize,
@@ -46,7 +48,7 @@ impl PeakTraffic {
 }
 
 impl RateOracle {
-    /// Counts a connection. One attempt to connect may open `at_once` of them.
+    /// Counts a connection. One connection attempt may open `at_once` connections.
     pub(super) fn handle_connect(&self, path: Path, at_once: usize, now: Duration) {
         let TrafficCounts {
             connects,
@@ -68,7 +70,7 @@ impl RateOracle {
         }
     }
 
-    /// A process starts with short pauses again.
+    /// Resets the client's connection counts, because a new process starts with a short backoff.
     pub(super) fn handle_started(&self, client: usize) {
         self.0
             .lock()
@@ -103,7 +105,7 @@ impl RateOracle {
         }
     }
 
-    /// What was seen, and what was too much.
+    /// Returns the peak traffic, and takes the violations that were recorded.
     pub(super) fn take(&self) -> (PeakTraffic, Vec<String>) {
         let mut counts = self.0.lock().unwrap();
         (counts.most, std::mem::take(&mut counts.violations))

@@ -29,17 +29,17 @@ use crate::protocol::Retry;
 use crate::types::Published;
 
 const CLIENTS: usize = 2;
-/// How often there are five nodes instead of three.
+/// The share of runs with five nodes instead of three.
 const FIVE_NODES_SHARE: f64 = 0.2;
 const RESTARTS: usize = 4;
-/// In milliseconds, as all ranges.
+/// The time between two restarts.
 const APART: Range<u64> = 5_000..12_000;
 const DOWN: Range<u64> = 5..1_000;
-/// A node that has restarted empty counts again after some 9 s. A shorter lease may not last until
-/// then.
+/// A node that has restarted without data votes again after about 9 s. A shorter lease might expire
+/// before then.
 const TTL: Range<u64> = 10_000..20_000;
 const HOLDS: Range<u64> = 10_000..120_000;
-/// Any restart comes first.
+/// Long enough to outlast any restart.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// How many seeds `make test` runs.
@@ -87,11 +87,11 @@ async fn simulate(seed: u64) -> Outcome {
         (settings, rate(&mut random, ClockRateSpread::Edges))
     };
     let servers = (0..nodes).map(volatile).collect();
-    // One more is for the operator.
-    let wires = vec![vec![CALM_WIRE; nodes]; CLIENTS + 1];
-    let internet = SimulatedNetwork::new(time, servers, nodes, wires, random.random());
+    // The additional machine is the operator's.
+    let routes = vec![vec![CALM_WIRE; nodes]; CLIENTS + 1];
+    let internet = SimulatedNetwork::new(time, servers, nodes, routes, random.random());
     let oracle = Oracle::new(Arc::clone(&internet), Exclusion::Promised, nodes / 2);
-    let looking = tokio::spawn({
+    let checker = tokio::spawn({
         let oracle = Arc::clone(&oracle);
         async move {
             loop {
@@ -140,7 +140,7 @@ async fn simulate(seed: u64) -> Outcome {
     }
     sleep(drawn(&mut random, APART)).await;
     clients.iter().for_each(tokio::task::JoinHandle::abort);
-    looking.abort();
+    checker.abort();
     oracle.outcome()
 }
 
@@ -169,7 +169,7 @@ impl Client {
         settings.connect_via(ambient, &sockets).await
     }
 
-    /// Takes all locks, each again and again.
+    /// Connects, and then acquires all locks repeatedly, with one concurrent loop per lock.
     async fn live(self, mut random: StdRng) {
         let redlock = self.connect().await;
         let work = RESOURCES.map(|name| {
@@ -214,7 +214,8 @@ impl Client {
         }
     }
 
-    /// How many nodes have a key of this owner. The releases of a lost lock are still under way.
+    /// Returns how many nodes have a key with this token. Just after a loss, the releases are still
+    /// in flight, so the count shows the state at the time of the loss.
     fn keepers(&self, token: &str) -> usize {
         let servers = self.internet.servers().iter();
         let has_key = |key: &String, server: &super::network::SimServer| {

@@ -5,26 +5,26 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::node::is_acquire;
 
-/// A server and a lock.
+/// The index of a server and the name of a lock.
 type Place = (usize, &'static str);
 
-/// The places of the keys of each owner token.
+/// Tracks the locations of the keys of each token.
 #[derive(Default)]
 pub(super) struct RevivalOracle(BTreeMap<String, KeyHistory>);
 
 #[derive(Default)]
 struct KeyHistory {
-    /// Where the key has been.
+    /// All locations at which the key was ever seen.
     ever: BTreeSet<Place>,
-    /// Where it was at the last look.
+    /// The locations at which the key was seen in the last check.
     now: BTreeSet<Place>,
-    /// Whether the lease was over then.
+    /// Whether the lease had ended at the last check.
     was_over: bool,
 }
 
 impl RevivalOracle {
-    /// Looks at the keys on all servers: server, lock and owner token. Returns what has come back,
-    /// of those owners of which nothing may.
+    /// Takes the current keys of all servers, each as server, lock and token. Returns a violation
+    /// for each token whose key has reappeared, unless `may_come_back` allows that for the token.
     pub(super) fn handle_look(
         &mut self,
         keys: Vec<(usize, &'static str, String)>,
@@ -34,7 +34,7 @@ impl RevivalOracle {
         for (server, lock, owner) in keys {
             present.entry(owner).or_default().insert((server, lock));
         }
-        let mut back = Vec::new();
+        let mut violations = Vec::new();
         for (owner, known) in &mut self.0 {
             let now = present.remove(owner).unwrap_or_default();
             let revived = now
@@ -45,7 +45,7 @@ impl RevivalOracle {
                 && is_over
                 && known.was_over
             {
-                back.push(format!(
+                violations.push(format!(
                     "server {server} has {lock} of {owner} again, whose lease is over"
                 ));
             }
@@ -63,13 +63,13 @@ impl RevivalOracle {
             )
         };
         self.0.extend(present.into_iter().map(new));
-        back
+        violations
     }
 }
 
-/// The owner tokens in the requests of these bytes that acquire a lock. Where they arrive on a
-/// connection that the client has left, the release may have been faster on the next one. Then the
-/// key comes back, or comes, and stays for its TTL.
+/// Returns the tokens of the acquire requests in `bytes`. If such a request arrives on a connection
+/// that the client has closed, its release may have overtaken it on the next connection. The key
+/// then appears after the release, and stays until its TTL expires.
 pub(super) fn acquired_by(bytes: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
     let mut acquires = false;

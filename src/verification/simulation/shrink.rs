@@ -3,16 +3,16 @@
 use super::outcome::Outcome;
 use super::{FaultSelection, Plan, run};
 
-/// How many runs shrinking may take.
+/// The maximum number of runs for shrinking one seed.
 const RUNS_MAX: usize = 300;
 
-/// The faults that are enough, by their numbers, and what came of them.
+/// The numbers of the faults that suffice for the failure, and the outcome of the run with them.
 pub(super) struct Shrunk {
     pub(super) kept: Vec<usize>,
     pub(super) outcome: Outcome,
 }
 
-/// Leaves out faults, first many at once and then one by one, as long as the run still goes wrong.
+/// Removes faults, first in large groups and then one by one, as long as the run still fails.
 pub(super) fn shrink(plan: &Plan, outcome: Outcome) -> Shrunk {
     let mut best = Shrunk {
         kept: (0..outcome.planned.len()).collect(),

@@ -35,7 +35,7 @@ struct Process {
     open: Mutex<Vec<(usize, Weak<Mutex<Socket>>)>>,
 }
 
-/// One end of a connection.
+/// The client's end of a connection.
 struct Socket {
     state: State,
     reader: Option<Waker>,
@@ -45,14 +45,14 @@ struct Socket {
 
 enum State {
     Open(ClientEndpoint),
-    /// What is written waits, and nothing can be read.
+    /// Written bytes are buffered, and nothing can be read.
     Stalled(Vec<u8>),
-    /// It was reset, or its process was killed.
+    /// The connection was reset, or its process was killed.
     Closed,
 }
 
 impl Sockets {
-    /// Each sending is counted in `sendings`.
+    /// Creates the connections of a new process. `sendings` is incremented on each write.
     pub(super) fn new(
         internet: &Arc<SimulatedNetwork>,
         storms: &Arc<RateOracle>,
@@ -76,32 +76,33 @@ impl Sockets {
         Arc::new(Dialer { process, address })
     }
 
-    /// The open connections to an address.
+    /// Returns the open connections to an address.
     fn to(&self, address: usize) -> Vec<Arc<Mutex<Socket>>> {
         let open = self.0.open.lock().unwrap();
         let to_it = open.iter().filter(|(to, _)| *to == address);
         to_it.filter_map(|(_, socket)| socket.upgrade()).collect()
     }
 
-    /// Resets the connections to an address. What the client has sent arrives, what the server has
-    /// said is lost.
+    /// Resets the connections to an address. Requests in flight still arrive, but replies in flight
+    /// are lost.
     pub(super) fn reset(&self, address: usize) {
         self.to(address).iter().for_each(|socket| close(socket));
     }
 
-    /// Holds back what is written on the present connections to an address. It is delivered after
-    /// this time, also if the connection is closed by then.
+    /// Buffers all writes on the current connections to an address. The bytes are delivered after
+    /// `lasts`, even if the client has dropped the connection by then.
     pub(super) fn stall(&self, address: usize, lasts: Duration) {
         self.stall_all(self.to(address), lasts);
     }
 
-    /// As [`stall`](Self::stall), for the connection that was opened last.
+    /// Like [`stall_connections`](Self::stall_connections), but only for the connection that was
+    /// opened last.
     pub(super) fn stall_newest(&self, address: usize, lasts: Duration) {
         self.stall_all(self.to(address).pop(), lasts);
     }
 
-    /// Holds back what arrives on the newest connection to an address, for this time. What the
-    /// client writes gets through.
+    /// Delays the replies on the newest connection to an address for `lasts`. The client's requests
+    /// still reach the server.
     pub(super) fn delay_replies(&self, address: usize, lasts: Duration) {
         let Some(socket) = self.to(address).pop() else {
             return;
@@ -117,7 +118,7 @@ impl Sockets {
         });
     }
 
-    /// Returns when the process sends something.
+    /// Waits until the process writes to any connection.
     pub(super) async fn sends(&self) {
         let sendings = &self.0.sendings;
         sendings.changed_since(sendings.version()).await;
@@ -137,8 +138,8 @@ impl Sockets {
         }
     }
 
-    /// Kills the process: its connections are closed, and whatever is left of it reaches nobody any
-    /// more.
+    /// Kills the process: closes its connections, and keeps its remaining tasks from opening new
+    /// ones.
     pub(super) fn kill(&self) {
         self.0.is_dead.store(true, Ordering::Relaxed);
         let open = std::mem::take(&mut *self.0.open.lock().unwrap());
@@ -147,7 +148,7 @@ impl Sockets {
     }
 }
 
-/// Ends a stall.
+/// Waits for `lasts`, and then ends the stall: sends the buffered bytes and wakes the reader.
 async fn go_on(
     shared: Arc<Mutex<Socket>>,
     end: ClientEndpoint,
@@ -172,7 +173,7 @@ async fn go_on(
 
 fn close(socket: &Mutex<Socket>) {
     let mut socket = socket.lock().unwrap();
-    // The end is dropped after the reader is woken.
+    // Keep the endpoint alive until the reader has been woken.
     let _before = std::mem::replace(&mut socket.state, State::Closed);
     socket.reader.take().into_iter().for_each(Waker::wake);
 }
@@ -198,7 +199,7 @@ impl Network for Sockets {
     }
 }
 
-/// Opens connections of a process to an address.
+/// Opens the connections of one process to one address.
 struct Dialer {
     process: Arc<Process>,
     address: usize,
@@ -259,7 +260,7 @@ struct Connected {
 }
 
 impl Stream for Connected {
-    /// What is on its way arrives all the same, which is the worse case.
+    /// Does nothing, so bytes in flight still arrive. That is the worse case for the library.
     fn abandon(&mut self) {}
 }
 
@@ -319,7 +320,7 @@ impl AsyncWrite for Connected {
     }
 }
 
-/// Nodes are called `redis://n0`, `redis://n1` and so on.
+/// Returns the address index of a node. Nodes are named `redis://n0`, `redis://n1` and so on.
 fn address_of(node: &NodeUrl) -> usize {
     let number = node.name.trim_start_matches('n').split(':').next();
     let address = number.and_then(|number| number.parse().ok());

@@ -11,23 +11,26 @@ use tokio::time::{sleep, timeout};
 use super::liveness::{FREE_MAX, POLLED_WITHIN};
 use super::network::{SimServer, SimulatedNetwork};
 
-/// How often a run with a calm phase has each obstacle afterwards.
+/// For each kind of obstacle, the share of runs in which it follows the calm phase.
 const SHARE: f64 = 0.2;
-/// How many entries a crash loop leaves at a time. A script removes 100 at most.
+/// The possible numbers of queue entries that a crash loop leaves per round. One script call
+/// removes at most 100.
 const DEAD_ENTRIES: [usize; 4] = [1, 10, 150, 400];
-/// How often a crash loop leaves entries, and the pause before each time, in milliseconds.
+/// The number of rounds in which a crash loop leaves entries, and the maximum pause before each
+/// round, in milliseconds.
 const CRASH_ROUNDS: usize = 3;
 const CRASH_PAUSE: u64 = 40;
-/// How many futures are not polled at most.
+/// The maximum number of lock futures that are not polled.
 const UNPOLLED_MAX: u32 = 3;
-/// For how long a future is polled before it is left alone, in milliseconds.
+/// The maximum time for which a future is polled before polling stops.
 const POLLED_FOR: u64 = 60;
-/// The longest sleep of a head, the node timeout after it, and the same for a notified client.
+/// The maximum delay that one stalled head causes: its longest sleep, the node timeout after that,
+/// and another node timeout for a notified client.
 const TAKEOVER_MAX: Duration = Duration::from_millis(1500);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Obstacle {
-    /// A waiter is killed and restarted again and again.
+    /// A waiter is killed and restarted repeatedly.
     CrashLoop,
     /// A process keeps this many lock futures without polling them.
     Unpolled(u32),
@@ -40,8 +43,8 @@ impl Obstacle {
         random.random_bool(SHARE * 2.0).then_some(obstacle)
     }
 
-    /// For how long a lock may be free beside a live waiter. A future that stops in the middle of
-    /// an attempt keeps its keys for `ttl`.
+    /// Returns how long a lock may stay free while it has a live waiter. A future that stops in the
+    /// middle of an attempt keeps its keys for `ttl`.
     pub(super) fn free_max(self, ttl: Duration) -> Duration {
         match self {
             Self::CrashLoop => POLLED_WITHIN,
@@ -50,8 +53,8 @@ impl Obstacle {
     }
 }
 
-/// Appends entries to all queues, as a waiter in a crash loop leaves them. Nobody is subscribed to
-/// their channels. Returns how many there were.
+/// Appends entries to all queues, like those that a waiter in a crash loop leaves. No client is
+/// subscribed to their channels. Returns the number of entries added.
 pub(super) async fn crash_loop(internet: &SimulatedNetwork, random: &mut StdRng) -> u64 {
     let mut left = 0;
     for _ in 0..CRASH_ROUNDS {
@@ -88,7 +91,7 @@ fn append(server: &SimServer, queue: &str, clients: std::ops::Range<usize>) {
     });
 }
 
-/// Polls a future for a moment. Returns its output if it ends by then.
+/// Polls a future for a short random time. Returns its output if it completes in that time.
 pub(super) async fn poll_briefly<T>(
     future: Pin<&mut impl Future<Output = T>>,
     random: &mut StdRng,
@@ -97,7 +100,7 @@ pub(super) async fn poll_briefly<T>(
     timeout(polled, future).await.ok()
 }
 
-/// Awaits a future, but stops polling it for a while soon after it has begun.
+/// Awaits a future, but stops polling it for the time `gap` soon after it has started.
 pub(super) async fn with_gap<T>(
     future: impl Future<Output = T>,
     gap: Duration,

@@ -9,53 +9,56 @@ use super::outcome::Outcome;
 use super::{FaultSelection, Plan, run};
 use crate::verification::planted::Fault;
 
-/// Threads of a run; each simulates a seed at a time.
+/// The number of worker threads. Each simulates one seed at a time.
 const THREADS: usize = 2;
-/// After so many seeds a long run says how far it is.
+/// A progress line is printed each time this many further seeds have run.
 const PROGRESS: u64 = 500;
 
-/// The sum of many runs.
+/// The aggregated results of many runs.
 pub(super) struct Summary {
     began: Instant,
     wanted: u64,
     seeds: u64,
-    /// Without logs.
+    /// The sum of all outcomes, without their logs.
     pub(super) total: Outcome,
-    /// The first seed that went wrong, and how.
+    /// The lowest failing seed, and its outcome.
     pub(super) wrong: Option<(u64, Outcome)>,
 }
 
-/// Runs seeds until one goes wrong.
+/// Runs `seeds` in parallel, and stops early if a seed fails.
 #[expect(
     clippy::disallowed_methods,
     reason = "how long the computer takes, for whoever waits"
 )]
 pub(super) fn run_all(seeds: std::ops::Range<u64>, bug: Option<Fault>) -> Summary {
     let next = AtomicU64::new(seeds.start);
-    let sum = Mutex::new(Summary {
+    let summary = Mutex::new(Summary {
         began: Instant::now(),
         wanted: seeds.end - seeds.start,
         seeds: 0,
         total: Outcome::default(),
         wrong: None,
     });
-    let is_over = |seed: u64| {
-        let sum = sum.lock().unwrap();
-        sum.wrong.as_ref().is_some_and(|(wrong, _)| *wrong < seed)
+    let is_after_failure = |seed: u64| {
+        let summary = summary.lock().unwrap();
+        summary
+            .wrong
+            .as_ref()
+            .is_some_and(|(wrong, _)| *wrong < seed)
     };
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds.end || is_over(seed) {
+            if seed >= seeds.end || is_after_failure(seed) {
                 return;
             }
             let kept = FaultSelection::All;
             let outcome = run(&Plan { seed, bug, kept });
-            sum.lock().unwrap().add(seed, outcome);
+            summary.lock().unwrap().add(seed, outcome);
         }
     };
     std::thread::scope(|scope| (0..THREADS).for_each(|_| drop(scope.spawn(work))));
-    sum.into_inner().unwrap()
+    summary.into_inner().unwrap()
 }
 
 impl Summary {

@@ -1,4 +1,4 @@
-//! The seeds of `make test`, and those that `make sim` asks for.
+//! The entry points of the simulation, for `make test` and `make sim`.
 
 use super::outcome::Outcome;
 use super::shrink::{Shrunk, shrink};
@@ -6,12 +6,12 @@ use super::summary::run_all;
 use super::{FaultSelection, Plan, run};
 use crate::verification::planted::Fault;
 
-/// A simulation spends a third of its time in the allocator of the system.
+/// With the system allocator, a simulation spends a third of its time on allocation.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How many seeds `make test` runs, in a build without optimization: a third of a second of
-/// processor time each.
+/// How many seeds `make test` runs. Each takes a third of a second of CPU time in an unoptimized
+/// build.
 const SEEDS: u64 = 100;
 
 #[test]
@@ -44,7 +44,7 @@ fn nothing_goes_wrong_whatever_happens() {
     assert!(leases >= seeds, "{leases} leases");
 }
 
-/// Whatever a seed does, it does again, to the byte.
+/// Two runs of the same seed produce identical logs.
 #[test]
 fn a_seed_is_the_same_run_again() {
     for seed in 0..number("SIM_SEEDS").unwrap_or(1) {
@@ -57,8 +57,8 @@ fn a_seed_is_the_same_run_again() {
     }
 }
 
-/// `make sim-bugs` looks for all of them, and prints how many seeds each took. `make test` looks
-/// for one, which takes few.
+/// `make sim-bugs` searches for all planted bugs, and prints how many seeds each took. `make test`
+/// searches for only one bug, which takes few seeds.
 #[test]
 fn planted_bugs_are_found() {
     let few = [Fault::NoQuarantine];
@@ -88,7 +88,7 @@ fn planted_bugs_are_found() {
     assert!(missed.is_empty(), "not found in {limit} seeds: {missed:?}");
 }
 
-/// The story of a seed; fails where something went wrong.
+/// Runs one seed and prints its faults and its log. Panics if the run has a violation.
 fn tell(plan: &Plan) {
     let outcome = run(plan);
     for (i, fault) in outcome.planned.iter().enumerate() {
@@ -98,7 +98,8 @@ fn tell(plan: &Plan) {
     assert!(outcome.violations.is_empty(), "{:#?}", outcome.violations);
 }
 
-/// The story of the fewest faults with which a seed still goes wrong.
+/// Shrinks a failing seed to the fewest faults that still fail, and prints the log of that run.
+/// Then panics with the command that replays it.
 fn tell_shrunk(plan: &Plan, outcome: Outcome) {
     let (faults, violations) = (outcome.planned.len(), outcome.violations.clone());
     println!("seed {} goes wrong: {violations:#?}", plan.seed);
@@ -119,7 +120,7 @@ fn tell_shrunk(plan: &Plan, outcome: Outcome) {
     );
 }
 
-/// The faults that `FAULTS=3,5` names.
+/// Returns the faults that `SIM_FAULTS` selects, as set by `make sim FAULTS=3,5`.
 fn kept() -> FaultSelection {
     match std::env::var("SIM_FAULTS") {
         Ok(list) if !list.is_empty() => FaultSelection::Only(

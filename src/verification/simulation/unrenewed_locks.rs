@@ -9,14 +9,14 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::RESOURCES;
 use super::workload::Session;
 
-/// How often a run has such locks.
+/// The share of runs with unrenewed locks.
 pub(super) const SHARE: f64 = 0.15;
-/// The longest pause between two such locks of one process, in milliseconds.
+/// The longest pause between two unrenewed locks of one process.
 const PAUSE: u64 = 3000;
-/// How much longer than promised a key may be there: the drift, and the time of an answer.
+/// How long a key may outlive its promised duration, because of clock drift and reply latency.
 const KEY_LASTS_ON: Duration = Duration::from_secs(5);
 
-/// Takes such locks until no faults happen any more, and returns when all of them are over.
+/// Acquires unrenewed locks until the fault phase ends, and then waits until all have expired.
 pub(super) async fn work(session: &Session<'_>, seed: u64) {
     let process = session.process;
     let number = (process.client << 16 | process.number) as u64;

@@ -18,46 +18,49 @@ use crate::Redlock;
 use crate::error::LockError;
 use crate::protocol::Retry;
 
-/// How many tasks of a process take locks.
+/// The maximum number of tasks per process that acquire locks.
 const WORKERS: usize = 2;
-/// For how long a lock is still held for its work after the last fault.
+/// How long a worker may keep holding a lock after the faults have ended.
 const HOLDS_ON: Duration = Duration::from_millis(500);
-/// How often a lease that is not renewed is extended at its very end.
+/// The probability that a lease without automatic renewal is extended just before its deadline.
 const LATE_SHARE: f64 = 0.3;
-/// Within this time after the last fault and the last mistaken client, every client gets a free
-/// lock.
+/// Every client must acquire a free lock within this time after the last fault has been healed and
+/// the last misconfigured client has gone.
 const SERVED_WITHIN: Duration = Duration::from_secs(60);
-/// The wait of a client that asks only after that time, and may meet other clients at the lock.
+/// The minimum wait after healing. It applies to a client that starts to acquire only after its
+/// time limit, and may have to wait for other clients.
 const HEALED_WAIT_MIN: Duration = Duration::from_secs(3);
-/// How many locks each worker takes in the calm phase.
+/// How many locks each worker acquires in the calm phase.
 const CALM_LOCKS: usize = 2;
 
-/// How often a lock future is not polled for a while during the faults, and for how long at most,
-/// in milliseconds.
+/// The probability that polling of a lock future is interrupted during the faults, and the longest
+/// such gap, in milliseconds.
 const GAP_SHARE: f64 = 0.1;
 const GAP_MAX: u64 = 2000;
-/// Longer than the oracle lets a lock be free beside a waiter.
+/// The maximum wait in the calm phase. It is longer than the oracle allows a lock with a waiter to
+/// stay free.
 const CALM_WAIT: Duration = Duration::from_secs(40);
 
-/// For how long a crowd contends.
+/// How long [`contend_continuously`] runs.
 const CROWD_LASTS: Duration = Duration::from_secs(6);
-/// How long a lock is held in a crowd, in milliseconds.
+/// The longest time for which a lock is held in [`contend_continuously`].
 const CROWD_HOLDS: u64 = 40;
-/// How long a wait in a crowd lasts at most: a hundred times as long as a lock is held. The longest
-/// in 200 seeds was 1.5 s, for all resources at once.
+/// The longest wait that is allowed in [`contend_continuously`]: a hundred times the hold time. The
+/// longest wait measured in 200 seeds was 1.5 s, for a lock on all resources.
 const FAIR_MAX: Duration = Duration::from_millis(100 * CROWD_HOLDS);
 
-/// Which kinds of locks a run has. Locks of different kinds share the names of their resources.
+/// The kinds of locks that a run uses. Locks of different kinds share the names of their resources.
 pub(super) struct Kinds {
     work: Vec<Kind>,
-    /// In the calm phase, for one and the same lock.
+    /// The kinds that are used in the calm phase, in which all clients contend for the same lock.
     calm: Vec<Kind>,
 }
 
-/// The same as [`LeaseLengths::to_the_end`](super::clients::LeaseLengths) for a process that has
-/// started again with longer leases, of which the others have to learn.
+/// The probability of [`HoldStyle::UntilExpiry`] in a process that has restarted with longer
+/// leases, which the other clients have yet to learn of. Other processes use the probability in
+/// [`LeaseLengths`](super::clients::LeaseLengths).
 const NEW_TO_THE_END: f64 = 0.6;
-/// How often a run has a kind of locks.
+/// The probability that a run uses a given kind of lock.
 const KIND_SHARE: f64 = 0.5;
 
 impl Kinds {
@@ -69,7 +72,8 @@ impl Kinds {
         if work.is_empty() {
             work.push(Kind::Mutex);
         }
-        // Who waits for all resources waits for another lock than who waits for one of them.
+        // A lock on all resources is a different lock than a lock on one of them, so the calm phase
+        // does not mix the two.
         let (several, one): (Vec<_>, Vec<_>) = work.iter().partition(|kind| **kind == Kind::Multi);
         let calm = if one.is_empty() || !several.is_empty() && random.random_bool(0.5) {
             several
@@ -79,33 +83,34 @@ impl Kinds {
         Self { work, calm }
     }
 
-    /// Whether the run ends with a crowd: a mixture of nearly all kinds.
+    /// Returns whether the run uses nearly all kinds of locks. Only such a run ends with
+    /// [`contend_continuously`].
     pub(super) fn are_mixed(&self) -> bool {
         self.work.len() + 1 >= Kind::ALL.len()
     }
 }
 
-/// A process at work.
+/// The context in which one process runs its workload.
 pub(super) struct Session<'a> {
     pub(super) world: &'a World,
     pub(super) process: &'a Process,
     pub(super) redlock: &'a Redlock,
     pub(super) naming: MembershipPhase,
-    /// In milliseconds, as the next.
+    /// In milliseconds, like `ttl`.
     pub(super) max_ttl: u64,
     pub(super) ttl: u64,
     pub(super) keep_alive: bool,
 }
 
-/// Works until no faults happen any more, and the process need not be restarted.
+/// Runs lock cycles until the faults have ended and the process uses the final node list.
 pub(super) async fn work(session: &Session<'_>, random: &mut StdRng) {
     let workers = random.random_range(1..=WORKERS);
     let randoms = seeds(workers, random);
-    let busy = random.random_range(20..600);
+    let pause_max_ms = random.random_range(20..600);
     let workers = join_all(randoms.map(|mut random| async move {
         while session.goes_on() {
             section(session, &mut random).await;
-            let pause = millis(&mut random, busy);
+            let pause = millis(&mut random, pause_max_ms);
             tokio::time::sleep(pause.min(session.may_hold())).await;
         }
     }));
@@ -115,14 +120,16 @@ pub(super) async fn work(session: &Session<'_>, random: &mut StdRng) {
     }
 }
 
-/// Takes every lock once, after all was healed. The time limits count from the last disturbance.
+/// Acquires every lock once, after all faults were healed. The time limits count from the last
+/// disturbance.
 pub(super) async fn heal(session: &Session<'_>, random: &mut StdRng) {
     let world = session.world;
     let time_left = |limit: Duration| {
         let left = (world.undisturbed() + limit).saturating_sub(world.internet.time().now());
         left.max(HEALED_WAIT_MIN)
     };
-    // Killed processes may hold the shared locks for longer than the minute, but not this one.
+    // With long leases, killed processes may block the common locks for more than a minute. So
+    // check the one-minute bound with a lock that only this process uses.
     if world.scale.patience > SERVED_WITHIN {
         let owner = session.process.owner();
         let lock = session.redlock.lock(owner.as_str());
@@ -149,13 +156,13 @@ pub(super) async fn heal(session: &Session<'_>, random: &mut StdRng) {
     }
 }
 
-/// Random numbers for each worker of a process.
+/// Returns a separate random generator for each worker of a process.
 fn seeds(workers: usize, random: &mut StdRng) -> impl Iterator<Item = StdRng> + use<> {
     let randoms = (0..workers).map(|_| StdRng::seed_from_u64(random.random()));
     randoms.collect::<Vec<_>>().into_iter()
 }
 
-/// Contends for one lock while nothing is in the way. Many give up half way.
+/// Contends for one lock without faults. Many of the calls are cancelled while they wait.
 pub(super) async fn calm(session: &Session<'_>, random: &mut StdRng) {
     join_all(seeds(WORKERS, random).map(|mut random| async move {
         for _ in 0..CALM_LOCKS {
@@ -166,8 +173,8 @@ pub(super) async fn calm(session: &Session<'_>, random: &mut StdRng) {
     .await;
 }
 
-/// Contends as in the calm phase, while the first client puts an obstacle in the way. `all_done`
-/// returns when all clients have had their locks.
+/// Contends as in the calm phase, while the first client creates stalled waiters. `all_done`
+/// completes when all clients have had their locks.
 pub(super) async fn obstructed(
     session: &Session<'_>,
     obstacle: Obstacle,
@@ -176,8 +183,8 @@ pub(super) async fn obstructed(
 ) {
     let World { oracle, scale, .. } = session.world;
     oracle.allow_free(obstacle.free_max(Duration::from_millis(scale.shortest_ttl)));
-    let mut own = StdRng::seed_from_u64(random.random());
-    let mut kept = Vec::new();
+    let mut obstacle_random = StdRng::seed_from_u64(random.random());
+    let mut unpolled_futures = Vec::new();
     let obstruct = async {
         if session.process.client > 0 {
             return;
@@ -185,12 +192,14 @@ pub(super) async fn obstructed(
         session.note(&format!("is in the way: {obstacle:?}"));
         match obstacle {
             Obstacle::CrashLoop => {
-                let left = stalled_waiters::crash_loop(&session.world.internet, &mut own).await;
+                let left =
+                    stalled_waiters::crash_loop(&session.world.internet, &mut obstacle_random)
+                        .await;
                 oracle.with_outcome(|outcome| outcome.count("dead queue entries", left));
             }
             Obstacle::Unpolled(futures) => {
                 for _ in 0..futures {
-                    kept.extend(unpolled(session, &mut own).await);
+                    unpolled_futures.extend(unpolled(session, &mut obstacle_random).await);
                 }
             }
         }
@@ -199,8 +208,8 @@ pub(super) async fn obstructed(
     all_done.await;
 }
 
-/// Starts to wait for the lock of the calm phase, and returns the future unless it ends at once.
-/// The oracle does not count it as a live waiter.
+/// Starts to acquire the lock of the calm phase, and returns the pending future, or `None` if it
+/// completes at once. The oracle does not count the future as a live waiter.
 async fn unpolled<'a>(
     session: &'a Session<'_>,
     random: &mut StdRng,
@@ -248,8 +257,8 @@ async fn calm_section(session: &Session<'_>, random: &mut StdRng) {
     }
 }
 
-/// Contends without a pause for all locks of the run's kinds, so that somebody wants each of them
-/// all the time. Nobody starves, whatever the mixture.
+/// Contends without pauses for all locks of the run's kinds, so that each lock is always wanted.
+/// Checks that no waiter starves, whatever the mix of kinds.
 pub(super) async fn crowd(session: &Session<'_>, random: &mut StdRng) {
     let world = session.world;
     let time = world.internet.time();
@@ -283,25 +292,25 @@ pub(super) async fn crowd(session: &Session<'_>, random: &mut StdRng) {
     .await;
 }
 
-/// One lock and what is done under it.
+/// Runs one lock cycle with random options: acquires a lock, holds it, and releases or drops it.
 async fn section(session: &Session<'_>, random: &mut StdRng) {
     let Session { world, process, .. } = session;
     let name = RESOURCES[random.random_range(0..RESOURCES.len())];
     let kind = one_of(&world.kinds.work, random);
     let style = HoldStyle::draw(session, random);
-    let goes_on_reading = kind == Kind::Writer && random.random_bool(0.3);
+    let downgrades = kind == Kind::Writer && random.random_bool(0.3);
     let mut terms = style.terms(session, random);
-    if goes_on_reading && let HoldStyle::AtWork { .. } = style {
+    if downgrades && let HoldStyle::AtWork { .. } = style {
         terms.ttl = Duration::from_millis(world.scale.shortest_ttl);
         terms.keep_alive = true;
         terms.max_hold = None;
     }
-    let patience = millis(random, 5000);
+    let cancel_after = millis(random, 5000);
     let gives_up = random.random_bool(0.2);
     let tries = !gives_up && random.random_bool(0.1);
     let lock = session.lock(kind, name, Terms { tries, ..terms });
     let locked = if gives_up {
-        match tokio::time::timeout(patience, lock).await {
+        match tokio::time::timeout(cancel_after, lock).await {
             Ok(locked) => locked,
             Err(_) => return session.note("gives up"),
         }
@@ -319,20 +328,20 @@ async fn section(session: &Session<'_>, random: &mut StdRng) {
         }
     };
     hold(session, &mut holding, style, random).await;
-    if goes_on_reading {
+    if downgrades {
         session.note("goes on reading");
         holding.downgrade().await;
-        let beside = take_beside(session, name, terms, random).await;
+        let second_lock = take_beside(session, name, terms, random).await;
         hold(session, &mut holding, style, random).await;
-        if let Some(beside) = beside {
-            let_go(session, beside, random).await;
+        if let Some(second_lock) = second_lock {
+            let_go(session, second_lock, random).await;
         }
     }
     let_go(session, holding, random).await;
 }
 
-/// Takes a lock of another resource on the same terms as the one that is held. Leases with the same
-/// short TTL are often renewed by one command, whatever their kinds.
+/// Acquires a lock on another resource, with the same options as the held lock. Leases with the
+/// same short TTL are often renewed by one command, even if their kinds differ.
 async fn take_beside(
     session: &Session<'_>,
     held: &str,
@@ -357,9 +366,10 @@ async fn take_beside(
 /// How a lock is held.
 #[derive(Clone, Copy, Debug)]
 enum HoldStyle {
-    /// Until its work is done; extended by up to this long now and then.
+    /// The lock is held for a random work time, and occasionally extended by up to
+    /// `longest_extension` milliseconds.
     AtWork { longest_extension: u64 },
-    /// For as long as a lease may be, to its end, without renewals.
+    /// The lock is acquired with the maximum TTL, and held without renewals until it expires.
     ToTheEnd,
 }
 
@@ -421,17 +431,18 @@ impl HoldStyle {
 }
 
 impl Session<'_> {
-    /// Whether faults happen, or the process is to be restarted.
+    /// Returns whether faults are still injected, or the process has yet to be restarted with
+    /// another node list.
     pub(super) fn goes_on(&self) -> bool {
         !self.is_last() || self.world.internet.time().now() < self.world.faults_end
     }
 
-    /// Whether the process names the last nodes.
+    /// Returns whether the process is configured with the run's last node list alone.
     fn is_last(&self) -> bool {
         self.naming == self.world.members.last()
     }
 
-    /// For how long a lock may still be held for its work.
+    /// Returns how much longer a worker may hold a lock.
     fn may_hold(&self) -> Duration {
         let ends = self.world.faults_end + HOLDS_ON;
         if self.is_last() {
@@ -441,7 +452,7 @@ impl Session<'_> {
         }
     }
 
-    /// Takes a lock.
+    /// Acquires a lock, and reports the wait and the acquisition to the oracle.
     async fn lock(&self, kind: Kind, name: &str, terms: Terms) -> Result<HeldLockGuard, LockError> {
         let oracle = &self.world.oracle;
         let wait = oracle.start_wait(kind, name);
@@ -449,7 +460,7 @@ impl Session<'_> {
         Ok(oracle.handle_acquired(self.process, kind, &wait, locked))
     }
 
-    /// Ordinary terms with a TTL in milliseconds.
+    /// Returns the default options with a TTL of `ttl` milliseconds.
     fn terms(&self, ttl: u64) -> Terms {
         Terms {
             max_wait: Duration::ZERO,
@@ -461,7 +472,7 @@ impl Session<'_> {
         }
     }
 
-    /// Notes what the process does.
+    /// Adds a line to the run's log, prefixed with the owner label of the process.
     fn note(&self, what: &str) {
         let text = format!("{} {what}", self.process.owner());
         self.world.oracle.note(&text);
@@ -476,7 +487,7 @@ fn one_of(kinds: &[Kind], random: &mut StdRng) -> Kind {
     kinds[random.random_range(0..kinds.len())]
 }
 
-/// Holds the lock for a while, and extends it now and then.
+/// Holds the lock as `style` says, and extends it occasionally.
 async fn hold(
     session: &Session<'_>,
     holding: &mut HeldLockGuard,
@@ -509,7 +520,7 @@ async fn hold(
             return;
         }
         if !session.keep_alive && random.random_bool(LATE_SHARE) {
-            // So late that the answers may come when the lease is over.
+            // Extend so late that the replies may arrive after the deadline.
             let rest = holding.guard().remaining();
             let rest = rest.saturating_sub(millis(random, 20));
             if holding.is_lost_within(rest.min(session.may_hold())).await {
