@@ -5,68 +5,72 @@
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// An attempt that failed leaves its keys behind.
+    /// A failed attempt does not roll back its keys.
     NoRollback,
-    /// An attempt that failed removes its keys only from the nodes that have granted.
+    /// A failed attempt rolls back its keys only on the nodes that replied with a grant.
     PartialRollback,
-    /// A renewal counts although its answer came after the deadline.
+    /// A renewal counts even though its reply arrived after the deadline.
     Revival,
-    /// An extension counts although its answer came after the deadline.
+    /// An extension counts even though its reply arrived after the deadline.
     LateExtension,
-    /// A renewal goes by what a lease was at first: one of a writer that has become a reader makes
-    /// readers of the others in its command.
+    /// Renewals are batched by a lease's original claim instead of its current one. A writer that
+    /// was downgraded to a reader then turns the other leases in its batch into readers.
     StaleClaim,
-    /// A renewal sets the key where it is gone.
+    /// A renewal recreates the key on a node where it no longer exists.
     RevivedKey,
-    /// A lease counts from when the answer came, not from before the command was sent.
+    /// A lease's validity starts when the reply arrives, instead of before the request is sent.
     SentAtLate,
-    /// All attempts of a client use one token.
+    /// All attempts of a client use the same token.
     ReusedToken,
-    /// A release removes the key of any owner.
+    /// A release deletes the key without checking its owner.
     PlainDel,
-    /// A deadline leaves no room for clocks that run apart.
+    /// A deadline does not allow for clock drift.
     NoDrift,
-    /// A node that has the same fencing token already counts as raised to it.
+    /// A node whose score already equals the fencing token counts as raised to that token.
     EqualRaise,
-    /// A node that granted, but has a higher fencing token, counts as raised.
+    /// A node that granted counts as raised even though its score is above the fencing token.
     StaleCounted,
-    /// Nodes that may have forgotten locks vote at once.
+    /// A node that may have lost its locks votes without a quarantine.
     NoQuarantine,
-    /// A server that no client has met remembers for as long as it runs, and is taken for the node
-    /// that was there before. The second half is a bug below, whose rule would hide this one.
+    /// A server that no client has observed is assumed to be intact for its whole uptime. This bug
+    /// includes `StrangerBelieved`, because the check for a replaced server would otherwise hide
+    /// it.
     UptimeBelieved,
-    /// The `max_ttl`s of other clients are read from a node only once.
+    /// The `max_ttl` values of other clients are read from a node only once.
     MaxTtlReadOnce,
-    /// A process that loads the record of another one has its memory, too.
+    /// A restarted server that loads the previous process's record is assumed to be intact.
     RestartBelieved,
-    /// A new replication id is taken for a sign of memory, and its server for the node that was
-    /// there before, as above.
+    /// A server whose replication id has changed is assumed to be intact. Like `UptimeBelieved`,
+    /// this bug includes `StrangerBelieved`.
     ReplicationIdBelieved,
-    /// Nodes whose clocks ran ahead vote at once.
+    /// A node whose clock has jumped ahead votes without a delay.
     NoClockGuard,
-    /// Another server at the address is taken for the node that was there before.
+    /// A different server at a node's address is treated as the server that was there before.
     StrangerBelieved,
     /// An observation whose reply was late replaces a newer one, and votes are not tied to the
     /// observed process.
     LateObservation,
-    /// The result of a probe is used for every address of the server.
+    /// The result of a load-balancer probe is reused for every address of the server.
     ProbeOfAnyAddress,
-    /// While the node list changes, a quorum of the present list is enough.
+    /// During a membership change, a quorum of the current voter set is enough.
     OneListAtATime,
-    /// Clients of the next list alone have votes before the change is done.
+    /// Clients that use only the next voter set get votes before the change is done.
     NewListVotesAtOnce,
     /// The placeholder for a dead node stays in a closed change, where any new id matches it.
     DeadNodeMatchesAll,
-    /// A longer list that the nodes remember keeps out each new part of it, even one with votes.
+    /// A larger voter set that is still in the nodes' records excludes every new subset of it, even
+    /// a subset whose clients have already had votes.
     LongerListRemembered,
-    /// On a node that has lost its data, the list of the first client to reconnect has priority.
+    /// On a node that has lost its data, the voter set of the first client to reconnect has
+    /// priority.
     LaterListWins,
-    /// The next waiter of a process is not woken when the head is dropped.
+    /// The next waiter in a process is not woken when the head of the queue is dropped.
     LostWakeUp,
-    /// A head that is dropped in its attempt takes its notification along.
+    /// If the head of a queue is dropped during its attempt, its notification is lost instead of
+    /// being passed to the next waiter.
     LostNotification,
-    /// Queue entries of clients that are gone stay while the lock is held, and a waiter behind many
-    /// of them sleeps for minutes.
+    /// Queue entries of dead clients are kept while the lock is held, so a waiter behind many such
+    /// entries sleeps for minutes.
     DeadEntriesCount,
 }
 
@@ -89,13 +93,13 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Fault>> = const { std::cell::Cell::new(None) };
 }
 
-/// Whether the simulation of this thread has planted `fault`.
+/// Whether `fault` is planted in the test that runs on this thread.
 #[cfg(test)]
 pub(crate) fn is(fault: Fault) -> bool {
     PLANTED.get() == Some(fault)
 }
 
-/// Plants a fault in the simulation of this thread, or none.
+/// Plants `fault` in the test that runs on this thread. `None` removes the planted fault.
 #[cfg(test)]
 pub(crate) fn plant(fault: Option<Fault>) {
     PLANTED.set(fault);

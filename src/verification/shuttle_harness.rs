@@ -25,18 +25,20 @@ use crate::types::sync::{AtomicU64, Mutex};
 use crate::types::{Ambient, Moment, Timer};
 use crate::verification::planted::{self, Fault};
 
-/// How many schedules [`explore_all`] tries at most. Its tests have a few hundred or thousand.
+/// The maximum number of schedules that [`explore_all`] tries. Its tests have a few hundred to a
+/// few thousand schedules.
 const ALL_MAX: usize = 100_000;
-/// How many schedules at most are to show a mistake. The hardest of today, a notification that is
-/// lost, takes 10 216.
+/// The maximum number of schedules in which [`finds`] must expose a bug. The hardest known bug, a
+/// lost notification, needs 10 216.
 const FOUND_MAX: usize = 20_000;
-/// How many preemptions the PCT scheduler places: most bugs need one or two.
+/// How many preemptions the PCT (probabilistic concurrency testing) scheduler inserts. Most bugs
+/// need one or two.
 const PREEMPTIONS: usize = 3;
 
-/// The beginning of shuttle's message when all threads wait.
+/// The start of Shuttle's panic message when all threads are blocked.
 pub(crate) const ALL_WAIT: &str = "deadlock!";
 
-/// Runs `test` under all of its schedules, which must be few.
+/// Runs `test` under every possible schedule. Fails if there are [`ALL_MAX`] or more.
 pub(crate) fn explore_all(test: fn()) {
     let schedules = run(
         DfsScheduler::new(Some(ALL_MAX), false),
@@ -50,15 +52,14 @@ pub(crate) fn explore_all(test: fn()) {
     report(&format!("all of its {schedules} schedules"));
 }
 
-/// Runs `test` under `SCHEDULES` (4000) schedules: half of them draw each step, half let a thread
-/// run until one of a few preemptions. The same schedules each time, unless `SCHEDULES_SEED` says
-/// otherwise.
+/// Runs `test` under as many schedules as the environment variable `SCHEDULES` says (4000 by
+/// default). The schedules are the same in every run; set `SCHEDULES_SEED` to get different ones.
 pub(crate) fn explore(test: fn()) {
     let schedules = run_some(number("SCHEDULES", 4000), FailurePersistence::Print, test);
     report(&format!("{schedules} schedules"));
 }
 
-/// Expects that exploring the schedules of `test`, which has a mistake, ends with a message that
+/// Asserts that some schedule exposes the deliberate bug in `test`, with a panic message that
 /// contains `symptom`.
 pub(crate) fn finds(symptom: &str, test: fn()) {
     let tried = Arc::new(AtomicUsize::new(0));
@@ -87,13 +88,17 @@ pub(crate) fn finds(symptom: &str, test: fn()) {
     ));
 }
 
-/// As [`finds`], of a planted mistake.
+/// Plants `fault`, and asserts that some schedule makes `test` panic with a message that contains
+/// `symptom`.
 pub(crate) fn finds_planted(fault: Fault, symptom: &str, test: fn()) {
     planted::plant(Some(fault));
     finds(symptom, test);
     planted::plant(None);
 }
 
+/// Runs `test` under a sample of schedules, and returns how many were run. Half of the schedules
+/// choose a random thread at each step. The other half let a thread run until one of a few
+/// preemptions (PCT).
 fn run_some(
     schedules: usize,
     persistence: FailurePersistence,
@@ -105,6 +110,7 @@ fn run_some(
     run(drawn, persistence.clone(), test.clone()) + run(preempted, persistence, test)
 }
 
+/// Runs `test` under the schedules of `scheduler`, and returns how many were run.
 fn run(
     scheduler: impl Scheduler + 'static,
     persistence: FailurePersistence,
@@ -117,18 +123,19 @@ fn run(
     Runner::new(scheduler, config).run(test)
 }
 
+/// Reads a number from an environment variable, or returns `default` if the variable is not set.
 fn number(variable: &str, default: usize) -> usize {
     std::env::var(variable).map_or(default, |number| number.parse().unwrap())
 }
 
-/// Prints a line that the test harness does not capture, because it is the result of a test that
-/// passes.
+/// Prints the result of a passing test. It writes to stdout directly, because the test harness
+/// would capture `println!`.
 fn report(what: &str) {
     let line = format!("{}: {what}\n", std::thread::current().name().unwrap_or("?"));
     std::io::stdout().write_all(line.as_bytes()).unwrap();
 }
 
-/// A clock that stands still until a test moves it on.
+/// A manual clock, which moves only when a test calls [`Clock::advance`].
 #[derive(Default)]
 pub(crate) struct Clock {
     now: AtomicU64,
@@ -145,12 +152,13 @@ impl Clock {
     }
 }
 
-/// A clock of the ambient that several threads share.
+/// A handle to a [`Clock`] that several threads share. It supplies a client with time, timers and
+/// deterministic "random" numbers.
 pub(crate) struct Shared(pub(crate) Arc<Clock>);
 
 impl Ambient for Shared {
     fn now(&self) -> Moment {
-        // The clock does not begin at zero, which stands for "never" in places.
+        // The clock does not start at zero, because some code uses zero to mean "never".
         Moment::from_nanos(1_000_000_000 + self.0.now.load(Ordering::SeqCst))
     }
 
@@ -171,7 +179,7 @@ struct ClockTimer(Shared);
 
 impl Timer for ClockTimer {
     fn poll_reached(&mut self, at: Moment, cx: &mut Context<'_>) -> Poll<()> {
-        // First, so that no advance is missed.
+        // Register the waker before reading the clock, so that no advance is missed.
         self.0.0.waiting.lock().push(cx.waker().clone());
         if self.0.now() < at {
             Poll::Pending
@@ -181,8 +189,8 @@ impl Timer for ClockTimer {
     }
 }
 
-/// Calls `test` with the coordinator of a client of one node, which is never connected, and its
-/// clock. The tasks of nodes never run.
+/// Calls `test` with the coordinator and the clock of a single-node client. The node's tasks never
+/// run, so the client never connects.
 pub(crate) fn with_client(test: impl FnOnce(Arc<Coordinator>, Arc<Clock>)) {
     static SETTINGS: LazyLock<Settings> = LazyLock::new(|| {
         RedlockBuilder::new()

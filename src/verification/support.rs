@@ -11,7 +11,7 @@ use crate::clock::{SystemEnv, TokioTimer};
 use crate::testing::{LocalCluster, Reply};
 use crate::types::{Env, Moment, Timer};
 
-/// A single server.
+/// A single Redis server that was started for a test.
 pub(crate) struct Server(pub(crate) LocalCluster);
 
 impl Server {
@@ -23,7 +23,7 @@ impl Server {
         run(&self.0, 0, command)
     }
 
-    /// Runs a script with these keys and arguments.
+    /// Runs a Lua script. `keys` and `arguments` are space-separated lists.
     pub(crate) fn eval(&self, script: &str, keys: &str, arguments: impl AsRef<str>) -> Reply {
         let keys = words(keys);
         let count = keys.len().to_string();
@@ -48,12 +48,12 @@ impl Server {
     }
 }
 
-/// Carries out a command on a node of a cluster.
+/// Runs a space-separated command on one node of `cluster`, and returns the reply.
 pub(crate) fn run(cluster: &LocalCluster, node: usize, command: impl AsRef<str>) -> Reply {
     cluster.command(node, &words(command.as_ref())).unwrap()
 }
 
-/// How often a node has carried out each command.
+/// How many times a node has executed each command, according to `INFO commandstats`.
 pub(crate) fn calls(cluster: &LocalCluster, node: usize) -> BTreeMap<String, usize> {
     let info = run(cluster, node, "INFO commandstats");
     let calls = info.text().unwrap().lines().filter_map(|line| {
@@ -64,25 +64,26 @@ pub(crate) fn calls(cluster: &LocalCluster, node: usize) -> BTreeMap<String, usi
     calls.collect()
 }
 
-/// The words of a command; `''` is an empty one.
+/// Splits a command into its arguments at spaces. `''` stands for an empty argument.
 pub(crate) fn words(text: &str) -> Vec<&str> {
     let words = text.split(' ').map(|word| word.trim_matches('\''));
     words.collect()
 }
 
-/// A client that is subscribed to channels.
+/// A connection that is subscribed to Pub/Sub channels.
 pub(crate) struct Subscriber {
     stream: TcpStream,
     heard: String,
 }
 
 impl Subscriber {
-    /// Waits until this is said on a channel.
+    /// Blocks until `text` is published on `channel`. Panics if a read times out.
     pub(crate) fn hears(&mut self, channel: &str, text: &str) {
         let length = text.len();
         self.read_to(&format!("\r\n{channel}\r\n${length}\r\n{text}\r\n"));
     }
 
+    /// Reads until `text` has arrived, and discards everything up to the end of `text`.
     fn read_to(&mut self, text: &str) {
         let mut bytes = [0; 512];
         while !self.heard.contains(text) {
@@ -95,10 +96,11 @@ impl Subscriber {
     }
 }
 
-/// The clock of a client's machine, which is wrong, or stands still for a while.
+/// A client clock that a test can offset, advance or pause.
 #[derive(Clone, Default)]
 pub(crate) struct WrongClock(Arc<Mutex<ClockError>>);
 
+/// How a [`WrongClock`] differs from the system clock.
 #[derive(Clone, Copy, Default)]
 struct ClockError {
     /// How far the wall clock is ahead, in seconds.
@@ -109,22 +111,24 @@ struct ClockError {
 }
 
 impl WrongClock {
-    /// A wall clock that is ahead by so many seconds.
+    /// Creates a clock whose wall time is `seconds` ahead, or behind if `seconds` is negative.
     pub(crate) fn ahead(seconds: i64) -> Self {
         let clock = Self::default();
         clock.0.lock().unwrap().ahead = seconds;
         clock
     }
 
-    /// Puts the monotonic clock forward.
+    /// Moves the monotonic clock forward.
     pub(crate) fn jump(&self, by: Duration) {
         self.0.lock().unwrap().jumped += by;
     }
 
+    /// Pauses the monotonic clock. The wall clock keeps running.
     pub(crate) fn stop(&self) {
         self.0.lock().unwrap().stands_since = Some(SystemEnv.now());
     }
 
+    /// Resumes the monotonic clock from the time at which it was paused.
     pub(crate) fn go_on(&self) {
         let mut wrong = self.0.lock().unwrap();
         let since = wrong.stands_since.take().unwrap();

@@ -20,10 +20,12 @@ use crate::types::{Moment, NodeId, Ttl};
 
 const NODES: usize = 3;
 const SETS: [u8; 1 << NODES] = [0, 1, 2, 3, 4, 5, 6, 7];
-/// In seconds.
+/// The TTL of the lease, in seconds.
 const TTL: u64 = 8;
+/// The node timeout, in seconds.
 const NODE_TIMEOUT: u64 = 1;
-/// Clocks run alike, and are read to a microsecond.
+/// The drift allowance for clocks that run at the same rate and are read with microsecond
+/// precision.
 const EXACT: Drift = Drift {
     floor: Duration::from_millis(1),
     ..Drift::NONE
@@ -32,16 +34,18 @@ const EXACT: Drift = Drift {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
     Shipped,
-    /// A gain concerns no lease of ours.
+    /// Wrong: a clock jump does not shorten the client's own leases.
     OursUntouched,
 }
 
-/// One order of events. Sets of nodes are bits.
+/// One ordering of events. Times are in seconds, and sets of nodes are bit sets.
 #[derive(Clone, Copy, Debug)]
 struct EventOrder {
     frozen_at: u64,
     lasts: u64,
+    /// The nodes whose clocks the client reads when it resumes.
     answer: u8,
+    /// The nodes that renewed the lease just before the freeze.
     renewed: u8,
 }
 
@@ -53,8 +57,8 @@ fn of(set: u8) -> impl Iterator<Item = usize> {
     (0..NODES).filter(move |node| set >> node & 1 == 1)
 }
 
-/// Whether both clients hold the lock at once, later than a node timeout after the first has gone
-/// on.
+/// Whether both clients hold the lock at the same time, more than one node timeout after the frozen
+/// client has resumed.
 fn has_two_holders(rule: Rule, order: EventOrder) -> bool {
     let EventOrder {
         frozen_at,
@@ -64,37 +68,46 @@ fn has_two_holders(rule: Rule, order: EventOrder) -> bool {
     } = order;
     let quorum = Quorum::majority(NODES);
     let ttl = Ttl::from_millis(TTL * 1000);
-    let gains = Arc::new(ClockJumps::new(quorum, Duration::ZERO, ttl.as_duration()));
+    let jumps = Arc::new(ClockJumps::new(quorum, Duration::ZERO, ttl.as_duration()));
     let mut clocks: [_; NODES] = std::array::from_fn(|_| ClockHistory::default());
-    let mut read = |node: usize, ours: u64, theirs: u64| {
-        let reading = ClockReading::at(at(ours), (1000 + theirs) * 1_000_000);
-        let gained = clocks[node].handle_reading(reading, DriftAllowance::new(EXACT));
+    let mut read = |node: usize, client_time: u64, node_time: u64| {
+        let reading = ClockReading::at(at(client_time), (1000 + node_time) * 1_000_000);
+        let jump = clocks[node].handle_reading(reading, DriftAllowance::new(EXACT));
         if rule != Rule::OursUntouched {
-            gains.handle_reading(NodeId(node), reading, gained);
+            jumps.handle_reading(NodeId(node), reading, jump);
         }
     };
-    let mut hold = LeaseState::exact(quorum, ttl, Fence::Off, at(0));
-    hold.set_clocks(EXACT, &gains);
+    let mut lease = LeaseState::exact(quorum, ttl, Fence::Off, at(0));
+    lease.set_clocks(EXACT, &jumps);
     for node in 0..NODES {
         read(node, 0, 0);
-        hold.handle_acquired(NodeId(node), Vote::Granted, Raise::Off, at(0));
+        lease.handle_acquired(NodeId(node), Vote::Granted, Raise::Off, at(0));
     }
-    let mut ends = [TTL; NODES];
-    of(renewed).for_each(|node| ends[node] += frozen_at);
-    ends.sort_unstable();
-    let taken_at = ends[quorum.needed() - 1];
-    let goes_on = frozen_at + lasts;
-    for now in goes_on..goes_on + 2 * TTL {
-        let ours = now - lasts;
-        if now == goes_on {
-            of(answer).for_each(|node| read(node, ours, now));
+    let mut expiries = [TTL; NODES];
+    of(renewed).for_each(|node| expiries[node] += frozen_at);
+    expiries.sort_unstable();
+    let taken_at = expiries[quorum.needed() - 1];
+    let resumes_at = frozen_at + lasts;
+    for now in resumes_at..resumes_at + 2 * TTL {
+        let client_time = now - lasts;
+        if now == resumes_at {
+            of(answer).for_each(|node| read(node, client_time, now));
         }
-        if now == goes_on + NODE_TIMEOUT {
+        if now == resumes_at + NODE_TIMEOUT {
             for node in of(renewed) {
-                hold.handle_extended(NodeId(node), at(frozen_at), ttl, Vote::Granted, at(ours));
+                lease.handle_extended(
+                    NodeId(node),
+                    at(frozen_at),
+                    ttl,
+                    Vote::Granted,
+                    at(client_time),
+                );
             }
         }
-        if now > goes_on + NODE_TIMEOUT && taken_at <= now && hold.deadline(at(ours)).is_some() {
+        if now > resumes_at + NODE_TIMEOUT
+            && taken_at <= now
+            && lease.deadline(at(client_time)).is_some()
+        {
             return true;
         }
     }
@@ -103,7 +116,8 @@ fn has_two_holders(rule: Rule, order: EventOrder) -> bool {
 
 #[test]
 fn a_client_that_was_frozen_learns_that_its_lease_is_over() {
-    // Of fewer nodes it cannot be known that its clock stood still, and not theirs were put ahead.
+    // At least two nodes must reply. With fewer replies, the client cannot tell a pause of its own
+    // clock from a forward jump of a node's clock.
     let answers = [0b011, 0b101, 0b110, 0b111];
     for rule in [Rule::Shipped, Rule::OursUntouched] {
         let mut found = Vec::new();

@@ -20,7 +20,8 @@ use std::hash::Hash;
 
 use stateright::{Checker, HasDiscoveries, Model, Path};
 
-/// The bounds of the searches: all in a release build, those that take seconds in a debug build.
+/// How far the searches go. A release build uses the full bounds, and a debug build uses bounds
+/// that take only seconds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Bounds {
     Quick,
@@ -33,10 +34,10 @@ const BOUNDS: Bounds = if cfg!(debug_assertions) {
     Bounds::Full
 };
 
-/// How many states a debug build visits of a model at most: the work of a second.
+/// The maximum number of states that a debug build visits per model: about one second of work.
 const QUICK_STATES: usize = 2_000;
 
-/// The searches that a debug build makes: the first ones.
+/// Returns the first `quick` cases in a debug build, and all cases in a release build.
 fn these<T>(quick: usize, all: &[T]) -> &[T] {
     match BOUNDS {
         Bounds::Quick => &all[..quick],
@@ -44,12 +45,14 @@ fn these<T>(quick: usize, all: &[T]) -> &[T] {
     }
 }
 
-/// For [`search`]: as many states as there are.
+/// The `limit` that lets [`assert_no_counterexample`] visit every reachable state.
 const ALL: usize = usize::MAX;
 
-/// Visits the states that the model can reach, those with the fewest steps first: `limit` at most,
-/// and in a debug build [`QUICK_STATES`]. No state may break one of `rules`. If these are all
-/// states, some must reach each goal, because a model in which nothing happens breaks no rule.
+/// Searches the model breadth-first, and asserts that no state violates a property named in
+/// `rules`. Visits at most `limit` states, or [`QUICK_STATES`] in a debug build.
+///
+/// If the search is exhaustive, it also asserts that every `sometimes` property is reached, because
+/// a model in which nothing happens would pass trivially.
 fn search<M>(name: &str, model: &M, rules: &[&'static str], limit: usize)
 where
     M: Model + Clone + Debug + Send + Sync + 'static,
@@ -60,7 +63,8 @@ where
         Bounds::Quick => QUICK_STATES,
         Bounds::Full => limit,
     };
-    // At least one rule holds, so the search does not end early.
+    // The checker stops once every property has a discovery. At least one property always holds, so
+    // the search does not end early.
     let checker = model.clone().checker().threads(2);
     let checker = checker.target_state_count(limit).spawn_bfs().join();
     let is_exhausted = checker.state_count() < limit;
@@ -82,7 +86,7 @@ where
     println!("{name}: no counter-example in {all} {states} states");
 }
 
-/// Searches until each of `rules` is found broken, by the fewest steps possible.
+/// Asserts that each property named in `rules` has a counterexample, and prints the shortest.
 fn find<M>(name: &str, model: M, rules: &[&'static str])
 where
     M: Model + Send + Sync + 'static,

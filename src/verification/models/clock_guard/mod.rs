@@ -31,53 +31,55 @@ const DRIFT: Drift = Drift {
     floor: Duration::ZERO,
     ..Drift::USUAL
 };
-/// By how much a clock that races gets ahead in a step of time.
+/// How much a fast clock gains in one time step.
 const RACE: Duration = Duration::from_millis(10);
 
 const ONE_HOLDER: &str = "one holder at a time";
 
-/// The rule by which attempts count grants. All variants but the first are wrong, because one rule
-/// is left out.
+/// The rules by which attempts count grants. Every variant except `Shipped` deliberately omits a
+/// rule.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
     Shipped,
     NoGuard,
-    /// Only observations read clocks, and grants do not.
+    /// Clients read a node's clock only in observations, and not with each grant.
     GrantsNotRead,
-    /// A client that has just come believes every clock.
+    /// A newly started client ignores the recorded clock offsets, and so trusts every clock.
     PastBelieved,
-    /// A client that has noticed a gain writes how far the clock is from others all the same.
+    /// A client records a node's clock offsets even after it has detected a jump of that clock.
     GainWritten,
-    /// A client protects leases of its own length only.
+    /// A client protects only leases up to its own TTL, and not the longer leases of other clients.
     OwnTtlAlone,
-    /// A grant counts at once although the key may have been that of a lease that has outlasted it.
+    /// A grant counts immediately, even though a clock jump may have expired the key of a lease
+    /// that is still valid.
     NotWaited,
 }
 
 #[derive(Clone, Debug)]
 struct ClockGuardModel {
     rule: Rule,
-    /// The number of steps by which time advances.
+    /// The number of time steps in the search.
     steps: u64,
-    /// The nodes whose clocks step, and by how much.
+    /// The clock jumps that may happen, each as a node and the size of its jump.
     menu: Vec<(usize, Duration)>,
-    /// Whether all clocks race.
+    /// Whether all node clocks run fast, by [`DRIFT_PER_STEP`].
     race: bool,
     clients: Vec<Plan>,
-    /// The steps before the search begins.
+    /// The steps that are applied before the search begins.
     script: Vec<Step>,
 }
 
-/// A client's plan.
+/// The configuration of a client in a scenario.
 #[derive(Clone, Copy, Debug)]
 struct Plan {
-    /// The TTL of its lease, in steps of time.
+    /// The TTL of the client's lease, in time steps.
     ttl: u32,
     arrives: Arrival,
-    /// The nodes that its attempt reaches.
+    /// The nodes that the client's attempt reaches.
     asks: [bool; NODES],
 }
 
+/// Whether a client runs from the beginning, or starts at some point during the search.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Arrival {
     Long,
@@ -89,12 +91,13 @@ struct State {
     now: u64,
     nodes: [Node; NODES],
     clients: Vec<Client>,
+    /// The clock jumps that have happened, as a bit set of indexes into `possible_jumps`.
     happened: u8,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 struct Node {
-    /// How far its clock is ahead of true time.
+    /// How far the node's clock is ahead of true time.
     ahead: Duration,
     record: NodeRecord,
     /// The owner of the key, and when it expires by the node's clock.
@@ -120,7 +123,7 @@ enum Phase {
     Over,
 }
 
-/// A step; where it has two numbers, the first is a client and the second a node.
+/// A transition of the model. In a variant with two fields, they are a client and a node.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
     TimePasses,
@@ -130,7 +133,8 @@ enum Step {
     Execute(usize, usize),
 }
 
-/// By true time, which begins later than the oldest reading that matters is old.
+/// The true time at step `now`. It starts at 1000 s, which exceeds the age of any reading that
+/// matters.
 fn wall(now: u64) -> Duration {
     Duration::from_secs(1_000 + now)
 }
@@ -162,12 +166,12 @@ impl State {
 }
 
 impl ClockGuardModel {
-    /// The longest lease of all clients, as far as this one knows.
+    /// The longest TTL of any client, as far as `client` knows.
     fn longest(&self, client: usize) -> Ttl {
         let longest = self.clients.iter().map(|plan| plan.ttl).max();
         let own = self.clients[client].ttl;
-        let is_alone = self.rule == Rule::OwnTtlAlone;
-        ttl(longest.filter(|_| !is_alone).unwrap_or(own))
+        let ignores_others = self.rule == Rule::OwnTtlAlone;
+        ttl(longest.filter(|_| !ignores_others).unwrap_or(own))
     }
 
     fn lasts(&self, client: usize) -> Duration {
@@ -176,18 +180,18 @@ impl ClockGuardModel {
     }
 
     fn read(&self, client: &mut Client, node: usize, reading: ClockReading) {
-        let gained = client.clocks[node].handle_reading(reading, DriftAllowance::new(DRIFT));
+        let jump = client.clocks[node].handle_reading(reading, DriftAllowance::new(DRIFT));
         if self.rule != Rule::NoGuard {
-            client.gains.handle_reading(NodeId(node), reading, gained);
+            client.gains.handle_reading(NodeId(node), reading, jump);
         }
     }
 
-    /// A client is about to ask for the lock.
-    fn ask(&self, client: usize, gains: &Arc<ClockJumps>, now: u64) -> LeaseState {
+    /// Creates the lease state for a new attempt of `client`.
+    fn ask(&self, client: usize, jumps: &Arc<ClockJumps>, now: u64) -> LeaseState {
         let ttl = ttl(self.clients[client].ttl);
-        let mut hold = LeaseState::exact(Quorum::majority(NODES), ttl, Fence::Off, at(now));
-        hold.set_clocks(DRIFT, gains);
-        hold
+        let mut lease = LeaseState::exact(Quorum::majority(NODES), ttl, Fence::Off, at(now));
+        lease.set_clocks(DRIFT, jumps);
+        lease
     }
 
     fn first_state(&self) -> State {
@@ -224,7 +228,8 @@ impl ClockGuardModel {
         state
     }
 
-    /// The client meets its nodes, and then observes each again, because it knows the others then.
+    /// Starts a client. It observes its nodes twice, because it can record the offsets between
+    /// their clocks only after it has read all of them.
     fn arrive(&self, state: &mut State, client: usize) {
         state.clients[client].is_here = true;
         self.observe_all(state, client);
@@ -245,7 +250,8 @@ impl ClockGuardModel {
         let clocks = self.distances(client, node, reading);
         let old = &mut state.nodes[node].record;
         let record = NodeRecord::after_observation(Some(&*old), &look(node, reading.clock, clocks));
-        // Only what changes on its own account is written, so that states meet again.
+        // Store the record only if its clock offsets changed, so that equivalent states compare
+        // equal.
         if record.clock_offsets != old.clock_offsets {
             old.clone_from(&record);
         }
@@ -256,12 +262,12 @@ impl ClockGuardModel {
         let known = client.seen.clone();
         let known =
             known.map(|seen| seen.map(|(record, reading)| NodeView::new(record, reading, "")));
-        let lately = lease_horizon(self.longest(number));
+        let horizon = lease_horizon(self.longest(number));
         let now = at(state.now);
         let ahead = (0..NODES).filter_map(|node| {
             let rule = DriftAllowance::new(DRIFT);
             let (by, left) =
-                jump_against_peers(node, &known, Quorum::majority(NODES), rule, lately)?;
+                jump_against_peers(node, &known, Quorum::majority(NODES), rule, horizon)?;
             Some((NodeId(node), by, now + left))
         });
         let ahead = ahead.collect();
@@ -270,6 +276,8 @@ impl ClockGuardModel {
             .handle_recorded_offsets(self.lasts(number), ahead, now);
     }
 
+    /// The offsets between the clock of `node` and the other nodes' clocks, for the node's record.
+    /// Nodes whose grants are delayed after a clock jump are left out.
     fn distances(
         &self,
         client: &Client,
@@ -288,8 +296,8 @@ impl ClockGuardModel {
         others.filter(is_settled).filter_map(distance).collect()
     }
 
-    /// The node executes the acquire, and the client reads the answer at once: a later reading
-    /// proves no more.
+    /// Executes the acquire command on a node. The client handles the reply immediately, because a
+    /// reply that is read later carries no more information.
     fn execute(&self, state: &mut State, number: usize, node: usize) -> Option<()> {
         let client = &state.clients[number];
         let is_asked = client.phase == Phase::Asking && client.votes[node].is_none();
@@ -315,7 +323,7 @@ impl ClockGuardModel {
             .handle_acquired(NodeId(node), vote, Raise::Off, now);
         client.votes[node] = Some(vote);
         match client.hold.round().decision() {
-            // Perhaps later.
+            // The lease may only become valid later, if a grant is delayed.
             Decision::Won => client.phase = Phase::Holding,
             Decision::Failed => client.phase = Phase::Over,
             Decision::Pending => {}
@@ -326,7 +334,7 @@ impl ClockGuardModel {
     fn next(&self, state: &State, step: Step) -> Option<State> {
         let mut next = state.clone();
         for client in &mut next.clients {
-            // Shares nothing with the client of the state before.
+            // Deep-copy the jumps, so that the new state shares nothing with the previous one.
             client.gains = Arc::new(ClockJumps::clone(&client.gains));
             client.hold.set_clocks(DRIFT, &client.gains);
         }

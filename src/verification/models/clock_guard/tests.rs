@@ -1,12 +1,12 @@
-//! The searches of this model.
+//! The scenarios in which the clock guard model is checked.
 
 use std::time::Duration;
 
 use super::super::{ALL, find, search, these};
 use super::{Arrival, ClockGuardModel, ONE_HOLDER, Plan, Rule, Step};
 
-/// The clock of node 1 steps by so many seconds. The first client holds the lock on nodes 0 and 1.
-/// The others reach nodes 1 and 2.
+/// The clock of node 1 jumps ahead by `by` seconds. The first client holds the lock on nodes 0 and
+/// 1, and the other clients reach nodes 1 and 2.
 fn scenario(rule: Rule, by: u64, ttls: &[u32], arrives: Arrival) -> ClockGuardModel {
     let mut clients: Vec<_> = ttls
         .iter()
@@ -28,7 +28,7 @@ fn scenario(rule: Rule, by: u64, ttls: &[u32], arrives: Arrival) -> ClockGuardMo
     }
 }
 
-/// The clocks of two nodes are stepped in turn, and the clients are there to see it.
+/// The clocks of two nodes jump one after the other, while both clients are running.
 fn in_turn(rule: Rule) -> ClockGuardModel {
     let mut model = scenario(rule, 9, &[4, 4], Arrival::Long);
     model.menu.push((0, Duration::from_secs(9)));
@@ -36,7 +36,7 @@ fn in_turn(rule: Rule) -> ClockGuardModel {
     model
 }
 
-/// A clock steps by less than the longest lease while all of them race.
+/// One clock jumps by less than the longest TTL, while all clocks run fast.
 fn racing(rule: Rule) -> ClockGuardModel {
     ClockGuardModel {
         race: true,
@@ -44,21 +44,21 @@ fn racing(rule: Rule) -> ClockGuardModel {
     }
 }
 
-/// The holder's lease is longer than the other's.
+/// The holder has a longer TTL than the other client.
 fn unequal(rule: Rule) -> ClockGuardModel {
-    // Until the longer lease is over.
+    // Search until the longer lease has expired.
     ClockGuardModel {
         steps: 10,
         ..scenario(rule, 9, &[8, 1], Arrival::Long)
     }
 }
 
-/// A client comes after the clock of one node was stepped.
+/// A client starts after the clock of one node has jumped.
 fn newcomer(rule: Rule) -> ClockGuardModel {
     scenario(rule, 9, &[4, 4], Arrival::Later)
 }
 
-/// A client comes after the clock of one node was stepped under the eyes of another one.
+/// A client starts after a clock jump that another client has observed.
 fn witnessed(rule: Rule) -> ClockGuardModel {
     let mut model = scenario(rule, 9, &[4, 4, 4], Arrival::Later);
     model.clients[1].arrives = Arrival::Long;
@@ -66,7 +66,7 @@ fn witnessed(rule: Rule) -> ClockGuardModel {
     model
 }
 
-/// Two clients come, and the first has met the nodes when the second does.
+/// Two clients start late, and the first has already observed the nodes when the second starts.
 fn newcomers(rule: Rule) -> ClockGuardModel {
     ClockGuardModel {
         steps: 4,

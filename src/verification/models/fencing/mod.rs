@@ -16,19 +16,19 @@ use rules::token;
 
 const NODES: usize = 3;
 const ATTEMPTS_MAX: usize = 3;
-/// The limit on second rounds of an attempt.
+/// The maximum number of second rounds per attempt.
 const ROUNDS_MAX: usize = 2;
 
 const UNIQUE: &str = "tokens are unique";
 const IN_ORDER: &str = "tokens grow in real-time order";
 
-/// The rule by which tokens are made.
+/// The rule by which fencing tokens are generated.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
     Shipped,
-    /// Wrong: a node also answers "raised" when its score was equal to the token.
+    /// Wrong: a node also replies "raised" if its score already equals the token.
     RaiseAcceptsEqual,
-    /// Wrong: a grant counts as a raise, whatever the node's answer about its score.
+    /// Wrong: every grant counts as a raise, even if the node's score was not raised.
     StaleGrantCounts,
     /// Wrong: each node counts its own grants, and the token is the largest count in a quorum.
     CounterPerNode,
@@ -37,57 +37,61 @@ enum Rule {
 #[derive(Clone, Debug)]
 struct FencingModel {
     rule: Rule,
-    /// Each attempt's wall clock, which is its proposal.
+    /// The wall clock reading of each attempt, which the attempt proposes as its token.
     walls: Vec<u8>,
     starts: StartOrder,
     /// The possible initial scores of the nodes. Nodes are interchangeable, so their order does not
     /// matter.
     scores: Vec<[u8; NODES]>,
-    /// How many times a node loses its data.
+    /// How many times nodes may lose their data, in total.
     losses: u8,
     /// How many second rounds an attempt tries.
     rounds: usize,
     commands: Interleaving,
     removal: Removal,
     removed: RemovalTiming,
-    /// The attempts of clients of 0.1.3 and before, which know no floor, as a bit set.
+    /// The attempts that ignore the floor, as a bit set. They model clients of version 0.1.3 and
+    /// earlier.
     floorless: u8,
     keys: Keys,
-    /// The nodes that each attempt asks; those that are not named ask all of them.
+    /// The quorums that each attempt needs. An attempt without an entry needs a majority of all
+    /// nodes.
     lists: Vec<RequiredQuorums>,
 }
 
-/// Whom an attempt keeps out.
+/// Whether the attempts compete for the same key.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Keys {
-    /// All others.
+    /// All attempts compete for one key, and exclude each other.
     One,
-    /// Nobody: each attempt is for a permit of its own, and all have their tokens from one score.
+    /// Each attempt acquires its own semaphore permit, and excludes no other attempt. All fencing
+    /// tokens still come from the same score.
     Permits,
 }
 
-/// The nodes of which an attempt needs a quorum. The first node is on both lists.
+/// The node lists of which an attempt needs a quorum. The first node is on both lists.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum RequiredQuorums {
-    /// The next list.
+    /// The next list, which consists of all three nodes.
     All,
-    /// The present list.
+    /// The current list, which consists of only the first node.
     First,
-    /// Both lists, while they change.
+    /// Both lists, as during a membership change.
     OfBothLists,
 }
 
-/// What is left of a score that a node has removed.
+/// Whether nodes garbage-collect scores, and how a removed score is accounted for.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Removal {
     /// Nodes keep their scores.
     Never,
-    /// The node's floor, which a client reads behind each raise. The raise counts only if the token
-    /// is above it.
+    /// A removed score raises the node's floor, which a client reads after each raise. The raise
+    /// counts only if the token is above the floor.
     Floor,
-    /// Wrong where clocks go back: nothing.
+    /// Wrong if clocks go back: a removed score leaves no trace.
     Nothing,
-    /// Wrong where clocks go back: the node's floor, which a client reads before it proposes.
+    /// Wrong if clocks go back: a client reads the floor before it proposes a token, instead of
+    /// after the raise.
     FloorReadBefore,
 }
 
@@ -96,20 +100,20 @@ enum Removal {
 enum RemovalTiming {
     /// At any moment, because clocks may go back.
     Always,
-    /// Once they are older than all attempts that have not ended: clocks are right.
+    /// Only when the score is older than all unfinished attempts. This models correct clocks.
     Old,
 }
 
-/// Where commands of other attempts may run in between.
+/// Whether commands of other attempts can run between an attempt's `SET` and `ZADD`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Interleaving {
     /// `SET` and `ZADD` are two steps.
     Apart,
-    /// `SET` and `ZADD` are one step, which makes fewer states.
+    /// `SET` and `ZADD` are one step, which reduces the number of states.
     Together,
 }
 
-/// Which attempt may begin when.
+/// The order in which attempts may start.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum StartOrder {
     AnyOrder,
@@ -145,36 +149,43 @@ enum Key {
 struct Messages {
     acquire: Acquire,
     second: SecondRound,
-    /// Raises of rounds that have ended and that may still be executed; 0 is none.
+    /// The tokens of raises that are still in flight after their round has ended. 0 marks a free
+    /// slot.
     late: [u8; ROUNDS_MAX],
 }
 
-/// `SET` and the `ZADD` behind it; commands of others may run between the two.
+/// The progress of an attempt's `SET` and the following `ZADD` on one node. Commands of other
+/// attempts may run between the two.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 enum Acquire {
     Unsent,
     Sent,
     Granted,
     Denied,
-    /// The token was sent to the score, and the floor is still to be read.
+    /// The `ZADD` was executed, and the floor has not been read yet.
     AboveScore(Raised),
+    /// The node granted. The fields are the result of the raise, and the node's counter under
+    /// [`Rule::CounterPerNode`].
     GrantedAnd(Raised, u8),
-    /// Both were executed, and the answer does not matter any more.
+    /// Both commands were executed, and the client no longer needs the reply.
     Over,
 }
 
+/// The progress of an attempt's second round on one node. The round reads the scores, and then
+/// raises them to a higher token.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 enum SecondRound {
     NotAsked,
     Reading,
     Read(u8),
     Raising,
-    /// As [`Acquire::AboveScore`].
+    /// The `ZADD` was executed, and the floor has not been read yet.
     AboveScore(Raised),
     Answered(Raised),
 }
 
-/// [`Raise`](crate::protocol::Raise), with an order.
+/// The result of a raise. Unlike [`Raise`](crate::protocol::Raise), it implements `Ord`, so that
+/// nodes can be sorted.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 enum Raised {
     Yes,
@@ -184,7 +195,7 @@ enum Raised {
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
 struct Attempt {
     phase: Phase,
-    /// The token that goes out with the question.
+    /// The fencing token that the attempt proposes in its acquire request.
     proposal: u8,
     /// The number of second rounds that failed.
     lost: u8,
@@ -202,21 +213,21 @@ enum Phase {
     GivenUp,
 }
 
-/// A step; where it has two numbers, the first is an attempt and the second a node. Nodes are
-/// numbered as in the state before.
+/// A transition of the model. Where a variant has two indexes, they are an attempt and a node.
+/// Nodes are sorted after each step, so a node index refers to the state before the step.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
     Start(usize),
     Set(usize, usize),
     Zadd(usize, usize),
-    /// Reads the floor behind a raise.
+    /// The node executes the read of the floor that follows a raise.
     ReadFloor(usize, usize),
-    /// The client decides on the grants of these nodes, a bit set.
+    /// The client ends its first round with the grants of the nodes in this bit set.
     Decide(usize, u8),
     Read(usize, usize),
     ChooseToken(usize),
     Raise(usize, usize),
-    /// The third number is that of the raise.
+    /// The node executes a late raise. The third field is the index into `late_raises`.
     RaiseLate(usize, usize, usize),
     EndRound(usize),
     KeyVanishes(usize),
@@ -328,7 +339,7 @@ impl Model for FencingModel {
                 let is_granted = nodes[node].messages[attempt].acquire == Acquire::Granted;
                 let proposal = state.attempts[attempt].proposal;
                 let (raised, count) = self.zadd(&mut nodes[node], proposal, is_granted);
-                // The client ignores denials, and answers that arrive after the decision.
+                // The client ignores denials, and replies that arrive after its decision.
                 let is_awaited = is_granted && state.attempts[attempt].phase == Phase::Acquiring;
                 nodes[node].messages[attempt].acquire = if !is_awaited {
                     Acquire::Over
@@ -413,8 +424,8 @@ impl Model for FencingModel {
                 }
             }
         }
-        // Nodes of one list are interchangeable: states that differ only in their order are the
-        // same.
+        // Nodes on the same lists are interchangeable. Sorting them merges states that differ only
+        // in the order of these nodes.
         let on_one_list = usize::from(!self.lists.is_empty());
         next.nodes[on_one_list..].sort_unstable();
         Some(next)

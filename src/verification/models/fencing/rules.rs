@@ -41,7 +41,7 @@ impl FencingModel {
         small(propose_token(self.walls[attempt].into(), seen.into()).unwrap())
     }
 
-    /// Whether all of these nodes, a bit set, have granted, and are a quorum.
+    /// Whether the nodes in the bit set `nodes` form a quorum, and have all granted.
     pub(super) fn is_granted(&self, state: &State, attempt: usize, nodes: u8) -> bool {
         let chosen = (0..NODES)
             .map(NodeId)
@@ -57,7 +57,7 @@ impl FencingModel {
         self.floorless >> attempt & 1 == 1
     }
 
-    /// Whether an attempt reads the floor behind each raise.
+    /// Whether an attempt reads the floor after each raise.
     pub(super) fn reads_floor(&self, attempt: usize) -> bool {
         self.removal == Removal::Floor && !self.is_floorless(attempt)
     }
@@ -75,8 +75,8 @@ impl FencingModel {
         self.removal != Removal::Never && score > 0 && is_old
     }
 
-    /// Runs `ZADD GT CH` on a node, or what replaces it. Returns the answer, and the number that a
-    /// counter answers.
+    /// Runs `ZADD GT CH` on a node, or its replacement under a wrong rule. Returns whether the
+    /// score was raised, and the node's counter under [`Rule::CounterPerNode`] (otherwise 0).
     pub(super) fn zadd(&self, node: &mut Node, token: u8, granted: bool) -> (Raised, u8) {
         let raised = match self.rule {
             Rule::Shipped | Rule::StaleGrantCounts => token > node.score,
@@ -90,11 +90,11 @@ impl FencingModel {
         (if raised { Raised::Yes } else { Raised::No }, 0)
     }
 
-    /// A quorum has granted. Either the proposal becomes the token, or a second round follows on
-    /// the nodes that granted.
+    /// Ends the first round after a quorum has granted. Either the proposal becomes the token, or a
+    /// second round starts on the nodes that granted.
     pub(super) fn decide(&self, state: &mut State, attempt: usize, seen: u8) {
         let token = state.attempts[attempt].proposal;
-        let mut hold = ask(self.quorum(attempt), token);
+        let mut lease = ask(self.quorum(attempt), token);
         let mut largest = 0;
         for (i, node) in state.nodes.iter_mut().enumerate() {
             let acquire = &mut node.messages[attempt].acquire;
@@ -107,7 +107,7 @@ impl FencingModel {
                     (Raised::Yes, _) | (Raised::No, true) => Raise::Raised,
                     (Raised::No, false) => Raise::Stale,
                 };
-                hold.handle_acquired(NodeId(i), Vote::Granted, raise, NOW);
+                lease.handle_acquired(NodeId(i), Vote::Granted, raise, NOW);
                 largest = largest.max(count);
             }
         }
@@ -116,7 +116,7 @@ impl FencingModel {
             *phase = Phase::Returned(largest);
             return;
         }
-        *phase = match hold.next_step(NOW) {
+        *phase = match lease.next_step(NOW) {
             AttemptStep::Raise(nodes) => {
                 for node in nodes.iter() {
                     state.nodes[node.0].messages[attempt].second = SecondRound::Reading;
@@ -132,8 +132,8 @@ impl FencingModel {
         };
     }
 
-    /// Chooses a token above all scores that a quorum of these nodes had, with a margin if an
-    /// earlier round failed.
+    /// Chooses a token above all scores that the second round has read, with a margin if an earlier
+    /// round failed. Returns `None` until the scores of a quorum have been read.
     pub(super) fn choose_token(&self, state: &mut State, attempt: usize) -> Option<()> {
         let score = |node: &Node| match node.messages[attempt].second {
             SecondRound::Read(score) => Some(f64::from(score)),
@@ -149,23 +149,23 @@ impl FencingModel {
             return None;
         }
         let scores: Vec<f64> = state.nodes.iter().filter_map(score).collect();
-        let mut hold = ask(quorum, state.attempts[attempt].proposal);
+        let mut lease = ask(quorum, state.attempts[attempt].proposal);
         for node in quorum.all().iter() {
-            hold.handle_acquired(node, Vote::Granted, Raise::Stale, NOW);
+            lease.handle_acquired(node, Vote::Granted, Raise::Stale, NOW);
         }
-        hold.next_step(NOW);
-        // The margin that this attempt draws.
+        lease.next_step(NOW);
+        // The number of failed rounds stands in for the random margin.
         let margin = state.attempts[attempt].lost.into();
-        hold.handle_not_raised(RoundFailure::Contended, margin, NOW);
-        let token = hold.handle_scores(&scores, self.walls[attempt].into());
+        lease.handle_not_raised(RoundFailure::Contended, margin, NOW);
+        let token = lease.handle_scores(&scores, self.walls[attempt].into());
         let token = small(token.unwrap());
         state.attempts[attempt].phase = Phase::Raising(token);
         ask_again(state, attempt, SecondRound::Raising);
         Some(())
     }
 
-    /// Ends a round: won if a quorum was raised strictly to the token, failed if that has become
-    /// impossible.
+    /// Ends a second round. The round is won if the token strictly raised the scores of a quorum,
+    /// and fails once that is impossible. Returns `None` while the round is undecided.
     pub(super) fn end_round(&self, state: &mut State, attempt: usize) -> Option<()> {
         let Phase::Raising(token) = state.attempts[attempt].phase else {
             return None;
@@ -203,8 +203,8 @@ impl FencingModel {
         for node in &mut state.nodes {
             let messages = &mut node.messages[attempt];
             if messages.second == SecondRound::Raising {
-                // The values stay in ascending order. The first value is free, because at most as
-                // many rounds as values have failed.
+                // The slots are sorted in ascending order, so free slots come first. The first slot
+                // is free, because there are as many slots as an attempt has rounds.
                 messages.late[0] = token;
                 messages.late.sort_unstable();
             }
@@ -219,12 +219,12 @@ impl FencingModel {
     }
 }
 
-/// Asks all nodes that were asked before.
-fn ask_again(state: &mut State, attempt: usize, question: SecondRound) {
+/// Sends `request` to every node that takes part in the attempt's second round.
+fn ask_again(state: &mut State, attempt: usize, request: SecondRound) {
     for node in &mut state.nodes {
         let second = &mut node.messages[attempt].second;
         if *second != SecondRound::NotAsked {
-            *second = question;
+            *second = request;
         }
     }
 }
@@ -238,10 +238,10 @@ pub(super) fn token(attempt: &Attempt) -> Option<u8> {
     }
 }
 
-/// No time passes.
+/// The constant current time: time does not pass in this model.
 const NOW: Moment = Moment::from_nanos(0);
 
-/// An attempt that proposes this token.
+/// Creates the lease state of an attempt that proposes `token`.
 fn ask(quorum: Quorum, token: u8) -> LeaseState {
     let fence = Fence::Token(token.into());
     LeaseState::exact(quorum, Ttl::from_millis(1000), fence, NOW)

@@ -1,4 +1,4 @@
-//! The searches of this model.
+//! The scenarios in which the fencing model is checked.
 
 use super::super::{ALL, BOUNDS, Bounds, find, search, these};
 use super::{
@@ -54,8 +54,8 @@ fn three_attempts() {
     search(name, &together, &rules, ALL);
 }
 
-/// If a node loses its scores, attempts that overlap may get the same token. Attempts that do not
-/// overlap still get growing tokens while their clocks grow.
+/// If a node loses its scores, concurrent attempts may get the same token. Sequential attempts
+/// still get increasing tokens, as long as their wall clock readings increase.
 #[test]
 fn nodes_that_forget_while_clocks_agree() {
     for losses in [1, 2] {
@@ -83,7 +83,7 @@ fn wrong_rules_are_found_wrong() {
         fencing(Rule::RaiseAcceptsEqual, &[1, 1]),
         fencing(Rule::StaleGrantCounts, &[1, 1]),
         fencing(Rule::CounterPerNode, &[1, 1]),
-        // A node forgets, and clocks are equal.
+        // A node loses its data, and both attempts read the same wall clock time.
         forgetful,
     ];
     for model in these(1, &models) {
@@ -92,7 +92,7 @@ fn wrong_rules_are_found_wrong() {
     }
 }
 
-/// Nodes remove scores at any moment.
+/// A model in which nodes may remove their scores at any moment.
 fn removing(removal: Removal, walls: &[u8]) -> FencingModel {
     FencingModel {
         removal,
@@ -119,7 +119,7 @@ fn tokens_grow_although_scores_are_removed_and_clocks_go_back() {
     }
 }
 
-/// Permits of one semaphore are held side by side.
+/// Unlike exclusive locks, the permits of a semaphore are held concurrently.
 #[test]
 fn tokens_of_permits_grow_although_scores_are_removed() {
     let permits = FencingModel {
@@ -130,7 +130,8 @@ fn tokens_of_permits_grow_although_scores_are_removed() {
     search(name, &permits, &[UNIQUE, IN_ORDER], ALL);
 }
 
-/// While the list of nodes changes, clients of both lists meet those of either.
+/// During a membership change, a client with both node lists competes with a client that has only
+/// one of them.
 #[test]
 fn tokens_grow_on_two_lists_of_nodes_although_scores_are_removed() {
     for lists in [
@@ -148,8 +149,9 @@ fn tokens_grow_on_two_lists_of_nodes_although_scores_are_removed() {
     }
 }
 
-/// Also where one of the clients is of 0.1.3 or before. While clocks are right, only scores go that
-/// are older than every attempt, and then no floor is needed.
+/// If clocks go back, tokens can be out of order without the floor, and also if just one client
+/// ignores it (version 0.1.3 or earlier). With correct clocks no floor is needed, because nodes
+/// remove only scores that are older than every unfinished attempt.
 #[test]
 fn only_the_floor_keeps_the_order_where_clocks_go_back() {
     let beside_floorless = FencingModel {

@@ -26,47 +26,48 @@ use crate::protocol::{
 use crate::types::{Moment, NodeId};
 
 const NODES: usize = 5;
-/// The clients, by what they name.
+/// The indexes of the three clients, named after the node lists that they use.
 const OLD: usize = 0;
 const BOTH: usize = 1;
 const NEW: usize = 2;
 const LISTS: [&str; 3] = ["2 of a b c", "2 of a b c > 2 of c d e", "2 of c d e"];
 
 const STEP: Duration = Duration::from_secs(10);
-/// When the search begins. Leases of a client of the old list, which observed in the beginning, are
-/// just over.
+/// The time step at which the search begins. The old-list client observed at time 0, so any lease
+/// that it could have acquired then has just expired.
 const BEGIN: u8 = 3;
 /// The TTL of all leases, in steps: 20 s, the default of [`Observation`].
 const TTL: u8 = 2;
-/// How long after an observation grants count, in steps; longer than in the library.
+/// For how many steps after an observation a node's grants count. This is longer than in the
+/// library.
 const COUNTS: u8 = 1;
 
 const ONE_HOLDER: &str = "one holder at a time";
 
-/// All variants but the first are wrong, because one rule is left out.
+/// The rules that clients follow. Every variant except `Shipped` deliberately omits one rule.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
     Shipped,
-    /// A client of both lists takes a quorum of the present list for enough.
+    /// A client with both lists accepts a quorum of either list alone.
     OneListAtATime,
-    /// Clients of the next list alone have votes before the change is done.
+    /// Clients with only the new list get votes before the change is done.
     NextNotAwaited,
-    /// Clients of the present list alone have votes after it is closed.
+    /// Clients with only the old list still get votes after the change is closed.
     PresentNotClosed,
-    /// A list is closed while clients of it may hold leases.
+    /// The change is closed while clients with the old list may still hold leases.
     ClosedTooEarly,
-    /// A single node that is closed is enough.
+    /// The old list counts as closed once a single node has closed the change, instead of a quorum.
     OneNodeCloses,
 }
 
 #[derive(Clone, Debug)]
 struct MembershipModel {
     rule: Rule,
-    /// The number of steps by which time advances.
+    /// The last time step of the search.
     steps: u8,
-    /// Whether the client of the old list comes back during the search.
+    /// Whether the old-list client becomes active again during the search.
     comes_back: bool,
-    /// The nodes, as bit sets, that the client of both lists may reach.
+    /// The sets of nodes that the client with both lists may reach, each as a bit set.
     both_reaches: Vec<u8>,
 }
 
@@ -86,17 +87,19 @@ struct Node {
 
 #[derive(Clone, Debug, Default, Hash, PartialEq, Eq)]
 struct Client {
-    /// The client of both lists observes once in each step, the others once in the search.
+    /// Whether the client has used up its observation. The client with both lists may observe once
+    /// per time step, and the other clients once per search.
     has_observed: bool,
     has_attempted: bool,
-    /// What the client saw last of each node: when, whether the node has a vote, and how far the
-    /// change was.
+    /// The client's latest observation of each node: its time, the reason why the node has no vote
+    /// (if any), and the progress of the change.
     seen: [Option<(u8, Option<MembershipRefusal>, ChangeProgress)>; NODES],
-    /// Until when the client holds the lock.
+    /// The time step at which the client's lease expires, or 0 if it has no lease.
     holds: u8,
 }
 
-/// A step of a client that reaches some of the nodes, as a bit set.
+/// A transition of the model. The fields are a client's index and the bit set of the nodes that the
+/// client reaches.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
     TimePasses,
@@ -114,10 +117,10 @@ impl MembershipModel {
                     node.key = node.key.filter(|(_, expires)| *expires > next.now);
                 }
                 next.clients[BOTH].has_observed = false;
-                // What is over does not matter any more.
+                // Reset expired leases, so that equivalent states compare equal.
                 let clients = next.clients.iter_mut();
-                let over = clients.filter(|client| client.holds <= next.now);
-                over.for_each(|client| client.holds = 0);
+                let expired = clients.filter(|client| client.holds <= next.now);
+                expired.for_each(|client| client.holds = 0);
             }
             Step::Observe(client, reached) => self.observe(&mut next, client, reached)?,
             Step::Attempt(client, reached) => self.attempt(&mut next, client, reached)?,
@@ -125,11 +128,11 @@ impl MembershipModel {
         Some(next)
     }
 
-    fn observe(&self, state: &mut State, number: usize, reached: u8) -> Option<()> {
-        if state.clients[number].has_observed || number == OLD && !self.comes_back {
+    fn observe(&self, state: &mut State, client_index: usize, reached: u8) -> Option<()> {
+        if state.clients[client_index].has_observed || client_index == OLD && !self.comes_back {
             return None;
         }
-        let client = &mut state.clients[number];
+        let client = &mut state.clients[client_index];
         client.has_observed = true;
         let both = Membership::from(LISTS[BOTH]);
         for node in nodes(reached) {
@@ -144,54 +147,57 @@ impl MembershipModel {
                 quorum(BOTH).present().is_met_by(closed)
             };
             let record = &mut state.nodes[node].record;
-            if self.rule == Rule::ClosedTooEarly && number == BOTH {
+            if self.rule == Rule::ClosedTooEarly && client_index == BOTH {
                 let others = record
                     .memberships
                     .iter_mut()
                     .filter(|(list, _)| **list != both);
                 others.for_each(|(_, used)| used.last = 0);
             }
-            let look = look(LISTS[number], state.now, is_present_closed);
-            *record = NodeRecord::after_observation(Some(&*record), &look);
-            // The number of changes matters to the restart guard alone.
+            let observation = look(LISTS[client_index], state.now, is_present_closed);
+            *record = NodeRecord::after_observation(Some(&*record), &observation);
+            // Only the restart guard needs the sequence number. Resetting it keeps the state space
+            // small.
             record.sequence = 0;
             let at = Moment::from_nanos(0) + STEP * u32::from(state.now);
-            let reading = ClockReading::at(at, look.now);
-            let view = NodeView::new(record.clone(), reading, LISTS[number]);
+            let reading = ClockReading::at(at, observation.now);
+            let view = NodeView::new(record.clone(), reading, LISTS[client_index]);
             let progress = record.memberships.get(&both).map(|used| used.progress);
-            let is_heeded = |bar: &MembershipRefusal| match bar {
+            let is_enforced = |refusal: &MembershipRefusal| match refusal {
                 MembershipRefusal::ChangeNotDone => self.rule != Rule::NextNotAwaited,
                 MembershipRefusal::Retired => self.rule != Rule::PresentNotClosed,
                 MembershipRefusal::Conflict | MembershipRefusal::SubsetOfOlder => true,
             };
-            let bar = view.membership_refusal().filter(is_heeded);
-            client.seen[node] = Some((state.now, bar, progress.unwrap_or_default()));
+            let refusal = view.membership_refusal().filter(is_enforced);
+            client.seen[node] = Some((state.now, refusal, progress.unwrap_or_default()));
         }
         Some(())
     }
 
-    fn attempt(&self, state: &mut State, number: usize, reached: u8) -> Option<()> {
-        let (now, client) = (state.now, &mut state.clients[number]);
+    fn attempt(&self, state: &mut State, client_index: usize, reached: u8) -> Option<()> {
+        let (now, client) = (state.now, &mut state.clients[client_index]);
         if client.has_attempted {
             return None;
         }
         let counts = |node: &usize| {
-            client.seen[*node].is_some_and(|(at, bar, _)| now - at <= COUNTS && bar.is_none())
+            client.seen[*node]
+                .is_some_and(|(at, refusal, _)| now - at <= COUNTS && refusal.is_none())
         };
         let granted = |node: &usize| state.nodes[*node].key.is_none();
         let granted: Vec<_> = nodes(reached).filter(counts).filter(granted).collect();
         let won: NodeSet = granted.iter().copied().map(NodeId).collect();
-        let is_won = if self.rule == Rule::OneListAtATime && number == BOTH {
+        let is_won = if self.rule == Rule::OneListAtATime && client_index == BOTH {
             quorum(OLD).is_met_by(won) || quorum(NEW).is_met_by(won)
         } else {
-            quorum(number).is_met_by(won)
+            quorum(client_index).is_met_by(won)
         };
-        // The keys of a failed attempt are removed; they could only keep others from the lock.
+        // A failed attempt leaves no keys in this model. Such keys could only block other clients,
+        // so they cannot cause a safety violation.
         is_won.then_some(())?;
         client.has_attempted = true;
         client.holds = now + TTL;
         for node in granted {
-            state.nodes[node].key = Some((number, now + TTL));
+            state.nodes[node].key = Some((client_index, now + TTL));
         }
         Some(())
     }

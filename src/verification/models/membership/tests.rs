@@ -1,12 +1,12 @@
-//! The searches of this model.
+//! The scenarios in which the membership model is checked.
 
 use super::super::{ALL, find, search, these};
 use super::{MembershipModel, ONE_HOLDER, Rule};
 
 const EACH: u8 = 0b11111;
-/// One node of each list, and the one on both.
+/// One node that is only on the old list, one that is only on the new list, and the shared node.
 const THREE: u8 = 0b01101;
-/// All nodes but the one on both lists.
+/// All nodes except the node that both lists share.
 const FOUR: u8 = 0b11011;
 
 fn change(rule: Rule, both_reaches: &[u8]) -> MembershipModel {

@@ -9,7 +9,8 @@ use crate::protocol::{AttemptStep, Decision, NodeSet, Quorum, Raise, Renewal, Vo
 use crate::types::{Epoch, NodeId};
 
 impl RestartGuardModel {
-    /// Twice, because the list is complete only after the last node has been met.
+    /// Observes every reachable node twice. The client's membership is complete only after the
+    /// first pass, and the second pass announces it.
     fn observe_all(&self, state: &mut State, number: usize) {
         let meets = &self.clients[number].meets;
         for node in meets.iter().chain(meets) {
@@ -17,7 +18,8 @@ impl RestartGuardModel {
         }
     }
 
-    /// Begins an attempt that may succeed.
+    /// Starts an attempt. Returns `None` if the client may not start one, or if too few nodes are
+    /// eligible for it to succeed.
     pub(super) fn start(&self, state: &mut State, number: usize) -> Option<()> {
         let aim = self.clients[number].aim;
         if aim == ClientGoal::ObserveOnly || state.clients[number].phase != Phase::Idle {
@@ -25,12 +27,12 @@ impl RestartGuardModel {
         }
         self.observe_all(state, number);
         let (now, client) = (state.now, &state.clients[number]);
-        let may = aim == ClientGoal::Lock || client.seen.iter().all(Option::is_some);
-        may.then_some(())?;
+        let may_start = aim == ClientGoal::Lock || client.seen.iter().all(Option::is_some);
+        may_start.then_some(())?;
         let asked: [bool; NODES] = std::array::from_fn(|node| client.can_ask(node, now));
         let counts: [bool; NODES] = std::array::from_fn(|node| {
-            let standing = self.standing(state, number, node, VotePurpose::Grant);
-            asked[node] && standing.counts_during.contains(&at(now))
+            let eligibility = self.standing(state, number, node, VotePurpose::Grant);
+            asked[node] && eligibility.counts_during.contains(&at(now))
         });
         if counts.iter().filter(|counts| **counts).count() < Quorum::majority(NODES).needed() {
             return None;
@@ -61,7 +63,7 @@ impl RestartGuardModel {
         if !renews || client.hold.deadline(at(state.now)).is_none() {
             return None;
         }
-        // Due at any time.
+        // Backdate the last renewal by one TTL, so that a renewal is always due.
         let ttl = ttl(self.clients[number].ttl);
         let now = at(state.now);
         let sent_at = now.saturating_sub(ttl.as_duration());
@@ -73,9 +75,9 @@ impl RestartGuardModel {
         Some(())
     }
 
-    /// The node executes the command, and the client handles the answer.
+    /// Executes the client's pending command on a node, and lets the client handle the reply.
     pub(super) fn execute(&self, state: &mut State, number: usize, node: usize) -> Option<()> {
-        let (now, lasts) = (state.now, self.clients[number].ttl);
+        let (now, ttl_steps) = (state.now, self.clients[number].ttl);
         let Message::Sent(command) = state.clients[number].messages[node] else {
             return None;
         };
@@ -92,34 +94,38 @@ impl RestartGuardModel {
         let client = &mut state.clients[number];
         let key = &mut state.servers[state.names[node]].data.key;
         let is_ours = key.is_some_and(|key| key.owner == number);
-        let is_yes = match command {
+        let succeeds = match command {
             Command::Acquire | Command::Restore(_) => key.is_none(),
             Command::Extend => is_ours,
         };
-        let answer = if is_yes { KeyReply::Yes } else { KeyReply::No };
-        if answer == KeyReply::Yes {
+        let reply = if succeeds {
+            KeyReply::Yes
+        } else {
+            KeyReply::No
+        };
+        if reply == KeyReply::Yes {
             *key = Some(Key {
                 owner: number,
-                expires: now + lasts,
+                expires: now + ttl_steps,
             });
         }
-        client.messages[node] = Message::AcquireReply(command, answer);
-        let vote = match answer {
+        client.messages[node] = Message::AcquireReply(command, reply);
+        let vote = match reply {
             KeyReply::Yes if counts => Vote::Granted,
             KeyReply::Yes => Vote::Unknown,
             KeyReply::No => Vote::Denied,
         };
         let (sent, node) = (at(sent), NodeId(node));
-        let hold = &mut client.hold;
+        let lease = &mut client.hold;
         match command {
-            Command::Acquire => hold.handle_acquired(node, vote, Raise::Off, at(now)),
-            Command::Restore(_) => hold.handle_restored(node, sent, vote, at(now)),
+            Command::Acquire => lease.handle_acquired(node, vote, Raise::Off, at(now)),
+            Command::Restore(_) => lease.handle_restored(node, sent, vote, at(now)),
             Command::Extend => {
                 if let (Vote::Denied, Some(quarantine)) = (vote, quarantine) {
-                    hold.handle_state_loss(node, quarantine.state_lost_at);
+                    lease.handle_state_loss(node, quarantine.state_lost_at);
                 }
-                for lacking in hold.handle_renewed(node, sent, vote, at(now)).iter() {
-                    if hold.restore(lacking, Epoch::FIRST, at(now)) {
+                for lacking in lease.handle_renewed(node, sent, vote, at(now)).iter() {
+                    if lease.restore(lacking, Epoch::FIRST, at(now)) {
                         client.messages[lacking.0] = Message::Sent(Command::Restore(now));
                     }
                 }
@@ -133,14 +139,14 @@ impl RestartGuardModel {
 }
 
 impl Client {
-    /// Whether the client may ask the node: there is a connection, the node was observed just now,
-    /// and all nodes that were met have been announced to it.
+    /// Whether the client may send a command to the node: it is connected, has observed the node in
+    /// this time step, and has announced its current membership to the node.
     fn can_ask(&self, node: usize, now: u8) -> bool {
         let seen = self.seen[node].as_ref();
         seen.is_some_and(|seen| seen.is_up && seen.at == now && seen.told == self.list)
     }
 
-    /// Decides as `lease/attempt.rs` does.
+    /// Decides the attempt from the votes so far, as `lease/attempt.rs` does.
     fn decide(&mut self, now: u8) {
         for (i, message) in self.messages.iter().enumerate() {
             if let Message::Lost(_) = message {
@@ -164,7 +170,8 @@ impl State {
         self.clients.iter().filter(holds).count()
     }
 
-    /// Whether the second client has failed, or has won and stays the only holder.
+    /// Whether the search can stop at this state: the second client has failed, or has won while
+    /// the first client has no valid lease.
     pub(super) fn is_settled(&self) -> bool {
         let [first, second, ..] = self.clients.as_slice() else {
             return false;

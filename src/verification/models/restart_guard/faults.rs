@@ -93,6 +93,7 @@ impl State {
         Some(())
     }
 
+    /// Whether a client has observed the server's current process.
     fn is_met(&self, server: usize) -> bool {
         let record = self.servers[server].data.record.as_ref();
         record.is_some_and(|record| record.run == self.run_id(server))
@@ -107,8 +108,8 @@ impl State {
         (server.was_replica, server.has_replica) = (false, false);
     }
 
-    /// Commands that were not executed never are, and a client must observe the node again before
-    /// it uses it.
+    /// Closes all clients' connections to a node. Pending commands are lost, and each client must
+    /// observe the node again before using it.
     fn disconnect(&mut self, node: usize) {
         for client in &mut self.clients {
             if let Message::Sent(command) = client.messages[node] {

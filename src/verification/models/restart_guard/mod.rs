@@ -25,54 +25,59 @@ use stateright::{Model, Property};
 use crate::protocol::{LeaseState, Membership, NodeRecord};
 
 const NODES: usize = 3;
-/// When a search begins: after the quarantine of the first records.
+/// The time step at which a search begins. The quarantine of the initial records is over by then.
 const BEGIN: u8 = 20;
 
 const ONE_HOLDER: &str = "one holder at a time";
 
-/// The rule by which attempts count grants. All variants but the first are wrong, because one rule
-/// is left out.
+/// The rules by which attempts count grants. Every variant except `Shipped` deliberately omits a
+/// rule.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
     Shipped,
-    /// A restarted node counts although no client had noted that the process before it keeps every
-    /// write.
+    /// A restarted node counts even though no client had recorded that its previous process
+    /// persisted every write.
     DurabilityNotNoted,
+    /// The promotion of a replica is not treated as a state loss.
     PromotionIgnored,
-    /// A record that another process made counts, however young the record is.
+    /// A record that was created anew after a restart counts as intact, however recent it is.
     MadeRecordBelieved,
-    /// No client notices that another server is the node.
+    /// Clients do not notice that a different server has replaced a node's server.
     ServerNotNoticed,
+    /// A quarantine covers only the client's own `max_ttl`, and not those of other clients.
     OwnTtlAlone,
-    /// The announcements to other nodes are not read again before a quarantine ends.
+    /// The TTLs announced on other nodes are not read again before a quarantine ends.
     TtlNotReadAgain,
+    /// A node that was declared new keeps that status after a state loss.
     DeclarationKept,
+    /// Clients do not compare record versions, and so miss that a node has loaded old data.
     RollbackNotNoticed,
+    /// A quarantine ends one and a half steps too early.
     TooShort,
-    /// A new node of this machine votes at once although its process is young.
+    /// An unused local node votes immediately, even though its process has only just started.
     YoungBelieved,
-    /// A node that was flushed is taken for one that nobody has used.
+    /// A flushed node is treated as a node that no client has ever used.
     FlushedBelieved,
 }
 
 #[derive(Clone, Debug)]
 struct RestartGuardModel {
     rule: Rule,
-    /// The number of steps by which time advances.
+    /// The number of time steps in the search.
     steps: u8,
     menu: Vec<Fault>,
-    /// The configuration of all servers.
+    /// The initial persistence setting of all servers.
     config: Config,
     founding: InitialHistory,
-    /// Whether all nodes are addresses of this machine.
+    /// Whether all nodes run on the client's own machine.
     are_here: bool,
     clients: Vec<ClientSpec>,
     renewals: Renewals,
-    /// The steps before the search begins.
+    /// The steps that are applied before the search begins.
     script: Vec<Step>,
 }
 
-/// A client's settings and its aim.
+/// The configuration of a client in a scenario.
 #[derive(Clone, Debug)]
 struct ClientSpec {
     /// The client's `max_ttl`, which is also the TTL of its lease, in steps.
@@ -85,47 +90,50 @@ struct ClientSpec {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum ClientGoal {
     Lock,
-    /// As [`Lock`](Self::Lock), but only once the client has met all nodes.
+    /// The client tries to acquire the lock, but only after it has seen all nodes.
     LockAfterMeetingAll,
     ObserveOnly,
 }
 
-/// How the nodes began.
+/// The history of the nodes before the scenario starts.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum InitialHistory {
+    /// The nodes have been in use for a long time.
     LongAgo,
-    /// The nodes began long ago, and another server has alternated with one of them.
+    /// The nodes have been in use for a long time, and the fourth server has temporarily replaced
+    /// one of them.
     InTurns,
-    /// The nodes began just now, and were declared new.
+    /// The nodes have just been set up, and were declared new.
     Declared,
-    /// The nodes began long ago, and so did a server that nobody has used.
+    /// The nodes have been in use for a long time. The fourth server has run equally long, but no
+    /// client has used it.
     BesideIdle,
 }
 
-/// Whether holders renew their leases, once, and set the key again where it is missing.
+/// Whether each holder renews its lease once, and restores the key on nodes that have lost it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Renewals {
     No,
     Yes,
 }
 
-/// A fault of the node with this number.
+/// An event that the search may inject. The first field is the affected node, except in `Observe`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
-    /// The client with the first number observes the node with the second one, before that client
-    /// starts an attempt.
+    /// A client (the first field) observes a node (the second field) outside of an attempt.
     Observe(usize, usize),
     Restart(usize, DataLoss, Config),
-    /// The node forgets everything while it runs on.
+    /// The node loses all its data without a restart.
     Flush(usize),
     /// A first replica attaches to the node.
     Attach(usize),
-    /// The node's replica takes its place, without the lock.
+    /// The node's replica is promoted to master, without having received the lock's key.
     Promote(usize),
-    /// The node's name leads to the server with the second number from now on.
+    /// From now on, the node's address leads to another server (the second field).
     Swap(usize, usize),
+    /// The node's data is saved as a snapshot.
     Save(usize),
-    /// The node restarts with the saved data.
+    /// The node restarts from the saved snapshot.
     Load(usize),
 }
 
@@ -133,11 +141,12 @@ enum Fault {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum DataLoss {
     Nothing,
-    /// The latest writes: the locks.
+    /// The most recent writes, which are the lock keys. The record survives.
     Locks,
     All,
 }
 
+/// Whether a server persists every write before it replies.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
 enum Config {
     Durable,
@@ -147,30 +156,31 @@ enum Config {
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 struct State {
     now: u8,
-    /// The server that each node is.
+    /// For each node, the index of the server behind its address.
     names: [usize; NODES],
     servers: Vec<Server>,
     clients: Vec<Client>,
-    /// The faults of the menu that have happened, as a bit set.
+    /// The faults that have happened, as a bit set of indexes into `possible_faults`.
     happened: u8,
     saved: Option<Data>,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 struct Server {
-    /// The number of restarts, which is different for each process of the server.
+    /// The number of restarts so far, which identifies the server's current process.
     run: u8,
     replication: u8,
     was_replica: bool,
     has_replica: bool,
     config: Config,
     data: Data,
-    /// When the process began, and whether a client has used it.
+    /// The time step at which the process started.
     started: u8,
+    /// Whether a client has used the current process.
     is_used: bool,
 }
 
-/// The content of a server's file.
+/// The data that a server stores, and that a snapshot contains.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 struct Data {
     record: Option<NodeRecord>,
@@ -194,7 +204,7 @@ struct Client {
     sent_at: u8,
     renewed_at: u8,
     hold: LeaseState,
-    /// The last command to each node.
+    /// The state of the latest command to each node.
     messages: [Message; NODES],
 }
 
@@ -205,7 +215,7 @@ struct ObservedNode {
     at: u8,
     is_up: bool,
     replaced: Option<u8>,
-    /// The list that was announced to the node.
+    /// The membership that the client announced to the node.
     told: Membership,
 }
 
@@ -213,7 +223,7 @@ struct ObservedNode {
 enum Phase {
     Idle,
     Asking,
-    /// The client holds the lock; the lease itself says until when.
+    /// The client has acquired the lock. The lease's deadline says whether it still holds it.
     Holding,
     Renewing,
     /// The attempt failed; the keys that it set may be removed at any time.
@@ -224,7 +234,8 @@ enum Phase {
 enum Command {
     Acquire,
     Extend,
-    /// Set the key again, at this time, on a node that lacks it while the lease is alive.
+    /// Sets the key again on a node that has lost it while the lease is valid. The field is the
+    /// time at which the command was sent.
     Restore(u8),
 }
 
@@ -233,17 +244,18 @@ enum Message {
     None,
     Sent(Command),
     AcquireReply(Command, KeyReply),
-    /// The connection is gone.
+    /// The command is never executed, because the client has no usable connection to the node.
     Lost(Command),
 }
 
+/// Whether a command set or extended the key.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
 enum KeyReply {
     Yes,
     No,
 }
 
-/// A step; where it has two numbers, the first is a client and the second a node.
+/// A transition of the model. In a variant with two fields, they are a client and a node.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
     TimePasses,

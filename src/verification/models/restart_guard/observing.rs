@@ -15,7 +15,8 @@ use crate::types::{Eviction, GuardMode, Moment, Ttl};
 
 /// A step of time: longer than the observation interval and all margins.
 pub(super) const STEP: Duration = Duration::from_secs(10);
-/// The servers: the three nodes, and a fourth that was a node of other clients.
+/// The names of the servers: one for each of the three nodes, and a fourth that can replace one of
+/// them. In most scenarios, the fourth was a node of other clients.
 const SERVERS: [char; NODES + 1] = ['a', 'b', 'c', 'd'];
 
 impl RestartGuardModel {
@@ -61,7 +62,7 @@ impl RestartGuardModel {
     fn first_record(&self, server: usize) -> NodeRecord {
         let name = SERVERS[server];
         let is_declared = self.founding == InitialHistory::Declared;
-        let mut look = Observation {
+        let mut observation = Observation {
             run_id: &format!("{name}:0"),
             replication_id: "0",
             durability: durability(self.config),
@@ -76,9 +77,9 @@ impl RestartGuardModel {
             .into(),
             ..Observation::of_durable(if is_declared { micros(BEGIN) } else { 0 })
         };
-        let mut record = NodeRecord::after_observation(None, &look);
+        let mut record = NodeRecord::after_observation(None, &observation);
         if self.founding == InitialHistory::InTurns {
-            // The fourth server has been the second node for a time.
+            // The fourth server has temporarily replaced the second node's server.
             let others = SERVERS.into_iter().filter(|other| *other != name);
             let met = others.map(|other| {
                 let change = RecordVersion {
@@ -87,17 +88,17 @@ impl RestartGuardModel {
                 };
                 (other.to_string(), change)
             });
-            look.peers = met.collect();
+            observation.peers = met.collect();
             for list in ["2 of a b c", "2 of a c d"] {
-                look.membership = list.into();
-                record = NodeRecord::after_observation(Some(&record), &look);
+                observation.membership = list.into();
+                record = NodeRecord::after_observation(Some(&record), &observation);
             }
         }
         record
     }
 
-    /// Observes a node as its supervisor does, but in one step; in the library, a client that is
-    /// overtaken by another one begins again.
+    /// Observes a node as its supervisor does, but atomically. In the library, a client retries its
+    /// observation if another client has updated the record in the meantime.
     pub(super) fn observe(&self, state: &mut State, number: usize, node: usize) {
         let now = state.now;
         let server = state.names[node];
@@ -112,14 +113,14 @@ impl RestartGuardModel {
         let others: Vec<_> = others.filter_map(|i| client.seen[i].as_ref()).collect();
         let is_copy = others.iter().any(|other| is_of_old(other) && other.is_up);
         let own = client.seen[node].as_ref().filter(is_of_old);
-        let mut lacks = Vec::new();
+        let mut missing = Vec::new();
         if let Some(old) = &old
             && self.rule != Rule::RollbackNotNoticed
         {
             let known: Vec<_> = others.iter().map(|other| other.known()).collect();
-            lacks = missing_versions(old, &known);
+            missing = missing_versions(old, &known);
             let own = own.map(|own| own.record.version());
-            lacks.extend(own.filter(|met| !old.includes_version(met)));
+            missing.extend(own.filter(|met| !old.includes_version(met)));
         }
         let met = others
             .iter()
@@ -134,7 +135,7 @@ impl RestartGuardModel {
         let is_used = was_used && self.rule != Rule::FlushedBelieved;
         let is_believed = self.rule == Rule::YoungBelieved;
         let started = if is_believed { 0 } else { server.started };
-        let look = Observation {
+        let observation = Observation {
             run_id: &run_id,
             replication_id: &server.replication.to_string(),
             was_replica: server.was_replica && self.rule != Rule::PromotionIgnored,
@@ -143,7 +144,7 @@ impl RestartGuardModel {
             // The id is derived from the process, so that a wiped node gets a new id each time.
             new_id: run_id.replace(':', ""),
             is_copy,
-            missing_versions: lacks,
+            missing_versions: missing,
             max_ttl: ttl(self.clients[number].ttl),
             client_age: STEP * u32::from(now - since),
             membership: client.list.clone(),
@@ -151,7 +152,7 @@ impl RestartGuardModel {
             peers: met,
             ..Observation::of_durable(micros(now))
         };
-        let mut record = NodeRecord::after_observation(old.as_ref(), &look);
+        let mut record = NodeRecord::after_observation(old.as_ref(), &observation);
         if self.rule == Rule::DeclarationKept {
             record.is_declared_new |=
                 old.is_some_and(|old| old.is_declared_new && old.id == record.id);
@@ -160,7 +161,7 @@ impl RestartGuardModel {
         server.data.record = Some(record);
     }
 
-    /// Whether a node's answers count, as the client concludes it.
+    /// The eligibility of `node`, as the client derives it from its observations.
     pub(super) fn standing(
         &self,
         state: &State,
@@ -173,9 +174,11 @@ impl RestartGuardModel {
         let known = |seen: &Option<ObservedNode>| {
             let mut known = seen.as_ref()?.known();
             let record = known.record_mut();
-            // A wiped node is also another node, which hides that another process made its record.
-            let are_alike = is_left_out(&[Rule::MadeRecordBelieved, Rule::ServerNotNoticed]);
-            if are_alike {
+            // A wiped node also gets a new id, and so looks like a replaced server. That check
+            // would hide the omission of the rule for recreated records, so it is disabled as well.
+            let ignores_replacement =
+                is_left_out(&[Rule::MadeRecordBelieved, Rule::ServerNotNoticed]);
+            if ignores_replacement {
                 record.memberships.clear();
             }
             let is_of_another_process =
@@ -187,7 +190,7 @@ impl RestartGuardModel {
                 let announced = &mut record.announced_ttls;
                 announced.retain(|ttl, _| *ttl == max_ttl.as_millis());
             }
-            known.replaced_at = known.replaced_at.filter(|_| !are_alike);
+            known.replaced_at = known.replaced_at.filter(|_| !ignores_replacement);
             if is_left_out(&[Rule::TtlNotReadAgain]) {
                 known.reading.sent = at(state.now);
             }
@@ -201,16 +204,17 @@ impl RestartGuardModel {
             all_nodes_local: self.are_here,
         };
         let known = state.clients[number].seen.each_ref().map(known);
-        let mut standing = guard.eligibility(node, &known, purpose);
-        let counts = &mut standing.counts_during;
+        let mut eligibility = guard.eligibility(node, &known, purpose);
+        let counts = &mut eligibility.counts_during;
         if is_left_out(&[Rule::TooShort]) {
             counts.start = counts.start.saturating_sub(STEP + STEP / 2);
         }
-        // Introducing nodes to each other requires observing them again as well.
+        // Announcing nodes to each other also forces a new observation, which would hide the
+        // omission of these rules.
         if is_left_out(&[Rule::ServerNotNoticed, Rule::TtlNotReadAgain]) {
             counts.end = Moment::NEVER;
         }
-        standing
+        eligibility
     }
 }
 
@@ -268,9 +272,9 @@ fn durability(config: Config) -> Durability {
     }
 }
 
-/// A client is about to ask for a lock.
-pub(super) fn ask(lasts: u8, now: u8) -> LeaseState {
-    LeaseState::exact(Quorum::majority(NODES), ttl(lasts), Fence::Off, at(now))
+/// Creates the lease state for an attempt that starts at step `now`.
+pub(super) fn ask(ttl_steps: u8, now: u8) -> LeaseState {
+    LeaseState::exact(Quorum::majority(NODES), ttl(ttl_steps), Fence::Off, at(now))
 }
 
 pub(super) fn ttl(steps: u8) -> Ttl {

@@ -1,4 +1,4 @@
-//! The searches of this model.
+//! The scenarios in which the restart guard model is checked.
 
 use super::super::{self as models, BOUNDS, Bounds, find, search, these};
 use super::{
@@ -17,7 +17,8 @@ fn observer(ttl: u8, aim: ClientGoal) -> ClientSpec {
     }
 }
 
-/// The first client has met all nodes and holds the lock on nodes 0 and 1; then other clients come.
+/// The first client has seen all nodes, and holds the lock on nodes 0 and 1. The other clients
+/// start afterwards.
 fn scenario(rule: Rule, menu: &[Fault]) -> RestartGuardModel {
     RestartGuardModel {
         rule,
@@ -26,7 +27,7 @@ fn scenario(rule: Rule, menu: &[Fault]) -> RestartGuardModel {
         config: Config::Durable,
         founding: InitialHistory::LongAgo,
         are_here: false,
-        // The third client observes node 1 at any time before the second comes.
+        // The third client may observe node 1 at any time before the second client starts.
         clients: vec![
             observer(2, LOCK),
             observer(2, LOCK),
@@ -37,7 +38,7 @@ fn scenario(rule: Rule, menu: &[Fault]) -> RestartGuardModel {
     }
 }
 
-/// Node 1 restarts as a server that keeps every write.
+/// A fault in which node 1 restarts as a server that persists every write.
 fn restart(lost: DataLoss) -> Fault {
     Fault::Restart(1, lost, Config::Durable)
 }
@@ -47,8 +48,8 @@ fn wiped(rule: Rule) -> RestartGuardModel {
     scenario(rule, &[restart(DataLoss::All), restart(DataLoss::Nothing)])
 }
 
-/// The server is weak at first, and durable when it is observed again. The record survives, but not
-/// the locks.
+/// The server is not durable at first, but is durable when it is observed after a restart. The
+/// record survives the restart, but the locks do not.
 fn weak(rule: Rule) -> RestartGuardModel {
     RestartGuardModel {
         config: Config::Weak,
@@ -74,6 +75,7 @@ fn attached(rule: Rule) -> RestartGuardModel {
     }
 }
 
+/// A node that was declared new restarts, and loses its locks or all its data.
 fn declared(rule: Rule) -> RestartGuardModel {
     let lost = [DataLoss::Locks, DataLoss::All].map(|lost| Fault::Restart(1, lost, Config::Weak));
     RestartGuardModel {
@@ -83,7 +85,7 @@ fn declared(rule: Rule) -> RestartGuardModel {
     }
 }
 
-/// Another server, which is old, becomes node 1; then the first one comes back.
+/// Another long-running server replaces node 1, and later the original server returns.
 fn swapped(rule: Rule) -> RestartGuardModel {
     RestartGuardModel {
         steps: 6,
@@ -91,7 +93,7 @@ fn swapped(rule: Rule) -> RestartGuardModel {
     }
 }
 
-/// As `swapped`, with a server that has been the node before.
+/// Another server replaces node 1, as in `server_replaced`, but it has served as that node before.
 fn in_turns(rule: Rule) -> RestartGuardModel {
     RestartGuardModel {
         founding: InitialHistory::InTurns,
@@ -108,8 +110,8 @@ fn unequal(rule: Rule) -> RestartGuardModel {
     model
 }
 
-/// The second client observed a node before the holder came, and cannot observe it again when it
-/// wants the lock.
+/// The second client observed a node before the holder started, and cannot observe that node again
+/// when it tries to acquire the lock.
 fn stale(rule: Rule) -> RestartGuardModel {
     let mut model = unequal(rule);
     model.clients[0] = ClientSpec {
@@ -129,19 +131,19 @@ fn stale(rule: Rule) -> RestartGuardModel {
     model
 }
 
-/// The node restarts, is observed, and restarts with an older file.
+/// The node restarts, is observed, and then restarts from an older snapshot.
 fn rolled_back(rule: Rule) -> RestartGuardModel {
     let kept = restart(DataLoss::Nothing);
     let mut model = scenario(rule, &[Fault::Load(1)]);
-    // The holder comes after the node has restarted once.
+    // The holder starts after the node's first restart.
     model.menu.extend([Fault::Save(1), kept]);
     let before = [Step::Happens(Fault::Save(1)), Step::Happens(kept)];
     model.script.splice(0..0, before);
     model
 }
 
-/// A holder that renews sets its key again where it is missing. Both nodes that granted the lock
-/// restart.
+/// Both nodes that granted the lock restart. The holder renews its lease, and restores the key on
+/// the nodes that have lost it.
 fn healed(rule: Rule) -> RestartGuardModel {
     let lost = [0, 1].map(|node| Fault::Restart(node, DataLoss::All, Config::Weak));
     let mut model = RestartGuardModel {
@@ -153,7 +155,8 @@ fn healed(rule: Rule) -> RestartGuardModel {
     model
 }
 
-/// A holder that has not met all of its nodes announces the nodes that it uses.
+/// A server is replaced while the holder has an unseen node, and so has announced an incomplete
+/// voter set.
 fn partly_met(rule: Rule) -> RestartGuardModel {
     let mut model = scenario(rule, &[Fault::Swap(1, 3)]);
     model.founding = InitialHistory::InTurns;
@@ -166,7 +169,7 @@ fn partly_met(rule: Rule) -> RestartGuardModel {
     model
 }
 
-/// Servers of this machine keep nothing on a disk. All of them restart.
+/// All servers are local and have no persistence, and all of them restart.
 fn here(rule: Rule) -> RestartGuardModel {
     let restarts = ALL.map(|node| Fault::Restart(node, DataLoss::All, Config::Weak));
     RestartGuardModel {
@@ -176,7 +179,7 @@ fn here(rule: Rule) -> RestartGuardModel {
     }
 }
 
-/// The same, where all load a snapshot from before the lock.
+/// All servers are local, and restart from snapshots that were taken before the lock was acquired.
 fn here_loaded(rule: Rule) -> RestartGuardModel {
     let restarts = ALL.map(|node| Fault::Restart(node, DataLoss::Locks, Config::Weak));
     let mut model = here(rule);
@@ -184,8 +187,8 @@ fn here_loaded(rule: Rule) -> RestartGuardModel {
     model
 }
 
-/// The same, where all are flushed before the next client comes. Nobody can notice it between an
-/// observation and a grant.
+/// All servers are local, and are flushed before the next client starts. The flushes are part of
+/// the setup, because no client could detect a flush between an observation and a grant.
 fn flushed(rule: Rule) -> RestartGuardModel {
     let flushes = ALL.map(Fault::Flush);
     let mut model = RestartGuardModel {
@@ -198,7 +201,7 @@ fn flushed(rule: Rule) -> RestartGuardModel {
     model
 }
 
-/// The same, where the address of one comes to lead to another server.
+/// All servers are local, and another server takes over the address of one node.
 fn here_swapped(rule: Rule) -> RestartGuardModel {
     RestartGuardModel {
         are_here: true,
@@ -206,8 +209,8 @@ fn here_swapped(rule: Rule) -> RestartGuardModel {
     }
 }
 
-/// The address of one comes to lead to a server that nobody has used, and the next client cannot
-/// reach the node that would tell of the holder.
+/// All servers are local, and an unused server takes over the address of one node. The next client
+/// cannot reach the node whose record would reveal the holder.
 fn here_idle(rule: Rule) -> RestartGuardModel {
     let mut model = RestartGuardModel {
         are_here: true,
@@ -267,7 +270,7 @@ fn no_two_leases_overlap_whatever_nodes_forget() {
 #[test]
 fn each_rule_is_needed() {
     if BOUNDS == Bounds::Full {
-        // In this scenario other rules catch what the missing rule would.
+        // In this scenario, other rules compensate for the omitted rule.
         let wiped = wiped(Rule::ServerNotNoticed);
         search(
             "restarts, wiped, and no lists",
