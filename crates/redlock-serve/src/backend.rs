@@ -19,12 +19,12 @@ use crate::transaction::{
 use crate::unconfirmed::UnconfirmedReleases;
 use redlock_resp::{Reply, Request};
 
-/// How often a command is tried when other clients keep changing the lock between its read and its
-/// write.
+/// The maximum number of times that a command is tried when other clients keep changing the lock
+/// between its read and its write.
 const TRIES_MAX: usize = 16;
 
-/// The minimum TTL of a lock on the nodes. A client that keeps a lock for the remainder of a period
-/// may request less.
+/// The minimum TTL of a lock on the nodes. A shorter TTL is raised to this one. A client may
+/// request such a TTL when it keeps a lock only for the remainder of a period.
 const MIN_TTL: Duration = Duration::from_millis(10);
 
 /// The bytes that are percent-encoded when a value is stored, in addition to non-ASCII bytes. `%`
@@ -90,7 +90,7 @@ impl Lock {
         &self.client.server.locks
     }
 
-    /// The last lock of this name that the connection acquired or read.
+    /// Returns the last lock of this name that the connection acquired or read.
     fn last(&self) -> Option<LastLock> {
         let whose = LockUser::Connection(self.client.connection);
         self.locks().last.get(whose, &self.name)
@@ -224,8 +224,8 @@ impl Lock {
     }
 
     /// Runs commands on a draft of the lock, and then applies their change on the nodes, provided
-    /// that the lock is still in the state that the commands saw. The guessed states in `likely`
-    /// are tried first, which saves a read from the nodes if a guess is right.
+    /// that the lock is still in the state that the commands saw. The states in `guesses` are tried
+    /// first, which saves a read from the nodes if a guess is right.
     ///
     /// # Errors
     ///
@@ -261,8 +261,8 @@ impl Lock {
         ))
     }
 
-    /// Makes one try of [`run_transaction`](Self::run_transaction), with the state `found` that was
-    /// read after `asked`. Returns `None` if the lock is no longer in that state.
+    /// Makes one try of [`run_transaction`](Self::run_transaction), with the state `found`, whose
+    /// read began at `started_at`. Returns `None` if the lock is no longer in that state.
     async fn try_transaction(
         &self,
         found: Option<&HeldLock>,
@@ -311,8 +311,9 @@ impl Lock {
         if is_same { reply } else { Ok(Reply::NilArray) }
     }
 
-    /// Applies a change on the nodes. Returns `false` if, at some time after `since`, the lock was
-    /// not in the state `found`, which was read or guessed.
+    /// Applies a change on the nodes. The change expects the lock to be in the state `found`, which
+    /// was read or guessed. Returns `false` if the lock was in another state at some time after
+    /// `since`.
     async fn apply_change(
         &self,
         change: Change,
@@ -373,8 +374,8 @@ impl Lock {
         if held.owner == Owner::Other {
             return Ok(false);
         }
-        // Read this before the release: afterwards, another thread of the host may acquire the next
-        // lock.
+        // Read the host's last lock before the release. After the release, another thread on that
+        // host may acquire the lock and replace the entry.
         let of_host = self.last_of_host();
         let releasing = release(self.lock.clone(), held.clone(), self.last());
         let mut releasing = Box::pin(releasing);
@@ -417,9 +418,9 @@ impl Lock {
         })
     }
 
-    /// Tries to acquire the lock, and returns whether that succeeded. If another attempt has found
-    /// the lock held after `since`, and it was not released here since, returns `false` without
-    /// contacting the nodes.
+    /// Tries to acquire the lock, and returns whether that succeeded. Returns `false` without
+    /// contacting the nodes if another attempt found the lock held after `since`, and no client of
+    /// this server has released the lock after that attempt.
     async fn take(&self, value: &[u8], ttl: Duration, since: Instant) -> Result<bool, Refusal> {
         let ttl = self.validate_ttl(ttl)?;
         let attempts = &self.turn.attempts;
@@ -490,14 +491,15 @@ impl Lock {
             return held_by(stored, left);
         }
         HeldLock {
-            // The value includes the random part, so no client of this server mistakes it for its
-            // own.
+            // The value includes the token's random part, so no client of this server mistakes the
+            // lock for its own.
             value: stored.as_bytes().to_vec(),
             remaining: left,
             owner: Owner::Other,
         }
     }
 
+    /// Stores a lock that was just read as the connection's last lock, if its token is known.
     fn remember(&self, found: Option<&HeldLock>) {
         if let Some(held) = found
             && let Owner::Token(token) = &held.owner
@@ -524,9 +526,9 @@ impl Lock {
     }
 }
 
-/// Releases a lock, by its token if the token is known or the connection acquired the lock, and
-/// otherwise by its value. A release by token is a single command, which is retried until every
-/// node has replied. A release by value needs a second command.
+/// Releases a lock. Uses the token if `held` contains it, or if the connection's last lock has the
+/// same value. Otherwise releases the lock by its value. A release by token is a single command,
+/// which is retried until every node has replied. A release by value needs a second command.
 async fn release(
     lock: TokenLock,
     held: HeldLock,
@@ -544,7 +546,7 @@ async fn release(
     lock.release_of_value(&encode_value(&held.value)).await
 }
 
-/// The state of a lock that was acquired through `redlock serve` with this token.
+/// Returns the state of a lock that was acquired through `redlock serve` with this token.
 fn held_by(token: &str, left: Option<Duration>) -> HeldLock {
     HeldLock {
         value: value_from_token(token),

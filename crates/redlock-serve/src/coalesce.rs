@@ -42,7 +42,8 @@ impl AttemptQueue {
 #[derive(Clone, Debug)]
 pub(crate) struct AttemptOutcome {
     pub(crate) at: Instant,
-    /// `Ok` if the lock was held; an error if too few nodes replied.
+    /// `Ok` if the lock was held at that time, by this attempt or by another holder. An error if
+    /// too few nodes replied.
     pub(crate) is_held: Result<(), Refusal>,
 }
 
@@ -74,7 +75,7 @@ impl AttemptQueues {
 impl Drop for QueueTicket {
     fn drop(&mut self) {
         let mut names = self.turns.lock();
-        // Only this reference and the map's are left.
+        // Remove the queue if only this ticket and the map still refer to it.
         if Arc::strong_count(&self.attempts) == 2 {
             names.remove(&self.name);
         }

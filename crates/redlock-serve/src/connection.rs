@@ -73,8 +73,8 @@ async fn run_session(
             break;
         }
         let has_room = running.replies.len() < RUNNING_MAX && output.len() < REQUEST_BYTES_MAX;
-        // No branch may await in its body: this loop polls commands that other connections may be
-        // waiting for.
+        // No `select!` branch may await in its body. That would suspend this connection's commands,
+        // and other connections may be waiting for them.
         tokio::select! {
             biased;
             Some(reply) = running.replies.next() => {

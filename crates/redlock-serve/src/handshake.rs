@@ -69,7 +69,7 @@ pub(crate) fn handle_command(
         ("CONFIG", [subcommand, names @ ..]) if upper_keyword(subcommand) == "GET" => {
             Ok(config_get(names))
         }
-        // Tools request the command list, but work with an empty one.
+        // Some tools request the list of commands, but they also work if the list is empty.
         ("COMMAND", [count]) if upper_keyword(count) == "COUNT" => Ok(Reply::Int(0)),
         ("COMMAND", _) => Ok(Reply::Array(Vec::new())),
         ("ROLE", []) => Ok(Reply::Array(vec![
@@ -113,6 +113,7 @@ pub(crate) fn handle_command(
     })
 }
 
+/// The refusal of a command that waits for a notification. Clients of this server must poll.
 fn refuse_blocking_wait() -> Refusal {
     Refusal::Lock("nobody is notified here: ask for the lock again and again".to_owned())
 }

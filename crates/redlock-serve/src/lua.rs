@@ -85,7 +85,8 @@ pub(crate) fn run(
     ran.map_err(|error| {
         let text = error.to_string();
         let first = text.lines().next().unwrap_or_default();
-        // Not an `ERR`: the script may be valid on a single Redis, which offers more functions.
+        // The error must not begin with `ERR`: the script may be valid on a single Redis, which
+        // offers more functions.
         Refusal::Lock(format!("Error running script: {first}"))
     })
 }

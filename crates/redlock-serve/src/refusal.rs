@@ -5,16 +5,18 @@ use crate::metrics;
 
 /// The reason why a command is not executed.
 ///
-/// phpredis returns `false` for an error that begins with `ERR`, and throws all other errors. But
-/// `false` also means "the lock is held" and "the key was new". So an error begins with `ERR` only
-/// if a single Redis of the version that we report would return an error too.
+/// phpredis returns `false` for an error that begins with `ERR`, and throws all other errors.
+/// However, `false` also means "the lock is held" or "the key was new", so a program would misread
+/// the error. So an error begins with `ERR` only if a single Redis of the version that we report
+/// would return an error too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// An error that a single Redis would return too. The text includes the error code.
     Redis(String),
     /// A command that a single Redis would execute, but that has nothing to do with locks.
     NotServed(String),
-    /// A lock command that a single Redis would execute, but that a quorum cannot or should not.
+    /// A lock command that a single Redis would execute, but that is impossible or unsafe on a
+    /// quorum of nodes.
     Lock(String),
     /// Too few nodes replied.
     Outage(String),
@@ -31,7 +33,7 @@ impl Refusal {
     }
 
     /// The refusal of an unknown subcommand. Clients try subcommands of any Redis version, and
-    /// carry on without them.
+    /// continue if a subcommand is refused.
     pub(crate) fn unknown_subcommand(command: &str, subcommand: &str) -> Self {
         Self::Redis(format!(
             "ERR unknown subcommand '{subcommand}' of '{command}': {LOCKS_ONLY_HINT}"
@@ -60,8 +62,8 @@ impl Refusal {
     }
 
     /// Converts the refusal into an `ERR` reply to a command that is being queued in a transaction.
-    /// phpredis would throw any other error and stay inside the transaction. There it returns an
-    /// object for every command, which programs mistake for success.
+    /// For any other error, phpredis would throw an exception and stay in transaction mode. In that
+    /// mode it returns an object for every command, which programs mistake for success.
     pub(crate) fn for_queued_command(&self) -> Self {
         Self::Redis(format!("ERR not in a transaction: {}", self.text()))
     }

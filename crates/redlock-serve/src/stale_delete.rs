@@ -5,8 +5,8 @@
 //! between these steps and another client acquires it, the program deletes the other client's lock.
 //! Normally a `DEL` removes whichever lock is there. The exception is the first `DEL` after the
 //! connection's last lock of that name has expired unreleased: this `DEL` leaves another holder's
-//! lock alone. Threads that share a connection pool may delete over any connection, so a lock that
-//! was acquired from the same host still counts as their own.
+//! lock alone. Threads that share a connection pool may delete over any connection, so this `DEL`
+//! still removes a lock that was acquired from the same host.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

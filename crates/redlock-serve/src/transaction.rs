@@ -30,7 +30,7 @@ pub(crate) enum Owner {
 }
 
 impl HeldLock {
-    /// A lock that is assumed to have been acquired with this value.
+    /// Creates a guessed state: the lock is held, and was acquired with this value.
     pub(crate) fn with_value(value: &[u8]) -> Self {
         Self {
             value: value.to_vec(),
@@ -129,8 +129,8 @@ impl<'a> LockDraft<'a> {
         reply
     }
 
-    /// Runs one command of a script. Works like [`call`](Self::call), but also accepts the commands
-    /// with which a release script wakes waiters.
+    /// Runs one command of a script. Works like [`run_command`](Self::run_command), but also
+    /// accepts the commands with which a release script wakes waiters.
     pub(crate) fn call_from_script(&mut self, request: &[Vec<u8>]) -> Result<Reply, Refusal> {
         match self.signals.intercept(request, self.name) {
             Some(reply) => Ok(reply),
@@ -418,7 +418,8 @@ impl SetOptions {
                     parsed.keeps_ttl = true;
                     continue;
                 }
-                // Not an `ERR`: phpredis would mistake that for the reply that the lock was free.
+                // The error must not begin with `ERR`: phpredis would return `false`, which for
+                // `SET` with `GET` means that the lock was free.
                 "GET" => return Err(Refusal::Lock("'SET' with GET is not served".to_owned())),
                 other => return Err(Refusal::syntax(&format!("'SET' with {other} is no lock"))),
             };

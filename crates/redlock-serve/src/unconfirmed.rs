@@ -13,9 +13,9 @@ use crate::backend::now;
 /// The maximum number of lock names that are kept. The names are only used for logging.
 const NAMES_MAX: usize = 10_000;
 
-/// How long a quorum must be back before all unconfirmed releases count as done. A node that hung
-/// first works through its unread input, and then gets the retried releases, of which the first two
-/// are a second apart.
+/// How long a quorum must have been reachable again before all unconfirmed releases count as done.
+/// A node that has recovered from a hang first processes its unread input, and only then receives
+/// the retried releases. The first two retries are one second apart.
 const RELEASED_AFTER: Duration = Duration::from_secs(4);
 
 /// Interval between two checks of whether the nodes are connected again.

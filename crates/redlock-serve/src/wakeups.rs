@@ -17,7 +17,7 @@ pub(crate) struct WakeupCommands {
 }
 
 impl WakeupCommands {
-    /// Returns a stand-in reply if `request` may be part of a wake-up and does not act on `lock`.
+    /// Returns a fake reply if `request` may be part of a wake-up and does not act on `lock`.
     /// Returns `None` for any other command.
     pub(crate) fn intercept(&mut self, request: &[Vec<u8>], lock: &[u8]) -> Option<Reply> {
         let (command, arguments) = split_command(request);

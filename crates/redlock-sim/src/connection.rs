@@ -14,8 +14,8 @@ pub struct ConnectionId(pub(crate) u64);
 pub(crate) struct Connection {
     input: Vec<u8>,
     output: Vec<u8>,
-    /// Messages that this connection has published to itself. Since Redis 7.2 they follow the
-    /// reply.
+    /// Messages that this connection has published to itself. Since Redis 7.2, they are sent after
+    /// the reply to the publishing command.
     deferred: Vec<Reply>,
     pub(crate) protocol: Protocol,
     pub(crate) db: usize,

@@ -105,8 +105,8 @@ impl Server {
         self.state.replication.replicas = self.state.replication.replicas.saturating_sub(1);
     }
 
-    /// Makes this server a replica of `master`, with the data that the master had `behind` ago by
-    /// its own clock.
+    /// Makes this server a replica of `master`, with a replication lag of `behind`: the replica
+    /// gets the data that the master had at `master_now` minus `behind`.
     pub fn follow(&mut self, master: &Self, behind: Duration, master_now: WallTime) {
         self.state.keyspace = master.state.keyspace.clone();
         self.state.keyspace.undo_after(master_now.before(behind));

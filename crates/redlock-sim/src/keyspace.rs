@@ -7,8 +7,8 @@ use std::time::Duration;
 use crate::sorted_set::SortedSet;
 use crate::time::WallTime;
 
-/// How long changes stay in the journal. This must exceed both the period that a crash loses and
-/// the lag of a replica.
+/// How long changes stay in the journal. This must exceed both the period whose writes are lost in
+/// a crash, and the replication lag of a replica.
 const JOURNAL_RETENTION: Duration = Duration::from_secs(5);
 
 /// The full address of a key: its database number and its name.

@@ -17,7 +17,7 @@ pub(crate) struct Range {
     max: Bound,
 }
 
-/// The lower or upper bound of a [`Range`].
+/// The lower or upper bound of a [`ScoreRange`].
 #[derive(Clone, Copy, Debug)]
 struct Bound {
     score: f64,

@@ -22,7 +22,8 @@ const NODES: usize = 3;
 /// paused node.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A memory-backed directory, where `appendfsync always` costs no time and does not wear the disk.
+/// A memory-backed directory, where `appendfsync always` adds no latency and does not wear the
+/// disk.
 const SHM_DIRECTORY: &str = "/dev/shm";
 
 /// Free space required for the files of one node. An AOF is rewritten once it reaches 64 MB, and
@@ -130,8 +131,8 @@ impl LocalClusterBuilder {
         self.directive("cluster-enabled", "yes")
     }
 
-    /// Skips declaring the nodes new, the step that `redlock init` performs for other nodes. The
-    /// nodes are then in quarantine until they have been up for longer than any lock lasts.
+    /// Does not declare the nodes new. Outside tests, `redlock init` performs that step. The nodes
+    /// are then in quarantine until they have been up for longer than any lock lasts.
     pub fn undeclared(mut self) -> Self {
         self.are_declared = false;
         self

@@ -73,8 +73,8 @@ pub struct LocalCluster {
     control_ports: Vec<u16>,
     command_timeout: Duration,
     pub(super) memory: MemoryLimits,
-    // Field order matters: the directory is dropped after the processes and before `setup`, so that
-    // the cleanup process finds nothing left to do.
+    // Field order matters: the directory is dropped after the processes, and before `setup`, which
+    // owns the cleanup process. The cleanup process then finds nothing left to do.
     directory: TempDir,
     setup: Setup,
 }

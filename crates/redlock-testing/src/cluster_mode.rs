@@ -101,7 +101,7 @@ fn add_slots(
     cluster.command(node, &command).map(drop)
 }
 
-/// Repeats a command until its reply satisfies `is_wanted`, for at most `FORM_LIMIT`.
+/// Repeats a command until its reply satisfies `is_wanted`, for at most `FORMATION_TIMEOUT`.
 fn poll_until_reply(
     cluster: &LocalCluster,
     node: usize,

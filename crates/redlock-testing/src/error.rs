@@ -9,8 +9,9 @@ use super::server::NodeState;
 
 /// Why a [`LocalCluster`](super::LocalCluster) could not be started, changed or queried.
 ///
-/// No variant says anything about the code under test, except [`NoAnswer`](Self::NoAnswer) and
-/// [`Unreachable`](Self::Unreachable), which are the expected symptoms of a fault.
+/// [`NoAnswer`](Self::NoAnswer) and [`Unreachable`](Self::Unreachable) are the expected symptoms of
+/// an injected fault. All other variants are problems of the test setup, and say nothing about the
+/// code under test.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {

@@ -63,7 +63,8 @@ impl Reply {
     }
 }
 
-/// Sends one command like [`call`], and maps an IO error to the [`ClusterError`] for `node`.
+/// Sends one command like [`connect_and_call`], and maps an IO error to the [`ClusterError`] for
+/// `node`.
 pub(super) fn call_node(
     node: usize,
     address: SocketAddr,

@@ -23,7 +23,7 @@ use super::wait::poll;
 const START_LIMIT: Duration = Duration::from_secs(20);
 
 /// Timeout of one readiness check of a starting server. The check is repeated until
-/// [`START_LIMIT`].
+/// [`START_TIMEOUT`].
 const READY_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Timeout for SIGSTOP to take effect, which happens when the process returns from a system call.

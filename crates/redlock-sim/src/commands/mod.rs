@@ -35,8 +35,8 @@ enum Effect {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sender {
     Client,
-    /// A script. Once it `has_written`, the memory limit is ignored, because Redis does not abort a
-    /// script halfway.
+    /// The command comes from a script. After the script's first write (`has_written`), the memory
+    /// limit is ignored, because Redis does not abort a script halfway.
     Script {
         has_written: bool,
     },
@@ -123,7 +123,7 @@ pub(crate) fn run(state: &mut State, call: &Call<'_>, sender: Sender) -> Reply {
         return no_permission(&name, sender);
     }
     if state.replication.is_replica {
-        // A replica leaves the memory limit to its master.
+        // A replica does not enforce the memory limit; only its master does.
         if writes(&name) {
             return error(READ_ONLY);
         }

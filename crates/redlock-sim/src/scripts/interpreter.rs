@@ -140,7 +140,8 @@ impl Interpreter {
 fn list(lua: &Lua, words: &[Vec<u8>]) -> mlua::Result<Table> {
     let texts = words.iter().map(|word| std::str::from_utf8(word));
     match texts.collect::<Result<Vec<_>, _>>() {
-        // A `&str` is passed to Lua in one step, whereas each byte string needs a handle.
+        // This is the fast path: `mlua` pushes a `&str` directly, but creates a handle for each
+        // byte string.
         Ok(texts) => lua.create_sequence_from(texts),
         Err(_) => lua.create_sequence_from(words.iter().map(|word| mlua::BString::from(&word[..]))),
     }

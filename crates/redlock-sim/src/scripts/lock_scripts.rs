@@ -6,9 +6,12 @@
 use super::native::{Native, Redis};
 use redlock_resp::Reply;
 
-/// This constant and the next two mirror those in `notify.lua`.
+/// The maximum number of disconnected clients that one search removes. This constant and the next
+/// two mirror those in `notify.lua`.
 const GONE_MAX: usize = 100;
+/// The maximum TTL, in milliseconds, of a queue in which all clients poll every second.
 const ALL_LOOK: i64 = 10_000;
+/// Above this ticket, a score cannot distinguish one microsecond from the next.
 const LAST_TICKET: i64 = 1 << 53;
 
 /// Returns the Rust implementation of the library's script called `name`. This crate and the
@@ -19,7 +22,7 @@ pub fn lock_script(name: &str) -> Native {
         "ACQUIRE_MANY" => acquire_many,
         "ACQUIRE_SHARED" => acquire_shared,
         "ACQUIRE_SLOT" => acquire_slot,
-        // In-process nodes count as declared new from the start.
+        // In-process nodes are declared new from the start, so every declaration is a repeat.
         "DECLARE" => |_| Reply::Bulk(b"again".to_vec()),
         "EXTEND" => extend,
         "EXTEND_SHARED" => extend_shared,
@@ -284,8 +287,8 @@ fn notify_and_reply(redis: &mut Redis<'_>, removed: Vec<i64>) -> Reply {
     Reply::Bulk(answers.into_iter().flat_map(digits).collect())
 }
 
-/// Notifies the next waiter if the key is free, unless a notified waiter is still expected. Returns
-/// 2 if a waiter was notified, and 0 otherwise.
+/// Notifies the next waiter if the key is free, unless an earlier notified waiter still has time
+/// for its attempt. Returns 2 if a waiter was notified, and 0 otherwise.
 fn notify_if_free(
     redis: &mut Redis<'_>,
     queue: &[u8],
@@ -539,6 +542,8 @@ fn batch_reply(answers: Vec<Reply>) -> Reply {
 
 // Ports of the functions in `notify.lua`.
 
+/// Returns how many milliseconds a notified client has left for its attempt, or 0 if no client was
+/// notified within the last `grace` milliseconds.
 fn expected_for(redis: &mut Redis<'_>, queue: &[u8], grace: i64) -> i64 {
     let called: [&[u8]; 8] = [
         b"ZRANGEBYSCORE",
@@ -577,6 +582,7 @@ fn held_for(redis: &mut Redis<'_>, lock: &[u8]) -> (i64, Vec<u8>) {
     first.unwrap_or((-2, lock.to_vec()))
 }
 
+/// Returns the reader that expires last, or `None` if the key is not a set of readers with a TTL.
 fn last_reader(redis: &mut Redis<'_>, lock: &[u8]) -> Option<Vec<u8>> {
     reader(redis, lock).filter(|_| pttl(redis, lock) != -1)
 }
@@ -601,6 +607,7 @@ fn mark_notified(redis: &mut Redis<'_>, queue: &[u8], channel: &[u8]) {
     redis.call(&[b"ZADD", queue, b"XX", &called, channel]);
 }
 
+/// Notifies the first client in the queue that it is first, if its poll interval may be long.
 fn tell_first(redis: &mut Redis<'_>, queue: &[u8], resource: &[u8]) {
     if pttl(redis, queue) <= ALL_LOOK {
         return;
@@ -625,6 +632,9 @@ fn notify_next(
     Some(channel)
 }
 
+/// Publishes a message to the first subscribed client, and returns its channel. Removes the
+/// disconnected clients ahead of that client. `me` counts as subscribed, and gets no message. If
+/// the ticket `behind` is given, the search starts after that ticket.
 fn publish_to_first(
     redis: &mut Redis<'_>,
     queue: &[u8],
@@ -712,6 +722,7 @@ fn prolong(redis: &mut Redis<'_>, key: &[u8], millis: i64) {
     }
 }
 
+/// Returns the server's time, in microseconds since the Unix epoch.
 fn micros(redis: &mut Redis<'_>) -> i64 {
     call_for_strings(redis, &[b"TIME"])
         .iter()

@@ -2,7 +2,8 @@
 //! feature `lua`, only scripts with a Rust implementation can run.
 //!
 //! There is one difference from a real server: if a script catches an error of `redis.call` with
-//! Lua's own `pcall`, the error is not a table. With `redis.pcall` it is.
+//! Lua's own `pcall`, the error is not a table. An error that `redis.pcall` returns is a table, as
+//! on a real server.
 
 #[cfg(feature = "lua")]
 mod interpreter;

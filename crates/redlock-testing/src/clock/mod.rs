@@ -64,7 +64,7 @@ pub(super) fn is_loaded(library: &Path, pid: u32) -> bool {
 #[derive(Debug)]
 pub(super) struct Clock {
     path: PathBuf,
-    /// Index of the active one of the two records in the clock file.
+    /// The index of the active record. The clock file holds two records.
     place: u64,
     offset_micros: i64,
     ppm: i32,

@@ -17,14 +17,14 @@ pub struct Section {
     pub resource: String,
     /// Whether others may hold the resource at the same time.
     pub sharing: Sharing,
-    /// Time before the call that acquired the lock.
+    /// The time just before the call that acquired the lock.
     pub requested_at: u64,
-    /// Time after the acquiring call returned.
+    /// The time just after the acquiring call returned.
     pub acquired_at: u64,
     /// The guard's deadline after the last renewal.
     pub deadline: u64,
-    /// Time before the call that released the lock, or when the client learned that it had lost the
-    /// lock. `None` if neither happened: the lock then counts as held until the deadline.
+    /// The time just before the call that released the lock, or when the client learned that it had
+    /// lost the lock. `None` if neither happened: the lock then counts as held until the deadline.
     pub ended_at: Option<u64>,
     /// The guard's fencing token, if there is one.
     pub fencing_token: Option<u64>,

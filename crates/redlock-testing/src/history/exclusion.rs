@@ -4,7 +4,7 @@ use super::critical_section::{Section, Sharing};
 use super::verdict::Violation;
 
 /// Finds overlaps among the sections of one resource, which must be sorted by acquisition time.
-/// Stops after `most` overlaps, because every pair of sections may overlap.
+/// Stops after `limit` overlaps, because every pair of sections may overlap.
 pub(super) fn check(sections: &[&Section], most: usize) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut exclusive: Vec<&Section> = Vec::new();
@@ -18,8 +18,8 @@ pub(super) fn check(sections: &[&Section], most: usize) -> Vec<Violation> {
         let mut excluded = exclusive.clone();
         match later.sharing {
             Sharing::Exclusive => {
-                // Prune the readers only for an exclusive section, so that many concurrent readers
-                // cost nothing.
+                // Prune the readers only for an exclusive section, so that the check does not take
+                // quadratic time with many concurrent readers.
                 shared.retain(is_held);
                 excluded.extend(&shared);
                 exclusive.push(later);

@@ -30,7 +30,8 @@ pub(super) fn check(sections: &[&Section]) -> Vec<Violation> {
     // their grants.
     let ended_exclusive = RunningMaxToken::new(exclusive, |section| section.window().end);
     for later in sections {
-        // Strictly before, because two events at the same instant have no order.
+        // Compare only with sections that were acquired strictly before the request, because two
+        // events at the same instant have no order.
         let before = later.requested_at.checked_sub(1);
         let mut earlier = before.and_then(|before| acquired.above(later, before));
         let mut order = Order::Requested;

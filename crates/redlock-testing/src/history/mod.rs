@@ -74,8 +74,9 @@ pub use writes::{Answer, Write, check_writes};
 /// - No section ended before it was acquired, or was acquired before it was requested. Such a
 ///   history was recorded incorrectly.
 ///
-/// All overlaps are reported, up to [`OVERLAP_LIMIT`] in total. If a section should have exceeded
-/// several tokens, only the largest is reported. Takes O(n log n + reported overlaps).
+/// All overlaps are reported, up to [`OVERLAP_LIMIT`] in total. If a section's fencing token is
+/// smaller than several earlier tokens, only the largest of these is reported. Takes O(n log n +
+/// reported overlaps).
 pub fn check(sections: &[Section]) -> Verdict {
     let mut overlaps = Vec::new();
     let mut tokens = Vec::new();

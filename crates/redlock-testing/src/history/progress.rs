@@ -15,7 +15,7 @@ pub struct Waiter {
     pub client: String,
     /// The resource that the client waited for.
     pub resource: String,
-    /// Time before the call that tried to acquire the lock.
+    /// The time just before the call that tried to acquire the lock.
     pub requested_at: u64,
     /// Time when the client stopped waiting, or when the recording ended.
     pub left_at: u64,
@@ -55,8 +55,8 @@ pub fn check_progress(
 }
 
 /// Like [`check_progress`], but checks only the given waits, which may include successful ones.
-/// Only the part of each wait within `well` counts, which is the period in which the waiters were
-/// free of faults.
+/// `well` is the period in which no fault affected the waiters. Only the part of each wait within
+/// that period counts.
 pub fn check_progress_of(
     waiters: &[Waiter],
     sections: &[Section],

@@ -88,8 +88,8 @@ impl Proxies {
             current.send_replace(link);
         });
         if link == Link::Reset {
-            // Wait until the connections are gone. They see only the latest condition, so an `Open`
-            // right after the `Reset` would let them survive.
+            // Wait until the connections are closed. Their tasks see only the link's latest
+            // condition, so they would miss a `Reset` that is immediately followed by `Open`.
             let are_gone = || {
                 Ok::<_, ()>(
                     links

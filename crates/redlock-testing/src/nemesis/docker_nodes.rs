@@ -50,7 +50,8 @@ struct Container {
     /// The container's IP address, which may change when the container restarts.
     address: Mutex<IpAddr>,
     port: u16,
-    /// Whether the port uses TLS. Only the clients under test send commands to such a port.
+    /// Whether the port uses TLS. This crate has no TLS client, so only the clients under test send
+    /// commands to such a port.
     has_tls: bool,
     password: Option<String>,
     /// Whether Docker removes the container and its data when the server exits, as with `docker run
@@ -366,8 +367,8 @@ impl Container {
     }
 
     /// Empties the volume of a stopped container by running a second, unreachable server on that
-    /// volume. The image may have no shell for this task, and clients must never see the node
-    /// itself empty without a restart.
+    /// volume. A server is used because the image may have no shell. The node's own server is not
+    /// used, because clients must never see it become empty without a restart.
     fn lose_data(&self) -> Result<(), ClusterError> {
         let wiper = format!("{WIPER}-{}", self.name);
         // The wiper runs as the node's user, because the node must be able to write the files that
@@ -478,7 +479,7 @@ fn docker(arguments: &[&str]) -> Result<String, ClusterError> {
     })
 }
 
-/// Like [`docker`], but the error is only Docker's message.
+/// Like [`run_docker`], but the error is only Docker's message.
 fn run(arguments: &[&str]) -> Result<String, String> {
     let output = Command::new("docker")
         .args(arguments)

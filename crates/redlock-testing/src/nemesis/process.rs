@@ -15,8 +15,8 @@ use rustix::process::{Pid, Signal, kill_process};
 ///
 /// # fn main() -> std::io::Result<()> {
 /// let service = Command::new("my-service").spawn()?;
-/// ClientFault::Pause.apply(&service)?; // its lease runs out meanwhile
-/// ClientFault::Pause.heal(&service)?; // it must find that out before it writes
+/// ClientFault::Pause.apply(&service)?; // its lease expires during the pause
+/// ClientFault::Pause.heal(&service)?; // it must notice the loss before it writes
 /// # Ok(())
 /// # }
 /// ```
