@@ -37,10 +37,8 @@ pub fn read_request(bytes: &[u8], limits: Limits) -> Result<Option<(Request, usi
         None => usize::MAX,
     };
     if count > limits.arguments {
-        let most = limits.arguments;
-        return Err(format!(
-            "invalid multibulk length: at most {most} arguments"
-        ));
+        let max = limits.arguments;
+        return Err(format!("invalid multibulk length: at most {max} arguments"));
     }
     let mut request = Vec::with_capacity(count.min(8));
     while request.len() < count {
@@ -49,8 +47,8 @@ pub fn read_request(bytes: &[u8], limits: Limits) -> Result<Option<(Request, usi
         };
         let length = length.and_then(|length| usize::try_from(length).ok());
         let Some(length) = length.filter(|length| *length <= limits.bytes) else {
-            let most = limits.bytes;
-            return Err(format!("invalid bulk length: at most {most} bytes"));
+            let max = limits.bytes;
+            return Err(format!("invalid bulk length: at most {max} bytes"));
         };
         if bytes.len() < start + length + 2 {
             return Ok(None);

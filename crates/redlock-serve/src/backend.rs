@@ -55,11 +55,11 @@ pub(crate) struct Lock {
 }
 
 impl LockBackend {
-    pub(crate) fn new(redlock: Redlock, longest: Duration, patience: Duration) -> Self {
+    pub(crate) fn new(redlock: Redlock, max_ttl: Duration, timeout: Duration) -> Self {
         Self {
             redlock,
-            max_ttl: longest,
-            timeout: patience,
+            max_ttl,
+            timeout,
             last: LastLocks::default(),
             turns: Arc::default(),
             unconfirmed: UnconfirmedReleases::default(),
@@ -92,18 +92,18 @@ impl Lock {
 
     /// Returns the last lock of this name that the connection acquired or read.
     fn last(&self) -> Option<LastLock> {
-        let whose = LockUser::Connection(self.client.connection);
-        self.locks().last.get(whose, &self.name)
+        let user = LockUser::Connection(self.client.connection);
+        self.locks().last.get(user, &self.name)
     }
 
     fn put_last(&self, lock: LastLock) {
-        let whose = LockUser::Connection(self.client.connection);
-        self.locks().last.put(whose, &self.name, lock);
+        let user = LockUser::Connection(self.client.connection);
+        self.locks().last.put(user, &self.name, lock);
     }
 
     fn forget_last(&self) {
-        let whose = LockUser::Connection(self.client.connection);
-        self.locks().last.forget(whose, &self.name);
+        let user = LockUser::Connection(self.client.connection);
+        self.locks().last.forget(user, &self.name);
     }
 
     /// Whether a client on this connection's host acquired the lock with `token` through this
@@ -113,8 +113,8 @@ impl Lock {
     }
 
     fn last_of_host(&self) -> Option<LastLock> {
-        let whose = LockUser::Host(self.client.host);
-        self.locks().last.get(whose, &self.name)
+        let user = LockUser::Host(self.client.host);
+        self.locks().last.get(user, &self.name)
     }
 
     fn draft<'a>(&'a self, found: Option<&'a HeldLock>) -> LockDraft<'a> {
@@ -130,11 +130,11 @@ impl Lock {
     /// As [`run_transaction`](Self::run_transaction).
     pub(crate) async fn run(&self, request: &Request) -> Result<Reply, Refusal> {
         let (command, arguments) = split_command(request);
-        let longest = self.locks().max_ttl;
+        let max_ttl = self.locks().max_ttl;
         // A guess at the lock's state, which is tried before the state is read.
-        let mut likely = None;
+        let mut guess = None;
         // The reply if the command turns out to be meant for an earlier lock.
-        let mut no = None;
+        let mut stale_reply = None;
         match command {
             "GET" | "MGET" | "GETRANGE" => {
                 let found = self.read().await?;
@@ -145,31 +145,31 @@ impl Lock {
                 let options = SetOptions::parse(&arguments[2..])?;
                 match options.only_if {
                     None => return Err(refuse_overwrite()),
-                    Some(SetCondition::Present) => no = Some(Reply::Nil),
+                    Some(SetCondition::Present) => stale_reply = Some(Reply::Nil),
                     Some(SetCondition::Free) => {
-                        let ttl = options.ttl.unwrap_or(longest);
+                        let ttl = options.ttl.unwrap_or(max_ttl);
                         let is_taken = self.take(&arguments[1], ttl, self.turn.arrived_at).await?;
                         return Ok(if is_taken { Reply::ok() } else { Reply::Nil });
                     }
-                    Some(SetCondition::Is(value)) => likely = Some(HeldLock::with_value(&value)),
+                    Some(SetCondition::Is(value)) => guess = Some(HeldLock::with_value(&value)),
                 }
             }
             "MSET" | "SETEX" | "PSETEX" if arguments.len() > 1 => return Err(refuse_overwrite()),
             "SETNX" | "MSETNX" if arguments.len() == 2 => {
                 let is_taken = self
-                    .take(&arguments[1], longest, self.turn.arrived_at)
+                    .take(&arguments[1], max_ttl, self.turn.arrived_at)
                     .await?;
                 return Ok(Reply::Int(is_taken.into()));
             }
             "DEL" | "UNLINK" | "EXPIRE" | "PEXPIRE" | "EXPIREAT" | "PEXPIREAT" | "PERSIST" => {
-                no = Some(Reply::Int(0));
+                stale_reply = Some(Reply::Int(0));
             }
             "DELIFEQ" | "DELEX" => {
-                likely = arguments.last().map(|value| HeldLock::with_value(value))
+                guess = arguments.last().map(|value| HeldLock::with_value(value))
             }
             _ => {}
         }
-        if let Some(no) = no
+        if let Some(stale_reply) = stale_reply
             && let Some(LastLock { token, until }) = self.last()
         {
             let left = until.saturating_duration_since(now());
@@ -196,16 +196,16 @@ impl Lock {
                 if is_delete {
                     self.forget_last();
                 }
-                return Ok(changed.unwrap_or(no));
+                return Ok(changed.unwrap_or(stale_reply));
             }
             // Other connections may have extended the lock, so its remaining TTL is unknown.
-            likely = Some(if is_delete {
+            guess = Some(if is_delete {
                 held_by(&token, Some(left))
             } else {
                 HeldLock::with_value(&value_from_token(&token))
             });
         }
-        self.run_transaction(&[likely], |draft| draft.call(request))
+        self.run_transaction(&[guess], |draft| draft.call(request))
             .await
     }
 
@@ -233,10 +233,10 @@ impl Lock {
     /// may continue in the background.
     pub(crate) async fn run_transaction(
         &self,
-        likely: &[Option<HeldLock>],
+        guesses: &[Option<HeldLock>],
         run: impl Fn(&mut LockDraft<'_>) -> Result<Reply, Refusal>,
     ) -> Result<Reply, Refusal> {
-        for found in likely {
+        for found in guesses {
             let mut draft = self.draft(found.as_ref());
             let reply = run(&mut draft);
             if !draft.depends_on_ttl()
@@ -250,9 +250,12 @@ impl Lock {
             }
         }
         for _ in 0..TRIES_MAX {
-            let asked = now();
+            let started_at = now();
             let found = self.read().await?;
-            if let Some(reply) = self.try_transaction(found.as_ref(), asked, &run).await? {
+            if let Some(reply) = self
+                .try_transaction(found.as_ref(), started_at, &run)
+                .await?
+            {
                 return Ok(reply);
             }
         }
@@ -266,14 +269,14 @@ impl Lock {
     async fn try_transaction(
         &self,
         found: Option<&HeldLock>,
-        asked: Instant,
+        started_at: Instant,
         run: impl Fn(&mut LockDraft<'_>) -> Result<Reply, Refusal>,
     ) -> Result<Option<Reply>, Refusal> {
         let mut draft = self.draft(found);
         let reply = run(&mut draft);
         let change = draft.into_change()?;
         let reply = reply?;
-        let is_done = self.apply_change(change, found, asked).await?;
+        let is_done = self.apply_change(change, found, started_at).await?;
         Ok(is_done.then_some(reply))
     }
 
@@ -302,8 +305,8 @@ impl Lock {
         let is_same = if change == Change::Nothing {
             // Compare only the owner and the value, because the TTL may have changed.
             let found = self.read().await?;
-            let who = |held: &HeldLock| (held.owner.clone(), held.value.clone());
-            found.as_ref().map(who) == watched.map(who)
+            let identity = |held: &HeldLock| (held.owner.clone(), held.value.clone());
+            found.as_ref().map(identity) == watched.map(identity)
         } else {
             self.apply_change(change, watched, self.turn.arrived_at)
                 .await?
@@ -376,7 +379,7 @@ impl Lock {
         }
         // Read the host's last lock before the release. After the release, another thread on that
         // host may acquire the lock and replace the entry.
-        let of_host = self.last_of_host();
+        let host_last_lock = self.last_of_host();
         let releasing = release(self.lock.clone(), held.clone(), self.last());
         let mut releasing = Box::pin(releasing);
         let released = match self.with_timeout(&mut releasing).await {
@@ -393,7 +396,7 @@ impl Lock {
         if is_released {
             self.turn.attempts.handle_released(now());
             self.forget_last();
-            if let Some(ended) = of_host {
+            if let Some(ended) = host_last_lock {
                 let host = LockUser::Host(self.client.host);
                 self.locks().last.forget_ended(host, &self.name, &ended);
             }
@@ -407,12 +410,12 @@ impl Lock {
     }
 
     /// Awaits an operation on the nodes, and turns a timeout into an outage error.
-    async fn with_timeout<T>(&self, asking: impl Future<Output = T>) -> Result<T, Refusal> {
-        let patience = self.locks().timeout;
-        let answer = tokio::time::timeout(patience, asking).await;
+    async fn with_timeout<T>(&self, operation: impl Future<Output = T>) -> Result<T, Refusal> {
+        let timeout = self.locks().timeout;
+        let answer = tokio::time::timeout(timeout, operation).await;
         answer.map_err(|_| {
             Refusal::Outage(format!(
-                "too few nodes answered about {:?} within {patience:?}: `redlock doctor` says what is wrong",
+                "too few nodes answered about {:?} within {timeout:?}: `redlock doctor` says what is wrong",
                 self.name
             ))
         })
@@ -424,33 +427,33 @@ impl Lock {
     async fn take(&self, value: &[u8], ttl: Duration, since: Instant) -> Result<bool, Refusal> {
         let ttl = self.validate_ttl(ttl)?;
         let attempts = &self.turn.attempts;
-        let mut finding = attempts.last.lock().await;
-        if let Some(finding) = &*finding
-            && since <= finding.at
-            && !attempts.is_released_since(finding.at)
+        let mut last_outcome = attempts.last.lock().await;
+        if let Some(outcome) = &*last_outcome
+            && since <= outcome.at
+            && !attempts.is_released_since(outcome.at)
         {
-            return finding.is_held.clone().map(|()| false);
+            return outcome.is_held.clone().map(|()| false);
         }
-        let asked = now();
+        let started_at = now();
         let value = encode_value(value);
         let taken = self.with_timeout(self.lock.take(&value, ttl)).await;
         let found = |at, is_held| Some(AttemptOutcome { at, is_held });
         let outage = match taken {
-            Ok(Ok(taking)) => {
+            Ok(Ok(acquired)) => {
                 let now = now();
                 let lock = LastLock {
-                    token: taking.token,
+                    token: acquired.token,
                     until: now + ttl,
                 };
                 let host = LockUser::Host(self.client.host);
                 self.locks().last.put(host, &self.name, lock.clone());
                 self.put_last(lock);
                 self.locks().unconfirmed.handle_quorum_reply(now);
-                *finding = found(now, Ok(()));
+                *last_outcome = found(now, Ok(()));
                 return Ok(true);
             }
             Ok(Err(error)) if error.is_contended() => {
-                *finding = found(asked, Ok(()));
+                *last_outcome = found(started_at, Ok(()));
                 return Ok(false);
             }
             Ok(Err(error @ (LockError::NoQuorum { .. } | LockError::TooLate { .. }))) => {
@@ -459,7 +462,7 @@ impl Lock {
             Ok(Err(error)) => return Err(Refusal::Lock(error.to_string())),
             Err(outage) => outage,
         };
-        *finding = found(now(), Err(outage.clone()));
+        *last_outcome = found(now(), Err(outage.clone()));
         // A hung node may still set the key.
         self.locks().unconfirmed.add(&self.name, now());
         Err(outage)
@@ -515,12 +518,12 @@ impl Lock {
     /// Validates a requested TTL against the maximum, and raises it to the minimum if it is
     /// shorter.
     fn validate_ttl(&self, ttl: Duration) -> Result<Duration, Refusal> {
-        let longest = self.locks().max_ttl;
-        if ttl <= longest {
+        let max_ttl = self.locks().max_ttl;
+        if ttl <= max_ttl {
             return Ok(ttl.max(MIN_TTL));
         }
         Err(Refusal::Lock(format!(
-            "a lock lasts for at most {longest:?} here, and {ttl:?} were asked for: ask for less and extend it, or see \
+            "a lock lasts for at most {max_ttl:?} here, and {ttl:?} were asked for: ask for less and extend it, or see \
              --max-ttl of `redlock serve`"
         )))
     }

@@ -111,16 +111,16 @@ impl Client {
             .iter()
             .filter(|value| value.len() <= GUESS_BYTES_MAX);
         let values = values.take(GUESSES_MAX);
-        let mut likely: Vec<_> = values
+        let mut guesses: Vec<_> = values
             .map(|value| Some(HeldLock::with_value(value)))
             .collect();
-        let free_at = if lock.is_remembered() {
-            likely.len()
+        let free_guess_index = if lock.is_remembered() {
+            guesses.len()
         } else {
             0
         };
-        likely.insert(free_at, None);
-        lock.run_transaction(&likely, run).await
+        guesses.insert(free_guess_index, None);
+        lock.run_transaction(&guesses, run).await
     }
 
     /// Handles `SCRIPT LOAD`, `SCRIPT EXISTS` and `SCRIPT FLUSH`.

@@ -64,12 +64,12 @@ async fn run_session(
     let mut is_flushed = true;
     // Set when the client has stopped sending, or the server has stopped reading. Commands that
     // have started still get their replies.
-    let mut is_over = false;
-    let mut patience = pin!(tokio::time::sleep(HANDSHAKE_TIMEOUT));
+    let mut is_input_closed = false;
+    let mut auth_timeout = pin!(tokio::time::sleep(HANDSHAKE_TIMEOUT));
     loop {
         begin_requests(&mut session, &mut input, &mut running);
-        is_over |= session.is_closing;
-        if is_over && running.replies.is_empty() && output.is_empty() && is_flushed {
+        is_input_closed |= session.is_closing;
+        if is_input_closed && running.replies.is_empty() && output.is_empty() && is_flushed {
             break;
         }
         let has_room = running.replies.len() < RUNNING_MAX && output.len() < REQUEST_BYTES_MAX;
@@ -91,13 +91,13 @@ async fn run_session(
                 }
                 Err(_) => break,
             },
-            read = reader.read_buf(&mut input), if has_room && !is_over => match read {
-                Ok(0) => is_over = true,
+            read = reader.read_buf(&mut input), if has_room && !is_input_closed => match read {
+                Ok(0) => is_input_closed = true,
                 Ok(_) => {}
                 Err(_) => break,
             },
             _ = is_stopping.changed(), if !session.is_closing => session.is_closing = true,
-            () = &mut patience, if !session.is_authenticated => {
+            () = &mut auth_timeout, if !session.is_authenticated => {
                 let address = session.address;
                 let line = format_args!("closed {address}: no password within {HANDSHAKE_TIMEOUT:?}");
                 warn_rate_limited("no password", line);

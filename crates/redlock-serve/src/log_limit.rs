@@ -13,11 +13,11 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Logs a warning, unless a warning of the same kind was logged within the last minute.
 pub(crate) fn warn_rate_limited(kind: &'static str, line: fmt::Arguments<'_>) {
     static LINES: LazyLock<Mutex<LogLimiter>> = LazyLock::new(Mutex::default);
-    let due = LINES
+    let suppressed_before = LINES
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .admit(kind, now());
-    match due {
+    match suppressed_before {
         Some(0) => tracing::warn!("{line}"),
         Some(repeated) => tracing::warn!(repeated, "{line}"),
         None => {}
@@ -32,16 +32,16 @@ impl LogLimiter {
     /// Decides whether to log a warning. Returns the number of warnings that were suppressed before
     /// it, or `None` if this warning is suppressed too.
     fn admit(&mut self, kind: &'static str, now: Instant) -> Option<u64> {
-        let Some((written, left_out)) = self.0.get_mut(kind) else {
+        let Some((logged_at, suppressed)) = self.0.get_mut(kind) else {
             self.0.insert(kind, (now, 0));
             return Some(0);
         };
-        if now < *written + LOG_INTERVAL {
-            *left_out += 1;
+        if now < *logged_at + LOG_INTERVAL {
+            *suppressed += 1;
             return None;
         }
-        *written = now;
-        Some(std::mem::take(left_out))
+        *logged_at = now;
+        Some(std::mem::take(suppressed))
     }
 }
 

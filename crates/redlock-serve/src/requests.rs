@@ -18,8 +18,8 @@ const LIMITS: Limits = Limits {
 ///
 /// The request is malformed or too long. The rest of the stream cannot be parsed after that.
 pub(crate) fn next_request(bytes: &mut &[u8]) -> Result<Option<Request>, String> {
-    let is_typed = bytes.first() != Some(&b'*');
-    let read = if is_typed {
+    let is_inline = bytes.first() != Some(&b'*');
+    let read = if is_inline {
         // An inline command, as typed by a person or sent by a health check.
         read_inline(bytes)
     } else {
@@ -33,7 +33,7 @@ pub(crate) fn next_request(bytes: &mut &[u8]) -> Result<Option<Request>, String>
         }
         return Ok(None);
     };
-    if is_typed && is_http(&request) {
+    if is_inline && is_http(&request) {
         return Err("this is no HTTP server".to_owned());
     }
     *bytes = &bytes[length..];

@@ -49,35 +49,35 @@ struct Generations {
 }
 
 impl LastLocks {
-    pub(crate) fn put(&self, whose: LockUser, name: &str, lock: LastLock) {
+    pub(crate) fn put(&self, user: LockUser, name: &str, lock: LastLock) {
         let mut locks = self.lock();
         if locks.young.len() == GENERATION_SIZE {
             locks.old = std::mem::take(&mut locks.young);
         }
-        locks.young.insert((whose, name.to_owned()), lock);
+        locks.young.insert((user, name.to_owned()), lock);
     }
 
-    pub(crate) fn get(&self, whose: LockUser, name: &str) -> Option<LastLock> {
+    pub(crate) fn get(&self, user: LockUser, name: &str) -> Option<LastLock> {
         let locks = self.lock();
-        let place = (whose, name.to_owned());
-        let lock = locks.young.get(&place).or_else(|| locks.old.get(&place));
+        let key = (user, name.to_owned());
+        let lock = locks.young.get(&key).or_else(|| locks.old.get(&key));
         lock.cloned()
     }
 
-    pub(crate) fn forget(&self, whose: LockUser, name: &str) {
+    pub(crate) fn forget(&self, user: LockUser, name: &str) {
         let mut locks = self.lock();
-        let place = (whose, name.to_owned());
-        locks.young.remove(&place);
-        locks.old.remove(&place);
+        let key = (user, name.to_owned());
+        locks.young.remove(&key);
+        locks.old.remove(&key);
     }
 
     /// Removes the entry of a lock that has ended, unless a later lock has replaced that entry.
-    pub(crate) fn forget_ended(&self, whose: LockUser, name: &str, ended: &LastLock) {
+    pub(crate) fn forget_ended(&self, user: LockUser, name: &str, ended: &LastLock) {
         let Generations { young, old } = &mut *self.lock();
-        let place = (whose, name.to_owned());
+        let key = (user, name.to_owned());
         for locks in [young, old] {
-            if locks.get(&place) == Some(ended) {
-                locks.remove(&place);
+            if locks.get(&key) == Some(ended) {
+                locks.remove(&key);
             }
         }
     }

@@ -24,17 +24,17 @@ impl Tls {
     ///
     /// A file cannot be read or has invalid contents, or the key does not match the certificate.
     pub fn from_files(certificates: &Path, key: &Path) -> io::Result<Self> {
-        let wrong =
+        let file_error =
             |file: &Path, error: String| io::Error::other(format!("{}: {error}", file.display()));
         let chain = CertificateDer::pem_file_iter(certificates)
             .and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        let chain = chain.map_err(|error| wrong(certificates, error.to_string()))?;
-        let secret =
-            PrivateKeyDer::from_pem_file(key).map_err(|error| wrong(key, error.to_string()))?;
+        let chain = chain.map_err(|error| file_error(certificates, error.to_string()))?;
+        let secret = PrivateKeyDer::from_pem_file(key)
+            .map_err(|error| file_error(key, error.to_string()))?;
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .and_then(|config| config.with_no_client_auth().with_single_cert(chain, secret))
-            .map_err(|error| wrong(certificates, error.to_string()))?;
+            .map_err(|error| file_error(certificates, error.to_string()))?;
         Ok(Self(TlsAcceptor::from(Arc::new(config))))
     }
 

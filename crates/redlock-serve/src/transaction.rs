@@ -77,11 +77,11 @@ pub(crate) struct LockDraft<'a> {
 }
 
 impl<'a> LockDraft<'a> {
-    pub(crate) fn new(name: &'a [u8], found: Option<&'a HeldLock>, longest: Duration) -> Self {
+    pub(crate) fn new(name: &'a [u8], found: Option<&'a HeldLock>, max_ttl: Duration) -> Self {
         Self {
             name,
             found,
-            max_ttl: longest,
+            max_ttl,
             change: Change::Nothing,
             depends_on_ttl: false,
             is_released: false,
@@ -510,17 +510,17 @@ pub(crate) fn parse_integer(text: &[u8]) -> Result<i64, Refusal> {
 /// the end.
 fn substring(value: &[u8], start: i64, end: i64) -> Vec<u8> {
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
-    let place = |at: i64| if at < 0 { (length + at).max(0) } else { at };
-    let first = place(start);
-    let behind = place(end).saturating_add(1).min(length);
+    let resolve_index = |at: i64| if at < 0 { (length + at).max(0) } else { at };
+    let first = resolve_index(start);
+    let past_end = resolve_index(end).saturating_add(1).min(length);
     // An end before the first byte is clamped to the first byte, unless both indexes are negative
     // and the start is after the end.
-    if first >= behind || start < 0 && end < 0 && start > end {
+    if first >= past_end || start < 0 && end < 0 && start > end {
         return Vec::new();
     }
     let first = usize::try_from(first).unwrap_or(usize::MAX);
-    let behind = usize::try_from(behind).unwrap_or(usize::MAX);
-    value.get(first..behind).unwrap_or_default().to_vec()
+    let past_end = usize::try_from(past_end).unwrap_or(usize::MAX);
+    value.get(first..past_end).unwrap_or_default().to_vec()
 }
 
 /// Parses an expiry argument (`EX`, `PX`, `EXAT` or `PXAT`) into a TTL from now. Returns zero if

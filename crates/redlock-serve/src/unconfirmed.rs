@@ -47,22 +47,22 @@ struct Names {
 
 impl UnconfirmedReleases {
     pub(crate) fn add(&self, name: &str, now: Instant) {
-        let mut left = self.lock();
-        left.last_added = Some(now);
-        if left.names.len() < NAMES_MAX {
-            left.names.insert(name.to_owned());
+        let mut pending = self.lock();
+        pending.last_added = Some(now);
+        if pending.names.len() < NAMES_MAX {
+            pending.names.insert(name.to_owned());
         }
     }
 
     /// Records that a quorum has replied. Clears the names if none was added within
     /// `RELEASED_AFTER`.
     pub(crate) fn handle_quorum_reply(&self, now: Instant) {
-        let mut left = self.lock();
-        if left
+        let mut pending = self.lock();
+        if pending
             .last_added
             .is_some_and(|last| last + RELEASED_AFTER < now)
         {
-            *left = Names::default();
+            *pending = Names::default();
         }
     }
 

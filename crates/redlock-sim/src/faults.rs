@@ -148,9 +148,9 @@ impl Server {
 
     /// Evicts a key if it exists, and counts the eviction.
     pub fn evict(&mut self, db: usize, key: &[u8], now: WallTime) {
-        let place = DbKey::new(db, key);
+        let db_key = DbKey::new(db, key);
         let evict = |entry: &mut Option<Entry>| entry.take().is_some();
-        if self.state.keyspace.change(&place, now, evict) {
+        if self.state.keyspace.change(&db_key, now, evict) {
             self.state.process.evicted_keys += 1;
         }
     }

@@ -78,8 +78,8 @@ impl Server {
     /// Returns the connections that have pending output.
     pub fn with_output(&self) -> impl Iterator<Item = ConnectionId> {
         let connections = self.state.connections.iter();
-        let speaking = connections.filter(|(_, connection)| connection.has_output());
-        speaking.map(|(id, _)| *id)
+        let with_output = connections.filter(|(_, connection)| connection.has_output());
+        with_output.map(|(id, _)| *id)
     }
 
     /// Whether the connection is still open on the server's side.

@@ -86,20 +86,20 @@ impl State {
 
     /// Returns the value of the key that argument `index` names.
     pub(crate) fn value(&mut self, call: &Call<'_>, index: usize) -> Option<&Value> {
-        let place = call.db_key(self, index);
-        let entry = self.keyspace.get(&place, call.now);
+        let db_key = call.db_key(self, index);
+        let entry = self.keyspace.get(&db_key, call.now);
         entry.map(|entry| &entry.value)
     }
 
     /// Sends a message to all subscribers of a channel, and returns their number.
     pub(crate) fn publish(&mut self, from: ConnectionId, channel: &[u8], message: &[u8]) -> usize {
         let version = self.settings.version;
-        let mut heard = 0;
+        let mut receivers = 0;
         for (id, connection) in &mut self.connections {
             if !connection.channels.contains(channel) {
                 continue;
             }
-            heard += 1;
+            receivers += 1;
             let parts = [b"message".as_slice(), channel, message];
             let push = Reply::Push(parts.map(|part| Reply::Bulk(part.to_vec())).into());
             if *id == from && version.is_since_7_2() {
@@ -108,7 +108,7 @@ impl State {
                 connection.send(&push);
             }
         }
-        heard
+        receivers
     }
 }
 
@@ -157,6 +157,6 @@ impl Call<'_> {
 
 /// Returns the SHA-1 as forty hex digits. Used for script hashes, and for ids that look random but
 /// are deterministic.
-pub(crate) fn digest(of: &[u8]) -> String {
-    Sha1::from(of).digest().to_string()
+pub(crate) fn digest(bytes: &[u8]) -> String {
+    Sha1::from(bytes).digest().to_string()
 }

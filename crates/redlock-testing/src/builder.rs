@@ -243,9 +243,9 @@ fn quoted(path: &Path) -> String {
 fn temporary_directory(nodes: usize) -> Result<TempDir, ClusterError> {
     let mut options = tempfile::Builder::new();
     options.prefix("redlock-cluster-");
-    let room = rustix::fs::statvfs(SHM_DIRECTORY)
+    let free_bytes = rustix::fs::statvfs(SHM_DIRECTORY)
         .map_or(0, |memory| memory.f_bavail.saturating_mul(memory.f_frsize));
-    if room >= SPACE_PER_NODE * nodes as u64
+    if free_bytes >= SPACE_PER_NODE * nodes as u64
         && let Ok(directory) = options.tempdir_in(SHM_DIRECTORY)
     {
         return Ok(directory);

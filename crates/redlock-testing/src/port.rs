@@ -61,8 +61,8 @@ impl ReservedPort {
     /// # Errors
     ///
     /// [`ClusterError::NoFreePort`] when every port of the range was tried.
-    pub(super) fn take(further: ExtraPorts) -> Result<Self, ClusterError> {
-        let last = match further {
+    pub(super) fn take(extra_ports: ExtraPorts) -> Result<Self, ClusterError> {
+        let last = match extra_ports {
             ExtraPorts::None => LAST,
             ExtraPorts::Bus => LAST_OF_MEMBER,
         };
@@ -71,7 +71,7 @@ impl ReservedPort {
         (0..span)
             .find_map(|_| {
                 let offset = start.wrapping_add(PORTS_TRIED.fetch_add(1, Ordering::Relaxed)) % span;
-                Self::try_take(FIRST + u16::try_from(offset).ok()?, further)
+                Self::try_take(FIRST + u16::try_from(offset).ok()?, extra_ports)
             })
             .ok_or(ClusterError::NoFreePort { first: FIRST, last })
     }
@@ -81,24 +81,24 @@ impl ReservedPort {
     /// # Errors
     ///
     /// [`ClusterError::NoFreePort`] if the port is taken, or is not a valid port for a server.
-    pub(super) fn take_chosen(port: u16, further: ExtraPorts) -> Result<Self, ClusterError> {
-        Self::try_take(port, further).ok_or(ClusterError::NoFreePort {
+    pub(super) fn take_chosen(port: u16, extra_ports: ExtraPorts) -> Result<Self, ClusterError> {
+        Self::try_take(port, extra_ports).ok_or(ClusterError::NoFreePort {
             first: port,
             last: port,
         })
     }
 
-    fn try_take(port: u16, further: ExtraPorts) -> Option<Self> {
+    fn try_take(port: u16, extra_ports: ExtraPorts) -> Option<Self> {
         if port == 0 {
             return None;
         }
-        let reserve = |distance: &u16| {
-            let port = port.checked_add(*distance)?;
+        let reserve = |offset: &u16| {
+            let port = port.checked_add(*offset)?;
             let reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
             TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
             Some(reservation)
         };
-        let reservations = further
+        let reservations = extra_ports
             .offsets()
             .iter()
             .map(reserve)

@@ -204,11 +204,11 @@ impl Server {
     }
 
     /// Waits until the server responds. If its port was taken between reservation and startup,
-    /// restarts the server on another port, up to `other_ports` times.
+    /// restarts the server on another port, up to `port_retries` times.
     pub(super) fn wait_until_ready(
         &mut self,
         setup: &Setup,
-        other_ports: u32,
+        port_retries: u32,
     ) -> Result<(), ClusterError> {
         let failure = match poll(START_LIMIT, || self.check_startup(setup))? {
             Some(StartOutcome::Answered) => return Ok(()),
@@ -218,13 +218,13 @@ impl Server {
         self.kill(setup)?;
         let log = self.log_tail();
         let is_chosen = self.node < setup.chosen.len();
-        if other_ports > 0 && !is_chosen && log.contains("Address already in use") {
+        if port_retries > 0 && !is_chosen && log.contains("Address already in use") {
             self.port = ReservedPort::take(setup.further)?;
             if setup.has_tls {
                 self.control = Some(ReservedPort::take(setup.further)?);
             }
             self.launch(setup)?;
-            return self.wait_until_ready(setup, other_ports - 1);
+            return self.wait_until_ready(setup, port_retries - 1);
         }
         Err(ClusterError::StartFailed {
             node: self.node,

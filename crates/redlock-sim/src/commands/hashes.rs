@@ -51,8 +51,8 @@ fn read(state: &mut State, call: &Call<'_>, read: impl FnOnce(&Fields) -> Reply)
 }
 
 fn write(state: &mut State, call: &Call<'_>, write: impl FnOnce(&mut Fields) -> usize) -> Reply {
-    let place = call.db_key(state, 1);
-    state.keyspace.change(&place, call.now, |entry| {
+    let db_key = call.db_key(state, 1);
+    state.keyspace.change(&db_key, call.now, |entry| {
         let entry = entry.get_or_insert_with(|| Entry::new(Value::Hash(Fields::new())));
         match &mut entry.value {
             Value::Hash(fields) => Reply::count(write(fields)),

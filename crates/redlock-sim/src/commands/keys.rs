@@ -7,10 +7,10 @@ use redlock_resp::{Reply, number};
 
 pub(super) fn del(state: &mut State, call: &Call<'_>) -> Reply {
     let removed = (1..call.arguments.len()).filter(|index| {
-        let place = call.db_key(state, *index);
+        let db_key = call.db_key(state, *index);
         state
             .keyspace
-            .change(&place, call.now, |entry| entry.take().is_some())
+            .change(&db_key, call.now, |entry| entry.take().is_some())
     });
     Reply::count(removed.count())
 }
@@ -22,8 +22,8 @@ pub(super) fn exists(state: &mut State, call: &Call<'_>) -> Reply {
 
 /// `PTTL`. Returns -2 for a missing key, and -1 for a key without an expiry.
 pub(super) fn pttl(state: &mut State, call: &Call<'_>) -> Reply {
-    let place = call.db_key(state, 1);
-    let entry = state.keyspace.get(&place, call.now);
+    let db_key = call.db_key(state, 1);
+    let entry = state.keyspace.get(&db_key, call.now);
     Reply::Int(match entry.map(|entry| entry.expires) {
         None => -2,
         Some(None) => -1,
@@ -36,8 +36,8 @@ pub(super) fn pexpire(state: &mut State, call: &Call<'_>) -> Reply {
     let Some(ttl) = number(call.argument(2)) else {
         return error(NOT_AN_INTEGER);
     };
-    let place = call.db_key(state, 1);
-    state.keyspace.change(&place, call.now, |slot| {
+    let db_key = call.db_key(state, 1);
+    state.keyspace.change(&db_key, call.now, |slot| {
         let Some(entry) = slot else {
             return Reply::Int(0);
         };
@@ -73,8 +73,8 @@ pub(super) fn scan(state: &mut State, call: &Call<'_>) -> Reply {
     let next = keys.get(count).map_or(0, |(hash, _)| *hash);
     keys.truncate(count);
     keys.retain(|(_, key)| {
-        let place = DbKey::new(db, key);
-        matches(pattern, key) && state.keyspace.get(&place, call.now).is_some()
+        let db_key = DbKey::new(db, key);
+        matches(pattern, key) && state.keyspace.get(&db_key, call.now).is_some()
     });
     let page = keys.into_iter().map(|(_, key)| Reply::Bulk(key)).collect();
     Reply::Array(vec![Reply::text(&next.to_string()), Reply::Array(page)])

@@ -44,13 +44,13 @@ pub(crate) enum Sender {
 
 const fn command(
     name: &'static str,
-    least: usize,
+    min_arguments: usize,
     effect: Effect,
     run: fn(&mut State, &Call<'_>) -> Reply,
 ) -> Command {
     Command {
         name,
-        min_arguments: least,
+        min_arguments,
         effect,
         run,
     }

@@ -22,11 +22,11 @@ pub(super) fn zadd(state: &mut State, call: &Call<'_>) -> Reply {
         let mut count = 0;
         for (score, member) in scores {
             let old = set.score(member);
-            let is_kept = match old {
+            let is_unchanged = match old {
                 None => has("xx"),
                 Some(old) => old == score || has("gt") && score < old,
             };
-            if !is_kept {
+            if !is_unchanged {
                 count += usize::from(old.is_none() || has("ch"));
                 set.insert(member, score);
             }
@@ -133,8 +133,8 @@ fn read(state: &mut State, call: &Call<'_>, read: impl FnOnce(&SortedSet) -> Rep
 }
 
 fn write(state: &mut State, call: &Call<'_>, write: impl FnOnce(&mut SortedSet) -> usize) -> Reply {
-    let place = call.db_key(state, 1);
-    state.keyspace.change(&place, call.now, |entry| {
+    let db_key = call.db_key(state, 1);
+    state.keyspace.change(&db_key, call.now, |entry| {
         let entry = entry.get_or_insert_with(|| Entry::new(Value::Sorted(SortedSet::default())));
         match &mut entry.value {
             Value::Sorted(set) => Reply::count(write(set)),

@@ -42,8 +42,8 @@ pub(super) fn set(state: &mut State, call: &Call<'_>) -> Reply {
         }
         index += 1;
     }
-    let place = call.db_key(state, 1);
-    state.keyspace.change(&place, call.now, |entry| {
+    let db_key = call.db_key(state, 1);
+    state.keyspace.change(&db_key, call.now, |entry| {
         if is_only_new && entry.is_some() {
             return Reply::Nil;
         }

@@ -51,13 +51,13 @@ pub(super) fn run(
     call: &Call<'_>,
 ) -> Reply {
     let answer = INTERPRETER.with(|interpreter| interpreter.run(hash, text, words, state, call));
-    answer.unwrap_or_else(|mistake| {
-        let said = error_text(&mistake);
+    answer.unwrap_or_else(|lua_error| {
+        let message = error_text(&lua_error);
         // Redis 6.2 wraps the errors of commands.
         error(if state.settings.version == Version::Redis6 {
-            format!("ERR Error running script (call to f_{hash}): @user_script: 1: -{said}")
+            format!("ERR Error running script (call to f_{hash}): @user_script: 1: -{message}")
         } else {
-            said
+            message
         })
     })
 }
@@ -105,16 +105,16 @@ impl Interpreter {
         for (name, words) in [("KEYS", keys), ("ARGV", arguments)] {
             self.lua.globals().raw_set(name, list(&self.lua, words)?)?;
         }
-        let pass = |state: &mut State| {
+        let swap_state = |state: &mut State| {
             let mut running = self.running.borrow_mut();
             running.caller = call.caller;
             running.now = call.now;
             running.has_written = false;
             std::mem::swap(&mut running.state, state);
         };
-        pass(state);
+        swap_state(state);
         let answer = script.call::<Value>(());
-        pass(state);
+        swap_state(state);
         values::from_lua(&answer?)
     }
 
@@ -150,18 +150,18 @@ fn list(lua: &Lua, words: &[Vec<u8>]) -> mlua::Result<Table> {
 /// Builds the Lua table `redis`, with `call` and `pcall`.
 fn redis(lua: &Lua, running: &Rc<RefCell<ScriptContext>>) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
-    let its = Rc::clone(running);
+    let context = Rc::clone(running);
     let call = move |lua: &Lua, arguments| {
-        let reply = its.borrow_mut().command(arguments);
+        let reply = context.borrow_mut().command(arguments);
         if let Reply::Error(text) = reply {
             return Err(mlua::Error::runtime(text));
         }
         values::to_lua(lua, &reply)
     };
     redis.raw_set("call", lua.create_function(call)?)?;
-    let its = Rc::clone(running);
+    let context = Rc::clone(running);
     let pcall =
-        move |lua: &Lua, arguments| values::to_lua(lua, &its.borrow_mut().command(arguments));
+        move |lua: &Lua, arguments| values::to_lua(lua, &context.borrow_mut().command(arguments));
     redis.raw_set("pcall", lua.create_function(pcall)?)?;
     Ok(redis)
 }
@@ -191,8 +191,8 @@ impl ScriptContext {
     clippy::wildcard_enum_match_arm,
     reason = "the enum is not ours, and the others are never met"
 )]
-fn error_text(mistake: &mlua::Error) -> String {
-    match mistake {
+fn error_text(lua_error: &mlua::Error) -> String {
+    match lua_error {
         mlua::Error::CallbackError { cause, .. } => match &**cause {
             mlua::Error::RuntimeError(text) => text.clone(),
             other => error_text(other),

@@ -269,15 +269,15 @@ fn remove(redis: &mut Redis<'_>, key: &[u8], owner: &[u8]) -> i64 {
 fn notify_and_reply(redis: &mut Redis<'_>, removed: Vec<i64>) -> Reply {
     let grace = &redis.arguments[0];
     let mut removed = removed.into_iter();
-    let mut told = Vec::new();
+    let mut notified_keys = Vec::new();
     let answers = map_keys(redis, 1, |redis, key, _, queue| {
         let removed = removed.next().unwrap_or(0);
-        if told.iter().any(|told| told == key) {
+        if notified_keys.iter().any(|notified| notified == key) {
             return removed;
         }
         let notified = notify_if_free(redis, queue, key, removed, grace);
         if notified > 0 {
-            told.push(key.to_vec());
+            notified_keys.push(key.to_vec());
         }
         removed + notified
     });

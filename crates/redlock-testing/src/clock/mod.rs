@@ -47,8 +47,8 @@ fn compile_with(compiler: &OsStr, directory: &Path) -> Result<PathBuf, ClusterEr
         .output()
         .map_err(|error| not_adjustable(&format!("{name} cannot be run: {error}")))?;
     if !compiled.status.success() {
-        let said = String::from_utf8_lossy(&compiled.stderr);
-        return Err(not_adjustable(&format!("{name} failed: {}", said.trim())));
+        let stderr = String::from_utf8_lossy(&compiled.stderr);
+        return Err(not_adjustable(&format!("{name} failed: {}", stderr.trim())));
     }
     Ok(library)
 }

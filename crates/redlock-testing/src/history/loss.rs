@@ -38,11 +38,11 @@ pub fn check_losses(losses: &[LossNotice], standstills: &[Standstill], bound: u6
     let violations = losses.iter().flat_map(|loss| {
         let due = standstills
             .iter()
-            .filter(|stood| stood.client == loss.client)
-            .filter(|stood| {
-                stood.from <= loss.deadline.saturating_add(bound) && loss.deadline <= stood.until
+            .filter(|pause| pause.client == loss.client)
+            .filter(|pause| {
+                pause.from <= loss.deadline.saturating_add(bound) && loss.deadline <= pause.until
             })
-            .map(|stood| stood.until)
+            .map(|pause| pause.until)
             .fold(loss.deadline, u64::max);
         let late = (loss.told_at > due.saturating_add(bound)).then(|| Violation::LossLate {
             loss: loss.clone(),

@@ -255,12 +255,12 @@ impl Violation {
     }
 
     fn describe(&self, times: TimeFormat) -> String {
-        let told = |section: &Section| section.describe(times);
+        let describe_section = |section: &Section| section.describe(times);
         match self {
             Self::Misrecorded { section } => format!(
                 "the history is wrong: {} on {} was requested at {}, acquired at {} and ended at {}, which \
                  must be in this order",
-                told(section),
+                describe_section(section),
                 section.resource,
                 times.instant(section.requested_at),
                 times.instant(section.acquired_at),
@@ -271,8 +271,8 @@ impl Violation {
                 let overlap = end.saturating_sub(later.window().start);
                 format!(
                     "{} and {} both held {} for {}",
-                    told(earlier),
-                    told(later),
+                    describe_section(earlier),
+                    describe_section(later),
                     earlier.resource,
                     times.duration(overlap)
                 )
@@ -284,19 +284,19 @@ impl Violation {
             } => {
                 let holders: String = holders
                     .iter()
-                    .map(|holder| format!(" [{}]", told(holder)))
+                    .map(|holder| format!(" [{}]", describe_section(holder)))
                     .collect();
                 format!(
                     "{} held one of {permits} permits of {} beside{holders}",
-                    told(later),
+                    describe_section(later),
                     later.resource
                 )
             }
             Self::TokenReused { first, second } => format!(
                 "on {}, {} and {} have the same fencing token",
                 first.resource,
-                told(first),
-                told(second)
+                describe_section(first),
+                describe_section(second)
             ),
             Self::TokenNotGrown {
                 earlier,
@@ -310,8 +310,8 @@ impl Violation {
                 format!(
                     "on {}, {} should have a larger fencing token than {}: it {order}",
                     later.resource,
-                    told(later),
-                    told(earlier)
+                    describe_section(later),
+                    describe_section(earlier)
                 )
             }
             Self::Stuck {

@@ -36,8 +36,8 @@ pub(super) async fn relay(
     mut random: Random,
 ) -> io::Result<()> {
     let (queue, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(IN_FLIGHT_MAX);
-    let entering = link.clone();
-    let departures = async move {
+    let link_at_read = link.clone();
+    let read_chunks = async move {
         let mut last = now();
         loop {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);
@@ -45,33 +45,33 @@ pub(super) async fn relay(
                 return Ok::<_, io::Error>(());
             }
             // A chunk never overtakes an earlier one, as in TCP.
-            last = last.max(now() + delay(*entering.borrow(), chunk.len(), &mut random));
+            last = last.max(now() + delay(*link_at_read.borrow(), chunk.len(), &mut random));
             if queue.send((last, chunk)).await.is_err() {
                 return Ok(());
             }
         }
     };
-    let mut leaving = link;
-    let arrivals = async move {
+    let mut link_at_delivery = link;
+    let deliver_chunks = async move {
         while let Some((due, chunk)) = arriving.recv().await {
             let wait = due.saturating_duration_since(now());
             if !wait.is_zero() {
                 tokio::time::sleep(wait).await;
             }
-            wait_while_cut(&mut leaving).await;
+            wait_while_cut(&mut link_at_delivery).await;
             to.write_all(&chunk).await?;
         }
         Ok(())
     };
-    tokio::try_join!(departures, arrivals).map(drop)
+    tokio::try_join!(read_chunks, deliver_chunks).map(drop)
 }
 
 fn delay(link: Link, bytes: usize, random: &mut Random) -> Duration {
     match link {
         Link::Open | Link::Cut | Link::Reset => Duration::ZERO,
         Link::Slow { latency, jitter } => {
-            let most = u64::try_from(jitter.as_micros()).unwrap_or(u64::MAX);
-            latency + Duration::from_micros(random.below(most.saturating_add(1)))
+            let max_jitter = u64::try_from(jitter.as_micros()).unwrap_or(u64::MAX);
+            latency + Duration::from_micros(random.below(max_jitter.saturating_add(1)))
         }
         Link::Lossy { percent } => {
             let percent = u64::from(percent.min(PERCENT_MAX));

@@ -355,8 +355,8 @@ impl Container {
         }
         let words = command_line_and_env(&name)?;
         let (port, has_tls) = port_of(&words);
-        let told = option_or_env(&words, "--requirepass", "REDIS_PASSWORD=");
-        let password = told.or_else(|| password.map(str::to_owned));
+        let configured = option_or_env(&words, "--requirepass", "REDIS_PASSWORD=");
+        let password = configured.or_else(|| password.map(str::to_owned));
         Ok(Self {
             port,
             has_tls,
@@ -426,8 +426,10 @@ fn parse_inspect_output(found: &str) -> Option<(&str, &str, IpAddr)> {
 fn command_line_and_env(name: &str) -> Result<Vec<String>, ClusterError> {
     const WANTED: &str =
         "{{.Path}}{{range .Args}}\n{{.}}{{end}}\n=environment={{range .Config.Env}}\n{{.}}{{end}}";
-    let told = docker(&["inspect", "--type", "container", "--format", WANTED, name])?;
-    let (command, environment) = told.split_once("\n=environment=").unwrap_or((&told, ""));
+    let output = docker(&["inspect", "--type", "container", "--format", WANTED, name])?;
+    let (command, environment) = output
+        .split_once("\n=environment=")
+        .unwrap_or((&output, ""));
     Ok(split_command_line(command)
         .into_iter()
         .chain(environment.lines().map(str::to_owned))
