@@ -122,15 +122,15 @@ impl Change for Break {
 
     fn explain(&self, _: &Client, before: &Vec<Target>) -> Option<String> {
         let medium = Medium::of_stderr();
-        let mut told = String::new();
+        let mut text = String::new();
         for target in before
             .iter()
             .filter(|target| self.has_keys_to_remove(target))
         {
             let holder = format!("{}{}", target.prefix(), holders::summary(&target.before));
-            told += &format!("{}.\n", medium.fill("", &holder));
+            text += &format!("{}.\n", medium.fill("", &holder));
             for other in self.non_holder_keys(target) {
-                told += &format!("{}\n", medium.fill("  ", &other));
+                text += &format!("{}\n", medium.fill("  ", &other));
             }
         }
         let mut meant = before
@@ -141,7 +141,7 @@ impl Change for Break {
         } else {
             WARNING
         };
-        (!told.is_empty()).then(|| told + &medium.fill("", meaning))
+        (!text.is_empty()).then(|| text + &medium.fill("", meaning))
     }
 
     /// Whether the confirmation still covers every target. A holder that arrived after the prompt
@@ -163,7 +163,7 @@ impl Change for Break {
     async fn apply(&self, client: &Client, before: Vec<Target>) -> Result<Outcome, Failure> {
         let medium = Medium::of_stdout();
         let mut nodes = Vec::new();
-        let mut told = Vec::new();
+        let mut text = Vec::new();
         let mut objects = Vec::new();
         // The variants of `BreakOutcome` are ordered from best to worst.
         let mut worst = BreakOutcome::NothingThere;
@@ -172,7 +172,7 @@ impl Change for Break {
             let prefix = target.prefix();
             nodes.extend(broken.nodes.iter().map(|node| node_outcome(node, &prefix)));
             let sentence = format!("{prefix}{}", broken.conclusion(&target.before, medium));
-            told.push(medium.fill("", &sentence));
+            text.push(medium.fill("", &sentence));
             objects.push(broken.as_json(target));
             worst = worst.max(broken.end);
         }
@@ -189,7 +189,7 @@ impl Change for Break {
         };
         Ok(Outcome {
             nodes,
-            conclusion: told.join("\n"),
+            conclusion: text.join("\n"),
             json,
             exit,
         })
@@ -230,8 +230,8 @@ impl Break {
         contents.any(is_meant)
     }
 
-    /// Describes the keys that are removed as well although their owners do not hold the lock, one
-    /// line for each node and owner.
+    /// Describes the keys whose owners do not hold the lock, one line for each node and owner.
+    /// Breaking the lock removes these keys too.
     fn non_holder_keys(&self, target: &Target) -> Vec<String> {
         let holders = holders::of(&target.before);
         let mut others = Vec::new();
@@ -381,7 +381,7 @@ impl BreakResult {
             BreakOutcome::NotKnown => {
                 let is_any_silent = self.nodes.iter().any(|node| node.result().is_err())
                     || holders::failures(&self.after).next().is_some();
-                let told = if is_any_silent {
+                let text = if is_any_silent {
                     format!(
                         "somebody may still hold {key:?} through the nodes that did not answer; run this again when they are back"
                     )
@@ -390,9 +390,9 @@ impl BreakResult {
                 };
                 // If nothing was removed, there are no per-node lines to show the failures.
                 if self.nodes.is_empty() {
-                    holders::failure_lines(before, medium) + &told
+                    holders::failure_lines(before, medium) + &text
                 } else {
-                    told
+                    text
                 }
             }
         }

@@ -111,8 +111,11 @@ fn check(args: CheckArgs) -> Result<Exit, Failure> {
     }
     let settings = result.map_err(Failure::Settings)?;
     let medium = Medium::of_stdout();
-    let told = format!("{}.", quorum_summary(&settings));
-    let text = format!("{}\n", medium.paragraph("no mistakes", Tone::Good, &told));
+    let message = format!("{}.", quorum_summary(&settings));
+    let text = format!(
+        "{}\n",
+        medium.paragraph("no mistakes", Tone::Good, &message)
+    );
     output::print(&(text + &warnings("", &settings, medium)))?;
     Ok(Exit::SUCCESS)
 }
@@ -228,8 +231,8 @@ fn aligned_rows(rows: &[(&str, String, &SettingOrigin)], medium: Medium) -> Stri
 fn warnings(indent: &str, settings: &Settings, medium: Medium) -> String {
     let mut text = String::new();
     for warning in settings.warnings() {
-        let told = medium.paragraph("warning", Tone::Doubtful, &warning.to_string());
-        let _ = writeln!(text, "{indent}{told}");
+        let message = medium.paragraph("warning", Tone::Doubtful, &warning.to_string());
+        let _ = writeln!(text, "{indent}{message}");
     }
     text
 }

@@ -88,9 +88,9 @@ pub(crate) async fn run<C: Change>(
         settings,
     };
     let mut before = change.look(&client).await?;
-    let mut news = "";
+    let mut notice = "";
     while !yes && let Some(known) = change.explain(&client, &before) {
-        if ask(format!("{news}{known}\n{} [y/N] ", C::QUESTION)).await? == Answer::No {
+        if ask(format!("{notice}{known}\n{} [y/N] ", C::QUESTION)).await? == Answer::No {
             report.notice(C::DECLINED);
             return Ok(Exit::UNCLEAN);
         }
@@ -99,7 +99,7 @@ pub(crate) async fn run<C: Change>(
         if change.is_still_meant(&before, &now) {
             break;
         }
-        (before, news) = (now, CHANGED);
+        (before, notice) = (now, CHANGED);
     }
     let Outcome {
         nodes,

@@ -17,7 +17,7 @@ struct Row {
     /// The meaning shown in the top-level help, which covers all subcommands.
     summary: &'static str,
     /// The meaning for specific subcommands, as (subcommands, meaning). The first matching entry
-    /// applies, and [`ALL`] matches every subcommand.
+    /// applies, and [`ALL_SUBCOMMANDS`] matches every subcommand.
     per_subcommand: &'static [(&'static [&'static str], &'static str)],
 }
 

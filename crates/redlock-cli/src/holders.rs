@@ -193,8 +193,8 @@ pub(crate) fn summary(lock: &Inspection) -> String {
     if lock.is_other_data() {
         return format!("{key:?} is no lock: {OTHER_DATA}");
     }
-    if let Some(told) = describe_holder(lock) {
-        return format!("{key:?} {told}");
+    if let Some(description) = describe_holder(lock) {
+        return format!("{key:?} {description}");
     }
     if lock.state() != LockState::NotHeld {
         return format!("it is not known who holds {key:?}: {}", why_unknown(lock));

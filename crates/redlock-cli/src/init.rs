@@ -144,11 +144,11 @@ fn prompt_text(nodes: &[NodeStatus]) -> String {
         );
     }
     for (advice, names) in overridden_quarantines(nodes) {
-        let told = format!("the quarantine of {}. {advice}", names.join(", "));
+        let message = format!("the quarantine of {}. {advice}", names.join(", "));
         let _ = write!(
             text,
             "\n{}",
-            medium.paragraph("overrules", Tone::Doubtful, &told)
+            medium.paragraph("overrules", Tone::Doubtful, &message)
         );
     }
     let _ = write!(text, "\n\n{}", medium.fill("", WARNING));

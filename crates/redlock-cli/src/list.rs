@@ -22,9 +22,9 @@ use crate::watch::{self, View, WatchArgs};
 /// The maximum number of names that are inspected. Each name costs a request to every node.
 const SHOWN_MAX: usize = 1000;
 
-/// The name of a semaphore that is never acquired. Inspecting its slot shows whether the nodes
-/// could be missing a lock that none of them reported. Every Redis user that may take locks can
-/// read it.
+/// The name of a semaphore that is never acquired, used as a probe. If its slot is reported as
+/// unknown instead of free, a lock could be held although no node listed it, so the list may be
+/// incomplete. Every Redis user that may take locks can read this name.
 const PROBE_SEMAPHORE: &str = "a name for redlock list alone";
 
 /// The longest remaining TTL for which the quarantine prevents a second holder after nodes restart.
@@ -86,7 +86,7 @@ struct Listed {
     held: Vec<Row>,
     /// Locks that may or may not be held.
     unknown: Vec<Row>,
-    /// The number of names that were not inspected because of [`SHOWN_MAX`].
+    /// The number of names that were not inspected because of [`INSPECTED_NAMES_MAX`].
     left_out: usize,
     /// The reasons why the list may be incomplete.
     failures: Vec<String>,

@@ -197,15 +197,15 @@ impl Stage {
                     .to_owned(),
             },
             Self::Divided { others: lists } => {
-                let told = lists.iter().map(|other| {
+                let conflicts = lists.iter().map(|other| {
                     format!("Other clients use {}. {}", display_list(&other.list, nodes), other.advice())
                 });
-                let told = told.collect::<Vec<_>>().join(" ");
+                let conflicts = conflicts.collect::<Vec<_>>().join(" ");
                 if lists.iter().any(|other| other.keeps_ours_out) {
-                    return format!("Clients with this list get no lock. {told}");
+                    return format!("Clients with this list get no lock. {conflicts}");
                 }
                 format!(
-                    "{told} Until then two of you may hold one lock. {} If it is only that a node lost its data or was replaced, this \
+                    "{conflicts} Until then two of you may hold one lock. {} If it is only that a node lost its data or was replaced, this \
                      passes within a longest lease.",
                     others.describe()
                 )

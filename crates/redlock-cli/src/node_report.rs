@@ -218,11 +218,11 @@ impl SurveyedNode {
     }
 
     pub(crate) fn persistence(&self) -> Option<Persistence> {
-        let told = self.facts.as_ref()?.persistence();
+        let persistence = self.facts.as_ref()?.persistence();
         Some(if self.may_fail_over() {
             Persistence::Weak
         } else {
-            told
+            persistence
         })
     }
 
@@ -238,7 +238,7 @@ impl SurveyedNode {
     /// Describes whether the node persists every write, for a table cell.
     pub(crate) fn durability(&self) -> Option<String> {
         let facts = self.facts.as_ref()?;
-        let told = match (self.persistence()?, facts.append_fsync()) {
+        let description = match (self.persistence()?, facts.append_fsync()) {
             (Persistence::Durable, _) => "yes",
             (Persistence::NotTold, _) => "not told",
             (Persistence::Weak, _) if self.may_fail_over() => "no",
@@ -246,7 +246,7 @@ impl SurveyedNode {
             (Persistence::Weak, Some(other)) => other,
             (Persistence::Weak, None) => "no",
         };
-        Some(told.to_owned())
+        Some(description.to_owned())
     }
 
     pub(crate) fn clock_rate(&self) -> Option<ClockRate> {
@@ -300,8 +300,9 @@ fn now() -> SystemTime {
     SystemTime::now()
 }
 
-/// Whether `failure` affects only newly started clients, such as this one. Such a client reaches
-/// too few other nodes to learn which node lists this node is used in, or to compare its clock.
+/// Whether `failure` affects only newly started clients, such as this tool. These failures arise
+/// when a new client reaches too few other nodes to learn which node lists include the failing
+/// node, or to compare that node's clock with theirs.
 pub(crate) fn affects_only_new_clients(failure: &NodeFailure) -> bool {
     matches!(
         failure,

@@ -113,17 +113,17 @@ impl Change for Forget {
 
     async fn apply(&self, client: &Client, _: Announcements) -> Result<Outcome, Failure> {
         let settings = &client.settings;
-        let told = client.redlock.dangerous_forget_clients().await;
-        let forgotten = told.iter().filter(|node| node.result().is_ok()).count();
+        let results = client.redlock.dangerous_forget_clients().await;
+        let forgotten = results.iter().filter(|node| node.result().is_ok()).count();
         Ok(Outcome {
-            nodes: told.iter().map(outcome).collect(),
+            nodes: results.iter().map(outcome).collect(),
             conclusion: format!(
                 "{forgotten} of {} nodes have forgotten it",
                 settings.nodes()
             ),
-            json: as_json(&told, settings, forgotten),
+            json: as_json(&results, settings, forgotten),
             exit: match forgotten {
-                all if all == told.len() => Exit::SUCCESS,
+                all if all == results.len() => Exit::SUCCESS,
                 some if some < settings.quorum() => Exit::NO_QUORUM,
                 _ => Exit::UNCLEAN,
             },
@@ -179,7 +179,7 @@ fn outcome(node: &NodeResult<()>) -> NodeOutcome {
     }
 }
 
-fn as_json(told: &[NodeResult<()>], settings: &Settings, forgotten: usize) -> Value {
+fn as_json(results: &[NodeResult<()>], settings: &Settings, forgotten: usize) -> Value {
     let node = |node: &NodeResult<()>| {
         json!({
             "name": node.name(),
@@ -188,7 +188,7 @@ fn as_json(told: &[NodeResult<()>], settings: &Settings, forgotten: usize) -> Va
         })
     };
     json!({
-        "nodes": told.iter().map(node).collect::<Vec<_>>(),
+        "nodes": results.iter().map(node).collect::<Vec<_>>(),
         "quorum": { "nodes": settings.nodes(), "needed": settings.quorum(), "forgotten": forgotten },
     })
 }

@@ -77,13 +77,13 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
 
 /// Reports each node whose vote does not count, and reports it again whenever the reason changes.
 async fn report_nonvoting_nodes(redlock: &Redlock, report: Report) -> Infallible {
-    let mut told = HashMap::new();
+    let mut reported = HashMap::new();
     loop {
         // Sleep first: a new client needs a moment to learn what other clients have recorded.
         sleep(Duration::from_secs(1)).await;
         for node in redlock.nodes() {
             let reason = node.failure().map(redlock_quorum::NodeFailure::kind);
-            let before = told.insert(node.name().to_owned(), reason);
+            let before = reported.insert(node.name().to_owned(), reason);
             if let Some(failure) = node.failure().filter(|_| before != Some(reason)) {
                 report.notice(format_args!("waiting for {}: {failure}", node.name()));
             }

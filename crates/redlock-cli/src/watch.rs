@@ -37,16 +37,16 @@ impl WatchArgs {
     pub(crate) async fn show<V: View>(
         self,
         format: Format,
-        look: impl AsyncFn() -> Result<V, Failure>,
+        read_view: impl AsyncFn() -> Result<V, Failure>,
     ) -> Result<Exit, Failure> {
         if self.watch {
             let mut signals = Signals::listen(&ENDING)?;
             return tokio::select! {
-                ended = refresh_loop(format, look) => ended,
+                ended = refresh_loop(format, read_view) => ended,
                 signal = signals.next() => Ok(Exit::by_signal(signal)),
             };
         }
-        let view = look().await?;
+        let view = read_view().await?;
         format.print(|| view.as_json(), |medium| view.as_text(medium))?;
         Ok(view.exit())
     }
@@ -79,14 +79,14 @@ pub(crate) fn node_table(nodes: &[SurveyedNode], medium: Medium) -> String {
     format!("\n{}", table.render(medium))
 }
 
-/// Prints the result of `look` repeatedly, until stdout is closed.
+/// Prints the result of `read_view` repeatedly, until stdout is closed.
 async fn refresh_loop<V: View>(
     format: Format,
-    look: impl AsyncFn() -> Result<V, Failure>,
+    read_view: impl AsyncFn() -> Result<V, Failure>,
 ) -> Result<Exit, Failure> {
     let mut is_first = true;
     loop {
-        let view = look().await?;
+        let view = read_view().await?;
         let text = match (format.is_json(), Medium::of_stdout()) {
             (true, _) => format!("{}\n", view.as_json()),
             (false, Medium::Pipe) => format!("{}\n", view.as_text(Medium::Pipe)),

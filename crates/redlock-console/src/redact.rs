@@ -16,7 +16,7 @@ pub fn mask_passwords(text: &str) -> String {
     let Some(at) = value else {
         return mask_logins(text);
     };
-    // With an `@` behind it, the word may itself be a part of the login of a URL.
+    // If an `@` follows, the word "password" may itself be part of a URL's credentials.
     let scheme = text[..at].rfind("://").filter(|_| text[at..].contains('@'));
     let shown = scheme.map_or(at + 1, |scheme| scheme + "://".len());
     mask_logins(&text[..shown]) + HIDDEN

@@ -88,8 +88,8 @@ impl Signals {
     }
 }
 
-/// Emulates the default action of terminating signals for PID 1 of a container, which receives only
-/// signals that it handles.
+/// Lets terminating signals end this process when it is PID 1 of a container. The kernel does not
+/// apply a signal's default action to PID 1, so the process needs a handler.
 ///
 /// Resolves when this process is PID 1, receives such a signal, and runs a subcommand that has no
 /// handlers of its own. Cancel safe.

@@ -33,8 +33,8 @@ impl UnavailableNode {
             .collect()
     }
 
-    /// Polls [`client_arguments`](Self::client_arguments) until its result differs from `known`,
-    /// and returns the new result. Cancel safe.
+    /// Polls [`of_client`](Self::of_client) until its result differs from `known`, and returns the
+    /// new result. Cancel safe.
     pub(crate) async fn wait_for_change(
         redlock: &Redlock,
         known: &[Self],

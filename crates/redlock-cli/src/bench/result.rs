@@ -28,7 +28,7 @@ pub(super) struct Parameters {
     pub(super) keys: Keys,
 }
 
-pub(super) fn as_text(measured: &Measurements, plan: Parameters, medium: Medium) -> String {
+pub(super) fn as_text(measured: &Measurements, parameters: Parameters, medium: Medium) -> String {
     let Measurements { tally, elapsed } = measured;
     let mut header = vec!["STEP"];
     header.extend(PERCENTILES.map(|(name, _, _)| name));
@@ -44,19 +44,19 @@ pub(super) fn as_text(measured: &Measurements, plan: Parameters, medium: Medium)
         needed,
         tasks,
         keys,
-    } = plan;
+    } = parameters;
     let whose = match (tasks, keys) {
         (1, _) => "a single task".to_owned(),
         (_, Keys::Own) => format!("{tasks} tasks with a key each"),
         (_, Keys::Same) => format!("{tasks} tasks with one key"),
     };
-    let told = format!(
+    let summary = format!(
         "{:.0} locks a second: {} in {} by {whose}, on {nodes} nodes of which {needed} have to agree",
         per_second(measured),
         tally.lock.len(),
         short(*elapsed)
     );
-    let _ = writeln!(text, "\n{}", medium.fill("", &told));
+    let _ = writeln!(text, "\n{}", medium.fill("", &summary));
     let failed: Vec<_> = tally
         .failures()
         .into_iter()
@@ -73,9 +73,9 @@ pub(super) fn as_text(measured: &Measurements, plan: Parameters, medium: Medium)
     text
 }
 
-pub(super) fn as_json(measured: &Measurements, plan: Parameters) -> Value {
+pub(super) fn as_json(measured: &Measurements, parameters: Parameters) -> Value {
     let Measurements { tally, elapsed } = measured;
-    let keys = match plan.keys {
+    let keys = match parameters.keys {
         Keys::Own => "own",
         Keys::Same => "same",
     };
@@ -85,8 +85,8 @@ pub(super) fn as_json(measured: &Measurements, plan: Parameters) -> Value {
         .map(|(what, count)| (what.to_owned(), count.into()))
         .collect();
     json!({
-        "quorum": { "nodes": plan.nodes, "needed": plan.needed },
-        "tasks": plan.tasks,
+        "quorum": { "nodes": parameters.nodes, "needed": parameters.needed },
+        "tasks": parameters.tasks,
         "keys": keys,
         "elapsed_ms": millis(*elapsed),
         "locks": tally.lock.len(),

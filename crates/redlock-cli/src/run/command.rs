@@ -30,10 +30,10 @@ use super::reaper::{Reaped, Reaper};
 /// An environment variable for the command, as (name, value). The name begins with [`PREFIX`].
 pub(super) type Variable = (&'static str, String);
 
-/// The prefix of the variables that are set for the command. If the command is itself a client of
-/// this library, it takes an unknown variable with this prefix for a setting.
+/// The prefix of the environment variables that are set for the command. If the command is itself a
+/// client of this library, it interprets an unknown variable with this prefix as a setting.
 const PREFIX: &str = "REDLOCK_";
-/// The prefix of each variable's alias, which no client takes for a setting.
+/// The prefix of a second name for each variable. No client interprets that name as a setting.
 const ALIAS_PREFIX: &str = "REDLOCKRUN_";
 
 /// The environment variable that holds the lock's resource name.
@@ -103,16 +103,16 @@ impl Command {
             socket_address(&socket).and_then(|address| net::UnixListener::bind_addr(&address));
         let listener = listener.map_err(failed)?;
         let group = File::open("/dev/tty").ok().map(|_| getpgrp().as_raw());
-        let charge = GuardianConfig {
+        let config = GuardianConfig {
             group,
             lease_until: lease_until(guard),
             ending,
         };
         // Numbers and flags can always be serialized.
-        let charge = serde_json::to_string(&charge).unwrap_or_default();
+        let config = serde_json::to_string(&config).unwrap_or_default();
         let mut guardian = this_program().map_err(failed)?;
         guardian.args(["run-guardian", "--socket", &socket]);
-        guardian.args(["--charge", &charge, "--"]);
+        guardian.args(["--charge", &config, "--"]);
         guardian.args(command);
         let about_lock = [
             (RESOURCE, guard.resource().to_owned()),
@@ -156,11 +156,11 @@ impl Command {
 
     /// Receives the guardian's next message, or `None` if the guardian was killed. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<FromGuardian> {
-        let news = self.wire.next().await;
-        if let Some(FromGuardian::Started(pid)) = news {
+        let message = self.wire.next().await;
+        if let Some(FromGuardian::Started(pid)) = message {
             self.pid = Pid::from_raw(pid);
         }
-        news
+        message
     }
 
     /// Returns the failure if the process ended because the command could not be executed.

@@ -37,7 +37,7 @@ pub(super) async fn check(client: &Client) -> Result<(), Failure> {
     let Client {
         redlock, settings, ..
     } = client;
-    let told = async {
+    let all_reported = async {
         while redlock
             .nodes()
             .iter()
@@ -48,7 +48,7 @@ pub(super) async fn check(client: &Client) -> Result<(), Failure> {
         }
     };
     // After the timeout, decide from the nodes that have replied.
-    let _ = timeout(settings.node_timeout(), told).await;
+    let _ = timeout(settings.node_timeout(), all_reported).await;
     check_not_subset(redlock)?;
     let different = conflicting_nodes(&redlock.nodes(), settings);
     if different.is_empty() {
@@ -165,9 +165,8 @@ async fn refusal(redlock: &Redlock, nodes: Vec<String>) -> Failure {
     Failure::OtherLists { nodes, clients }
 }
 
-/// Returns the nodes because of which `redlock run` refuses to start. Other clients used these
-/// nodes before us, with different nodes or a different quorum, so their locks may not exclude
-/// ours.
+/// Returns the nodes that make `redlock run` refuse to start. Other clients used these nodes before
+/// this client did, with a different node list or quorum, so their locks may not exclude ours.
 pub(crate) fn conflicting_nodes(nodes: &[NodeStatus], settings: &Settings) -> Vec<String> {
     let differ = |node: &&NodeStatus| match node.other_clients() {
         OtherClients::Different(theirs) => !is_harmless(theirs, nodes, settings, is_in_quarantine),

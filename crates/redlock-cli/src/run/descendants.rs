@@ -26,11 +26,8 @@ pub(super) struct Descendants {
 }
 
 impl Descendants {
-    pub(super) fn new(group: Option<Pid>, strangers: HashSet<Pid>) -> Self {
-        Self {
-            group,
-            excluded: strangers,
-        }
+    pub(super) fn new(group: Option<Pid>, excluded: HashSet<Pid>) -> Self {
+        Self { group, excluded }
     }
 
     /// Returns the current children of this process. It inherits children when a script replaces

@@ -20,8 +20,8 @@ const READ_LIMIT: Duration = Duration::from_secs(1);
 /// The variables in which systemd names the process that receives its sockets and the process that
 /// must send watchdog pings.
 pub(super) const SYSTEMD_PID_VARIABLES: [&str; 2] = ["LISTEN_PID", "WATCHDOG_PID"];
-/// Placeholder in [`SYSTEMD_PID_VARIABLES`] variables for the command's pid, which is unknown until
-/// its process starts.
+/// The value that `redlock run` gives the [`SYSTEMD_PID_VARIABLES`], because the command's pid is
+/// not known yet. `run-exec` replaces it with its own pid, which the command keeps after `exec`.
 pub(super) const PID_PLACEHOLDER: &str = "the command of redlock run";
 
 /// The options of the program that the guardian starts.
@@ -52,14 +52,14 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     let Some((program, arguments)) = command.split_first() else {
         return Ok(Exit::INTERNAL);
     };
-    let mut becomes = Command::new(program);
-    becomes.args(arguments);
+    let mut process = Command::new(program);
+    process.args(arguments);
     for name in SYSTEMD_PID_VARIABLES {
-        if std::env::var(name).is_ok_and(|named| named == PID_PLACEHOLDER) {
-            becomes.env(name, std::process::id().to_string());
+        if std::env::var(name).is_ok_and(|value| value == PID_PLACEHOLDER) {
+            process.env(name, std::process::id().to_string());
         }
     }
-    let error = becomes.exec();
+    let error = process.exec();
     // Sending fails if `redlock run` has died.
     let _ = send_exec_error(&socket, &error);
     Ok(Failure::Command {

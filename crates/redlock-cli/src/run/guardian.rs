@@ -64,7 +64,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     // Signals that end `redlock run` are often sent to all processes of a service, and must not end
     // the guardian. Install a handler instead of ignoring them, because the command would inherit
     // ignored signals.
-    let _unheard = Signals::listen(ALL)?;
+    let _handlers = Signals::listen(ALL)?;
     adopt_orphans();
     let mut wire = Channel::new(connect(&args.socket).map_err(failed)?);
     let command = match start(&args) {
@@ -177,7 +177,7 @@ impl Guardian {
             let Self { wire, parent, .. } = &mut self;
             tokio::select! {
                 () = reaper.until_changed() => {}
-                order = wire.next(), if *parent == Parent::Lives => self.handle_order(order),
+                message = wire.next(), if *parent == Parent::Lives => self.handle_order(message),
                 () = sleep(pause) => {}
             }
         }
@@ -189,9 +189,9 @@ impl Guardian {
         while self.parent == Parent::Lives
             && self.state != State::Ending
             && clock::now() >= self.charge.lease_until
-            && let Ok(order) = timeout(POLL_INTERVAL, self.wire.next()).await
+            && let Ok(message) = timeout(POLL_INTERVAL, self.wire.next()).await
         {
-            self.handle_order(order);
+            self.handle_order(message);
         }
     }
 
@@ -251,9 +251,9 @@ impl Guardian {
         LoopControl::Continue
     }
 
-    fn handle_order(&mut self, order: Option<ToGuardian>) {
+    fn handle_order(&mut self, message: Option<ToGuardian>) {
         let now = now();
-        match order {
+        match message {
             Some(ToGuardian::LeaseUntil(until)) => self.charge.lease_until = until,
             Some(ToGuardian::End) => self.terminate(now, self.charge.ending.kill_after),
             Some(ToGuardian::Signal(number)) => {

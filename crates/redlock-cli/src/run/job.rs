@@ -126,7 +126,7 @@ impl Job<'_> {
         loop {
             tokio::select! {
                 biased;
-                news = command.next() => match news {
+                message = command.next() => match message {
                     Some(FromGuardian::Started(_)) => {}
                     Some(FromGuardian::NotStarted(number)) => {
                         let source = io::Error::from_raw_os_error(number);

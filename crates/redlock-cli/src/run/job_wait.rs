@@ -15,7 +15,8 @@ use super::locks::{AcquiredLock, Locks};
 use super::skipped::SAME_RUN_DIVISOR;
 
 /// The wait ends at least this long before `--hold-at-least` has elapsed. Another host may have
-/// started this much earlier, and acquired the lock just before the quorum was lost.
+/// started this much earlier, and acquired the lock just before the quorum was lost. That host's
+/// lock would then expire this much earlier too.
 const MARGIN: Duration = Duration::from_secs(1);
 /// How long the hosts contend once the quorum is back: long enough for one of them to win even if
 /// their first attempts collide.

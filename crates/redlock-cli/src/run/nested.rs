@@ -77,7 +77,8 @@ impl<'a> EnclosingLocks<'a> {
         Ok(())
     }
 
-    /// Returns the value of [`HELD`] for our command: the inherited locks plus `keys`.
+    /// Returns the value of [`HELD_LOCKS_VARIABLE`] for our command: the inherited locks plus
+    /// `keys`.
     pub(super) fn env_value_with(&self, keys: &[String]) -> String {
         let pid = i32::try_from(std::process::id()).unwrap_or_default();
         let started = process(pid).map_or(0, |process| process.started);

@@ -85,8 +85,8 @@ enum OutageEvent {
 }
 
 impl OutageDetector {
-    fn update(&mut self, outlook: QuorumAvailability) -> Option<OutageEvent> {
-        match outlook {
+    fn update(&mut self, availability: QuorumAvailability) -> Option<OutageEvent> {
+        match availability {
             QuorumAvailability::Now => {
                 let looks = std::mem::take(&mut self.0);
                 (looks >= CHECKS_FOR_OUTAGE).then_some(OutageEvent::Over)

@@ -10,8 +10,9 @@ use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
 use super::locks::Kind;
 use crate::holders;
 
-/// Two runs that start within `--hold-at-least` divided by this number count as the same scheduled
-/// run on two hosts. `--hold-at-least` is slightly less than the interval between scheduled runs.
+/// Runs on two hosts count as the same scheduled run if their start times differ by no more than
+/// `--hold-at-least` divided by this number. This works because `--hold-at-least` is slightly less
+/// than the interval between scheduled runs.
 pub(super) const SAME_RUN_DIVISOR: u32 = 2;
 
 /// The information needed to report a skipped run.
@@ -169,10 +170,10 @@ fn describe_holders(kind: Kind, found: &[Inspection], taken: &[Taken]) -> String
         (Kind::Exclusive | Kind::Shared, [lock]) => {
             match (holders::describe_holder(lock), lock.state()) {
                 // Readers do not block other readers, so a waiting writer must be the cause.
-                (Some(told), LockState::HeldByReaders(_)) if kind == Kind::Shared => {
-                    told + ", and wanted by a writer, who comes first"
+                (Some(description), LockState::HeldByReaders(_)) if kind == Kind::Shared => {
+                    description + ", and wanted by a writer, who comes first"
                 }
-                (Some(told), _) => told,
+                (Some(description), _) => description,
                 // The lock has been released in the meantime, or its state is unknown.
                 (None, _) => another(),
             }

@@ -67,12 +67,12 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         .filter_map(min_rate_difference)
         .fold(0.0, f64::max);
 
-    let mut told = Proposals {
+    let mut proposals = Proposals {
         settings,
         list: Vec::new(),
     };
     let in_use = settings.node_timeout();
-    let node_timeout = told.add(
+    let node_timeout = proposals.add(
         ("node_timeout", in_use, rules::node_timeout(in_use, slowest)),
         format!("{vote}; later votes are lost, and a node that hangs is waited for"),
         |value| {
@@ -82,8 +82,8 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
             )
         },
     );
-    let in_use = told.duration_setting("connect_timeout");
-    told.add(
+    let in_use = proposals.duration_setting("connect_timeout");
+    proposals.add(
         (
             "connect_timeout",
             in_use,
@@ -99,7 +99,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     );
     let in_use = settings.ttl();
     let shortest = rules::shortest_ttl(node_timeout, of_quorum);
-    let ttl = told.add(
+    let ttl = proposals.add(
         ("ttl", in_use, rules::ttl(in_use, shortest)),
         format!(
             "a lease of {} outlasts a connection that hangs and is replaced",
@@ -113,7 +113,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         },
     );
     let in_use = settings.max_ttl();
-    told.add(
+    proposals.add(
         ("max_ttl", in_use, rules::max_ttl(in_use, ttl, restarts)),
         match restarts {
             Restarts::AreFree => {
@@ -136,7 +136,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     let in_use = value_of(settings, "clock_drift_factor")
         .parse()
         .unwrap_or_default();
-    told.add(
+    proposals.add(
         (
             "clock_drift_factor",
             in_use,
@@ -148,8 +148,8 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         ),
         |value| format!("each lease is shorter by {} %", percent(value)),
     );
-    let in_use = told.duration_setting("clock_drift_floor");
-    told.add(
+    let in_use = proposals.duration_setting("clock_drift_floor");
+    proposals.add(
         (
             "clock_drift_floor",
             in_use,
@@ -160,12 +160,12 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     );
     let in_use = settings.quorum();
     let all = settings.nodes();
-    told.add(
+    proposals.add(
         ("quorum", in_use, rules::quorum(in_use, all)),
         format!("with {in_use} of {all} nodes, {} may be lost", all - in_use),
         |value| format!("a lock waits for the fastest {value} nodes"),
     );
-    Some(told.list)
+    Some(proposals.list)
 }
 
 /// Returns the nodes that may lose locks in a restart, and are then quarantined.

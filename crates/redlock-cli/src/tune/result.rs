@@ -21,11 +21,11 @@ pub(super) fn as_text(
     for node in nodes.iter().filter(|node| node.measured.is_none()) {
         let why = node.survey_failure.as_ref().map(ToString::to_string);
         let why = why.unwrap_or_else(|| "no answer".to_owned());
-        let told = format!("{}: {why}; nothing below counts on it", node.name);
+        let message = format!("{}: {why}; nothing below counts on it", node.name);
         let _ = write!(
             text,
             "\n{}",
-            medium.paragraph("not measured", Tone::Bad, &told)
+            medium.paragraph("not measured", Tone::Bad, &message)
         );
     }
     text.push('\n');
@@ -43,11 +43,11 @@ pub(super) fn as_text(
     } in proposals
     {
         let (word, tone) = verdict_label(*verdict);
-        let told = format!("{setting}: {reason}");
+        let message = format!("{setting}: {reason}");
         let _ = writeln!(
             text,
             "{}\n{}",
-            medium.paragraph(word, tone, &told),
+            medium.paragraph(word, tone, &message),
             medium.fill("    Cost: ", cost)
         );
     }

@@ -55,8 +55,8 @@ const NODE_TIMEOUTS_TO_RECOVER: u32 = 5;
 const DRIFT_LEAST: f64 = 0.001;
 /// The largest `clock_drift_factor` that is proposed. The setting must be below 0.1.
 const DRIFT_MOST: f64 = 0.09;
-/// A drift floor above the TTL divided by this number is wasteful. Such a floor is meant to cover
-/// clock steps, but a node loses its vote after a step anyway.
+/// `clock_drift_floor` is wasteful if it exceeds the TTL divided by this number. Users set such a
+/// large value to cover clock steps, but a node loses its vote after a step anyway.
 const FLOORS_IN_TTL: u32 = 20;
 
 /// Returns the default of a duration setting. No proposed time limit is below its default, because
@@ -70,8 +70,8 @@ fn default_text(name: &str) -> String {
     setting.map(Setting::default_text).unwrap_or_default()
 }
 
-/// Judges `in_use`: unsafe below `least`, wasteful above `waste` times `proposal`, and otherwise
-/// kept.
+/// Judges the current value `in_use`. It is unsafe if it is below `least`, and wasteful if it
+/// exceeds `proposal` multiplied by `waste`. Otherwise it is kept.
 fn judge(in_use: Duration, least: Duration, proposal: Duration, waste: u32) -> Verdict<Duration> {
     match () {
         () if in_use < least => Verdict::Unsafe(proposal),

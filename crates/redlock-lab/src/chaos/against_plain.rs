@@ -45,8 +45,8 @@ pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exi
         args.report = directory.map(|directory| directory.join(name.replace(' ', "-")));
         report.notice(format_args!("{name}:"));
         let before = verdicts.len();
-        let keep = |facts: ReportData<'_>| {
-            verdicts.push(facts.json());
+        let keep = |report_data: ReportData<'_>| {
+            verdicts.push(report_data.json());
             Ok(())
         };
         exit = Box::pin(super::run_once(&args, store, report, keep)).await?;

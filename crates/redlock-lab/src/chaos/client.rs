@@ -109,13 +109,13 @@ pub async fn run(mut args: Args) -> Result<Exit, Failure> {
     let counter = args.counter.as_deref().map(Counter::open).transpose();
     let counter = counter.map_err(Failure::refused("open the shared file"))?;
     let stop = CancellationToken::new();
-    let (sender, answers) = mpsc::channel(ACK_CAPACITY);
+    let (sender, acks) = mpsc::channel(ACK_CAPACITY);
     tokio::spawn(forward_write_acks(sender, stop.clone()));
     let mut client = Client {
         redlock,
         settings,
         rng: Random::new(args.seed),
-        write_acks: answers,
+        write_acks: acks,
         counter,
         args,
     };
@@ -304,7 +304,7 @@ async fn work_under_lock(
     next: &NextLock,
     guard: &Guard,
     reported: &mut ReportedLease,
-    answers: &mut mpsc::Receiver<()>,
+    acks: &mut mpsc::Receiver<()>,
     counter: Option<&Counter>,
 ) {
     if let Some(counter) = counter {
@@ -324,17 +324,17 @@ async fn work_under_lock(
         // As in a user's program, the client checks its lease and the store checks the fencing
         // token.
         if is_to_write && next.sharing == Sharing::Exclusive && guard.is_valid() {
-            write_to_store(answers).await;
+            write_to_store(acks).await;
         }
     }
 }
 
-async fn write_to_store(answers: &mut mpsc::Receiver<()>) {
+async fn write_to_store(acks: &mut mpsc::Receiver<()>) {
     // Discard acknowledgements of earlier writes that were cancelled by the loss of a lease.
-    while answers.try_recv().is_ok() {}
+    while acks.try_recv().is_ok() {}
     emit(EventKind::Write);
     // A closed channel means that the parent has closed stdin or exited.
-    let _ = answers.recv().await;
+    let _ = acks.recv().await;
 }
 
 fn lock_error_event(error: &LockError) -> EventKind {
@@ -360,12 +360,12 @@ fn lock_error_event(error: &LockError) -> EventKind {
     }
 }
 
-/// Forwards the store's write acknowledgements from stdin to `answers`. Cancels `stop` when the
+/// Forwards the store's write acknowledgements from stdin to `acks`. Cancels `stop` when the
 /// parent closes the pipe.
-async fn forward_write_acks(answers: mpsc::Sender<()>, stop: CancellationToken) {
+async fn forward_write_acks(acks: mpsc::Sender<()>, stop: CancellationToken) {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Ok(Some(_)) = lines.next_line().await {
-        if answers.send(()).await.is_err() {
+        if acks.send(()).await.is_err() {
             break;
         }
     }

@@ -71,7 +71,7 @@ impl ClientProcesses {
         seed: u64,
     ) -> Result<Self, Failure> {
         let program = std::env::current_exe().map_err(Failure::refused(START_OPERATION))?;
-        let (sender, news) = mpsc::channel(MESSAGE_CAPACITY);
+        let (sender, receiver) = mpsc::channel(MESSAGE_CAPACITY);
         let clients = arguments.iter().map(|_| ClientProcess::default()).collect();
         let urls = (0..arguments.len()).map(|client| targets.urls(client).join(" "));
         let mut processes = Self {
@@ -81,7 +81,7 @@ impl ClientProcesses {
             seed,
             clients,
             sender,
-            receiver: news,
+            receiver,
         };
         for client in 0..processes.clients.len() {
             processes.start_process(client)?;
@@ -216,17 +216,17 @@ async fn forward_output(
     life: usize,
     stdout: Option<ChildStdout>,
     stderr: Option<ChildStderr>,
-    news: mpsc::Sender<ClientMessage>,
+    sender: mpsc::Sender<ClientMessage>,
 ) {
     let (said, mut stderr) = tokio::join!(
-        read_events(client, life, stdout, &news),
+        read_events(client, life, stdout, &sender),
         read_stderr(stderr)
     );
     if let Err(error) = said {
         stderr = format!("it says something unreadable: {error}; {stderr}");
     }
     // The parent may have dropped the receiver.
-    let _ = news
+    let _ = sender
         .send(ClientMessage::Closed {
             client,
             life,
@@ -255,7 +255,7 @@ async fn read_events(
     client: usize,
     life: usize,
     stdout: Option<ChildStdout>,
-    news: &mpsc::Sender<ClientMessage>,
+    sender: &mpsc::Sender<ClientMessage>,
 ) -> std::io::Result<()> {
     let Some(stdout) = stdout else { return Ok(()) };
     let mut lines = BufReader::new(stdout).lines();
@@ -266,7 +266,7 @@ async fn read_events(
             Err(error) if error.is_eof() => continue,
             Err(error) => return Err(error.into()),
         };
-        if news
+        if sender
             .send(ClientMessage::Event {
                 client,
                 life,

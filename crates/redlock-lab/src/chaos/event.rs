@@ -100,8 +100,8 @@ pub(crate) enum MissReason {
     Other,
 }
 
-/// The first number of the resources that are held for a long time, so that their leases get
-/// renewed and lost. Resources with lower numbers are held briefly.
+/// Resources from this number upwards are held for a long time, so that their leases get renewed
+/// and lost. Resources with lower numbers are held briefly.
 pub(crate) const FIRST_LONG_RESOURCE: usize = 1000;
 
 /// The number of the only resource in a run that increments the shared counter.

@@ -18,7 +18,7 @@ use super::targets::{self, ObservedKey};
 const KEYS_LIMIT: Duration = Duration::from_secs(2);
 const KEYS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Returns the lock keys that are still on a node after [`KEYS_LIMIT`], except keys of killed
+/// Returns the lock keys that are still on a node after [`RELEASE_TIMEOUT`], except keys of killed
 /// clients and of an earlier run.
 pub(crate) async fn find(
     run: &Run,

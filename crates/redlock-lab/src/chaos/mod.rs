@@ -169,19 +169,19 @@ pub async fn run(mut args: Args, report: Report) -> Result<Exit, Failure> {
     if args.against_plain {
         return against_plain::run_comparison(args, report).await;
     }
-    run_once(&args, FencedStore::default(), report, |facts| {
-        args.print_verdict(facts)
+    run_once(&args, FencedStore::default(), report, |report_data| {
+        args.print_verdict(report_data)
     })
     .await
 }
 
-/// Runs the scenario once, writes the report files, and passes the results to the callback `tell`.
-/// The callback is not called if the run was declined or abandoned.
+/// Runs the scenario once, writes the report files, and passes the results to the callback
+/// `on_result`. The callback is not called if the run was declined or abandoned.
 async fn run_once(
     args: &Args,
     store: FencedStore,
     report: Report,
-    tell: impl FnOnce(ReportData<'_>) -> Result<(), Failure>,
+    on_result: impl FnOnce(ReportData<'_>) -> Result<(), Failure>,
 ) -> Result<Exit, Failure> {
     // Install the signal handlers first, so that a signal during startup still leads to a clean-up.
     let mut signals = Signals::listen(&ENDING)?;
@@ -235,14 +235,17 @@ async fn run_once(
     judgement
         .failures
         .extend(args.missed_thresholds(&judgement));
-    let facts = ReportData {
+    let report_data = ReportData {
         run: &run,
         log: &log,
         judgement: &judgement,
     };
-    let written = args.report.as_ref().map(|directory| facts.write(directory));
+    let written = args
+        .report
+        .as_ref()
+        .map(|directory| report_data.write(directory));
     // Report the verdict even if the files could not be written, for example on a full disk.
-    tell(facts)?;
+    on_result(report_data)?;
     written
         .transpose()
         .map_err(Failure::refused("write the report"))?;
@@ -355,16 +358,16 @@ impl Run {
         let progress = Progress::new(report, self.scenario.duration);
         let mut runner = Runner::new(self, setup, progress);
         runner.log.store = store;
-        let mut played = runner.run_fault_phase(signals).await;
+        let mut outcome = runner.run_fault_phase(signals).await;
         let abandoned = {
             let mut closing = pin!(runner.close());
             loop {
                 tokio::select! {
                     () = &mut closing => break None,
-                    signal = signals.next() => match played {
-                        // This is the first signal, which arrived only during the clean-up. Keep
-                        // going.
-                        Ok(Ending::Completed) => played = Ok(Ending::Interrupted(signal)),
+                    signal = signals.next() => match outcome {
+                        // The first signal arrived during the clean-up. Only a second one aborts
+                        // the clean-up.
+                        Ok(Ending::Completed) => outcome = Ok(Ending::Interrupted(signal)),
                         _ => break Some(signal),
                     },
                 }
@@ -376,7 +379,7 @@ impl Run {
             );
             return Ok((runner.log, Ending::Abandoned(signal)));
         }
-        let ending = played?;
+        let ending = outcome?;
         if let Ending::Interrupted(_) = ending {
             report.notice("interrupted: the verdict covers the time until now");
         }
@@ -446,11 +449,11 @@ impl Args {
     }
 
     /// Prints the verdict.
-    fn print_verdict(&self, facts: ReportData<'_>) -> Result<(), Failure> {
+    fn print_verdict(&self, report_data: ReportData<'_>) -> Result<(), Failure> {
         if self.json {
-            return output::print_json(&facts.json());
+            return output::print_json(&report_data.json());
         }
-        output::print(&facts.text())?;
+        output::print(&report_data.text())?;
         match &self.report {
             Some(directory) => output::print(&format!(
                 "report: {}\n",

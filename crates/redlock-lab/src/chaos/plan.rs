@@ -141,12 +141,12 @@ impl FaultAction {
 struct FaultyPeriods(Vec<Range<Duration>>);
 
 impl FaultyPeriods {
-    /// Whether the victim is faulty at any time in `stretch`. Both ends are inclusive, so that a
+    /// Whether the victim is faulty at any time in `period`. Both ends are inclusive, so that a
     /// victim gets no new fault at the very moment of its healing.
-    fn overlaps(&self, stretch: &Range<Duration>) -> bool {
+    fn overlaps(&self, period: &Range<Duration>) -> bool {
         self.0
             .iter()
-            .any(|busy| busy.start <= stretch.end && stretch.start <= busy.end)
+            .any(|busy| busy.start <= period.end && period.start <= busy.end)
     }
 }
 
@@ -162,9 +162,9 @@ struct Planner {
 }
 
 impl Planner {
-    /// Returns the faulty periods of the possible victims of `harm`: all clients or all nodes.
-    fn faulty_periods(&mut self, harm: &FaultKind) -> &mut Vec<FaultyPeriods> {
-        match harm {
+    /// Returns the faulty periods of the possible victims of `kind`: all clients or all nodes.
+    fn faulty_periods(&mut self, kind: &FaultKind) -> &mut Vec<FaultyPeriods> {
+        match kind {
             FaultKind::Client(_) => &mut self.clients,
             FaultKind::Node(_) | FaultKind::Route { .. } => &mut self.nodes,
         }
@@ -178,13 +178,13 @@ impl Planner {
         };
         let mut repetition = 0;
         while at < self.end && self.planned.len() < FAULTS_MAX {
-            let stretch = self.draw_period(fault, at);
-            let victims = self.victims(fault, repetition, &stretch);
+            let period = self.draw_period(fault, at);
+            let victims = self.victims(fault, repetition, &period);
             let origin = Origin::Scheduled {
                 fault: number,
                 repetition,
             };
-            self.plan(fault, origin, stretch, &victims);
+            self.plan(fault, origin, period, &victims);
             repetition += 1;
             match every {
                 Some(every) => at += every.draw(&mut self.rng),
@@ -211,10 +211,10 @@ impl Planner {
                     found
                 });
                 let Some((_, fault)) = fault else { break };
-                let stretch = self.draw_period(fault, at);
+                let period = self.draw_period(fault, at);
                 let room = match fault.kind {
                     FaultKind::Client(_) => {
-                        most_clients.saturating_sub(count_faulty(&self.clients, &stretch))
+                        most_clients.saturating_sub(count_faulty(&self.clients, &period))
                     }
                     // Neither fault keeps a node from voting, so the limit on faulty nodes does not
                     // apply.
@@ -222,13 +222,13 @@ impl Planner {
                         self.nodes.len()
                     }
                     FaultKind::Node(_) | FaultKind::Route { .. } => {
-                        most_nodes.saturating_sub(count_faulty(&self.nodes, &stretch))
+                        most_nodes.saturating_sub(count_faulty(&self.nodes, &period))
                     }
                 };
-                let mut victims = self.victims(fault, 0, &stretch);
+                let mut victims = self.victims(fault, 0, &period);
                 victims.truncate(room);
                 if !victims.is_empty() {
-                    self.plan(fault, Origin::Random, stretch, &victims);
+                    self.plan(fault, Origin::Random, period, &victims);
                     break;
                 }
             }
@@ -246,17 +246,17 @@ impl Planner {
     }
 
     /// Chooses the victims of a fault among the nodes or clients that are healthy throughout
-    /// `stretch`. Returns fewer than the fault asks for if too few are healthy.
+    /// `period`. Returns fewer than the fault asks for if too few are healthy.
     fn victims(
         &mut self,
         fault: &Fault,
         repetition: usize,
-        stretch: &Range<Duration>,
+        period: &Range<Duration>,
     ) -> Vec<usize> {
         let busy = self.faulty_periods(&fault.kind);
         let all = busy.len();
         let free: Vec<usize> = (0..all)
-            .filter(|one| !busy[*one].overlaps(stretch))
+            .filter(|one| !busy[*one].overlaps(period))
             .collect();
         match &fault.victims {
             Victims::Listed(these) => free.into_iter().filter(|one| these.contains(one)).collect(),
@@ -274,12 +274,12 @@ impl Planner {
     }
 
     /// Adds a fault to the plan for each of its victims. All victims are healed at the same time.
-    fn plan(&mut self, fault: &Fault, origin: Origin, stretch: Range<Duration>, victims: &[usize]) {
+    fn plan(&mut self, fault: &Fault, origin: Origin, period: Range<Duration>, victims: &[usize]) {
         if victims.is_empty() {
             return;
         }
-        let at = stretch.start;
-        let until = fault.duration.map(|_| stretch.end);
+        let at = period.start;
+        let until = fault.duration.map(|_| period.end);
         let clients = match &fault.kind {
             FaultKind::Route { clients, .. } => {
                 let all: Vec<usize> = (0..self.clients.len()).collect();
@@ -297,7 +297,7 @@ impl Planner {
             Origin::Random => self.recovery_time(&fault.kind),
         };
         let name = fault.name;
-        let busy = at..stretch.end + aftermath;
+        let busy = at..period.end + aftermath;
         for victim in victims {
             let node = *victim;
             let acts = match &fault.kind {
@@ -333,8 +333,8 @@ impl Planner {
         }
     }
 
-    fn recovery_time(&self, harm: &FaultKind) -> Duration {
-        match harm {
+    fn recovery_time(&self, kind: &FaultKind) -> Duration {
+        match kind {
             FaultKind::Node(
                 Nemesis::Kill { data: Data::Lost }
                 | Nemesis::Restart { data: Data::Lost }
@@ -347,8 +347,8 @@ impl Planner {
     }
 }
 
-fn count_faulty(all: &[FaultyPeriods], stretch: &Range<Duration>) -> usize {
-    all.iter().filter(|busy| busy.overlaps(stretch)).count()
+fn count_faulty(all: &[FaultyPeriods], period: &Range<Duration>) -> usize {
+    all.iter().filter(|busy| busy.overlaps(period)).count()
 }
 
 #[cfg(test)]

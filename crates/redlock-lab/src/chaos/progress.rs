@@ -84,7 +84,10 @@ impl Progress {
                 "{seconds:>6.1}  all faults are over; each client gets a lock once more"
             );
         }
-        let broken = log.faults.iter().filter(|hit| hit.healed_at.is_none());
+        let broken = log
+            .faults
+            .iter()
+            .filter(|applied| applied.healed_at.is_none());
         // A run exceeds its planned duration if the machine is too slow to reach the goal in time.
         let all = if elapsed < self.duration {
             format!(" of {}", self.duration.as_secs())
@@ -99,17 +102,17 @@ impl Progress {
         )
     }
 
-    /// Prints that the fault at index `hit` in the log has taken effect.
-    pub(super) fn fault_applied(&mut self, log: &RunLog, hit: usize) {
-        let hit = &log.faults[hit];
-        self.line(&log.describe(&hit.act, hit.name), log);
+    /// Prints that the fault at `index` in the log has taken effect.
+    pub(super) fn fault_applied(&mut self, log: &RunLog, index: usize) {
+        let applied = &log.faults[index];
+        self.line(&log.describe(&applied.act, applied.name), log);
     }
 
-    /// Prints that the fault at index `hit` in the log has been healed.
-    pub(super) fn fault_healed(&mut self, log: &RunLog, hit: usize) {
-        let hit = &log.faults[hit];
+    /// Prints that the fault at `index` in the log has been healed.
+    pub(super) fn fault_healed(&mut self, log: &RunLog, index: usize) {
+        let applied = &log.faults[index];
         self.line(
-            &format!("{} healed ({})", log.victim(&hit.act), hit.name),
+            &format!("{} healed ({})", log.victim(&applied.act), applied.name),
             log,
         );
     }

@@ -267,14 +267,14 @@ impl RunLog {
                 );
             }
             EventKind::Renewed { deadline } => {
-                for visit in log.last_holds() {
-                    match visit.end {
-                        HoldEnd::Open if visit.over_at.is_none() => {
-                            visit.deadline = visit.deadline.max(deadline);
-                            visit.renewals += 1;
+                for hold in log.last_holds() {
+                    match hold.end {
+                        HoldEnd::Open if hold.over_at.is_none() => {
+                            hold.deadline = hold.deadline.max(deadline);
+                            hold.renewals += 1;
                         }
                         HoldEnd::Open | HoldEnd::Lost { .. } | HoldEnd::Released { .. } => {
-                            visit.valid_again_at.get_or_insert(at);
+                            hold.valid_again_at.get_or_insert(at);
                         }
                     }
                 }
@@ -286,14 +286,14 @@ impl RunLog {
                 }
             }
             EventKind::Over => {
-                for visit in log.last_holds() {
-                    visit.over_at.get_or_insert(at);
+                for hold in log.last_holds() {
+                    hold.over_at.get_or_insert(at);
                 }
             }
             EventKind::Lost { why } => {
-                for visit in log.last_holds() {
-                    visit.over_at.get_or_insert(at);
-                    visit.end = HoldEnd::Lost {
+                for hold in log.last_holds() {
+                    hold.over_at.get_or_insert(at);
+                    hold.end = HoldEnd::Lost {
                         at,
                         why: why.clone(),
                     };
@@ -302,13 +302,13 @@ impl RunLog {
             EventKind::Released => {
                 // This never overwrites a loss: after reporting a loss, a client reports no
                 // release.
-                for visit in log.last_holds() {
-                    visit.end = HoldEnd::Released { at };
+                for hold in log.last_holds() {
+                    hold.end = HoldEnd::Released { at };
                 }
             }
             EventKind::Counted { read } => {
-                if let Some(visit) = log.holds.last_mut() {
-                    visit.counter_read = Some(read);
+                if let Some(hold) = log.holds.last_mut() {
+                    hold.counter_read = Some(read);
                     self.increments += 1;
                 }
             }
@@ -325,16 +325,16 @@ impl RunLog {
     /// Sends one write to the store for each resource of the client's current lock, and records the
     /// results.
     fn write(&mut self, client: usize, sent_at: u64, now: u64) {
-        for visit in self.clients[client].last_holds() {
+        for hold in self.clients[client].last_holds() {
             self.writes.push(StoreWrite {
                 client,
-                life: visit.life,
-                resource: visit.resource,
-                fencing_token: visit.fencing_token,
+                life: hold.life,
+                resource: hold.resource,
+                fencing_token: hold.fencing_token,
                 sent_at,
                 at: now,
-                answer: self.store.write(visit.resource, visit.fencing_token),
-                is_late: now >= visit.deadline,
+                answer: self.store.write(hold.resource, hold.fencing_token),
+                is_late: now >= hold.deadline,
             });
         }
     }
@@ -375,9 +375,9 @@ impl RunLog {
         self.faults.len() - 1
     }
 
-    pub(crate) fn handle_healed(&mut self, hit: usize, now: u64) {
-        if let Some(hit) = self.faults.get_mut(hit) {
-            hit.healed_at = Some(now);
+    pub(crate) fn handle_healed(&mut self, index: usize, now: u64) {
+        if let Some(applied) = self.faults.get_mut(index) {
+            applied.healed_at = Some(now);
         }
     }
 
@@ -415,9 +415,7 @@ impl RunLog {
     }
 
     pub(crate) fn section_count(&self) -> usize {
-        self.holds()
-            .filter(|visit| visit.resource_index == 0)
-            .count()
+        self.holds().filter(|hold| hold.resource_index == 0).count()
     }
 
     /// Returns why the fault phase cannot begin yet, as a clause for a message, or `None` if it can
@@ -449,9 +447,9 @@ impl RunLog {
     /// Returns the nodes that have no active fault.
     pub(crate) fn healthy_nodes(&self, count: usize) -> Vec<usize> {
         let is_hit = |node: &usize| {
-            self.faults.iter().any(|hit| {
-                hit.healed_at.is_none()
-                    && matches!(&hit.act, FaultAction::Node { node: hit, .. } if hit == node)
+            self.faults.iter().any(|applied| {
+                applied.healed_at.is_none()
+                    && matches!(&applied.act, FaultAction::Node { node: victim, .. } if victim == node)
             })
         };
         (0..count).filter(|node| !is_hit(node)).collect()
@@ -460,11 +458,11 @@ impl RunLog {
     /// Whether every client has acquired a lock after the time `then`, or still holds one.
     pub(crate) fn have_all_acquired_since(&self, then: u64) -> bool {
         let has_won = |client: &ClientLog| {
-            let Some(visit) = client.holds.last() else {
+            let Some(hold) = client.holds.last() else {
                 return false;
             };
-            let holds = visit.end == HoldEnd::Open && client.killed_at(visit.life).is_none();
-            visit.acquired_at > then || (holds && client.wanted.is_none())
+            let holds = hold.end == HoldEnd::Open && client.killed_at(hold.life).is_none();
+            hold.acquired_at > then || (holds && client.wanted.is_none())
         };
         self.clients.iter().all(has_won)
     }
@@ -525,16 +523,16 @@ impl ClientLog {
     }
 
     /// Returns when the hold ended or its process was killed, whichever is earlier.
-    pub(crate) fn alive_until(&self, visit: &Hold) -> u64 {
-        let killed_at = self.killed_at(visit.life);
-        visit.until().min(killed_at.unwrap_or(u64::MAX))
+    pub(crate) fn alive_until(&self, hold: &Hold) -> u64 {
+        let killed_at = self.killed_at(hold.life);
+        hold.until().min(killed_at.unwrap_or(u64::MAX))
     }
 
     pub(crate) fn want_periods(&self) -> impl Iterator<Item = WantPeriod> {
-        let won = self.holds.iter().map(|visit| WantPeriod {
-            resource: visit.resource,
-            from: visit.wanted_at,
-            until: visit.acquired_at,
+        let won = self.holds.iter().map(|hold| WantPeriod {
+            resource: hold.resource,
+            from: hold.wanted_at,
+            until: hold.acquired_at,
         });
         let in_vain = self
             .waits

@@ -53,8 +53,8 @@ pub(crate) struct Setup {
     pub(crate) program: Option<Program>,
 }
 
-/// How often the shared counter must be incremented before the run ends, even if that exceeds the
-/// run's duration. The counts are 0 for a run without the shared counter.
+/// How many times the shared counter must be incremented before the run ends, even if that exceeds
+/// the run's duration. The counts are 0 for a run without the shared counter.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Goal {
     pub(crate) sections: usize,
@@ -111,7 +111,7 @@ enum TaskResult {
         result: Result<(), String>,
     },
     Healed {
-        hit: usize,
+        fault_index: usize,
         result: Result<(), String>,
     },
     /// A key scan that started at `began` has finished. An error is ignored, because it means that
@@ -142,8 +142,8 @@ impl<'a> Runner<'a> {
     }
 
     /// Starts the clients and injects the planned faults, until the run is complete or a signal
-    /// arrives. Failures are recorded in the log. [`close`](Self::close) heals the remaining
-    /// faults.
+    /// arrives. Failures are recorded in the log. [`finish_run`](Self::finish_run) heals the
+    /// remaining faults.
     pub(crate) async fn run_fault_phase(
         &mut self,
         signals: &mut Signals,
@@ -168,11 +168,11 @@ impl<'a> Runner<'a> {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let happened = tokio::select! {
-                happened = self.next(&mut ticks) => happened,
+            let event = tokio::select! {
+                event = self.next(&mut ticks) => event,
                 signal = signals.next() => return Ok(Ending::Interrupted(signal)),
             };
-            self.handle(happened).await;
+            self.handle(event).await;
             self.progress.tick(&self.log);
             self.enforce_time_limit();
             if self.log.began_at == 0 {
@@ -317,21 +317,21 @@ impl<'a> Runner<'a> {
     }
 
     async fn step(&mut self, ticks: &mut tokio::time::Interval) {
-        let happened = self.next(ticks).await;
-        self.handle(happened).await;
+        let event = self.next(ticks).await;
+        self.handle(event).await;
         self.progress.tick(&self.log);
     }
 
     /// Waits for the next client message, finished task or tick. Cancel safe.
     async fn next(&mut self, ticks: &mut tokio::time::Interval) -> LoopEvent {
-        let news = async {
+        let message = async {
             match &mut self.processes {
                 Some(processes) => processes.next().await,
                 None => pending().await,
             }
         };
         tokio::select! {
-            Some(news) = news => LoopEvent::Message(news),
+            Some(message) = message => LoopEvent::Message(message),
             Some(done) = self.tasks.join_next() => match done {
                 Ok(done) => LoopEvent::Done(done),
                 Err(panic) => LoopEvent::Done(TaskResult::Panicked(panic.to_string())),
@@ -340,19 +340,19 @@ impl<'a> Runner<'a> {
         }
     }
 
-    async fn handle(&mut self, happened: LoopEvent) {
-        match happened {
-            LoopEvent::Message(news) => self.handle_message(news).await,
+    async fn handle(&mut self, event: LoopEvent) {
+        match event {
+            LoopEvent::Message(message) => self.handle_message(message).await,
             LoopEvent::Done(done) => self.handle_task_result(done),
             LoopEvent::Tick => {}
         }
     }
 
-    async fn handle_message(&mut self, news: ClientMessage) {
+    async fn handle_message(&mut self, message: ClientMessage) {
         let Some(processes) = &mut self.processes else {
             return;
         };
-        match news {
+        match message {
             ClientMessage::Event {
                 client,
                 life,
@@ -402,14 +402,14 @@ impl<'a> Runner<'a> {
                 at,
                 result: Ok(()),
             } => {
-                let hit = self.log.handle_fault_applied(&planned, at, now);
-                self.progress.fault_applied(&self.log, hit);
+                let fault_index = self.log.handle_fault_applied(&planned, at, now);
+                self.progress.fault_applied(&self.log, fault_index);
                 match planned.until {
                     None => {
-                        self.log.handle_healed(hit, now);
+                        self.log.handle_healed(fault_index, now);
                         self.mark_finished(&planned.act);
                     }
-                    Some(until) => self.healings.push((hit, until)),
+                    Some(until) => self.healings.push((fault_index, until)),
                 }
             }
             TaskResult::Applied {
@@ -421,12 +421,12 @@ impl<'a> Runner<'a> {
                 self.log.errors.push(format!("{trouble}: {error}"));
             }
             TaskResult::Healed {
-                hit,
+                fault_index,
                 result: Ok(()),
             } => {
-                self.log.handle_healed(hit, now);
-                self.mark_finished(&self.log.faults[hit].act.clone());
-                self.progress.fault_healed(&self.log, hit);
+                self.log.handle_healed(fault_index, now);
+                self.mark_finished(&self.log.faults[fault_index].act.clone());
+                self.progress.fault_healed(&self.log, fault_index);
             }
             TaskResult::KeysScanned { began, found } => {
                 self.scanned_at = Some(now);
@@ -440,11 +440,11 @@ impl<'a> Runner<'a> {
             }
             TaskResult::Panicked(panic) => self.log.errors.push(panic),
             TaskResult::Healed {
-                hit,
+                fault_index,
                 result: Err(error),
             } => {
-                let hit = &self.log.faults[hit];
-                let act = self.log.describe(&hit.act, hit.name);
+                let fault = &self.log.faults[fault_index];
+                let act = self.log.describe(&fault.act, fault.name);
                 self.log
                     .errors
                     .push(format!("{act}, and could not be healed: {error}"));
@@ -566,13 +566,13 @@ impl Runner<'_> {
             .into_iter()
             .partition(|(_, until)| *until <= elapsed);
         self.healings = later;
-        for (hit, until) in due {
-            match self.log.faults[hit].act.clone() {
+        for (fault_index, until) in due {
+            match self.log.faults[fault_index].act.clone() {
                 FaultAction::Node { node, nemesis } => {
                     let targets = Arc::clone(&self.run.targets);
                     self.tasks.spawn(async move {
                         TaskResult::Healed {
-                            hit,
+                            fault_index,
                             result: targets::heal(&targets, node, nemesis).await,
                         }
                     });
@@ -588,7 +588,7 @@ impl Runner<'_> {
                         ClientFault::Kill if processes.is_alive(client) => {
                             // The killed process has not been reaped, because its pipe has not been
                             // drained yet. Retry later.
-                            self.healings.push((hit, until));
+                            self.healings.push((fault_index, until));
                             continue;
                         }
                         ClientFault::Kill => processes
@@ -596,7 +596,10 @@ impl Runner<'_> {
                             .map_err(|error| error.to_string()),
                     };
                     self.killed.retain(|(killed, _)| *killed != client);
-                    self.handle_task_result(TaskResult::Healed { hit, result });
+                    self.handle_task_result(TaskResult::Healed {
+                        fault_index,
+                        result,
+                    });
                 }
             }
         }

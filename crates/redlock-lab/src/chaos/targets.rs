@@ -166,9 +166,9 @@ impl Targets {
         Ok(dropped)
     }
 
-    /// Returns why `harm` cannot be applied to these nodes, or `None` if it can.
-    fn why_unsupported(&self, harm: &FaultKind) -> Option<String> {
-        let is_of_link = match harm {
+    /// Returns why `kind` cannot be applied to these nodes, or `None` if it can.
+    fn why_unsupported(&self, kind: &FaultKind) -> Option<String> {
+        let is_of_link = match kind {
             FaultKind::Client(_) => return None,
             FaultKind::Route { .. } | FaultKind::Node(Nemesis::Link { .. } | Nemesis::Cut) => true,
             FaultKind::Node(_) => false,
@@ -179,7 +179,7 @@ impl Targets {
                 self.names[*member]
             ));
         }
-        match harm {
+        match kind {
             FaultKind::Node(nemesis) => self
                 .nodes()
                 .check(nemesis)
@@ -346,8 +346,9 @@ fn remote(urls: &[String]) -> Result<RemoteNodes, ClusterError> {
 
 /// Whether a node reports in `INFO` that it is a member of a Redis Cluster.
 fn is_cluster_member(nodes: &dyn Nodes, node: usize) -> bool {
-    let told = nodes.ask(node, &["INFO", "cluster"]).ok();
-    told.as_ref()
+    let reply = nodes.ask(node, &["INFO", "cluster"]).ok();
+    reply
+        .as_ref()
         .and_then(Reply::text)
         .is_some_and(|text| text.contains("cluster_enabled:1"))
 }

@@ -28,8 +28,8 @@ use crate::seed;
 const NODES_MAX: u64 = 31;
 /// The maximum number of workers. Each worker is a client with a connection to every node.
 const WORKERS_MAX: u64 = 64;
-/// The divisor that gives the increments required after all nodes have recovered: a tenth of
-/// `--sections`.
+/// After all nodes have recovered, the workers must still make `--sections` divided by this number
+/// of increments.
 const AFTER_HEALING_DIVISOR: usize = 10;
 
 /// See the lock at work while nodes are killed and paused.
@@ -139,12 +139,12 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     let mut judgement = judge(&log, &run.promise, &run.scenario);
     let counted = CounterHistory::of(&log, growth);
     counted.add_failures_to(&mut judgement);
-    let facts = ReportData {
+    let report_data = ReportData {
         run: &run,
         log: &log,
         judgement: &judgement,
     };
-    let text = args.text(facts);
+    let text = args.text(report_data);
     if args.json {
         stderr::say(text.into_bytes());
         let urls = run.targets.urls(0);
@@ -193,13 +193,13 @@ impl Args {
         command
     }
 
-    fn text(&self, facts: ReportData<'_>) -> String {
+    fn text(&self, report_data: ReportData<'_>) -> String {
         let limits = if self.without_lock {
             WITHOUT_LOCK
         } else {
             LIMITS
         };
-        format!("{}{limits}{NEXT}", facts.text())
+        format!("{}{limits}{NEXT}", report_data.text())
     }
 }
 

@@ -43,21 +43,21 @@ impl CounterHistory {
         Self::new(log.holds().filter_map(increment_of).collect(), growth)
     }
 
-    fn new(mut raises: Vec<Increment>, growth: u64) -> Self {
-        raises.sort_unstable();
-        let mut read: Vec<u64> = raises.iter().map(|raise| raise.read).collect();
+    fn new(mut increments: Vec<Increment>, growth: u64) -> Self {
+        increments.sort_unstable();
+        let mut read: Vec<u64> = increments.iter().map(|increment| increment.read).collect();
         read.sort_unstable();
         let same = read.chunk_by(|one, next| one == next);
-        let number = raises.len() as u64;
+        let number = increments.len() as u64;
         Self {
             lost_updates: number.saturating_sub(growth),
             unrecorded: growth.saturating_sub(number),
             written_twice: same.filter(|same| same.len() > 1).count(),
-            out_of_order: raises
+            out_of_order: increments
                 .windows(2)
                 .filter(|pair| pair[1].read != pair[0].read + 1)
                 .count(),
-            increments: raises,
+            increments,
         }
     }
 
@@ -96,16 +96,21 @@ impl CounterHistory {
                 "{overlaps} times two workers held the lock at once"
             ));
         }
-        let told = std::mem::take(&mut judgement.failures).into_iter();
-        // `told` starts with one entry per violation, in the same order as `violations`.
+        let earlier_failures = std::mem::take(&mut judgement.failures).into_iter();
+        // `earlier_failures` starts with one entry per violation, in the same order as
+        // `violations`.
         let mut violations = judgement.violations.iter();
-        wrong.extend(told.filter(|_| !violations.next().is_some_and(is_overlap)));
+        wrong.extend(earlier_failures.filter(|_| !violations.next().is_some_and(is_overlap)));
         judgement.failures = wrong;
     }
 
     /// Returns the `--json` object, except the seed and the elapsed time, which the caller adds.
     pub(super) fn json(&self, log: &RunLog, judgement: &Judgement, addresses: &[String]) -> Value {
-        let mut ends: Vec<u64> = self.increments.iter().map(|raise| raise.ended_at).collect();
+        let mut ends: Vec<u64> = self
+            .increments
+            .iter()
+            .map(|increment| increment.ended_at)
+            .collect();
         ends.sort_unstable();
         let longest_gap = ends.windows(2).map(|pair| pair[1] - pair[0]).max();
         let after_healing = ends.iter().filter(|end| **end > log.healed_at);
@@ -126,7 +131,7 @@ impl CounterHistory {
             "leftover_keys": left.count(),
             "written_twice": self.written_twice,
             "out_of_order": self.out_of_order,
-            "lost_leases": log.holds().filter(|visit| has_lost(visit)).count(),
+            "lost_leases": log.holds().filter(|hold| has_lost(hold)).count(),
             "sections_after_healing": after_healing.count(),
             "longest_gap_ms": longest_gap.unwrap_or(0) / 1_000_000,
             "faults": faults(log),
@@ -146,18 +151,18 @@ fn is_overlap(violation: &Violation) -> bool {
     matches!(violation, Violation::Overlap { .. })
 }
 
-fn increment_of(visit: &Hold) -> Option<Increment> {
+fn increment_of(hold: &Hold) -> Option<Increment> {
     Some(Increment {
-        acquired_at: visit.acquired_at,
-        ended_at: visit.ended_at().unwrap_or(visit.deadline),
-        read: visit.counter_read?,
+        acquired_at: hold.acquired_at,
+        ended_at: hold.ended_at().unwrap_or(hold.deadline),
+        read: hold.counter_read?,
     })
 }
 
 /// Whether a critical section skipped its write because its lease had ended.
-fn has_lost(visit: &Hold) -> bool {
-    visit.counter_read.is_none()
-        && (matches!(visit.end, HoldEnd::Lost { .. }) || visit.over_at.is_some())
+fn has_lost(hold: &Hold) -> bool {
+    hold.counter_read.is_none()
+        && (matches!(hold.end, HoldEnd::Lost { .. }) || hold.over_at.is_some())
 }
 
 fn verdict_summary(judgement: &Judgement) -> String {
@@ -182,12 +187,12 @@ fn faults(log: &RunLog) -> Vec<Value> {
         let FaultAction::Node { node, nemesis } = act else {
             continue;
         };
-        let (harm, end) = if *nemesis == Nemesis::Pause {
+        let (kind, end) = if *nemesis == Nemesis::Pause {
             ("pause", "resume")
         } else {
             ("kill", "restart")
         };
-        faults.push((*applied_at, harm, *node));
+        faults.push((*applied_at, kind, *node));
         faults.extend(healed_at.map(|at| (at, end, *node)));
     }
     faults.sort_unstable();

@@ -48,9 +48,9 @@ impl Availability {
             }
         };
         for (number, client) in log.clients.iter().enumerate() {
-            for visit in &client.holds {
-                let until = client.alive_until(visit);
-                span(visit.resource, visit.acquired_at, until, HOLD);
+            for hold in &client.holds {
+                let until = client.alive_until(hold);
+                span(hold.resource, hold.acquired_at, until, HOLD);
             }
             for WantPeriod {
                 resource,

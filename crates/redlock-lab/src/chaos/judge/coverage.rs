@@ -38,7 +38,12 @@ pub(super) fn untested(log: &RunLog, scenario: &Scenario) -> Vec<String> {
     {
         untested.push("no node failed: there are too few for a minority".to_owned());
     }
-    if scenario.random.is_some() && !log.faults.iter().any(|hit| hit.origin == Origin::Random) {
+    if scenario.random.is_some()
+        && !log
+            .faults
+            .iter()
+            .any(|applied| applied.origin == Origin::Random)
+    {
         untested.push("no fault of [random] was drawn and played".to_owned());
     }
     if log.section_count() == 0 {
@@ -66,8 +71,8 @@ fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault)
         return None;
     }
     let mut played: BTreeMap<usize, usize> = BTreeMap::new();
-    for hit in &log.faults {
-        if let Origin::Scheduled { fault, repetition } = hit.origin
+    for applied in &log.faults {
+        if let Origin::Scheduled { fault, repetition } = applied.origin
             && fault == number
         {
             *played.entry(repetition).or_default() += 1;
@@ -107,21 +112,21 @@ fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault)
 
 /// Whether any client ever wanted a lock while another client held it.
 fn is_contended(log: &RunLog) -> bool {
-    let mut visits: Vec<&Hold> = log.holds().collect();
-    visits.sort_unstable_by_key(|visit| visit.acquired_at);
+    let mut all_holds: Vec<&Hold> = log.holds().collect();
+    all_holds.sort_unstable_by_key(|hold| hold.acquired_at);
     let mut held_until: BTreeMap<usize, u64> = BTreeMap::new();
-    for visit in &visits {
-        let until = held_until.entry(visit.resource).or_default();
-        if visit.requested_at < *until {
+    for hold in &all_holds {
+        let until = held_until.entry(hold.resource).or_default();
+        if hold.requested_at < *until {
             return true;
         }
-        *until = visit.until().max(*until);
+        *until = hold.until().max(*until);
     }
     let was_in_vain = |wait: &FailedWait| {
-        let mut holds = visits
+        let mut holds = all_holds
             .iter()
-            .filter(|visit| visit.resource == wait.resource);
-        holds.any(|visit| visit.acquired_at < wait.until && wait.from < visit.until())
+            .filter(|hold| hold.resource == wait.resource);
+        holds.any(|hold| hold.acquired_at < wait.until && wait.from < hold.until())
     };
     log.clients
         .iter()

@@ -78,15 +78,15 @@ impl Guarantees {
     /// Returns a breach for each fault that broke an assumption. A breach lasts from the start of
     /// the fault until the last affected lease has expired.
     pub(super) fn breaches(&self, log: &RunLog) -> Vec<Breach> {
-        let breach = |hit: &AppliedFault| {
-            let FaultAction::Node { nemesis, .. } = &hit.act else {
+        let breach = |applied: &AppliedFault| {
+            let FaultAction::Node { nemesis, .. } = &applied.act else {
                 return None;
             };
             let assumption = self.assumption_broken_by(nemesis)?;
-            let over = hit.healed_at.unwrap_or(log.ended_at);
+            let over = applied.healed_at.unwrap_or(log.ended_at);
             Some(Breach {
                 assumption,
-                from: hit.at,
+                from: applied.at,
                 until: over + nanos(self.max_ttl + self.drift),
             })
         };
@@ -119,20 +119,20 @@ impl Guarantees {
     pub(super) fn healthy_periods(&self, log: &RunLog, client: usize) -> Vec<Range<u64>> {
         let mut changes: Vec<(u64, isize)> = Vec::new();
         let stops = isize::try_from(self.nodes).unwrap_or(isize::MAX);
-        for hit in &log.faults {
-            let over = hit.healed_at.unwrap_or(u64::MAX / 2);
-            let (weight, aftermath) = match &hit.act {
-                FaultAction::Client { client: hit, .. } if *hit == client => {
+        for applied in &log.faults {
+            let over = applied.healed_at.unwrap_or(u64::MAX / 2);
+            let (weight, aftermath) = match &applied.act {
+                FaultAction::Client { client: victim, .. } if *victim == client => {
                     (stops, Self::RECONNECT)
                 }
                 FaultAction::Node {
                     nemesis:
                         Nemesis::Link {
-                            from: Clients::One(hit),
+                            from: Clients::One(victim),
                             ..
                         },
                     ..
-                } if *hit != client => {
+                } if *victim != client => {
                     continue;
                 }
                 FaultAction::Node { nemesis, .. } => match self.recovery_time(nemesis) {
@@ -141,7 +141,7 @@ impl Guarantees {
                 },
                 FaultAction::Client { .. } => continue,
             };
-            changes.push((hit.at, weight));
+            changes.push((applied.at, weight));
             changes.push((over + nanos(aftermath), -weight));
         }
         changes.sort_unstable();
@@ -161,7 +161,7 @@ impl Guarantees {
             }
         }
         well.extend(since.map(|from| from..u64::MAX));
-        well.retain(|stretch| !stretch.is_empty());
+        well.retain(|period| !period.is_empty());
         well
     }
 
@@ -194,11 +194,11 @@ impl Guarantees {
 
 /// Returns each applied fault that paused a client, with the number of that client.
 pub(super) fn client_pauses(log: &RunLog) -> impl Iterator<Item = (usize, &AppliedFault)> {
-    log.faults.iter().filter_map(|hit| match hit.act {
+    log.faults.iter().filter_map(|applied| match applied.act {
         FaultAction::Client {
             client,
             fault: ClientFault::Pause,
-        } => Some((client, hit)),
+        } => Some((client, applied)),
         FaultAction::Client {
             fault: ClientFault::Kill,
             ..

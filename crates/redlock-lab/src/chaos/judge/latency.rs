@@ -19,11 +19,11 @@ impl Latency {
     pub(super) fn of(log: &RunLog) -> Self {
         let mut waits: Vec<(u64, Duration)> = log
             .holds()
-            .filter(|visit| visit.resource < FIRST_LONG_RESOURCE || visit.resource == COUNTER)
-            .map(|visit| {
+            .filter(|hold| hold.resource < FIRST_LONG_RESOURCE || hold.resource == COUNTER)
+            .map(|hold| {
                 (
-                    visit.acquired_at,
-                    Duration::from_nanos(visit.acquired_at.saturating_sub(visit.wanted_at)),
+                    hold.acquired_at,
+                    Duration::from_nanos(hold.acquired_at.saturating_sub(hold.wanted_at)),
                 )
             })
             .collect();

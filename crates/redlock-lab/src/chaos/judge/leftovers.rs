@@ -16,22 +16,23 @@ use super::{client_pauses, nanos};
 /// every attempt.
 const LISTED_MAX: usize = 100;
 
-pub(super) fn check(log: &RunLog, promise: &Guarantees) -> Verdict {
-    let visits: BTreeMap<&str, &Hold> = log
+pub(super) fn check(log: &RunLog, guarantees: &Guarantees) -> Verdict {
+    let holds: BTreeMap<&str, &Hold> = log
         .holds()
-        .map(|visit| (visit.token.as_str(), visit))
+        .map(|hold| (hold.token.as_str(), hold))
         .collect();
     let left = log
         .observed_keys
         .iter()
         .filter_map(|((node, key, value), (first, last))| {
             // A key is legitimate while its lock is held, so only the time after the hold counts.
-            let since = visits
+            let since = holds
                 .get(value.as_str())
-                .map_or(*first, |visit| visit.until().max(*first));
+                .map_or(*first, |hold| hold.until().max(*first));
             let unheld = since..*last;
-            let lasted = unheld.end.saturating_sub(unheld.start) > nanos(promise.rollback_within);
-            let is_leak = lasted && !is_excused(log, promise, *node, value, &unheld);
+            let lasted =
+                unheld.end.saturating_sub(unheld.start) > nanos(guarantees.rollback_within);
+            let is_leak = lasted && !is_excused(log, guarantees, *node, value, &unheld);
             is_leak.then(|| LeftKey {
                 node: log.node_label(*node),
                 resource: key.clone(),
@@ -42,7 +43,7 @@ pub(super) fn check(log: &RunLog, promise: &Guarantees) -> Verdict {
         .take(LISTED_MAX)
         .collect();
     left.dedup();
-    // No holds are passed, because each of these keys is already known to have had no holder.
+    // The checker gets an empty list of holds, because none of these keys had a holder.
     check_left_keys(&[], &left)
 }
 
@@ -50,7 +51,7 @@ pub(super) fn check(log: &RunLog, promise: &Guarantees) -> Verdict {
 /// the node because the client was killed or paused, or the node was faulty.
 fn is_excused(
     log: &RunLog,
-    promise: &Guarantees,
+    guarantees: &Guarantees,
     node: usize,
     value: &str,
     unheld: &Range<u64>,
@@ -58,33 +59,33 @@ fn is_excused(
     let Some((client, _)) = client_processes::parse_owner(value) else {
         return true;
     };
-    let stood_still =
-        client_pauses(log).any(|(paused, hit)| paused == client && fault_overlaps(hit, unheld));
-    was_node_faulty(log, promise, node, unheld) || stood_still || log.is_owner_killed(value)
+    let stood_still = client_pauses(log)
+        .any(|(paused, applied)| paused == client && fault_overlaps(applied, unheld));
+    was_node_faulty(log, guarantees, node, unheld) || stood_still || log.is_owner_killed(value)
 }
 
 /// Whether a fault may have kept clients from reaching `node` during `time`.
 pub(crate) fn was_node_faulty(
     log: &RunLog,
-    promise: &Guarantees,
+    guarantees: &Guarantees,
     node: usize,
     time: &Range<u64>,
 ) -> bool {
-    log.faults.iter().any(|hit| match &hit.act {
+    log.faults.iter().any(|applied| match &applied.act {
         FaultAction::Node {
             node: hit_node,
             nemesis,
         } => {
             *hit_node == node
-                && fault_overlaps(hit, time)
-                && promise.recovery_time(nemesis).is_some()
+                && fault_overlaps(applied, time)
+                && guarantees.recovery_time(nemesis).is_some()
         }
         FaultAction::Client { .. } => false,
     })
 }
 
-fn fault_overlaps(hit: &AppliedFault, time: &Range<u64>) -> bool {
+fn fault_overlaps(applied: &AppliedFault, time: &Range<u64>) -> bool {
     // Clients need some time to reconnect after a fault has been healed.
-    let over = hit.healed_at.unwrap_or(u64::MAX / 2) + nanos(Guarantees::RECONNECT);
-    hit.at <= time.end && time.start <= over
+    let over = applied.healed_at.unwrap_or(u64::MAX / 2) + nanos(Guarantees::RECONNECT);
+    applied.at <= time.end && time.start <= over
 }

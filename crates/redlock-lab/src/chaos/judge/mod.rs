@@ -86,9 +86,9 @@ pub(crate) struct Recovery {
     pub(crate) after_healing: Option<Duration>,
 }
 
-pub(crate) fn judge(log: &RunLog, promise: &Guarantees, scenario: &Scenario) -> Judgement {
+pub(crate) fn judge(log: &RunLog, guarantees: &Guarantees, scenario: &Scenario) -> Judgement {
     let sections = sections(log);
-    let breaches = promise.breaches(log);
+    let breaches = guarantees.breaches(log);
     let verdict = history::check(&sections)
         .and(check_slots(log))
         .and(history::check_losses(
@@ -97,8 +97,8 @@ pub(crate) fn judge(log: &RunLog, promise: &Guarantees, scenario: &Scenario) -> 
             nanos(LOSS_BOUND),
         ))
         .and(history::check_writes(&writes(log)))
-        .and(check_progress(log, promise))
-        .and(leftovers::check(log, promise))
+        .and(check_progress(log, guarantees))
+        .and(leftovers::check(log, guarantees))
         .excusing(&breaches);
     let mut wrong: Vec<String> = verdict
         .violations()
@@ -138,7 +138,7 @@ fn client_name(client: usize) -> String {
 /// Converts the clients' holds to the format of the history checker.
 fn sections(log: &RunLog) -> Vec<Section> {
     holds_by_client(log)
-        .map(|(client, visit)| section(client, visit))
+        .map(|(client, hold)| section(client, hold))
         .collect()
 }
 
@@ -146,20 +146,20 @@ fn holds_by_client(log: &RunLog) -> impl Iterator<Item = (usize, &Hold)> {
     log.clients
         .iter()
         .enumerate()
-        .flat_map(|(client, log)| log.holds.iter().map(move |visit| (client, visit)))
+        .flat_map(|(client, log)| log.holds.iter().map(move |hold| (client, hold)))
 }
 
-fn section(client: usize, visit: &Hold) -> Section {
+fn section(client: usize, hold: &Hold) -> Section {
     Section {
         client: client_name(client),
-        resource: resource_name(visit.resource),
-        sharing: visit.sharing.into(),
-        requested_at: visit.requested_at,
-        acquired_at: visit.acquired_at,
-        deadline: visit.deadline,
-        ended_at: visit.ended_at(),
+        resource: resource_name(hold.resource),
+        sharing: hold.sharing.into(),
+        requested_at: hold.requested_at,
+        acquired_at: hold.acquired_at,
+        deadline: hold.deadline,
+        ended_at: hold.ended_at(),
         // A fencing token of 0 means that the lock was acquired without fencing.
-        fencing_token: Some(visit.fencing_token).filter(|token| *token > 0),
+        fencing_token: Some(hold.fencing_token).filter(|token| *token > 0),
     }
 }
 
@@ -169,10 +169,10 @@ fn check_slots(log: &RunLog) -> Verdict {
     let mut all = Vec::new();
     let mut each = Vec::new();
     let mut count = 0;
-    for (client, visit) in holds_by_client(log) {
-        if let (Sharing::Slots(slots), Some(slot)) = (visit.sharing, visit.slot) {
+    for (client, hold) in holds_by_client(log) {
+        if let (Sharing::Slots(slots), Some(slot)) = (hold.sharing, hold.slot) {
             count = slots;
-            let section = section(client, visit);
+            let section = section(client, hold);
             let resource = format!("slot {slot} of {}", section.resource);
             let sharing = history::Sharing::Exclusive;
             each.push(Section {
@@ -206,20 +206,20 @@ fn term_regressions(log: &RunLog) -> impl Iterator<Item = String> {
 fn losses(log: &RunLog) -> Vec<LossNotice> {
     let mut losses = Vec::new();
     for (client, log) in log.clients.iter().enumerate() {
-        for visit in &log.holds {
-            let told_at = match (visit.valid_again_at, &visit.end) {
+        for hold in &log.holds {
+            let told_at = match (hold.valid_again_at, &hold.end) {
                 // The guard reported the end of the lease, and later reported it as valid again.
-                (Some(again), _) => visit.over_at.unwrap_or(again),
+                (Some(again), _) => hold.over_at.unwrap_or(again),
                 (None, HoldEnd::Open) => continue,
-                (None, HoldEnd::Released { at }) if *at <= visit.deadline => continue,
+                (None, HoldEnd::Released { at }) if *at <= hold.deadline => continue,
                 (None, HoldEnd::Released { at } | HoldEnd::Lost { at, .. }) => *at,
             };
             losses.push(LossNotice {
                 client: client_name(client),
-                resource: resource_name(visit.resource),
-                deadline: visit.deadline,
+                resource: resource_name(hold.resource),
+                deadline: hold.deadline,
                 told_at,
-                valid_again_at: visit.valid_again_at,
+                valid_again_at: hold.valid_again_at,
             });
         }
     }
@@ -228,10 +228,10 @@ fn losses(log: &RunLog) -> Vec<LossNotice> {
 
 fn process_pauses(log: &RunLog) -> Vec<Standstill> {
     client_pauses(log)
-        .map(|(client, hit)| Standstill {
+        .map(|(client, applied)| Standstill {
             client: client_name(client),
-            from: hit.at,
-            until: hit.healed_at.unwrap_or(log.ended_at),
+            from: applied.at,
+            until: applied.healed_at.unwrap_or(log.ended_at),
         })
         .collect()
 }
@@ -249,7 +249,7 @@ fn writes(log: &RunLog) -> Vec<Write> {
 
 /// Checks liveness: whenever a waiting client can reach a quorum, some client acquires the awaited
 /// lock within the progress bound.
-fn check_progress(log: &RunLog, promise: &Guarantees) -> Verdict {
+fn check_progress(log: &RunLog, guarantees: &Guarantees) -> Verdict {
     let all = sections(log);
     let mut verdict = history::check(&[]);
     if !log.abort_reasons.is_empty() {
@@ -258,7 +258,7 @@ fn check_progress(log: &RunLog, promise: &Guarantees) -> Verdict {
     }
     for (client, seen) in log.clients.iter().enumerate() {
         let wants = seen.want_periods();
-        let long = wants.filter(|want| want.until - want.from > nanos(promise.progress_bound));
+        let long = wants.filter(|want| want.until - want.from > nanos(guarantees.progress_bound));
         let waiters = long.map(|want| Waiter {
             client: client_name(client),
             resource: resource_name(want.resource),
@@ -269,9 +269,9 @@ fn check_progress(log: &RunLog, promise: &Guarantees) -> Verdict {
         if waiters.is_empty() {
             continue;
         }
-        for well in promise.healthy_periods(log, client) {
+        for well in guarantees.healthy_periods(log, client) {
             let found =
-                history::check_progress_of(&waiters, &all, well, nanos(promise.progress_bound));
+                history::check_progress_of(&waiters, &all, well, nanos(guarantees.progress_bound));
             verdict = verdict.and(found);
         }
     }
@@ -279,7 +279,7 @@ fn check_progress(log: &RunLog, promise: &Guarantees) -> Verdict {
 }
 
 fn counts(log: &RunLog) -> Counts {
-    let visits = || log.holds().filter(|visit| visit.resource_index == 0);
+    let holds = || log.holds().filter(|hold| hold.resource_index == 0);
     let answered = |answer: Answer| {
         log.writes
             .iter()
@@ -287,9 +287,9 @@ fn counts(log: &RunLog) -> Counts {
     };
     Counts {
         sections: log.section_count(),
-        renewals: visits().map(|visit| visit.renewals).sum(),
-        losses: visits()
-            .filter(|visit| matches!(visit.end, HoldEnd::Lost { .. }))
+        renewals: holds().map(|hold| hold.renewals).sum(),
+        losses: holds()
+            .filter(|hold| matches!(hold.end, HoldEnd::Lost { .. }))
             .count(),
         misses: log
             .clients
@@ -312,15 +312,15 @@ fn counts(log: &RunLog) -> Counts {
 }
 
 fn recoveries(log: &RunLog) -> Vec<Recovery> {
-    let mut grants: Vec<u64> = log.holds().map(|visit| visit.acquired_at).collect();
+    let mut grants: Vec<u64> = log.holds().map(|hold| hold.acquired_at).collect();
     grants.sort_unstable();
     let after = |time: u64| {
         let next = grants.get(grants.partition_point(|at| *at <= time))?;
         Some(Duration::from_nanos(next - time))
     };
-    let recovery = |hit: &super::run_log::AppliedFault| Recovery {
-        after_fault: after(hit.applied_at),
-        after_healing: hit.healed_at.and_then(after),
+    let recovery = |applied: &super::run_log::AppliedFault| Recovery {
+        after_fault: after(applied.applied_at),
+        after_healing: applied.healed_at.and_then(after),
     };
     log.faults.iter().map(recovery).collect()
 }

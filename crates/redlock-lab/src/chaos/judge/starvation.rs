@@ -77,8 +77,8 @@ fn starvation_in_gap(
     let won = seen
         .holds
         .iter()
-        .filter(|visit| meets(visit.resource, visit.requested_at, visit.acquired_at));
-    let wanted = won.map(|visit| (visit.requested_at, visit.acquired_at));
+        .filter(|hold| meets(hold.resource, hold.requested_at, hold.acquired_at));
+    let wanted = won.map(|hold| (hold.requested_at, hold.acquired_at));
     let wanted = wanted.chain(waits.iter().map(|wait| (wait.from, wait.until)));
     let (from, until) = wanted.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)))?;
     let why = reason(log, waits.iter().copied()).or_else(|| killed_holder(log, gap));
@@ -132,12 +132,12 @@ fn describe_node_failures(log: &RunLog, failures: &[UnavailableNode]) -> String 
 /// until its TTL expires.
 fn killed_holder(log: &RunLog, gap: &Gap) -> Option<String> {
     let killed = log.clients.iter().enumerate().find(|(_, client)| {
-        client.holds.iter().any(|visit| {
-            let killed_at = client.alive_until(visit);
-            visit.resource == gap.resource
-                && (visit.acquired_at..visit.until()).contains(&killed_at)
+        client.holds.iter().any(|hold| {
+            let killed_at = client.alive_until(hold);
+            hold.resource == gap.resource
+                && (hold.acquired_at..hold.until()).contains(&killed_at)
                 && killed_at <= gap.until
-                && gap.from <= visit.until()
+                && gap.from <= hold.until()
         })
     });
     killed.map(|(client, _)| format!("client {client} was killed while it held it"))

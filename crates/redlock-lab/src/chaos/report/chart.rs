@@ -18,9 +18,9 @@ const BINS: usize = 138;
 /// The lower end of the logarithmic latency axis, in seconds (0.1 ms).
 const LATENCY_MIN: f64 = 1e-4;
 
-pub(super) fn render(facts: ReportData<'_>) -> String {
-    let scale = Scale::new(facts.log.began_at, facts.log.ended_at);
-    let waits = &facts.judgement.latency.waits;
+pub(super) fn render(data: ReportData<'_>) -> String {
+    let scale = Scale::new(data.log.began_at, data.log.ended_at);
+    let waits = &data.judgement.latency.waits;
     let longest = waits
         .iter()
         .map(|(_, wait)| wait.as_secs_f64())

@@ -20,8 +20,8 @@ struct Line {
 pub(super) fn render(log: &RunLog) -> String {
     let mut lines = Vec::new();
     for (client, of_client) in log.clients.iter().enumerate() {
-        for visit in &of_client.holds {
-            lines.extend(lock(visit, process(log, client, visit.life)));
+        for hold in &of_client.holds {
+            lines.extend(lock(hold, process(log, client, hold.life)));
         }
     }
     for written in &log.writes {
@@ -64,9 +64,9 @@ fn process(log: &RunLog, client: usize, life: usize) -> usize {
 
 /// Returns the history lines of one hold: the call that acquired the lock, and an instantaneous
 /// release at the moment when the holder stopped relying on the lock.
-fn lock(visit: &Hold, process: usize) -> Vec<Line> {
-    let resource = resource_name(visit.resource);
-    let (acquire, release, key) = match (visit.sharing, visit.slot) {
+fn lock(hold: &Hold, process: usize) -> Vec<Line> {
+    let resource = resource_name(hold.resource);
+    let (acquire, release, key) = match (hold.sharing, hold.slot) {
         (Sharing::Shared, _) => ("acquire-shared", "release-shared", resource),
         (Sharing::Slots(_), Some(slot)) => ("acquire", "release", format!("{resource} {slot}")),
         (Sharing::Exclusive | Sharing::Slots(_), _) => ("acquire", "release", resource),
@@ -79,10 +79,10 @@ fn lock(visit: &Hold, process: usize) -> Vec<Line> {
         value,
         key: key.clone(),
     };
-    let acquired_at = visit.acquired_at;
-    let until = visit.until();
-    let token = visit.fencing_token;
-    let call = line(visit.requested_at, "invoke", acquire, 0);
+    let acquired_at = hold.acquired_at;
+    let until = hold.until();
+    let token = hold.fencing_token;
+    let call = line(hold.requested_at, "invoke", acquire, 0);
     if until <= acquired_at {
         // The client was paused, and the lease had expired by the time the call returned.
         return vec![call, line(acquired_at, "fail", acquire, 0)];

@@ -14,26 +14,26 @@ use crate::chaos::plan::FaultAction;
 /// The version of the JSON format. Increment it when a field is removed or changes its meaning.
 const SCHEMA: u32 = 1;
 
-pub(super) fn render(facts: ReportData<'_>) -> Value {
+pub(super) fn render(data: ReportData<'_>) -> Value {
     let ReportData {
         run,
         log,
         judgement,
-    } = facts;
+    } = data;
     let availability = &judgement.availability;
     let gaps = availability.gaps.iter().map(|gap| {
         json!({
             "resource": resource_name(gap.resource),
-            "from": round(facts.seconds(gap.from)),
-            "until": round(facts.seconds(gap.until)),
+            "from": round(data.seconds(gap.from)),
+            "until": round(data.seconds(gap.until)),
         })
     });
     let denied = judgement.starved.iter().map(|denied| {
         json!({
             "client": denied.client,
             "resource": resource_name(denied.resource),
-            "from": round(facts.seconds(denied.from)),
-            "until": round(facts.seconds(denied.until)),
+            "from": round(data.seconds(denied.from)),
+            "until": round(data.seconds(denied.until)),
             "why": denied.why,
         })
     });
@@ -46,8 +46,8 @@ pub(super) fn render(facts: ReportData<'_>) -> Value {
         },
         "untested": judgement.untested,
         "wrong": judgement.failures,
-        "violations": violations(facts, &judgement.violations),
-        "excused": violations(facts, &judgement.excused),
+        "violations": violations(data, &judgement.violations),
+        "excused": violations(data, &judgement.excused),
         "scenario": run.scenario.name,
         "about": run.scenario.about,
         "without": run.scenario.without,
@@ -56,7 +56,7 @@ pub(super) fn render(facts: ReportData<'_>) -> Value {
         "version": env!("CARGO_PKG_VERSION"),
         "nodes": run.scenario.nodes,
         "clients": log.clients.len(),
-        "seconds": round(facts.seconds(log.ended_at)),
+        "seconds": round(data.seconds(log.ended_at)),
         "settings": run.settings.iter().map(|(name, value)| (name.clone(), value.clone().into())).collect::<Map<_, _>>(),
         "promise": {
             "quorum": run.promise.quorum,
@@ -77,31 +77,31 @@ pub(super) fn render(facts: ReportData<'_>) -> Value {
             "p99": judgement.latency.percentile(99).as_secs_f64(),
             "max": judgement.latency.percentile(100).as_secs_f64(),
         },
-        "faults": faults_of(facts),
+        "faults": faults_of(data),
     })
 }
 
-fn violations(facts: ReportData<'_>, violations: &[Violation]) -> Vec<Value> {
+fn violations(data: ReportData<'_>, violations: &[Violation]) -> Vec<Value> {
     let value = |violation: &Violation| {
-        let at = violation_time(violation).map(|at| round(facts.seconds(at)));
+        let at = violation_time(violation).map(|at| round(data.seconds(at)));
         let holds = if let Violation::Overlap { earlier, later } = violation {
-            vec![hold(facts, earlier), hold(facts, later)]
+            vec![hold(data, earlier), hold(data, later)]
         } else {
             Vec::new()
         };
-        let text = violation.since(facts.log.began_at);
+        let text = violation.since(data.log.began_at);
         json!({ "kind": kind(violation), "at": at, "holds": holds, "text": text })
     };
     violations.iter().map(value).collect()
 }
 
-fn hold(facts: ReportData<'_>, section: &Section) -> Value {
+fn hold(data: ReportData<'_>, section: &Section) -> Value {
     let Range { start, end } = section.window();
     json!({
         "client": section.client,
         "resource": section.resource,
-        "from": round(facts.seconds(start)),
-        "until": round(facts.seconds(end)),
+        "from": round(data.seconds(start)),
+        "until": round(data.seconds(end)),
     })
 }
 
@@ -134,15 +134,15 @@ fn kind(violation: &Violation) -> &'static str {
     }
 }
 
-fn faults_of(facts: ReportData<'_>) -> Vec<Value> {
+fn faults_of(data: ReportData<'_>) -> Vec<Value> {
     let ReportData {
         run,
         log,
         judgement,
-    } = facts;
-    let hits = log.faults.iter().zip(&judgement.recoveries);
-    hits.map(|(hit, recovery)| {
-        let (node, client, breaks) = match &hit.act {
+    } = data;
+    let applied_faults = log.faults.iter().zip(&judgement.recoveries);
+    applied_faults.map(|(applied, recovery)| {
+        let (node, client, breaks) = match &applied.act {
             FaultAction::Node { node, nemesis } => (
                 Some(*node),
                 None,
@@ -153,14 +153,14 @@ fn faults_of(facts: ReportData<'_>) -> Vec<Value> {
             FaultAction::Client { client, .. } => (None, Some(*client), None),
         };
         json!({
-            "what": log.describe(&hit.act, hit.name),
-            "nemesis": hit.name,
-            "name": log.victim(&hit.act),
+            "what": log.describe(&applied.act, applied.name),
+            "nemesis": applied.name,
+            "name": log.victim(&applied.act),
             "node": node,
             "client": client,
-            "at": round(facts.seconds(hit.at)),
-            "applied_at": round(facts.seconds(hit.applied_at)),
-            "healed_at": hit.healed_at.map(|at| round(facts.seconds(at))),
+            "at": round(data.seconds(applied.at)),
+            "applied_at": round(data.seconds(applied.applied_at)),
+            "healed_at": applied.healed_at.map(|at| round(data.seconds(at))),
             "breaks": breaks,
             "next_lock_after": recovery.after_fault.map(|time| round(time.as_secs_f64())),
             "next_lock_after_healing": recovery.after_healing.map(|time| round(time.as_secs_f64())),

@@ -6,16 +6,16 @@ use redlock_console::output::escaped;
 
 use super::ReportData;
 
-pub(super) fn render(facts: ReportData<'_>) -> String {
+pub(super) fn render(data: ReportData<'_>) -> String {
     let ReportData {
         run,
         log,
         judgement,
-    } = facts;
+    } = data;
     let wrong = &judgement.failures;
     let untested = &judgement.untested;
     let name = escaped(&run.scenario.name);
-    let seconds = facts.seconds(log.ended_at);
+    let seconds = data.seconds(log.ended_at);
     let mut xml = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n<testsuite name=\"redlock chaos\" tests=\"2\" \
          failures=\"{}\" skipped=\"{}\" time=\"{seconds:.3}\">\n",

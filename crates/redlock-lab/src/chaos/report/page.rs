@@ -18,8 +18,8 @@ const SHOWN: usize = 4;
 /// The maximum number of violations or faults listed on the page. report.json has all of them.
 const LISTED: usize = 200;
 
-pub(super) fn render(facts: ReportData<'_>) -> String {
-    let ReportData { run, judgement, .. } = facts;
+pub(super) fn render(data: ReportData<'_>) -> String {
+    let ReportData { run, judgement, .. } = data;
     let (class, verdict) = match judgement.finding() {
         Finding::Clean => ("clean", "Clean"),
         Finding::Inconclusive => ("inconclusive", "Inconclusive"),
@@ -36,17 +36,17 @@ pub(super) fn render(facts: ReportData<'_>) -> String {
          <h2>Time to get a lock</h2>\n{chart_legend}\n{chart}\n\
          {denied}{excused}{faults}{again}\n</main>\n</body>\n</html>\n",
         about = escaped(&run.scenario.about),
-        setup = escaped(&setup(facts)),
-        wrong = failures_section(facts),
-        figures = figures(facts),
+        setup = escaped(&setup(data)),
+        wrong = failures_section(data),
+        figures = figures(data),
         legend = LEGEND,
-        timeline = timeline::render(facts),
+        timeline = timeline::render(data),
         chart_legend = CHART_LEGEND,
-        chart = chart::render(facts),
-        denied = starvation_table(facts),
-        excused = excused(facts),
-        faults = faults(facts),
-        again = repeat_section(facts),
+        chart = chart::render(data),
+        denied = starvation_table(data),
+        excused = excused(data),
+        faults = faults(data),
+        again = repeat_section(data),
     )
 }
 
@@ -61,8 +61,8 @@ const LEGEND: &str = "<p class=\"legend\"><b>Nodes</b> <i class=\"up\"></i>up <i
 const CHART_LEGEND: &str = "<p class=\"legend\"><i class=\"line p50\"></i>median <i class=\"line p99\"></i>99 % \
                             <i class=\"line slowest\"></i>slowest <span>of the locks that are held briefly</span></p>";
 
-fn setup(facts: ReportData<'_>) -> String {
-    let ReportData { run, log, .. } = facts;
+fn setup(data: ReportData<'_>) -> String {
+    let ReportData { run, log, .. } = data;
     format!(
         "{} ({}), quorum {}, TTL {:?}, {}, {:.0} s, seed {}",
         pluralize(run.scenario.nodes.len(), "node"),
@@ -70,13 +70,13 @@ fn setup(facts: ReportData<'_>) -> String {
         run.promise.quorum,
         run.promise.ttl,
         pluralize(log.clients.len(), "client"),
-        facts.seconds(log.ended_at),
+        data.seconds(log.ended_at),
         run.seed
     )
 }
 
-fn figures(facts: ReportData<'_>) -> String {
-    let judgement = facts.judgement;
+fn figures(data: ReportData<'_>) -> String {
+    let judgement = data.judgement;
     let Counts {
         sections,
         losses,
@@ -123,7 +123,7 @@ fn figures(facts: ReportData<'_>) -> String {
     text
 }
 
-fn failures_section(facts: ReportData<'_>) -> String {
+fn failures_section(data: ReportData<'_>) -> String {
     let section = |class: &str, title: &str, texts: &[String]| match texts {
         [] => String::new(),
         texts => format!(
@@ -131,13 +131,13 @@ fn failures_section(facts: ReportData<'_>) -> String {
             list(texts)
         ),
     };
-    let wrong = section("wrong", "What is wrong", &facts.judgement.failures);
-    wrong + &section("untested", "What was not tested", &facts.judgement.untested)
+    let wrong = section("wrong", "What is wrong", &data.judgement.failures);
+    wrong + &section("untested", "What was not tested", &data.judgement.untested)
 }
 
 /// Renders the table of clients that could not acquire a lock.
-fn starvation_table(facts: ReportData<'_>) -> String {
-    let denied = &facts.judgement.starved;
+fn starvation_table(data: ReportData<'_>) -> String {
+    let denied = &data.judgement.starved;
     if denied.is_empty() {
         return String::new();
     }
@@ -146,7 +146,7 @@ fn starvation_table(facts: ReportData<'_>) -> String {
             "<tr><td>client {}</td><td>{}</td><td>{:.1} s</td><td>{}</td><td>{}</td></tr>",
             denied.client,
             escaped(&resource_name(denied.resource)),
-            facts.seconds(denied.from),
+            data.seconds(denied.from),
             short(denied.length()),
             escaped(&denied.why)
         )
@@ -184,8 +184,8 @@ fn list(texts: &[String]) -> String {
     list
 }
 
-fn excused(facts: ReportData<'_>) -> String {
-    let ReportData { log, judgement, .. } = facts;
+fn excused(data: ReportData<'_>) -> String {
+    let ReportData { log, judgement, .. } = data;
     if judgement.excused.is_empty() {
         return String::new();
     }
@@ -204,21 +204,21 @@ fn excused(facts: ReportData<'_>) -> String {
     )
 }
 
-fn faults(facts: ReportData<'_>) -> String {
+fn faults(data: ReportData<'_>) -> String {
     let ReportData {
         run,
         log,
         judgement,
-    } = facts;
+    } = data;
     let mut rows = String::new();
-    for (hit, recovery) in log.faults.iter().zip(&judgement.recoveries).take(LISTED) {
-        let lasted = match hit.healed_at {
-            Some(healed_at) if healed_at > hit.applied_at => {
-                short(Duration::from_nanos(healed_at - hit.applied_at))
+    for (applied, recovery) in log.faults.iter().zip(&judgement.recoveries).take(LISTED) {
+        let lasted = match applied.healed_at {
+            Some(healed_at) if healed_at > applied.applied_at => {
+                short(Duration::from_nanos(healed_at - applied.applied_at))
             }
             Some(_) | None => String::new(),
         };
-        let breaks = match &hit.act {
+        let breaks = match &applied.act {
             FaultAction::Node { nemesis, .. } => run.promise.assumption_broken_by(nemesis),
             FaultAction::Client { .. } => None,
         };
@@ -226,8 +226,8 @@ fn faults(facts: ReportData<'_>) -> String {
         let _ = write!(
             rows,
             "<tr><td>{:.1} s</td><td>{}</td><td>{lasted}</td><td>{}</td><td>{}</td><td>{}</td></tr>",
-            facts.seconds(hit.at),
-            escaped(&log.describe(&hit.act, hit.name)),
+            data.seconds(applied.at),
+            escaped(&log.describe(&applied.act, applied.name)),
             after(recovery.after_fault),
             if lasted.is_empty() {
                 String::new()
@@ -249,8 +249,8 @@ fn faults(facts: ReportData<'_>) -> String {
     )
 }
 
-fn repeat_section(facts: ReportData<'_>) -> String {
-    let run = facts.run;
+fn repeat_section(data: ReportData<'_>) -> String {
+    let run = data.run;
     let settings: String = run
         .settings
         .iter()

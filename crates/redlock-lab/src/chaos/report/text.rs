@@ -16,12 +16,12 @@ const SHOWN: usize = 10;
 const STARVED_SHOWN: usize = 3;
 const STARVED_WAIT_MIN: Duration = Duration::from_secs(1);
 
-pub(super) fn render(facts: ReportData<'_>) -> String {
+pub(super) fn render(data: ReportData<'_>) -> String {
     let ReportData {
         run,
         log,
         judgement,
-    } = facts;
+    } = data;
     let Counts {
         sections,
         renewals,
@@ -40,7 +40,7 @@ pub(super) fn render(facts: ReportData<'_>) -> String {
         pluralize(run.scenario.nodes.len(), "node"),
         run.kind.name(),
         pluralize(log.clients.len(), "client"),
-        facts.seconds(log.ended_at),
+        data.seconds(log.ended_at),
         run.seed,
     );
     let _ = writeln!(
@@ -77,15 +77,15 @@ pub(super) fn render(facts: ReportData<'_>) -> String {
             judgement.excused[0].since(log.began_at)
         );
     }
-    let denied: Vec<String> = judgement
+    let starvation: Vec<String> = judgement
         .starved
         .iter()
-        .filter(|denied| denied.length() >= STARVED_WAIT_MIN)
-        .map(|denied| as_line(denied, facts.seconds(denied.from)))
+        .filter(|starvation| starvation.length() >= STARVED_WAIT_MIN)
+        .map(|starvation| as_line(starvation, data.seconds(starvation.from)))
         .collect();
-    if !denied.is_empty() {
+    if !starvation.is_empty() {
         text.push_str("  clients that could not acquire a lock:\n");
-        list(&mut text, "   ", &denied, STARVED_SHOWN);
+        list(&mut text, "   ", &starvation, STARVED_SHOWN);
     }
     match judgement.finding() {
         Finding::Clean => {
@@ -129,13 +129,13 @@ fn list(text: &mut String, indent: &str, lines: &[String], most: usize) {
 }
 
 /// Formats one line about a starved client: the client, the lock, the time and the reason.
-fn as_line(denied: &Starvation, from: f64) -> String {
+fn as_line(starvation: &Starvation, from: f64) -> String {
     format!(
         "client {} waited {} for {} from {from:.1} s on: {}",
-        denied.client,
-        short(denied.length()),
-        resource_name(denied.resource),
-        denied.why
+        starvation.client,
+        short(starvation.length()),
+        resource_name(starvation.resource),
+        starvation.why
     )
 }
 

@@ -37,10 +37,10 @@ fn client_lane(clients: usize) -> [f64; 2] {
     }
 }
 
-pub(super) fn render(facts: ReportData<'_>) -> String {
-    let scale = Scale::new(facts.log.began_at, facts.log.ended_at);
-    let nodes = facts.run.scenario.nodes.len();
-    let clients = facts.log.clients.len();
+pub(super) fn render(data: ReportData<'_>) -> String {
+    let scale = Scale::new(data.log.began_at, data.log.ended_at);
+    let nodes = data.run.scenario.nodes.len();
+    let clients = data.log.clients.len();
     let [lane, space] = client_lane(clients);
     let above = TOP + STRIP + 2.0 * SECTION_SPACE - SPACE + nodes as f64 * (NODE + SPACE);
     let height = above + clients as f64 * (lane + space) + 6.0;
@@ -48,7 +48,7 @@ pub(super) fn render(facts: ReportData<'_>) -> String {
     picture.add("defs", "", STRIPES);
     axis(&mut picture, scale, height - 4.0);
     let mut timeline = Timeline {
-        facts,
+        data,
         scale,
         picture,
         y: TOP,
@@ -83,7 +83,7 @@ pub(super) fn axis(picture: &mut Picture, scale: Scale, bottom: f64) {
 }
 
 struct Timeline<'a> {
-    facts: ReportData<'a>,
+    data: ReportData<'a>,
     scale: Scale,
     picture: Picture,
     y: f64,
@@ -101,15 +101,15 @@ struct RouteFault {
 impl Timeline<'_> {
     /// Draws the strip that marks the periods in which a wanted lock could not be acquired.
     fn gaps(&mut self) {
-        let facts = self.facts;
+        let data = self.data;
         self.label("no lock", STRIP);
         self.rect("lane", LEFT, RIGHT - LEFT, STRIP, "");
-        for gap in &facts.judgement.availability.gaps {
+        for gap in &data.judgement.availability.gaps {
             let title = format!(
                 "nobody living held {} for {:.2} s from {:.1} s on, although it was wanted",
                 resource_name(gap.resource),
                 gap.length().as_secs_f64(),
-                facts.seconds(gap.from)
+                data.seconds(gap.from)
             );
             self.span("gap", gap.from, gap.until, STRIP, &title);
         }
@@ -117,8 +117,8 @@ impl Timeline<'_> {
     }
 
     fn node(&mut self, node: usize) {
-        let facts = self.facts;
-        let name = &facts.run.scenario.nodes[node];
+        let data = self.data;
+        let name = &data.run.scenario.nodes[node];
         // A name that is too long for the margin is shown only in the lane's tooltip.
         let label = if name.chars().count() <= LABEL_MAX {
             name.clone()
@@ -127,25 +127,31 @@ impl Timeline<'_> {
         };
         self.label(&label, NODE);
         self.rect("lane up", LEFT, RIGHT - LEFT, NODE, name);
-        for (from, until) in quarantines(facts.log, node) {
+        for (from, until) in quarantines(data.log, node) {
             let title = "quarantined: it may have forgotten what it granted";
             self.span("quarantined", from, until, NODE, title);
         }
-        for hit in &facts.log.faults {
-            let nemesis = match &hit.act {
+        for applied in &data.log.faults {
+            let nemesis = match &applied.act {
                 FaultAction::Node {
                     node: victim,
                     nemesis,
                 } if *victim == node => nemesis,
                 FaultAction::Node { .. } | FaultAction::Client { .. } => continue,
             };
-            let title = format!("{nemesis} ({}) at {:.1} s", hit.name, facts.seconds(hit.at));
+            let title = format!(
+                "{nemesis} ({}) at {:.1} s",
+                applied.name,
+                data.seconds(applied.at)
+            );
             match nemesis.span() {
-                FaultDuration::Momentary => self.mark(class(nemesis), hit.applied_at, NODE, &title),
+                FaultDuration::Momentary => {
+                    self.mark(class(nemesis), applied.applied_at, NODE, &title);
+                }
                 FaultDuration::Lasting => {
-                    let until = self.fault_end(hit);
-                    let title = format!("{title}, healed at {:.1} s", facts.seconds(until));
-                    self.span(class(nemesis), hit.at, until, NODE, &title);
+                    let until = self.fault_end(applied);
+                    let title = format!("{title}, healed at {:.1} s", data.seconds(until));
+                    self.span(class(nemesis), applied.at, until, NODE, &title);
                 }
             }
         }
@@ -153,9 +159,9 @@ impl Timeline<'_> {
     }
 
     fn client(&mut self, client: usize) {
-        let facts = self.facts;
-        let log = &facts.log.clients[client];
-        let clients = facts.log.clients.len();
+        let data = self.data;
+        let log = &data.log.clients[client];
+        let clients = data.log.clients.len();
         let [height, space] = client_lane(clients);
         // With narrow lanes, label only every second one, or the labels would overlap.
         if clients <= 16 || client.is_multiple_of(2) {
@@ -165,19 +171,19 @@ impl Timeline<'_> {
         // Holds and waits are aggregated per column, because there are thousands of short ones.
         let mut waiting = vec![0.0; COLUMNS];
         let mut holding = vec![0.0; COLUMNS];
-        for visit in &log.holds {
+        for hold in &log.holds {
             self.scale
-                .cover(&mut waiting, visit.requested_at, visit.acquired_at);
+                .cover(&mut waiting, hold.requested_at, hold.acquired_at);
             self.scale
-                .cover(&mut holding, visit.acquired_at, log.alive_until(visit));
+                .cover(&mut holding, hold.acquired_at, log.alive_until(hold));
         }
         for wait in &log.waits {
             self.scale.cover(&mut waiting, wait.from, wait.until);
         }
         self.columns("waiting", &waiting, height / 2.0 - 1.5, 3.0);
         self.columns("holding", &holding, 0.0, height);
-        for hit in &facts.log.faults {
-            let (class, what) = match hit.act {
+        for applied in &data.log.faults {
+            let (class, what) = match applied.act {
                 FaultAction::Client {
                     client: victim,
                     fault,
@@ -187,27 +193,27 @@ impl Timeline<'_> {
                 },
                 FaultAction::Client { .. } | FaultAction::Node { .. } => continue,
             };
-            let until = self.fault_end(hit);
-            let [from, back] = [hit.at, until].map(|time| facts.seconds(time));
+            let until = self.fault_end(applied);
+            let [from, back] = [applied.at, until].map(|time| data.seconds(time));
             let title = format!("{what} at {from:.1} s, back at {back:.1} s");
-            self.span(class, hit.at, until, height, &title);
+            self.span(class, applied.at, until, height, &title);
         }
         self.y += height - ROUTE_STRIP;
-        for way in self.route_faults(client) {
-            let nodes: Vec<String> = way.nodes.into_iter().collect();
+        for route in self.route_faults(client) {
+            let nodes: Vec<String> = route.nodes.into_iter().collect();
             let title = format!(
                 "its way to {}: {} at {:.1} s, healed at {:.1} s",
                 nodes.join(", "),
-                way.what,
-                facts.seconds(way.from),
-                facts.seconds(way.until)
+                route.what,
+                data.seconds(route.from),
+                data.seconds(route.until)
             );
-            self.span(way.class, way.from, way.until, ROUTE_STRIP, &title);
+            self.span(route.class, route.from, route.until, ROUTE_STRIP, &title);
         }
         self.y -= height - ROUTE_STRIP;
-        for visit in &log.holds {
-            if let HoldEnd::Lost { at, why } = &visit.end {
-                let title = format!("lost at {:.1} s: {why}", facts.seconds(*at));
+        for hold in &log.holds {
+            if let HoldEnd::Lost { at, why } = &hold.end {
+                let title = format!("lost at {:.1} s: {why}", data.seconds(*at));
                 self.mark("lost", *at, height, &title);
             }
         }
@@ -218,24 +224,26 @@ impl Timeline<'_> {
     /// overlap in time are merged.
     fn route_faults(&self, client: usize) -> Vec<RouteFault> {
         let mut ways: Vec<RouteFault> = Vec::new();
-        for hit in &self.facts.log.faults {
+        for applied in &self.data.log.faults {
             let FaultAction::Node {
                 node,
                 nemesis: Nemesis::Link { from, link },
-            } = &hit.act
+            } = &applied.act
             else {
                 continue;
             };
             if *from != Clients::One(client) {
                 continue;
             }
-            let what = format!("{link} ({})", hit.name);
-            let until = self.fault_end(hit);
-            let meets = |way: &RouteFault| hit.at <= way.until && way.from <= until;
-            let known = ways.iter().position(|way| way.what == what && meets(way));
+            let what = format!("{link} ({})", applied.name);
+            let until = self.fault_end(applied);
+            let meets = |route: &RouteFault| applied.at <= route.until && route.from <= until;
+            let known = ways
+                .iter()
+                .position(|route| route.what == what && meets(route));
             let known = known.unwrap_or_else(|| {
                 ways.push(RouteFault {
-                    from: hit.at,
+                    from: applied.at,
                     until,
                     what,
                     class: class_of_link(link),
@@ -243,28 +251,28 @@ impl Timeline<'_> {
                 });
                 ways.len() - 1
             });
-            let way = &mut ways[known];
-            way.from = way.from.min(hit.at);
-            way.until = way.until.max(until);
-            way.nodes.insert(self.facts.log.node_name(*node));
+            let route = &mut ways[known];
+            route.from = route.from.min(applied.at);
+            route.until = route.until.max(until);
+            route.nodes.insert(self.data.log.node_name(*node));
         }
         ways
     }
 
-    fn fault_end(&self, hit: &AppliedFault) -> u64 {
-        hit.healed_at.unwrap_or(self.facts.log.ended_at)
+    fn fault_end(&self, applied: &AppliedFault) -> u64 {
+        applied.healed_at.unwrap_or(self.data.log.ended_at)
     }
 
     /// Marks each violation in red, across the lanes of the clients involved.
     fn violations(&mut self, clients_from: f64) {
-        let [height, space] = client_lane(self.facts.log.clients.len());
+        let [height, space] = client_lane(self.data.log.clients.len());
         let bottom = self.y - space;
-        for violation in &self.facts.judgement.violations {
+        for violation in &self.data.judgement.violations {
             // A leaked key has no time span, so it cannot be drawn.
             let Some(span) = violation.span() else {
                 continue;
             };
-            let title = tooltip(&violation.since(self.facts.log.began_at));
+            let title = tooltip(&violation.since(self.data.log.began_at));
             let (x, width) = self.x_and_width(span.start, span.end);
             let middle = x + width / 2.0;
             let line = format!("class=\"violation\" d=\"M{middle:.1} {TOP}V{bottom:.1}\"");

@@ -223,55 +223,55 @@ pub(super) struct FaultLimits<'a> {
 /// Parses one `[[fault]]` table.
 pub(super) fn read_scheduled(
     mut fields: TableReader<'_, '_>,
-    cast: FaultLimits<'_>,
+    limits: FaultLimits<'_>,
 ) -> Option<Fault> {
-    let (at, spot) = fields
+    let (at, position) = fields
         .optional("at", values::duration)
         .unwrap_or((Duration::from_secs(1), fields.position.clone()));
-    if at >= cast.end {
+    if at >= limits.end {
         let text = format!(
             "at: {at:?}; the faults of this run end after {:?}",
-            cast.end
+            limits.end
         );
-        fields.source.add_error(spot, text);
+        fields.source.add_error(position, text);
     }
     let timing = match fields.optional("every", values::interval) {
         None => Timing::Once { at },
         Some((every, _)) => Timing::Repeated { at, every },
     };
-    read(fields, cast, timing)
+    read(fields, limits, timing)
 }
 
 /// Parses one `[[random.fault]]` table, and returns the fault with its weight.
 pub(super) fn read_weighted(
     mut fields: TableReader<'_, '_>,
-    cast: FaultLimits<'_>,
+    limits: FaultLimits<'_>,
 ) -> Option<(u32, Fault)> {
     let weight = fields.value("weight", 1, values::number(1, 1_000_000));
-    Some((weight, read(fields, cast, Timing::Random)?))
+    Some((weight, read(fields, limits, Timing::Random)?))
 }
 
 /// Parses the fields that apply to the fault's nemesis, and reports all other fields as errors.
-fn read(mut fields: TableReader<'_, '_>, cast: FaultLimits<'_>, timing: Timing) -> Option<Fault> {
+fn read(mut fields: TableReader<'_, '_>, limits: FaultLimits<'_>, timing: Timing) -> Option<Fault> {
     let given = fields.required("nemesis", "a fault", values::one_of(NEMESES));
-    let Some((harm, spot)) = given else {
+    let Some((kind, position)) = given else {
         // Without a valid nemesis, it is unknown which fields apply. Report only fields that no
         // fault has.
         fields.finish_with(&FIELDS, |_| None);
         return None;
     };
-    let (name, _) = NEMESES.iter().find(|(_, known)| *known == harm)?;
+    let (name, _) = NEMESES.iter().find(|(_, known)| *known == kind)?;
     let what = format!("the nemesis {name:?}");
-    let harm = read_parameters(harm, &mut fields, &what, cast);
+    let kind = read_parameters(kind, &mut fields, &what, limits);
     let one = Count::Number(1);
-    let reach = if let FaultKind::Client(_) = harm {
-        Victims::Drawn(fields.value("clients", one, |value| Count::read(value, cast.clients)))
+    let reach = if let FaultKind::Client(_) = kind {
+        Victims::Drawn(fields.value("clients", one, |value| Count::read(value, limits.clients)))
     } else {
         fields.value("nodes", Victims::Drawn(one), |value| {
-            Victims::read(value, cast.nodes)
+            Victims::read(value, limits.nodes)
         })
     };
-    let lasts = match &harm {
+    let lasts = match &kind {
         FaultKind::Node(nemesis) if nemesis.span() == FaultDuration::Momentary => None,
         FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Client(_) => {
             fields.required("for", &what, values::range)
@@ -290,8 +290,8 @@ fn read(mut fields: TableReader<'_, '_>, cast: FaultLimits<'_>, timing: Timing) 
     });
     Some(Fault {
         name,
-        position: spot,
-        kind: harm,
+        position,
+        kind,
         victims: reach,
         duration: lasts.map(|(lasts, _)| lasts),
         timing,
@@ -300,12 +300,12 @@ fn read(mut fields: TableReader<'_, '_>, cast: FaultLimits<'_>, timing: Timing) 
 
 /// Fills in the parameters of a fault, such as a latency or a clock step, from its table.
 fn read_parameters(
-    mut harm: FaultKind,
+    mut kind: FaultKind,
     fields: &mut TableReader<'_, '_>,
     what: &str,
-    cast: FaultLimits<'_>,
+    limits: FaultLimits<'_>,
 ) -> FaultKind {
-    match &mut harm {
+    match &mut kind {
         FaultKind::Node(Nemesis::Kill { data } | Nemesis::Restart { data }) => {
             *data = fields.value("data", *data, values::one_of(DATA));
         }
@@ -331,7 +331,7 @@ fn read_parameters(
                 Link::Open | Link::Cut | Link::Reset => {}
             }
             let link = *link;
-            let clients = fields.optional("clients", |value| Count::read(value, cast.clients));
+            let clients = fields.optional("clients", |value| Count::read(value, limits.clients));
             match clients {
                 Some((clients, _)) => return FaultKind::Route { clients, link },
                 // Some kinds of node can cut their own network, without a proxy.
@@ -341,7 +341,7 @@ fn read_parameters(
         }
         FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Client(_) => {}
     }
-    harm
+    kind
 }
 
 /// Parses a clock step: `"2s"` steps forward, `"-2s"` steps back.

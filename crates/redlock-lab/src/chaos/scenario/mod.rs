@@ -312,7 +312,7 @@ fn read(name: &str, mut fields: TableReader<'_, '_>, given: &Overrides) -> Optio
         .chain(given.duration)
         .max();
     let end = longest.map_or(Duration::MAX, faults_end);
-    let cast = FaultLimits {
+    let limits = FaultLimits {
         nodes: &nodes,
         clients,
         end,
@@ -327,11 +327,11 @@ fn read(name: &str, mut fields: TableReader<'_, '_>, given: &Overrides) -> Optio
     let faults = fields.tables("fault", "");
     let faults = faults
         .into_iter()
-        .filter_map(|fault| fault::read_scheduled(fault, cast))
+        .filter_map(|fault| fault::read_scheduled(fault, limits))
         .collect();
     let random = fields
         .table("random", "random.")
-        .and_then(|random| read_random(random, cast));
+        .and_then(|random| read_random(random, limits));
     fields.finish();
     Some(Scenario {
         name: name.to_owned(),
@@ -372,13 +372,13 @@ fn read_work(mut fields: TableReader<'_, '_>) -> Workload {
     work
 }
 
-fn read_random(mut fields: TableReader<'_, '_>, cast: FaultLimits<'_>) -> Option<RandomFaults> {
+fn read_random(mut fields: TableReader<'_, '_>, limits: FaultLimits<'_>) -> Option<RandomFaults> {
     let every = fields.required("every", "[random]", values::interval);
     let nodes = fields.value("nodes", Count::Minority, |value| {
-        Count::read(value, cast.nodes.len())
+        Count::read(value, limits.nodes.len())
     });
     let clients = fields.value("clients", Count::Number(1), |value| {
-        Count::read(value, cast.clients)
+        Count::read(value, limits.clients)
     });
     let tables = fields.tables("fault", "");
     if tables.is_empty() {
@@ -386,7 +386,7 @@ fn read_random(mut fields: TableReader<'_, '_>, cast: FaultLimits<'_>) -> Option
     }
     let faults = tables
         .into_iter()
-        .filter_map(|fault| fault::read_weighted(fault, cast))
+        .filter_map(|fault| fault::read_weighted(fault, limits))
         .collect();
     fields.finish();
     Some(RandomFaults {
@@ -424,14 +424,14 @@ fn flatten(
         };
         let unknown = setting_error(&setting, &text);
         let is_unknown = matches!(unknown, Some(SettingsError::Unknown { .. }));
-        let spot = source.position(&if is_unknown { key.span() } else { value.span() });
-        unknown
-            .into_iter()
-            .for_each(|mistake| source.add_error(spot.clone(), format_args!("settings.{mistake}")));
+        let position = source.position(&if is_unknown { key.span() } else { value.span() });
+        unknown.into_iter().for_each(|mistake| {
+            source.add_error(position.clone(), format_args!("settings.{mistake}"));
+        });
         settings.push(Assignment {
             setting,
             value: text,
-            position: spot,
+            position,
         });
     }
 }

@@ -68,9 +68,9 @@ impl<'a> Source<'a> {
         }
     }
 
-    pub(super) fn add_error(&self, spot: Position, text: impl fmt::Display) {
+    pub(super) fn add_error(&self, position: Position, text: impl fmt::Display) {
         self.errors.borrow_mut().push(ScenarioError {
-            position: spot,
+            position,
             text: text.to_string(),
         });
     }
@@ -131,22 +131,23 @@ impl<'a, 'v> TableReader<'a, 'v> {
         read: impl FnOnce(&DeValue<'_>) -> Result<T, String>,
     ) -> Option<(T, Position)> {
         let value = self.take(name)?;
-        let spot = self.source.position(&value.span());
+        let position = self.source.position(&value.span());
         match read(value.get_ref()) {
-            Ok(read) => Some((read, spot)),
+            Ok(read) => Some((read, position)),
             Err(expected) => {
                 let text = format!(
                     "{}{name}: {}; {expected}",
                     self.prefix,
                     format_value(value.get_ref())
                 );
-                self.source.add_error(spot, text);
+                self.source.add_error(position, text);
                 None
             }
         }
     }
 
-    /// Consumes a field like [`optional`](Self::optional), and returns its value or `default`.
+    /// Consumes a field like [`read_optional`](Self::read_optional), and returns its value or
+    /// `default`.
     pub(super) fn value<T>(
         &mut self,
         name: &'static str,
@@ -157,8 +158,8 @@ impl<'a, 'v> TableReader<'a, 'v> {
             .map_or(default, |(value, _)| value)
     }
 
-    /// Consumes a field like [`optional`](Self::optional), but records an error if the field is
-    /// absent.
+    /// Consumes a field like [`read_optional`](Self::read_optional), but records an error if the
+    /// field is absent.
     pub(super) fn required<T>(
         &mut self,
         name: &'static str,
@@ -171,7 +172,8 @@ impl<'a, 'v> TableReader<'a, 'v> {
         self.optional(name, read)
     }
 
-    /// Consumes a field like [`required`](Self::required), and stores its value in `place`.
+    /// Consumes a field like [`read_required`](Self::read_required), and stores its value in
+    /// `place`.
     pub(super) fn read_into<T>(
         &mut self,
         name: &'static str,
@@ -242,15 +244,16 @@ impl<'a, 'v> TableReader<'a, 'v> {
         self.finish_with(&[], |_| None);
     }
 
-    /// Like [`finish`](Self::finish), but also treats the names in `more` as known. For a leftover
-    /// field with a known name, `why` returns the error message, or `None` to accept the field.
+    /// Like [`reject_unknown_fields`](Self::reject_unknown_fields), but also treats the names in
+    /// `more` as known. For a leftover field with a known name, `why` returns the error message, or
+    /// `None` to accept the field.
     pub(super) fn finish_with(
         mut self,
         more: &[&'static str],
         why: impl Fn(&str) -> Option<String>,
     ) {
         self.known.extend(more);
-        for (name, spot, _) in &self.unread {
+        for (name, position, _) in &self.unread {
             let unknown = || {
                 let meant = suggestion(name, self.known.iter().copied());
                 Some(format!("{}{name}: no such field{meant}", self.prefix))
@@ -261,7 +264,7 @@ impl<'a, 'v> TableReader<'a, 'v> {
                 unknown()
             };
             text.into_iter()
-                .for_each(|text| self.source.add_error(spot.clone(), text));
+                .for_each(|text| self.source.add_error(position.clone(), text));
         }
     }
 }
