@@ -117,7 +117,7 @@ impl NodeUrl {
         Self::new(scheme, Location::sentinel(hosts, service)?, &url)
     }
 
-    /// Makes a node with the user, password and database of `url`.
+    /// Creates a node with the user, password and database of `url`.
     fn new(scheme: Scheme, location: Location, url: &Url) -> Result<Self, &'static str> {
         let db = match url.path().trim_matches('/') {
             "" => Some(0),

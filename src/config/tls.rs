@@ -36,8 +36,8 @@ impl fmt::Debug for TlsClient {
     }
 }
 
-/// A cache for building the TLS clients of all nodes. Nodes with the same files share one
-/// [`TlsFiles`].
+/// A cache for building the TLS clients of all nodes. Nodes that are configured with the same files
+/// share one [`TlsFiles`].
 #[derive(Default)]
 pub(in crate::config) struct TlsClients {
     system: Option<Result<Arc<RootCertStore>, SettingsError>>,

@@ -67,7 +67,8 @@ impl ClockGuard {
             return None;
         }
         // Hold the lock until the jump is recorded. Only the first reading after a jump reveals it,
-        // and the next reading must not count before then.
+        // so a grant that comes with the next reading must not be counted before the jump is
+        // recorded.
         let mut history = self.histories[node.0].lock();
         let gained = history.handle_reading(reading, self.rule);
         let concerns_all = self.clock_jumps.handle_reading(node, reading, gained);
@@ -81,8 +82,8 @@ impl ClockGuard {
         })
     }
 
-    /// Returns the offsets of the clock of `node`, which has just been read, from the clocks of
-    /// `others`, by peer id.
+    /// Returns how far the clock of `node` is ahead of each clock in `others`, keyed by peer id.
+    /// The clock of `node` must just have been read.
     ///
     /// Clocks with a recent jump are omitted. Their old offsets stay in the records, so that
     /// clients that start later detect the jump too.
@@ -147,7 +148,7 @@ impl ClockGuard {
         round_trips.max().unwrap_or_default()
     }
 
-    /// Whether so many clocks have been read since `at` that every quorum includes one of them.
+    /// Whether every quorum includes at least one node whose clock has been read since `at`.
     #[cfg(test)]
     pub(crate) fn are_read_since(&self, at: Moment) -> bool {
         let all = self.quorum.all().iter();

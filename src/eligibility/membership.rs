@@ -84,8 +84,8 @@ impl EligibilityTracker {
     }
 
     /// Whether our voter set is [excluded by an older superset](superset_in_use) in the current
-    /// observation. First records whether we have the votes of a quorum, because the observation
-    /// may take them away.
+    /// observation. Before the check, sets `had_votes` if a quorum of nodes is eligible, because
+    /// this observation may make them ineligible.
     pub(super) fn is_excluded_by_superset(
         &self,
         members: &[TrackedNode],
@@ -114,8 +114,9 @@ impl EligibilityTracker {
         ours: &Membership,
         read: Option<(NodeId, &'a NodeRecord, u64)>,
     ) -> Option<&'a Membership> {
-        // Without the restart guard all votes count, so we must announce ourselves to other
-        // clients. A client that has had votes may hold locks, and therefore keeps its votes.
+        // Without the restart guard all votes count, so the client is never excluded: it must
+        // announce itself to other clients. A client whose votes have counted before is not
+        // excluded either, because it may hold locks.
         if self.restart_guard.guarding == GuardMode::Off || self.had_votes.load(Ordering::Relaxed) {
             return None;
         }

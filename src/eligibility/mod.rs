@@ -189,9 +189,9 @@ impl EligibilityTracker {
         self.members.with(|members| read(members[node.0].id()))
     }
 
-    /// Waits until every connected node is [introduced](is_announced_to_all), which means that all
-    /// connected nodes know that we use it. Returns earlier if `is_enough` accepts the set of nodes
-    /// introduced so far. Cancel safe.
+    /// Waits until every connected node has been [announced to all connected
+    /// nodes](is_announced_to_all) as part of our membership. Returns earlier if `is_enough`
+    /// accepts the set of nodes for which this is already true. Cancel safe.
     pub(crate) async fn wait_until_announced(&self, is_enough: impl Fn(NodeSet) -> bool) {
         let introduced = self.members.wait_for(|members| {
             let known: Vec<_> = members.iter().map(|member| member.view.clone()).collect();
@@ -261,8 +261,8 @@ impl EligibilityTracker {
             let mut others = (0..members.len()).filter(|i| *i != node.0);
             match others.find(|i| members[*i].run_id == run_id) {
                 Some(other) => {
-                    // Keep the node's last observation, because its name may lead to yet another
-                    // server next.
+                    // Keep the node's last observation, because the node's address may lead to yet
+                    // another server on the next connection.
                     members[node.0].run_id.clear();
                     members[node.0].other_clients = OtherClients::Unknown;
                     admitted = Err(NodeFailure::Duplicate {
@@ -313,8 +313,12 @@ impl EligibilityTracker {
             .with(|members| wall_clocks(members, now).collect())
     }
 
-    /// Builds the client's part of an observation: what to announce to an admitted node that has
-    /// this `record`. The caller fills in the facts that the node reports about itself.
+    /// Prepares the [`Observation`] with which the record of `node` is updated. The node must have
+    /// been admitted, and `record` is its stored record, if it has one.
+    ///
+    /// This function fills in what the tracker knows: the settings and the membership that the
+    /// client announces, and the client's knowledge of the other nodes. The caller adds the facts
+    /// that the node has reported about itself.
     pub(crate) fn announcement<'a>(
         &self,
         node: NodeId,
@@ -325,8 +329,9 @@ impl EligibilityTracker {
         let ours = self.membership.with(Membership::clone);
         self.members.with(|members| {
             let own = &members[node.0];
-            // Our membership does not yet include a node that we observe for the first time. That
-            // node need not learn this membership as long as no other node has.
+            // Our membership does not yet include a node that we are observing for the first time.
+            // Announce no membership to such a node, unless we have already announced one to
+            // another node.
             let mut met = members.iter().filter_map(|member| member.view.as_ref());
             let is_early =
                 own.view.is_none() && met.all(|known| known.announced_membership.is_empty());
@@ -338,8 +343,9 @@ impl EligibilityTracker {
             let others = members.iter().enumerate().filter(|(i, _)| *i != node.0);
             let known = others.clone();
             let known = known.filter_map(|(i, other)| Some((NodeId(i), other.view.as_ref()?)));
-            // Write offsets only for clocks that we have been tracking. Any other clock must first
-            // be compared with the offsets that other clients recorded.
+            // Record an offset only between two clocks that we have been tracking. An untracked
+            // clock may have jumped, so it must first be compared with the offsets that other
+            // clients recorded.
             let follows = |known| self.is_tracking_clock(known, reading.sent);
             let is_met = own.view.as_ref().is_some_and(follows);
             let compared = known.clone().filter(|(_, other)| is_met && follows(other));
@@ -356,7 +362,8 @@ impl EligibilityTracker {
                 is_excluded: self.is_excluded_by_superset(members, &list, read, reading.received),
                 membership_age: membership::membership_age(
                     &list,
-                    // Include this node's previous view: a single node has no other source.
+                    // Also check the version that we last observed on this node itself. If the
+                    // client has only one node, no peer's record could reveal a rollback.
                     members.iter().filter_map(|member| member.view.as_ref()),
                     reading.received,
                 ),

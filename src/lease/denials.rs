@@ -209,9 +209,11 @@ pub(crate) fn resource_to_wait_for(claim: &Claim, error: &LockError) -> Option<u
 /// keeps waiting.
 ///
 /// For contention on several resources, these are all keys except the one that the caller waits for
-/// next. Our keys may have blocked other attempts, and no one else would notify their waiters. Two
-/// waiters cannot notify each other in a loop: each notifies only for resources that fewer nodes
-/// denied than the one it waits for, or that come later in the claim.
+/// next. Our keys may have blocked other attempts, and no one else would notify their waiters.
+///
+/// Two waiters cannot notify each other in a loop. Each waits for the resource that most nodes
+/// denied, and notifies only for resources that fewer nodes denied or, in a tie, that come later in
+/// the claim.
 pub(super) fn keys_to_notify(claim: &Claim, failure: &AttemptFailure) -> KeySet {
     let goes_elsewhere = matches!(failure.retry, ImmediateRetry::WithSlot(_));
     // Other waiters may reach more nodes than we do, and our keys may have blocked their attempts.

@@ -104,8 +104,8 @@ impl SharedLease {
         if !self.end_by_holder() {
             return Err(already_ended_error(nodes, claim));
         }
-        // Wait until any renewal in progress is queued. If it followed our command, it would reset
-        // the keys to their full TTL.
+        // Wait until any renewal in progress is queued. A renewal that was queued after our command
+        // would reset the keys to their full TTL.
         self.coordinator.schedule.wait_for_check();
         let stays = self.ended_token(exit_code);
         let leave = leave_taken(claim, &self.token, &stays, rest);

@@ -36,15 +36,17 @@ pub(super) fn register_lease(lease: &Arc<SharedLease>, keep: HoldOptions) -> Res
     if task == RenewerStatus::Running {
         return Ok(());
     }
-    // Construct the renewer outside the future, so that its `Drop` runs even if a runtime that has
-    // ended drops the task before its first poll.
+    // Create the `Renewer` here, not inside the task. If the runtime has already ended, it drops
+    // the task without ever polling it. `Renewer::drop` must run in that case too, because it ends
+    // the leases.
     let renewer = Renewer {
         schedule: Arc::clone(schedule),
         env: Arc::clone(&coordinator.nodes.env),
         has_finished: false,
     };
     coordinator.nodes.spawn(renewer.run());
-    // If the runtime has ended, dropping the task has just ended the lease.
+    // If the runtime has ended, `spawn` has dropped the renewer, which has ended this lease and
+    // closed the schedule. Report that to the caller.
     coordinator.check_open()
 }
 
@@ -77,7 +79,8 @@ impl Renewer {
                 () = poll_fn(|cx| timer.poll_reached(alarm, cx)) => {}
             }
         }
-        // `set_alarm` has recorded the end of the task, and a new task may have started since.
+        // `set_alarm` has marked the renewer as not running, and a new renewer may have started
+        // since. `Drop` must not end the leases of that renewer.
         self.has_finished = true;
     }
 }

@@ -18,9 +18,9 @@ pub(super) const CHECKS_MAX: usize = 1024;
 /// this, the renewer is woken.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// A renewer that finds no lease checks once more after this time, and exits unless a lease was
-/// created meanwhile. Without this delay, every lock that is released at once would cost a task and
-/// a timer: five allocations and four system calls.
+/// How long a renewer without leases waits before it exits. It keeps running if a lease is created
+/// meanwhile. Without this delay, every lock that is released at once would cost a task and a
+/// timer: five allocations and four system calls.
 pub(super) const IDLE: Duration = Duration::from_millis(20);
 
 /// The leases of one client, ordered by their next check. The first lease starts the renewer task,

@@ -143,7 +143,7 @@ impl SharedLease {
     pub(crate) fn deadline(&self) -> Option<(Moment, Moment)> {
         let state = self.lock();
         // Read the clock under the mutex. A renewal may have been counted while we waited for the
-        // mutex, and its grants count only from the time it was sent.
+        // mutex, and its grants do not count at a time before it was sent.
         let now = self.coordinator.nodes.now();
         Some((now, state.state.deadline(now)?))
     }

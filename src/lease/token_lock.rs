@@ -46,9 +46,9 @@ impl TokenKeys<'_> {
     /// Extends the keys on a quorum, so that at least `min_validity` remains when this returns.
     /// `how` builds the command, and so determines whether a longer remaining TTL is shortened.
     ///
-    /// A quorum that has the keys has had them since the lock was acquired, so no other client has
-    /// held the lock meanwhile. Nodes that have loaded older data since then are excluded, because
-    /// a released key may have reappeared on them.
+    /// If a quorum has the keys now, it has had them ever since the lock was acquired, so no other
+    /// client has held the lock meanwhile. Nodes that have loaded older data since then are
+    /// excluded, because a released key may have reappeared on them.
     ///
     /// # Cancel safety
     ///
@@ -62,7 +62,9 @@ impl TokenKeys<'_> {
         let quorum = nodes.settings.quorum;
         let sent_at = nodes.now();
         let deadline = sent_at + nodes.settings.values.drift.validity(terms.ttl);
-        // A token that consists of the value alone has no acquisition time, so assume the earliest.
+        // A full token contains the time at which the lock was requested. If the caller knows only
+        // the lock's value, that time is unknown. Use 0 then, which excludes every node that is
+        // known to have been rolled back at any time.
         let taken_ms = LockValue::new(self.token.as_bytes()).since_ms();
         let rolled_back = nodes
             .tracker
@@ -146,8 +148,9 @@ impl TokenKeys<'_> {
         Release {
             claim: self.claim.clone(),
             token: token.clone(),
-            // Ignore any `SET` that a stalled node has yet to read. Its key blocks other clients on
-            // that node until it expires.
+            // A stalled node may not have read the lock's `SET` yet. This release does not allow
+            // for that: if the `SET` runs later, its key blocks other clients on that node until it
+            // expires.
             set_status: SetStatus::Answered,
             notify,
             ttl,

@@ -145,8 +145,8 @@ fn give_up(coordinator: &Coordinator, dead_for: Duration) {
     });
 }
 
-/// An empty task that the watchdog spawns on the client's runtime. It wakes an idle worker, and
-/// shows whether any worker is running.
+/// An empty task that the watchdog spawns on the client's runtime. Spawning the task wakes an idle
+/// worker thread. If the task does not run, all workers are blocked.
 #[derive(Default)]
 struct Heartbeat {
     is_pending: Arc<AtomicBool>,

@@ -20,8 +20,9 @@ use crate::types::{internal_key, micros};
 
 /// The maximum pause between two garbage collection steps.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The pause after a step that has removed tokens, per other connection to the server. All clients
-/// together then remove about 100,000 tokens per second, regardless of their number.
+/// The pause after a step that has removed tokens is this duration times the number of other
+/// connections to the server. All clients together then remove about 100,000 tokens per second,
+/// regardless of their number.
 const PAUSE_UNIT: Duration = Duration::from_millis(1);
 
 /// The settings and state of the garbage collection of fencing tokens on one node.

@@ -51,8 +51,9 @@ impl Release {
         delete_key(&self.claim, self.token.as_bytes(), self.notify, grace)
     }
 
-    /// Whether a reply completes the release, on the connection for which it was prepared. A stray
-    /// `SET` may still run after the reply, so its release has to be repeated.
+    /// Whether the release is complete once the node replies on the connection for which the
+    /// release was prepared. A stray `SET` may still run after the reply, so its release has to be
+    /// repeated.
     pub(crate) fn is_settled_by_reply(&self) -> bool {
         match self.set_status {
             SetStatus::Answered | SetStatus::Unanswered(_) => true,

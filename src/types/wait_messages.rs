@@ -48,8 +48,7 @@ pub(crate) enum QueueReply {
     HeldWithoutExpiry,
 }
 
-/// Whom a node notifies when a client releases a lock, or registers for it, and the lock is free on
-/// that node.
+/// Which waiter a node notifies if the lock is free on that node after a release or a registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotifyTarget {
     /// Notify the first subscribed waiter, which may be the client that has just registered.

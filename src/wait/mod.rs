@@ -111,8 +111,8 @@ impl Queues {
     }
 
     fn nodes_to_notify(&self, resource: &Resource) -> NodeSet {
-        // If all nodes are this close, no other client considers a node late that is responsive for
-        // us.
+        // If the round trips of all nodes are this close together, other clients do not consider
+        // any of the nodes late either.
         let are_near = self
             .nodes
             .ids()

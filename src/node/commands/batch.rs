@@ -40,10 +40,10 @@ pub(crate) const BATCH_MAX: usize = 128;
 
 /// How many calls are sent unbatched after one call has made a whole batch fail.
 ///
-/// A batch fails if one fencing token is not raised, because the reply does not say which, or if
-/// our user may not access one key, because the server then refuses the whole script. The other
-/// calls in the batch need extra round trips. The cause may recur, for example with a busy lock
-/// while our clock lags, and must not keep slowing down other locks.
+/// One call can fail a batch in two ways. If its fencing token is not raised, the reply does not
+/// say which token was stale. If our user may not access its key, the server refuses the whole
+/// script. The other calls in the batch need extra round trips. The cause may recur, for example
+/// with a busy lock while our clock lags, and must not keep slowing down other locks.
 const UNBATCHED_CALLS: usize = 1000;
 
 /// Batches calls into the bytes of a write, and splits the replies into results for each call.
@@ -161,8 +161,9 @@ impl Batcher {
                 self.call([(slot, &*part)].into_iter());
             }
             EncodedCall::Delete { claim, part } => {
-                // A batch writes its releases first, but this release must follow its own `SET`. A
-                // hash collision with another claim only splits the batch.
+                // A batch writes its releases before its acquires. If the batch contains the `SET`
+                // of this release's claim, the release has to go into the next batch. A hash
+                // collision with another claim only splits the batch.
                 if self.sets.iter().any(|(_, set)| set.hash == claim) {
                     self.flush();
                 }

@@ -40,11 +40,11 @@ pub(crate) fn acquire(
         hash: hash(claim),
         reads_clock,
         is_retryable: match precedence {
-            // An attempt drops this call before it queues its releases, so no retry can follow
-            // them.
+            // An attempt's call may be retried. The attempt drops the call before it queues its
+            // releases, so a retry cannot run after them.
             ReaderPrecedence::New | ReaderPrecedence::Due => true,
-            // The renewer awaits a restore beyond the end of the lease, so a retry could set the
-            // keys after their release.
+            // A restore must not be retried. The renewer keeps awaiting the restore after the lease
+            // has ended, so a retry could set the keys after their release.
             ReaderPrecedence::Restore => false,
         },
         ..SetKeys::default()

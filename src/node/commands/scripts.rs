@@ -95,9 +95,9 @@ impl UncachedScripts {
     }
 }
 
-/// Loads the script that writes the record, even if this client has had nothing to write. Together
-/// with [`PERMISSIONS`] the server then has two scripts, by which the restart guard recognizes a
-/// server that has been used as a node.
+/// Loads the script that writes the record, even if this client has had nothing to write. With
+/// [`PERMISSIONS`], the server then has two scripts in its cache. That count tells the restart
+/// guard that the server has been used as a node.
 pub(crate) fn mark_as_used() -> Pipeline {
     let load = Request::new("SCRIPT", ReplyShape::Text).arg("LOAD");
     let mut pipeline = Pipeline::default();

@@ -125,7 +125,8 @@ fn decode<'a>(
         b':' => Some(Value::Int(number(text)?)),
         b'_' if text.is_empty() => Some(Value::Nil),
         b'$' | b'*' if text == b"-1" => Some(Value::Nil),
-        // Doubles are common: each write that has fencing tokens reads the node's floor.
+        // Doubles are common: the node's floor is a double, and is read with each batch of fencing
+        // tokens.
         b',' => integer(text).map(|score| Value::Double(score as f64)),
         b'+' | b'-' | b'#' | b'(' => None,
         b'$' | b'=' | b'!' => {

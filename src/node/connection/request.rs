@@ -48,8 +48,8 @@ impl Pipeline {
 /// The valid non-error replies to a command, in RESP2 or RESP3.
 ///
 /// A reply of any other shape belongs to another command, which means that requests and replies are
-/// out of sync. Valkey 9.0 gets into this state after it has torn a message. Later replies could
-/// then be mistaken for grants.
+/// out of sync. Valkey 9.0 gets into this state after it has corrupted a pub/sub message. Later
+/// replies could then be mistaken for grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplyShape {
     #[cfg(test)]

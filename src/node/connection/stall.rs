@@ -50,8 +50,8 @@ impl StallDetector {
                 return Poll::Ready(());
             }
             self.intervals += 1;
-            // The timer is polled only once, so this poll must work even if the task has exhausted
-            // its tokio budget.
+            // The timer is polled only once, so this poll must register the waker even if the task
+            // has exhausted tokio's cooperative scheduling budget.
             let timer = self.timer.insert(Box::pin(sleep(limit / INTERVALS)));
             ready!(unconstrained(timer).poll_unpin(cx));
         }

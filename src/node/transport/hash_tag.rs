@@ -168,8 +168,8 @@ fn tag(mut commands: &[u8], out: &mut Vec<u8>) -> Option<()> {
 }
 
 /// Returns the positions of the keys among a command's arguments. Internal names are recognised by
-/// their prefix instead. The inner `None` means that the command takes no names, the outer one that
-/// it is malformed.
+/// their prefix instead. Returns `Some(None)` if the command takes no names, and `None` if it is
+/// malformed.
 fn keys(args: &[&[u8]]) -> Option<Option<Range<usize>>> {
     Some(match *args.first()? {
         b"CLIENT" | b"CLUSTER" | b"CONFIG" | b"HELLO" | b"INFO" | b"SCRIPT" | b"TIME" => None,

@@ -15,8 +15,8 @@ use crate::protocol::Drift;
 use crate::types::Moment;
 
 /// The upper limit for the constant part of the allowed drift: Redis' granularity of 1 ms, plus our
-/// rounding. A client with a larger drift floor allows for its round trips, but the round trips of
-/// other clients may be shorter.
+/// rounding. A client may configure a larger drift floor to cover its own round trips. That floor
+/// does not apply here, because the round trips of other clients may be shorter.
 const SLACK_MAX: Duration = Duration::from_millis(2);
 
 /// The upper limit for the drift rate that is not treated as a jump, in parts per million. It

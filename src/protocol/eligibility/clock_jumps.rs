@@ -196,8 +196,8 @@ impl ClockJumps {
         log.max_jump_since(node, at).max(shared)
     }
 
-    /// Returns the largest jump that is common to so many nodes that every quorum includes one of
-    /// them.
+    /// Returns the largest duration `d` such that every quorum includes a node whose clock has
+    /// jumped by at least `d`.
     fn common_jump(&self, gained: impl Fn(NodeId) -> Duration) -> Duration {
         let shared = self
             .quorum

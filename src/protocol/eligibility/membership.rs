@@ -70,8 +70,8 @@ pub(crate) struct Membership {
 /// it is a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct MembershipUsage {
-    /// The time since which clients have announced the membership without a pause long enough to
-    /// end its use.
+    /// The start of the membership's current period of use. A long pause between announcements ends
+    /// such a period.
     pub(crate) first: u64,
     pub(crate) last: u64,
     /// Whether a client has switched from this membership to another one, and `last` has not been
@@ -108,8 +108,8 @@ pub(crate) enum MembershipRefusal {
     /// Other clients keep using a membership that ours does not intersect, and neither has
     /// priority.
     Conflict,
-    /// Our voter set is a proper subset of an older one that is in use, and does not intersect it.
-    /// See [`superset_in_use`].
+    /// Our nodes are a proper subset of an older voter set that is in use, and a quorum of that set
+    /// need not share a node with a quorum of ours. See [`superset_in_use`].
     SubsetOfOlder,
 }
 
@@ -131,8 +131,9 @@ impl MembershipUsage {
     }
 }
 
-/// Returns the reason why a membership change in `record` denies the node's vote at `now` to a
-/// client that has announced `named`, or `None` if no change does.
+/// Checks whether a membership change in `record` denies the node's vote at `now` to a client that
+/// has announced the membership `named`. Returns the reason, or `None` if no change denies the
+/// vote.
 pub(crate) fn membership_refusal(
     named: &Membership,
     record: &NodeRecord,
@@ -156,10 +157,14 @@ pub(crate) fn membership_refusal(
 /// `records` are the records of the client's nodes, each with the time up to which it is
 /// [complete](NodeRecord::complete_until). An excluded client announces nothing and gets no votes.
 ///
-/// Example: clients use `2 of a b c`, and a new client arrives with `1 of a`. It could hold a lock
-/// on `a` while the others hold it on `b` and `c`. A voter set is therefore excluded if it is a
-/// proper subset of a voter set that it does not intersect, and that larger set is in use and was
-/// there first. A voter set with an unseen node is never excluded, because it could be any set.
+/// A client is excluded if its nodes are a proper subset of the nodes of another voter set, the
+/// quorums of the two sets need not share a node, and the larger set is in use and was there first.
+///
+/// Example: clients use `2 of a b c`, and a new client arrives with `1 of a`. The new client could
+/// hold a lock on `a` while another client holds it on `b` and `c`.
+///
+/// A voter set with an unseen node is never excluded, because that node may be outside the larger
+/// set.
 pub(crate) fn superset_in_use<'a>(
     named: &Membership,
     records: &[(&'a NodeRecord, u64)],
@@ -266,8 +271,8 @@ impl NodeRecord {
         } else if is_refresh_due(list.last, observation) {
             list.last = now;
             // Clear the flag only with a due refresh. When a node gets a new id, thousands of
-            // clients leave a membership one after another, and each client that has yet to leave
-            // would otherwise undo the write of one that has left.
+            // clients leave a membership one after another, and the clients that still announce it
+            // would otherwise clear the flag each time another client has set it.
             list.is_left = false;
         }
         // A node that has lost its data learns the age of a membership from the other nodes, so
@@ -515,8 +520,9 @@ impl Membership {
             .any(|ours| ours.keeps_intersecting(list, other))
     }
 
-    /// Whether this membership may be the current voter set of `change`, and does not reliably
-    /// intersect its next voter set.
+    /// Whether `change` leaves the clients of this membership behind: this membership may be the
+    /// voter set that `change` starts from, and its quorums need not share a node with the quorums
+    /// of the next voter set.
     fn is_left_behind_by(&self, change: &Self) -> bool {
         let present = &change.present;
         let next = change.next.as_ref();
@@ -545,9 +551,9 @@ impl Membership {
         completions
     }
 
-    /// Whether the clients of this membership block `change` from advancing. They do if the next
-    /// voter set of `change` does not reliably intersect their voter set or, if they are in a
-    /// change themselves, their next voter set.
+    /// Whether the clients of this membership block `change` from advancing. They do if their
+    /// quorums need not share a node with the quorums of the next voter set of `change`. For
+    /// clients that are in a change themselves, their next voter set is the one compared.
     pub(crate) fn blocks_change(&self, change: &Self) -> bool {
         let Some(next) = &change.next else {
             return false;
@@ -639,7 +645,7 @@ impl VoterSet {
         self.members.iter().filter(|id| other.contains(id)).count()
     }
 
-    /// Returns the minimum number of nodes shared with `other` that any of our quorums contains.
+    /// Returns how many nodes of `other` each of our quorums contains at least.
     fn min_shared_in_quorum(&self, other: &Self) -> usize {
         self.needed
             .saturating_sub(self.members.len() - self.shared_node_count(other))

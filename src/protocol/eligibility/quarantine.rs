@@ -332,8 +332,8 @@ impl EligibilityCheck<'_> {
     /// no client has used the peer without this node for `span`, and the two nodes have been used
     /// together for `span`.
     ///
-    /// `span` is how long the leases that rely on the former server may last. It is zero if it
-    /// suffices that no new such leases are acquired.
+    /// `span` is how long the leases that rely on the former server may last. A `span` of zero
+    /// waits only until clients have stopped acquiring such leases.
     fn replacement_quarantine(&self, span: Duration) -> Option<Quarantine> {
         let own = self.own;
         let by_us = own.replaced_at.map(|at| at + span);

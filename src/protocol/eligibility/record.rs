@@ -417,9 +417,9 @@ impl NodeRecord {
             .announced_ttls
             .entry(observation.max_ttl.as_millis())
             .or_insert(AnnouncementTimes { first, last: now });
-        // An older client that announces the same length may have held such leases on other nodes,
-        // so move the first announcement back. Differences within the tolerance arise between the
-        // observations of a single client, and are not written.
+        // A client that has been running since before the recorded first announcement may have held
+        // leases of this length on other nodes, so move that time back. Differences within the
+        // tolerance arise between the observations of a single client, and are not written.
         if first + micros(FIRST_ANNOUNCEMENT_TOLERANCE) < told.first {
             told.first = first;
         }

@@ -477,9 +477,9 @@ impl LeaseState {
     /// Records that `node` is in quarantine, because it has lost the keys that were set before
     /// `lost_at`. Call this before counting the node's denial.
     ///
-    /// The node's vote counts for no client while an earlier grant may still be valid, so our
-    /// earlier grant keeps its deadline. That deadline is capped at [`ANNOUNCED_TTL_MAX`], because
-    /// no quarantine covers more.
+    /// The quarantine keeps other clients from getting the node's vote while our earlier grant may
+    /// still be valid, so that grant keeps its deadline. That deadline is capped at
+    /// [`ANNOUNCED_TTL_MAX`], because no quarantine covers more.
     pub(crate) fn handle_state_loss(&mut self, node: NodeId, lost_at: Moment) {
         let holding = &mut self.nodes[node.0].vote;
         if let VoteState::Granted(grant) = *holding

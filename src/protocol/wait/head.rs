@@ -35,9 +35,9 @@ const UNSUBSCRIBED_POLL_STEP: Duration = Duration::from_millis(5);
 /// The longest poll interval of the first client in line if no node can notify it. Other clients
 /// wait for that client for one node timeout, 250 ms by default.
 const UNSUBSCRIBED_FIRST_POLL_MAX: Duration = Duration::from_millis(200);
-/// Without notifications, the poll interval grows to the time for which the queue has not moved,
-/// divided by this number. A long-held lock is thus polled less often, and stays free for at most
-/// that fraction of the time it was held.
+/// Without notifications, the poll interval grows while the queue does not move: it is the time
+/// since the last move, divided by this number. A long-held lock is thus polled less often. After
+/// its release, it stays free for at most that fraction of the time it was held.
 const HOLD_TIME_DIVISOR: u32 = 8;
 
 /// The next action of the head.

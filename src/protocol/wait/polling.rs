@@ -26,9 +26,9 @@ pub(crate) const SLOW_RANK: u64 = 4;
 /// second half of this time refreshes the TTL.
 pub(crate) const QUEUE_TTL: Duration = Duration::from_secs(10);
 
-/// The TTL of a queue that has a client at [`SLOW_RANK`] or beyond. More than [`QUEUE_TTL`] remains
-/// for as long as such a client sleeps, which is how `tell_first` in `notify.lua` knows that its
-/// message is needed.
+/// The TTL of a queue that has a client at [`SLOW_RANK`] or beyond. While such a client sleeps, the
+/// queue's remaining TTL stays above [`QUEUE_TTL`]. `tell_first` in `notify.lua` checks the
+/// remaining TTL to decide whether to notify the client that has become first in line.
 pub(crate) const SLOW_QUEUE_TTL: Duration = POLL_MAX.saturating_add(QUEUE_TTL).saturating_mul(2);
 
 /// Returns the longest time between two polls for a waiter with `rank` waiters ahead of it.

@@ -271,7 +271,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
         Some(waiting.waker.clone())
     }
 
-    /// Returns the head if it is its turn and it is not attempting yet.
+    /// Returns the head's number if the head may take its turn and is not attempting yet.
     fn ready_head(&self) -> Option<u64> {
         let is_ready = (self.is_in_turn() || self.is_next) && !self.head_state.is_attempting();
         let head = self.waiters.keys().next().copied();

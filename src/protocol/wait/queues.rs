@@ -287,9 +287,10 @@ impl<W: Clone, E> WaitQueues<W, E> {
                 self.woken.extend(queue.handle_head_woken());
                 queue.queue_node.take_if(|_| claim.is_shared())
             }
-            // Leave the queue explicitly. Our release dequeues a client only if it was notified,
-            // and only on a node that has the key. The queue node may lack the key, if the attempt
-            // was won before its command had left this process.
+            // Leave the queue explicitly. Our release is not enough: it removes a client from the
+            // queue only if that client was notified, and only on a node that has the key. The
+            // queue node may lack the key, if the attempt was won before its command had left this
+            // process.
             AfterLeaving::Empty => self
                 .queues
                 .remove(resource)

@@ -282,8 +282,9 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         let Some(number) = self.number.or_else(|| self.join_if_needed(queues)) else {
             return Step::Attempt(attempt);
         };
-        // If we are late ourselves, or new, the whole runtime may have been blocked. The head then
-        // gets another node timeout before it is removed, unless our wait ends sooner.
+        // If this waiter was itself polled late, or has only just joined, the whole runtime may
+        // have been blocked. The head then gets another node timeout before it is removed, unless
+        // our wait ends sooner.
         let node_timeout = self.terms.node_timeout;
         if now < self.due + node_timeout || left <= node_timeout {
             queues.remove_stalled(self.resource(), number, node_timeout, now);
@@ -343,8 +344,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
                 return None;
             }
             WaitMode::InQueue => false,
-            // A single attempt queues if anyone is known to wait. Otherwise a client that repeats
-            // single attempts would overtake all waiters.
+            // A caller that makes a single attempt joins the queue if another waiter is known.
+            // Otherwise a client that repeats single attempts would overtake all waiters.
             WaitMode::Once => {
                 let mut keys = self.claim.resources().iter();
                 self.resource_index =
