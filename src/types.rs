@@ -57,7 +57,7 @@ impl KeyPrefix {
     pub(crate) const BOUND: &'static str =
         "at most 64 bytes without control characters, not beginning with `redlock-quorum:`";
 
-    /// Validates a prefix. Returns `None` if `text` breaks the rules in [`BOUND`](Self::BOUND).
+    /// Validates a prefix. Returns `None` if `text` breaks the rules in [`RULES`](Self::RULES).
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let taken = text.len() <= PREFIX_BYTES_MAX
             && !text.chars().any(char::is_control)

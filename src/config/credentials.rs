@@ -51,8 +51,8 @@ impl Credentials {
         }
     }
 
-    /// Like [`or`](Self::or), falling back to the credentials for all nodes. `user` is the name of
-    /// the per-node user setting, for the error message.
+    /// Like [`with_fallback`](Self::with_fallback), falling back to the credentials for all nodes.
+    /// `user` is the name of the per-node user setting, for the error message.
     ///
     /// # Errors
     ///

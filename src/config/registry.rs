@@ -7,7 +7,8 @@
 //!    when to change it, and an example.
 //! 2. Add a row to [`ALL`], and increase the array's length. Files, variables and flags need
 //!    nothing else.
-//! 3. Add a field with its default to [`Values`] in `settings.rs`. In `mod.rs`, add a `setters!`
+//! 3. Add a field with its default to [`PlainSettings`] in `settings.rs`. In `mod.rs`, add a
+//! `setters!`
 //!    row with the same name, a line in the table of defaults, and the bounds check. A setting that
 //!    each node can override is a field of [`ConnectOptions`] instead, and its row uses
 //!    [`Access::OfNode`].

@@ -258,7 +258,7 @@ fn read(builder: &mut RedlockBuilder, path: &Path) {
     }
 }
 
-/// Like [`read`], but from text. Relative paths in the text are resolved against `base`.
+/// Like [`apply_file`], but from text. Relative paths in the text are resolved against `base`.
 fn parse(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str) {
     let typed = strip_paste_artifacts(text);
     // Use the cleaned text only if the original is not valid TOML.
@@ -303,8 +303,8 @@ fn parse(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str) {
     }));
 }
 
-/// Like [`parse`], for a table that is embedded in another configuration and is known to be valid
-/// TOML.
+/// Like [`apply_toml`], for a table that is embedded in another configuration and is known to be
+/// valid TOML.
 #[cfg(feature = "serde")]
 pub(super) fn parse_embedded(text: &str) -> RedlockBuilder {
     let mut builder = RedlockBuilder::new();

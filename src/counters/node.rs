@@ -23,7 +23,7 @@ const VOTES: [&str; 3] = ["granted", "denied", "unknown"];
 #[derive(Default)]
 pub(crate) struct NodeCounters {
     name: Arc<str>,
-    /// The number of votes in attempts, indexed like [`VOTES`].
+    /// The number of votes in attempts, indexed like [`VOTE_LABELS`].
     votes: [AtomicU64; VOTES.len()],
     renewals: [AtomicU64; VOTES.len()],
     restored: AtomicU64,
@@ -129,7 +129,8 @@ impl NodeCounters {
     }
 
     /// Starts a round-trip sample when bytes are about to be written, unless one is running. Like
-    /// [`record_read`](Self::record_read), called only by the connection's driver.
+    /// [`finish_round_trip_sample`](Self::finish_round_trip_sample), called only by the
+    /// connection's driver.
     pub(crate) fn record_write(&self, now: Moment) {
         if get(&self.sent_at) == 0 {
             self.sent_at.store(now.as_nanos(), Ordering::Relaxed);

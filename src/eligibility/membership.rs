@@ -83,9 +83,9 @@ impl EligibilityTracker {
         })
     }
 
-    /// Whether our voter set is [excluded by an older superset](superset_in_use) in the current
-    /// observation. Before the check, sets `had_votes` if a quorum of nodes is eligible, because
-    /// this observation may make them ineligible.
+    /// Whether our voter set is [excluded by an older superset](find_excluding_superset) in the
+    /// current observation. Before the check, sets `had_votes` if a quorum of nodes is eligible,
+    /// because this observation may make them ineligible.
     pub(super) fn is_excluded_by_superset(
         &self,
         members: &[TrackedNode],
@@ -105,9 +105,9 @@ impl EligibilityTracker {
         self.excluding_superset(members, ours, read).is_some()
     }
 
-    /// Returns the [older superset](superset_in_use) that excludes our voter set, according to the
-    /// records of the connected nodes. `read` is the node that is being observed, with its new
-    /// record and the time up to which that record is complete.
+    /// Returns the [older superset](find_excluding_superset) that excludes our voter set, according
+    /// to the records of the connected nodes. `read` is the node that is being observed, with its
+    /// new record and the time up to which that record is complete.
     fn excluding_superset<'a>(
         &self,
         members: &'a [TrackedNode],

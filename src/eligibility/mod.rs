@@ -183,8 +183,8 @@ impl EligibilityTracker {
         self.with_id(node, str::to_owned)
     }
 
-    /// Calls `read` with the node's [`id`](Self::id). The id may change during the life of a
-    /// connection.
+    /// Calls `read` with the node's [`record_id`](Self::record_id). The id may change during the
+    /// life of a connection.
     pub(crate) fn with_id<R>(&self, node: NodeId, read: impl FnOnce(&str) -> R) -> R {
         self.members.with(|members| read(members[node.0].id()))
     }
@@ -240,7 +240,7 @@ impl EligibilityTracker {
     }
 
     /// Returns a counter of the updates to the tracker, to pass to
-    /// [`changed_since`](Self::changed_since).
+    /// [`wait_for_change_since`](Self::wait_for_change_since).
     pub(crate) fn version(&self) -> u64 {
         self.members.version()
     }
@@ -333,9 +333,9 @@ impl EligibilityTracker {
             // Announce no membership to such a node, unless we have already announced one to
             // another node.
             let mut met = members.iter().filter_map(|member| member.view.as_ref());
-            let is_early =
+            let is_before_first_announcement =
                 own.view.is_none() && met.all(|known| known.announced_membership.is_empty());
-            let list = if is_early {
+            let list = if is_before_first_announcement {
                 Membership::default()
             } else {
                 ours
@@ -346,9 +346,11 @@ impl EligibilityTracker {
             // Record an offset only between two clocks that we have been tracking. An untracked
             // clock may have jumped, so it must first be compared with the offsets that other
             // clients recorded.
-            let follows = |known| self.is_tracking_clock(known, reading.sent);
-            let is_met = own.view.as_ref().is_some_and(follows);
-            let compared = known.clone().filter(|(_, other)| is_met && follows(other));
+            let is_tracked = |known| self.is_tracking_clock(known, reading.sent);
+            let is_own_tracked = own.view.as_ref().is_some_and(is_tracked);
+            let compared = known
+                .clone()
+                .filter(|(_, other)| is_own_tracked && is_tracked(other));
             let mut lacks = Vec::new();
             if let Some(record) = record {
                 lacks = missing_versions(record, known.clone().map(|(_, other)| other));
@@ -362,8 +364,8 @@ impl EligibilityTracker {
                 is_excluded: self.is_excluded_by_superset(members, &list, read, reading.received),
                 membership_age: membership::membership_age(
                     &list,
-                    // Also check the version that we last observed on this node itself. If the
-                    // client has only one node, no peer's record could reveal a rollback.
+                    // Include this node's previous view: if the client has only one node, no other
+                    // view can show the membership's age.
                     members.iter().filter_map(|member| member.view.as_ref()),
                     reading.received,
                 ),

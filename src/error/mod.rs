@@ -64,9 +64,9 @@ impl Votes {
         }
     }
 
-    pub(crate) fn with_process_pause(self, stood_still: Option<Duration>) -> Self {
+    pub(crate) fn with_process_pause(self, pause: Option<Duration>) -> Self {
         Self {
-            process_pause: stood_still.map(Box::new),
+            process_pause: pause.map(Box::new),
             ..self
         }
     }

@@ -126,8 +126,9 @@ impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
         self.count(limit, Round::is_pending, record).await.outcome()
     }
 
-    /// Like [`decide`](Self::decide), for a round that checks whether the nodes have our keys.
-    /// Continues until a quorum has them, or until the lock is [denied](Round::is_denied).
+    /// Like [`wait_for_decision`](Self::wait_for_decision), for a round that checks whether the
+    /// nodes have our keys. Continues until a quorum has them, or until the lock is
+    /// [denied](Round::is_denied).
     pub(crate) async fn confirm(
         &mut self,
         limit: Duration,

@@ -42,7 +42,7 @@ pub(crate) type Links = Vec<Result<Arc<Link>, NodeFailure>>;
 /// failure of the node.
 pub(crate) const STALL_AFTER_NODE_TIMEOUTS: u32 = 4;
 
-/// The initial backoff of [`NodeGroup::backoff`], which doubles with each attempt.
+/// The initial backoff of [`NodeGroup::sleep_before_retry`], which doubles with each attempt.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 
 /// The interval at which the client polls whether its nodes are eligible to vote again.
@@ -315,7 +315,8 @@ impl NodeGroup {
         self.nodes.iter().map(Node::link).collect()
     }
 
-    /// Starts a [side supervisor](Node::start_side) for each node, on the current runtime.
+    /// Starts a [side supervisor](Node::start_side_supervisor) for each node, on the current
+    /// runtime.
     pub(crate) fn start_side_nodes(&self, network: &dyn Network) -> Arc<[Node]> {
         let names: Vec<_> = self.nodes.iter().map(Node::name).cloned().collect();
         let counts = Arc::new(Counters::new(&names, Arc::clone(&self.env)));

@@ -1,5 +1,5 @@
-//! The vote filter, which decides whether a node's vote counts: [`VoteFilter::refusal`] for grants
-//! of new locks, and [`VoteFilter::counts_renewal`] for renewals.
+//! The vote filter, which decides whether a node's vote counts: [`VoteFilter::grant_refusal`] for
+//! grants of new locks, and [`VoteFilter::renewal_vote_counts`] for renewals.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl VoteFilter {
         now + self.default_max_delay
     }
 
-    /// Like [`refusal`](Self::refusal), for a lease with the default settings.
+    /// Like [`grant_refusal`](Self::grant_refusal), for a lease with the default settings.
     pub(crate) fn default_refusal(&self, node: NodeId, now: Moment) -> Option<NodeFailure> {
         self.refusal(node, now, self.default_latest_start(now))
     }
@@ -77,8 +77,8 @@ impl VoteFilter {
         })
     }
 
-    /// Like [`refusal`](Self::refusal), for a grant that is requested on `link`. The grant counts
-    /// only if `link` leads to the server process that was observed.
+    /// Like [`grant_refusal`](Self::grant_refusal), for a grant that is requested on `link`. The
+    /// grant counts only if `link` leads to the server process that was observed.
     pub(crate) fn refusal_on_link(
         &self,
         node: NodeId,

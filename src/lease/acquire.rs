@@ -162,10 +162,10 @@ fn classify_failure(claim: &Claim, error: &LockError, node_timeout: Duration) ->
 /// Warns that the wait will last until a quarantine ends. Without this warning, a first deployment
 /// appears to hang.
 ///
-/// `rest` is the remaining time of the wait. If the wait ends before the quarantine does, nothing
-/// is logged, because the returned error gives the reason.
-fn warn_of_quarantine(coordinator: &Coordinator, error: &LockError, rest: Duration) {
-    let Some(left) = error.quarantine().filter(|left| *left <= rest) else {
+/// `wait_left` is the remaining time of the wait. If the wait ends before the quarantine does,
+/// nothing is logged, because the returned error gives the reason.
+fn warn_of_quarantine(coordinator: &Coordinator, error: &LockError, wait_left: Duration) {
+    let Some(left) = error.quarantine().filter(|left| *left <= wait_left) else {
         return;
     };
     let now = coordinator.nodes.now();

@@ -139,9 +139,9 @@ impl SharedLease {
         Err(extend_error(nodes, claim, left, fanout.votes))
     }
 
-    /// Returns the value that the keys keep after [`leave`](Self::leave). Its label records when
-    /// and how the work ended, and replaces a leader's label, so that the holder stops appearing as
-    /// the leader.
+    /// Returns the value that the keys keep after [`leave_to_expire`](Self::leave_to_expire). Its
+    /// label records when and how the work ended, and replaces a leader's label, so that the holder
+    /// stops appearing as the leader.
     fn ended_token(&self, exit_code: Option<u8>) -> Token {
         if self.claim().is_shared() {
             // A reader's entry in the set of readers stays unchanged.

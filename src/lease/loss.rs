@@ -56,17 +56,17 @@ pub(super) fn loss(
 }
 
 /// The last known state of our keys on a node, as a vote.
-fn vote(coordinator: &Coordinator, node: NodeId, hold: &LeaseState, now: Moment) -> NodeVote {
-    match hold.last_vote(node, now) {
+fn vote(coordinator: &Coordinator, node: NodeId, state: &LeaseState, now: Moment) -> NodeVote {
+    match state.last_vote(node, now) {
         Vote::Granted => return NodeVote::Granted,
         Vote::Denied => return NodeVote::Denied,
-        Vote::Unknown if !hold.has_auto_renewal() => return NodeVote::NotAwaited,
+        Vote::Unknown if !state.has_auto_renewal() => return NodeVote::NotAwaited,
         Vote::Unknown => {}
     }
     let last_failure = coordinator.renewal_failures.lock()[node.0].clone();
     let failure = match (
         coordinator.nodes.node(node).link(),
-        hold.unanswered_since(node),
+        state.unanswered_since(node),
         last_failure,
     ) {
         // A failure that the watchdog recorded is more recent than a blocked runtime's view of its

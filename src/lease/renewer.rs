@@ -22,18 +22,21 @@ use crate::types::Env;
 ///
 /// [`LockError::ShutDown`] or [`LockError::RuntimeEnded`]. The lock is then released; after
 /// [`LockError::RuntimeEnded`] no task may be left to send the releases.
-pub(super) fn register_lease(lease: &Arc<SharedLease>, keep: HoldOptions) -> Result<(), LockError> {
+pub(super) fn register_lease(
+    lease: &Arc<SharedLease>,
+    hold_options: HoldOptions,
+) -> Result<(), LockError> {
     let coordinator = &lease.coordinator;
-    let check_at = lease.handle_won(keep);
+    let check_at = lease.handle_won(hold_options);
     let schedule = &coordinator.schedule;
-    let task = schedule.add(check_at, lease.number, Arc::clone(lease));
-    let task = task.map_err(|closed| {
+    let renewer_status = schedule.add(check_at, lease.number, Arc::clone(lease));
+    let renewer_status = renewer_status.map_err(|closed| {
         lease.end(EndReason::Released);
         closed_error(closed)
     })?;
     // Called for every lock, because the watchdog stops if the runtime appears deadlocked.
     ensure_watchdog(coordinator);
-    if task == RenewerStatus::Running {
+    if renewer_status == RenewerStatus::Running {
         return Ok(());
     }
     // Create the `Renewer` here, not inside the task. If the runtime has already ended, it drops
@@ -62,19 +65,19 @@ impl Renewer {
     async fn run(mut self) {
         let schedule = &self.schedule;
         let mut timer = self.env.timer();
-        let mut work = InFlightRenewals::default();
+        let mut renewals = InFlightRenewals::default();
         let mut idle = None;
         loop {
             let now = self.env.now();
-            if schedule.check(now, |due| work.check(&due, now)) == CHECKS_MAX {
+            if schedule.check(now, |due| renewals.check(&due, now)) == CHECKS_MAX {
                 tokio::task::yield_now().await;
             }
-            let Some(alarm) = schedule.set_alarm(work.len(), &mut idle, now) else {
+            let Some(alarm) = schedule.set_alarm(renewals.len(), &mut idle, now) else {
                 break;
             };
             tokio::select! {
                 biased;
-                () = work.handle_next_reply() => {}
+                () = renewals.handle_next_reply() => {}
                 () = schedule.wake.notified() => {}
                 () = poll_fn(|cx| timer.poll_reached(alarm, cx)) => {}
             }

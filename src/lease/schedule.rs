@@ -91,7 +91,7 @@ impl<L: Clone> Schedule<L> {
     ///
     /// # Errors
     ///
-    /// The reason why the schedule was [`closed`](Self::closed).
+    /// The reason why the schedule was [`close_reason`](Self::close_reason).
     pub(super) fn add(
         &self,
         check_at: Moment,
@@ -200,7 +200,7 @@ impl<L: Clone> Schedule<L> {
         checked
     }
 
-    /// Sets and returns the renewer's next wake-up time. `answers` is the number of replies in
+    /// Sets and returns the renewer's next wake-up time. `in_flight` is the number of replies in
     /// flight.
     ///
     /// Returns `None` if the renewer should exit: no lease or reply is left, and the schedule is
@@ -208,14 +208,14 @@ impl<L: Clone> Schedule<L> {
     /// counter from one idle call to the next.
     pub(super) fn set_alarm(
         &self,
-        answers: usize,
+        in_flight: usize,
         idle: &mut Option<u64>,
         now: Moment,
     ) -> Option<Moment> {
         let mut timers = self.timers.lock();
         let taken = self.numbers.load(Ordering::Relaxed);
         let first = timers.leases.keys().next().map(|(at, _)| *at);
-        timers.alarm = if first.is_some() || answers > 0 {
+        timers.alarm = if first.is_some() || in_flight > 0 {
             *idle = None;
             Some(first.unwrap_or(Moment::NEVER))
         } else if timers.closed.is_some() || *idle == Some(taken) {

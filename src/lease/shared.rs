@@ -254,8 +254,9 @@ impl SharedLease {
         })
     }
 
-    /// Applies the vote of `node` on an extension or renewal through [`update`](Self::update). If
-    /// the node denied because it has lost state, records that first.
+    /// Applies the vote of `node` on an extension or renewal through
+    /// [`update_state`](Self::update_state). If the node denied because it has lost state, records
+    /// that first.
     pub(super) fn handle_vote<T>(
         &self,
         node: NodeId,

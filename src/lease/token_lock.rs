@@ -44,7 +44,8 @@ pub(crate) struct TokenKeys<'a> {
 
 impl TokenKeys<'_> {
     /// Extends the keys on a quorum, so that at least `min_validity` remains when this returns.
-    /// `how` builds the command, and so determines whether a longer remaining TTL is shortened.
+    /// `build_command` builds the command, and so determines whether a longer remaining TTL is
+    /// shortened.
     ///
     /// If a quorum has the keys now, it has had them ever since the lock was acquired, so no other
     /// client has held the lock meanwhile. Nodes that have loaded older data since then are
@@ -56,7 +57,7 @@ impl TokenKeys<'_> {
     pub(crate) async fn extend(
         &self,
         terms: LeaseTerms,
-        how: fn(&Claim, &Token, Ttl) -> Command<KeyReply>,
+        build_command: fn(&Claim, &Token, Ttl) -> Command<KeyReply>,
     ) -> Result<(), ExtendError> {
         let nodes = &self.coordinator.nodes;
         let quorum = nodes.settings.quorum;
@@ -72,9 +73,9 @@ impl TokenKeys<'_> {
         if !quorum.is_met_without(rolled_back) {
             return Err(already_ended_error(nodes, self.claim));
         }
-        let asked = quorum.all().without(rolled_back);
-        let command = how(self.claim, &self.token, terms.ttl);
-        let mut fanout = nodes.extend(asked, &command, sent_at, |_, _| {});
+        let targets = quorum.all().without(rolled_back);
+        let command = build_command(self.claim, &self.token, terms.ttl);
+        let mut fanout = nodes.extend(targets, &command, sent_at, |_, _| {});
         let limit = sent_at.until(deadline).saturating_sub(terms.min_validity);
         let round = fanout.confirm(limit, |_, _| {}).await;
         nodes.detach(fanout.pending);

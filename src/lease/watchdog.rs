@@ -28,8 +28,9 @@ const TICK: Duration = Duration::from_millis(100);
 /// The longest interval after which the renewer retries an incomplete renewal.
 const RETRY_MAX: Duration = Duration::from_millis(500);
 
-/// How long a takeover continues after the runtime has recovered. Longer than [`RETRY_MAX`], so
-/// that an outage of the nodes causes one takeover instead of one per retry.
+/// How long a takeover continues after the runtime has recovered. Longer than
+/// [`RENEWAL_RETRY_MAX`], so that an outage of the nodes causes one takeover instead of one per
+/// retry.
 const LINGER: Duration = Duration::from_secs(2);
 
 /// A runtime that has run no task for this long is considered deadlocked. Its leases are left to

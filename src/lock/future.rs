@@ -71,7 +71,10 @@ impl<T> Future for Lock<T> {
             let locking = self.locking.clone()?;
             self.acquiring = Some((self.start_acquire)(locking));
         }
-        let acquiring = self.acquiring.as_mut().expect("the acquisition was just started");
+        let acquiring = self
+            .acquiring
+            .as_mut()
+            .expect("the acquisition was just started");
         acquiring.as_mut().poll(cx)
     }
 }

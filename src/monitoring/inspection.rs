@@ -181,18 +181,18 @@ impl Waiter {
 }
 
 impl Inspection {
-    /// Creates an inspection. `holders` is the set of active quorums, which decides whether an
-    /// owner's keys amount to holding the lock.
+    /// Creates an inspection. `active_quorums` decides whether an owner's keys amount to holding
+    /// the lock.
     pub(super) fn new(
         claim: Claim,
         quorum: Quorum,
-        holders: ActiveQuorums,
+        active_quorums: ActiveQuorums,
         nodes: Vec<NodeInspection>,
     ) -> Self {
         Self {
             claim,
             quorum,
-            holders,
+            holders: active_quorums,
             nodes,
         }
     }

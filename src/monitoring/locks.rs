@@ -170,13 +170,13 @@ impl NodeGroup {
     }
 
     /// Lists, for each node, the locks and semaphores that have keys there and whose names start
-    /// with `beginning`.
+    /// with `name_prefix`.
     pub(crate) async fn list_lock_names(
         &self,
-        beginning: &str,
+        name_prefix: &str,
     ) -> Vec<NodeResult<BTreeSet<String>>> {
         let prefix = &self.settings.key_prefix;
-        let part = format!("{}{beginning}", prefix.as_str());
+        let part = format!("{}{name_prefix}", prefix.as_str());
         self.on_each_node(|link| {
             let part = &part;
             async move {
@@ -190,7 +190,7 @@ impl NodeGroup {
                     let found = keys.filter_map(|key| name_of_key(key, prefix));
                     names.extend(
                         found
-                            .filter(|name| name.starts_with(beginning))
+                            .filter(|name| name.starts_with(name_prefix))
                             .map(str::to_owned),
                     );
                     cursor = next;
@@ -203,22 +203,22 @@ impl NodeGroup {
         .await
     }
 
-    /// Removes a claim's key from every node where `is_meant` accepts its value. For a reader's
-    /// claim, removes the readers that `is_meant` accepts. A key whose owner changes between
-    /// reading and removing is kept.
+    /// Removes a claim's key from every node where `should_remove` accepts its value. For a
+    /// reader's claim, removes the readers that `should_remove` accepts. A key whose owner changes
+    /// between reading and removing is kept.
     pub(crate) async fn break_lock(
         &self,
         claim: &Claim,
-        is_meant: impl Fn(&LockValue) -> bool,
+        should_remove: impl Fn(&LockValue) -> bool,
     ) -> Vec<NodeResult<Removal>> {
-        let is_meant = &is_meant;
+        let should_remove = &should_remove;
         self.on_each_node(|link| async {
             let seen = self.send_to_node(link.clone(), inspect_key(claim)).await?;
             match seen.key {
                 FoundKey::Absent => Ok(Removal::Absent),
                 FoundKey::Other => Ok(Removal::NoLock),
                 FoundKey::Plain(_) if claim.is_shared() => Ok(Removal::Absent),
-                FoundKey::Plain(value) if is_meant(&value) => {
+                FoundKey::Plain(value) if should_remove(&value) => {
                     self.remove(link, claim, &value).await
                 }
                 FoundKey::Plain(_) => Ok(Removal::TooLate),
@@ -226,7 +226,7 @@ impl NodeGroup {
                 FoundKey::Readers(readers) => {
                     let readers = readers.iter().map(|(reader, _)| reader);
                     let removed = readers
-                        .filter(|reader| is_meant(reader))
+                        .filter(|reader| should_remove(reader))
                         .map(|reader| self.remove(link.clone(), claim, reader));
                     let removed = try_join_all(removed).await?;
                     if removed.contains(&Removal::Removed) {

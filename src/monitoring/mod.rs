@@ -59,7 +59,7 @@ impl NodeGroup {
         self.with_timers(all).await
     }
 
-    /// Runs `ask` on one node, as described for [`on_each_node`](Self::on_each_node).
+    /// Runs `ask` on one node, as described for [`query_each_node`](Self::query_each_node).
     async fn on_node<T, F: Future<Output = Result<T, NodeFailure>>>(
         &self,
         node: NodeId,

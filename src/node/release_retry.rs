@@ -140,8 +140,8 @@ impl Releases {
         self.changed.notified().await;
     }
 
-    /// Sets whether [`changed`](Self::changed) also returns when the last release in flight
-    /// completes.
+    /// Sets whether [`wait_for_change`](Self::wait_for_change) also returns when the last release
+    /// in flight completes.
     pub(super) fn set_wake_when_drained(&self, is_awaited: bool) {
         self.is_awaited.store(is_awaited, Ordering::SeqCst);
     }
@@ -168,7 +168,7 @@ impl Releases {
 /// A release in flight. The connection owns it until the node has replied.
 pub(super) struct SentRelease {
     release: Release,
-    /// The backoff level, as in [`PendingRelease`].
+    /// The backoff level, as in [`DueRelease`].
     level: usize,
     releases: Arc<Releases>,
 }
@@ -176,14 +176,14 @@ pub(super) struct SentRelease {
 impl SentRelease {
     /// Handles the node's reply or the loss of the connection, and returns the release to the
     /// backlog if it has to be retried.
-    pub(super) fn handle_reply(self, answer: &Result<DeleteReply, NodeFailure>) {
+    pub(super) fn handle_reply(self, reply: &Result<DeleteReply, NodeFailure>) {
         let Self {
             mut release,
             level,
             releases,
         } = self;
         releases.reply_count.fetch_add(1, Ordering::Relaxed);
-        let again = match answer {
+        let again = match reply {
             Ok(DeleteReply { notified, .. }) => {
                 if !notified.is_empty()
                     && let Some(listener) = releases.config.notifications.listener.upgrade()

@@ -67,7 +67,8 @@ impl<T> Published<T> {
         self.wait(|current| condition(&current.value)).await;
     }
 
-    /// The number of changes so far, for use with [`changed_since`](Self::changed_since).
+    /// The number of changes so far, for use with
+    /// [`wait_for_change_since`](Self::wait_for_change_since).
     pub(crate) fn version(&self) -> u64 {
         self.lock().version
     }

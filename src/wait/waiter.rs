@@ -1,5 +1,5 @@
-//! The driver of one waiter: feeds replies and the time to its [`Wait`] state machine, registers on
-//! the queue node, and sleeps.
+//! The driver of one waiter: feeds replies and the time to its [`WaiterState`] state machine,
+//! registers on the queue node, and sleeps.
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Handles a failed attempt. See [`Wait::handle_failed`].
+    /// Handles a failed attempt. See [`WaiterState::handle_failed`].
     pub(crate) fn handle_failed(
         &mut self,
         attempt: Attempt,
@@ -59,16 +59,16 @@ impl<'a> Waiter<'a> {
         })
     }
 
-    pub(super) fn handle_register_outcome(&mut self, answer: RegisterOutcome) {
+    pub(super) fn handle_register_outcome(&mut self, outcome: RegisterOutcome) {
         let now = self.queues.nodes.now();
         let random = self.queues.nodes.random();
         self.queues.update(|local| {
             self.wait
-                .handle_register_outcome(local, answer, now, random)
+                .handle_register_outcome(local, outcome, now, random)
         });
     }
 
-    /// Returns why the waiter did not get the lock. See [`Wait::give_up_reason`].
+    /// Returns why the waiter did not get the lock. See [`WaiterState::give_up_reason`].
     pub(crate) fn give_up_reason(&self) -> (Option<LockError>, Option<LockValue>) {
         self.queues.update(|local| self.wait.give_up_reason(local))
     }
@@ -77,7 +77,7 @@ impl<'a> Waiter<'a> {
         self.wait.resource()
     }
 
-    /// Executes a [`Step::Sleep`]. Cancel safe.
+    /// Executes a [`WaitStep::Sleep`]. Cancel safe.
     pub(crate) async fn sleep(&mut self, until: Moment, watch: SleepWatch) {
         let began = self.queues.nodes.now();
         let answer = tokio::select! {
@@ -119,7 +119,7 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Executes a [`Step::Register`].
+    /// Executes a [`WaitStep::Register`].
     ///
     /// # Cancel safety
     ///

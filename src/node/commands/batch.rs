@@ -150,8 +150,8 @@ impl Batcher {
         }
     }
 
-    fn add(&mut self, slot: usize, packed: EncodedCall) {
-        match packed {
+    fn add(&mut self, slot: usize, encoded: EncodedCall) {
+        match encoded {
             EncodedCall::Plain(plain) => {
                 self.flush();
                 self.add_plain(&plain, Some((slot, 0)));

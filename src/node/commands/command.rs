@@ -53,7 +53,7 @@ pub(crate) enum EncodedCall {
     Set(Arc<SetKeys>),
     /// The release of a claim's keys, which may notify waiters.
     Delete {
-        /// The [`hash`] of the claim.
+        /// The [`claim_hash`] of the claim.
         claim: u64,
         part: Arc<ScriptCall>,
     },
@@ -167,7 +167,7 @@ impl Replies {
         self.first.take().ok_or_else(closed)
     }
 
-    /// Like [`peek`](Self::peek), but takes the reply.
+    /// Like [`peek_checked`](Self::peek_checked), but takes the reply.
     pub(crate) fn take_checked(&mut self) -> Result<Value, NodeFailure> {
         self.peek()?;
         self.take_first().map_err(failure::of_command)

@@ -56,14 +56,14 @@ pub(crate) fn read_fence(claim: &Claim) -> Command<Score> {
     })
 }
 
-/// Builds a request for a lock's highest fencing token. Parse the reply with [`score`].
+/// Builds a request for a lock's highest fencing token. Parse the reply with [`parse_score`].
 pub(crate) fn read_score(key: &Resource) -> Request {
     Request::new("ZSCORE", ReplyShape::Score)
         .arg(internal_key(FENCES))
         .arg(key.key())
 }
 
-/// Builds a request for the node's floor. Parse the reply with [`score`].
+/// Builds a request for the node's floor. Parse the reply with [`parse_score`].
 pub(crate) fn read_floor() -> Request {
     Request::new("ZSCORE", ReplyShape::Score)
         .arg(internal_key(FENCES))

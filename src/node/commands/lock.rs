@@ -235,11 +235,11 @@ pub(crate) fn extend_exactly(claim: &Claim, token: &Token, ttl: Ttl) -> Command<
 }
 
 /// Like [`extend_exactly`], but for a lease that has ended. Also replaces the keys' value with
-/// `stays`.
+/// `new_value`.
 pub(crate) fn leave_taken(
     claim: &Claim,
     token: &Token,
-    stays: &Token,
+    new_value: &Token,
     ttl: Ttl,
 ) -> Command<KeyReply> {
     let slot = claim.as_slot();
@@ -248,7 +248,7 @@ pub(crate) fn leave_taken(
         .keys_of(keys)
         .arg(ttl.as_millis())
         .arg(token.as_bytes())
-        .arg(stays.as_bytes());
+        .arg(new_value.as_bytes());
     if let Some(slot) = slot {
         part = part.arg(slot.semaphore.slots().len() as u64);
     }

@@ -19,7 +19,7 @@ pub(crate) struct Lua {
 impl Lua {
     /// Creates a script, stripping its comment lines. They are more than half of the text, which is
     /// sent once on each connection.
-    fn new(text: &str, answer: fn(usize, usize) -> ReplyShape) -> Self {
+    fn new(text: &str, shape_of: fn(usize, usize) -> ReplyShape) -> Self {
         let code = text
             .lines()
             .filter(|line| !line.trim_start().starts_with("--"));
@@ -27,7 +27,7 @@ impl Lua {
         Self {
             hash: Script::new(&text).get_hash().to_owned(),
             text,
-            reply_shape: answer,
+            reply_shape: shape_of,
         }
     }
 

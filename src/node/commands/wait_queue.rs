@@ -122,8 +122,8 @@ pub(crate) fn notify_next(
     dequeue_and_notify(resource, for_whom, "", None, grace)
 }
 
-/// Like [`leave`], but notifies only clients that are queued behind `ticket`. Used by a client that
-/// cannot use a free slot, and will register again with the same ticket.
+/// Like [`leave_queue`], but notifies only clients that are queued behind `ticket`. Used by a
+/// client that cannot use a free slot, and will register again with the same ticket.
 pub(crate) fn notify_behind(
     slot: &Resource,
     channel: &Channel,

@@ -58,8 +58,9 @@ pub(crate) fn of_connect(error: impl Borrow<RedisError>) -> NodeFailure {
     of_server(error).unwrap_or_else(|| unreachable(detail(error)))
 }
 
-/// Like [`of_connect`], but for the first command on a connection. A dropped connection gets its
-/// own cause, because an OS error such as "broken pipe" would make users suspect their firewall.
+/// Like [`from_connect_error`], but for the first command on a connection. A dropped connection
+/// gets its own cause, because an OS error such as "broken pipe" would make users suspect their
+/// firewall.
 pub(crate) fn of_first_command(error: impl Borrow<RedisError>) -> NodeFailure {
     if error.borrow().is_connection_dropped() {
         return unreachable(FailureCause::ClosedAtOnce);

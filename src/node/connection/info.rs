@@ -33,7 +33,7 @@ impl<'a> Info<'a> {
         self.text(name).parse().unwrap_or(0)
     }
 
-    /// Returns the server's mode, from either of the fields in [`MODES`].
+    /// Returns the server's mode, from either of the fields in [`MODE_FIELDS`].
     pub(crate) fn mode(&self) -> Option<&'a str> {
         MODES.into_iter().find_map(|name| self.get(name))
     }

@@ -83,12 +83,12 @@ impl<T> PendingCalls<T> {
     }
 
     /// Dequeues the next call to write. Calls that their callers have dropped are discarded, unless
-    /// `goes_anyway` returns true for them.
-    pub(crate) fn next(&mut self, goes_anyway: impl Fn(&T) -> bool) -> Option<(usize, &T)> {
+    /// `is_sent_if_dropped` returns true for them.
+    pub(crate) fn next(&mut self, is_sent_if_dropped: impl Fn(&T) -> bool) -> Option<(usize, &T)> {
         loop {
             let at = self.queue.pop_front()?;
             let slot = &mut self.slots[at];
-            if goes_anyway(&slot.call) || !matches!(slot.caller, CallerState::Dropped) {
+            if is_sent_if_dropped(&slot.call) || !matches!(slot.caller, CallerState::Dropped) {
                 slot.is_written = true;
                 return Some((at, &self.slots[at].call));
             }

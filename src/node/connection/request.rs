@@ -14,13 +14,13 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// Creates a request for the command `name`. `answer` is the shape of a successful reply.
-    pub(crate) fn new(name: &str, answer: ReplyShape) -> Self {
+    /// Creates a request for the command `name`. `shape` is the shape of a successful reply.
+    pub(crate) fn new(name: &str, shape: ReplyShape) -> Self {
         // Preallocate for the usual arguments. A buffer that grows on demand is copied five times
         // before it holds a release.
         let mut cmd = Cmd::with_capacity(8, 256);
         cmd.arg(name);
-        Self { cmd, shape: answer }
+        Self { cmd, shape }
     }
 
     pub(crate) fn arg(mut self, arg: impl ToRedisArgs) -> Self {

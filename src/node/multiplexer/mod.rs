@@ -9,7 +9,7 @@
 //!    possible (`commands/batch.rs`), and sends them in one write.
 //! 3. The driver decodes the replies (`connection/decode.rs`) and distributes them to the calls. A
 //!    call whose script the node did not run is queued again.
-//! 4. [`Pending`] returns the result to the caller.
+//! 4. [`PendingReply`] returns the result to the caller.
 //!
 //! redis-rs only encodes rare commands and decodes rare replies. Its own multiplexed connection
 //! costs a channel per reply and two task wake-ups per command.
@@ -169,7 +169,7 @@ impl Multiplexer {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future has the same effect as dropping a [`Pending`].
+    /// Dropping the future has the same effect as dropping a [`PendingReply`].
     pub(super) async fn request(&self, request: &Request) -> RedisResult<Value> {
         let mut replies = self.call(request.into(), None).await?;
         replies.take_first()?.extract_error()
@@ -179,7 +179,7 @@ impl Multiplexer {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future has the same effect as dropping a [`Pending`].
+    /// Dropping the future has the same effect as dropping a [`PendingReply`].
     pub(super) async fn request_all(&self, pipeline: Pipeline) -> RedisResult<Vec<Value>> {
         Ok(self.call(pipeline.into(), None).await?.all())
     }
@@ -195,8 +195,8 @@ impl Multiplexer {
 
     /// Sets the stall timeout: from the next write on, the connection is abandoned if no reply
     /// arrives for this long.
-    pub(super) fn set_stall_timeout(&self, detector: Duration) {
-        self.0.state.lock().stall_timeout = Some(detector);
+    pub(super) fn set_stall_timeout(&self, stall_timeout: Duration) {
+        self.0.state.lock().stall_timeout = Some(stall_timeout);
     }
 
     /// Hints that this process is about to queue more commands: another release, or an attempt on

@@ -24,12 +24,12 @@ impl ActiveQuorums {
     }
 
     /// Builds the rules from the memberships that clients have announced. `ids` are the ids of our
-    /// nodes. Returns `None` if `named` is empty.
+    /// nodes. Returns `None` if `memberships` is empty.
     pub(crate) fn from_memberships<'a>(
-        named: impl Iterator<Item = &'a Membership>,
+        memberships: impl Iterator<Item = &'a Membership>,
         ids: &[&str],
     ) -> Option<Self> {
-        let lists = named.flat_map(Membership::voter_sets).map(|list| {
+        let lists = memberships.flat_map(Membership::voter_sets).map(|list| {
             let ours = ids.iter().enumerate().filter(|(_, id)| list.contains(id));
             let ours: NodeSet = ours.map(|(node, _)| NodeId(node)).collect();
             // Two of our nodes briefly have the same id when a server moves from one name to

@@ -198,10 +198,10 @@ impl ClockJumps {
 
     /// Returns the largest duration `d` such that every quorum includes a node whose clock has
     /// jumped by at least `d`.
-    fn common_jump(&self, gained: impl Fn(NodeId) -> Duration) -> Duration {
+    fn common_jump(&self, jump_of: impl Fn(NodeId) -> Duration) -> Duration {
         let shared = self
             .quorum
-            .highest_reached_by_quorum(|node| Some(Reverse(gained(node))));
+            .highest_reached_by_quorum(|node| Some(Reverse(jump_of(node))));
         shared.unwrap_or_default().0
     }
 

@@ -109,7 +109,7 @@ pub(crate) enum MembershipRefusal {
     /// priority.
     Conflict,
     /// Our nodes are a proper subset of an older voter set that is in use, and a quorum of that set
-    /// need not share a node with a quorum of ours. See [`superset_in_use`].
+    /// need not share a node with a quorum of ours. See [`find_excluding_superset`].
     SubsetOfOlder,
 }
 
@@ -132,10 +132,10 @@ impl MembershipUsage {
 }
 
 /// Checks whether a membership change in `record` denies the node's vote at `now` to a client that
-/// has announced the membership `named`. Returns the reason, or `None` if no change denies the
+/// has announced the membership `membership`. Returns the reason, or `None` if no change denies the
 /// vote.
 pub(crate) fn membership_refusal(
-    named: &Membership,
+    membership: &Membership,
     record: &NodeRecord,
     now: u64,
 ) -> Option<MembershipRefusal> {
@@ -143,19 +143,21 @@ pub(crate) fn membership_refusal(
         let present = &change.present;
         let next = change.next.as_ref()?;
         // An abandoned change blocks only the clients of its own next voter set.
-        let concerns = named.intersects_set(next) || used.is_in_use(now, record.lease_horizon());
+        let concerns =
+            membership.intersects_set(next) || used.is_in_use(now, record.lease_horizon());
         let is_open = used.progress < ChangeProgress::Done;
-        if is_open && concerns && !named.keeps_intersecting(present, next) {
+        if is_open && concerns && !membership.keeps_intersecting(present, next) {
             return Some(MembershipRefusal::ChangeNotDone);
         }
-        let is_late = used.is_closed() && named.is_left_behind_by(change);
+        let is_late = used.is_closed() && membership.is_left_behind_by(change);
         is_late.then_some(MembershipRefusal::Retired)
     })
 }
 
 /// Returns the older superset that excludes a client with the membership `named`, if there is one.
 /// `records` are the records of the client's nodes, each with the time up to which it is
-/// [complete](NodeRecord::complete_until). An excluded client announces nothing and gets no votes.
+/// [complete](NodeRecord::memberships_known_until). An excluded client announces nothing and gets
+/// no votes.
 ///
 /// A client is excluded if its nodes are a proper subset of the nodes of another voter set, the
 /// quorums of the two sets need not share a node, and the larger set is in use and was there first.
@@ -176,7 +178,7 @@ pub(crate) fn superset_in_use<'a>(
     let mut in_use = records
         .iter()
         .flat_map(|(record, now)| record.memberships_in_use(*now));
-    let (whole, _) = in_use.find(|(list, _)| {
+    let (superset, _) = in_use.find(|(list, _)| {
         list.next.is_none()
             && ours.is_non_intersecting_subset_of(&list.present)
             && !records.iter().any(|(record, _)| record.is_retired(list))
@@ -184,7 +186,7 @@ pub(crate) fn superset_in_use<'a>(
                 .iter()
                 .any(|(record, now)| record.subset_has_priority(ours, list, *now))
     })?;
-    Some(whole)
+    Some(superset)
 }
 
 impl NodeRecord {
@@ -208,12 +210,12 @@ impl NodeRecord {
             .unwrap_or(now)
     }
 
-    /// Whether the subset `part` has priority over its superset `whole` on this node, because
-    /// `part` was in use first or is the target of a membership change.
-    fn subset_has_priority(&self, part: &VoterSet, whole: &Membership, now: u64) -> bool {
+    /// Whether the subset `subset` has priority over its superset `superset` on this node, because
+    /// `subset` was in use first or is the target of a membership change.
+    fn subset_has_priority(&self, subset: &VoterSet, superset: &Membership, now: u64) -> bool {
         let theirs = self
             .memberships_in_use(now)
-            .find(|(list, _)| *list == whole);
+            .find(|(list, _)| *list == superset);
         let since = theirs.map_or(now, |(_, used)| used.first);
         let mut earlier = self
             .memberships_in_use(now)
@@ -222,8 +224,8 @@ impl NodeRecord {
             .memberships
             .keys()
             .filter_map(|list| list.next.as_ref());
-        earlier.any(|(list, _)| list.present.mostly_matches(part))
-            || goals.any(|goal| goal.mostly_matches(part))
+        earlier.any(|(list, _)| list.present.mostly_matches(subset))
+            || goals.any(|goal| goal.mostly_matches(subset))
     }
 
     /// Records the membership that the client announces, and marks the membership that it has left.
@@ -342,7 +344,7 @@ impl NodeRecord {
     /// since.
     ///
     /// A voter set is dated by when its nodes were first announced, because a late client resets
-    /// [`MembershipUsage::first`].
+    /// [`MembershipUsage::first_announced`].
     fn candidates_for_unseen<'a>(&'a self, change: &Membership) -> Option<Vec<&'a String>> {
         let began = self.memberships.get(change)?.first;
         let present = &change.present;
@@ -410,31 +412,31 @@ impl NodeRecord {
         if let Some(known) = self.memberships.get(ours) {
             return known.progress;
         }
-        let is_next_given_up = ours
+        let is_next_retired = ours
             .next
             .as_ref()
             .is_some_and(|next| self.is_retired(&next.clone().into()));
         let mut in_use = self.memberships_in_use(observation.now);
-        let may_any_hold =
-            in_use.any(|(list, _)| list.blocks_change(ours) && !self.is_retired(list));
-        if is_next_given_up || may_any_hold {
+        let is_blocked = in_use.any(|(list, _)| list.blocks_change(ours) && !self.is_retired(list));
+        if is_next_retired || is_blocked {
             return ChangeProgress::Begun;
         }
-        let same = self.memberships.iter().filter(|(list, _)| {
+        let equivalent = self.memberships.iter().filter(|(list, _)| {
             list.is_incomplete_form_of(ours) || ours.is_incomplete_form_of(list)
         });
-        same.map(|(_, used)| used.progress)
+        equivalent
+            .map(|(_, used)| used.progress)
             .max()
             .unwrap_or_default()
     }
 
-    /// Whether `named` is retired: a closed change has moved its clients on to a voter set that
-    /// `named` does not intersect.
-    pub(crate) fn is_retired(&self, named: &Membership) -> bool {
+    /// Whether `membership` is retired: a closed change has moved its clients on to a voter set
+    /// that `membership` does not intersect.
+    pub(crate) fn is_retired(&self, membership: &Membership) -> bool {
         self.memberships.iter().any(|(change, used)| {
             let next = change.next.as_ref().filter(|_| used.is_closed());
             next.is_some_and(|next| {
-                named.intersects_set(&change.present) && !named.intersects_set(next)
+                membership.intersects_set(&change.present) && !membership.intersects_set(next)
             })
         })
     }

@@ -52,7 +52,7 @@ pub(crate) struct NodeView {
     /// locks.
     pub(crate) announced_membership: Membership,
     /// Whether we withheld the announcement, because our voter set is [excluded by an older
-    /// superset](super::membership::superset_in_use).
+    /// superset](super::membership::find_excluding_superset).
     pub(crate) is_excluded: bool,
     /// When this client last found a server with a different id behind the node's name.
     pub(crate) replaced_at: Option<Moment>,
@@ -447,9 +447,9 @@ impl EligibilityCheck<'_> {
     /// For example, suppose that we have seen all of our nodes `b`, `c` and `d`. The unseen node in
     /// `2 of b c ~` may be `d`, so that membership proves nothing. In `2 of b x ~`, the node `x`
     /// cannot be one of ours.
-    fn has_foreign_nodes(&self, named: &Membership) -> bool {
+    fn has_foreign_nodes(&self, membership: &Membership) -> bool {
         let known: Vec<_> = self.known.iter().flatten().collect();
-        let members = named.voter_sets().flat_map(|list| list.members.iter());
+        let members = membership.voter_sets().flat_map(|list| list.members.iter());
         let strange = members.filter(|id| known.iter().all(|known| known.record.id != **id));
         strange.count() > self.known.len() - known.len()
     }

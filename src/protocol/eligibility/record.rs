@@ -159,7 +159,7 @@ pub(crate) struct Observation<'a> {
     /// know its lease length or its membership.
     pub(crate) is_read_only: bool,
     /// Whether the client wants to take locks, but its voter set is [excluded by an older
-    /// superset](super::membership::superset_in_use).
+    /// superset](super::membership::find_excluding_superset).
     pub(crate) is_excluded: bool,
     /// The client's longest lease, capped at
     /// [`ANNOUNCED_TTL_MAX`](super::intervals::ANNOUNCED_TTL_MAX).
@@ -352,9 +352,9 @@ impl NodeRecord {
         self.is_durable = syncs && (!is_rewriting || is_same && self.is_durable);
     }
 
-    fn push_past_run(&mut self, change: RecordVersion) {
-        self.past_runs.retain(|known| known.run != change.run);
-        self.past_runs.insert(0, change);
+    fn push_past_run(&mut self, version: RecordVersion) {
+        self.past_runs.retain(|known| known.run != version.run);
+        self.past_runs.insert(0, version);
         self.past_runs.truncate(PAST_RUNS_MAX);
     }
 
@@ -363,8 +363,8 @@ impl NodeRecord {
     /// For example, a record at `r3:12` with the past `r2:9 r1:4` knows `r3:12`, `r2:9` and `r1:3`.
     /// It does not know `r1:5`, because in its history `r2` followed `r1:4`. Nor does it know
     /// `r4:1`.
-    pub(crate) fn includes_version(&self, change: &RecordVersion) -> bool {
-        let RecordVersion { run, sequence } = change;
+    pub(crate) fn includes_version(&self, version: &RecordVersion) -> bool {
+        let RecordVersion { run, sequence } = version;
         if *run == self.run {
             return *sequence <= self.sequence;
         }
@@ -413,18 +413,18 @@ impl NodeRecord {
     fn handle_announcement(&mut self, observation: &Observation<'_>) {
         let now = observation.now;
         let first = now.saturating_sub(micros(observation.client_age));
-        let told = self
+        let times = self
             .announced_ttls
             .entry(observation.max_ttl.as_millis())
             .or_insert(AnnouncementTimes { first, last: now });
         // A client that has been running since before the recorded first announcement may have held
         // leases of this length on other nodes, so move that time back. Differences within the
         // tolerance arise between the observations of a single client, and are not written.
-        if first + micros(FIRST_ANNOUNCEMENT_TOLERANCE) < told.first {
-            told.first = first;
+        if first + micros(FIRST_ANNOUNCEMENT_TOLERANCE) < times.first {
+            times.first = first;
         }
-        if is_refresh_due(told.last, observation) {
-            told.last = now;
+        if is_refresh_due(times.last, observation) {
+            times.last = now;
         }
         self.expire_announced_ttls(now);
         evict_lowest_ranked(&mut self.announced_ttls, ANNOUNCED_MAX, |length, _| *length);

@@ -306,14 +306,14 @@ impl LeaseState {
         self.stage == Stage::Raised || self.quorum.is_met_by(self.raised)
     }
 
-    /// Chooses a new fencing token from `tokens`, the scores of a quorum of the granting nodes. The
+    /// Chooses a new fencing token from `scores`, the scores of a quorum of the granting nodes. The
     /// returned token is above all scores, and not below our wall clock.
     pub(crate) fn handle_scores(
         &mut self,
-        tokens: &[f64],
+        scores: &[f64],
         wall_micros: u64,
     ) -> Result<u64, ScoreTooHigh> {
-        let token = next_token(tokens, wall_micros, self.margin)?;
+        let token = next_token(scores, wall_micros, self.margin)?;
         self.fence = Fence::Token(token);
         Ok(token)
     }
@@ -377,8 +377,8 @@ impl LeaseState {
         (now < deadline).then_some(deadline)
     }
 
-    /// Returns when to check the lease next: when [`renew`](Self::renew) may have work, or at the
-    /// deadline if that is earlier.
+    /// Returns when to check the lease next: when [`nodes_to_renew`](Self::nodes_to_renew) may have
+    /// work, or at the deadline if that is earlier.
     pub(crate) fn next_check(&self, now: Moment) -> Moment {
         let renewal = self
             .renewal
@@ -411,7 +411,7 @@ impl LeaseState {
     }
 
     /// Returns the subset of the `live` nodes to which the watchdog sends a renewal now. See
-    /// [`Renewal::nodes_to_renew_on_takeover`].
+    /// [`RenewalState::nodes_to_renew_on_takeover`].
     pub(crate) fn renew_on_takeover(&mut self, live: NodeSet, now: Moment) -> NodeSet {
         match &mut self.renewal {
             Some(renewal) => renewal.nodes_to_renew_on_takeover(live, now),
@@ -587,7 +587,7 @@ impl LeaseState {
         self.stage == Stage::Held
     }
 
-    /// Whether the lease is over and `node` needs no further [release](Self::release).
+    /// Whether the lease is over and `node` needs no further [release](Self::take_needed_release).
     pub(crate) fn is_released(&self, node: NodeId) -> bool {
         self.stage == Stage::Over && self.nodes[node.0].set.is_none()
     }

@@ -1,7 +1,8 @@
 //! The state machine of one waiter, from the call until it gets the lock or an error.
 //!
-//! The inputs are replies and the time, and the output is the next [`Step`]. `src/lease/acquire.rs`
-//! executes the steps. `src/wait/` sends the [messages](Message) and wakes waiters.
+//! The inputs are replies and the time, and the output is the next [`WaitStep`].
+//! `src/lease/acquire.rs` executes the steps. `src/wait/` sends the [messages](Message) and wakes
+//! waiters.
 //!
 //! The *head* is the first waiter for a lock in this process, and the others are *followers*. The
 //! *queue node* hosts the lock's queue between clients.
@@ -101,16 +102,17 @@ pub(crate) enum WaitMode {
 /// The next action of a waiter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Make an attempt, then call [`Wait::handle_acquired`] or [`Wait::handle_failed`].
+    /// Make an attempt, then call [`WaiterState::handle_acquired`] or
+    /// [`WaiterState::handle_failed`].
     Attempt(Attempt),
-    /// Register on the queue node. Call [`Wait::handle_queue_node`] before sending the request, and
-    /// [`Wait::handle_register_outcome`] with its outcome.
+    /// Register on the queue node. Call [`WaiterState::begin_registration`] before sending the
+    /// request, and [`WaiterState::handle_register_outcome`] with its outcome.
     Register(Registration),
     /// Sleep until this time, or until woken.
     Sleep(Moment, SleepWatch),
     /// Sleep for this long, ignoring wake-ups.
     Pause(Duration),
-    /// Give up. [`Wait::give_up_reason`] provides the error.
+    /// Give up. [`WaiterState::give_up_reason`] provides the error.
     GiveUp,
     /// The client is shut down.
     Closed,
