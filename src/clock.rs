@@ -10,12 +10,12 @@ use rand::rngs::SysRng;
 use tokio::runtime::{self, Handle};
 use tokio::time::Sleep;
 
-use crate::types::{Env, Moment, Timer, micros};
+use crate::types::{Env, Moment, Timer, saturating_micros};
 
 /// The offset that is added to the system's monotonic clock: a hundred years, in nanoseconds.
 /// Events in a node's record may be much older than this machine's last boot, and must still be
 /// representable as a [`Moment`].
-pub(crate) const CLOCK_OFFSET_NANOS: u64 = 100 * 365 * 24 * 60 * 60 * 1_000_000_000;
+pub(crate) const MONOTONIC_OFFSET_NANOS: u64 = 100 * 365 * 24 * 60 * 60 * 1_000_000_000;
 
 /// The environment of a real process: the system's clocks, randomness and timers.
 #[derive(Clone, Copy)]
@@ -28,7 +28,7 @@ impl Env for SystemEnv {
         let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
         // Seconds and nanoseconds are not negative, because they count from boot.
         Moment::from_nanos(
-            CLOCK_OFFSET_NANOS + time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64,
+            MONOTONIC_OFFSET_NANOS + time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64,
         )
     }
 
@@ -52,7 +52,7 @@ impl Env for SystemEnv {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         // A time before 1970 means that the clock was never set. The comparison with the nodes'
         // clocks then rejects the result.
-        since.map_or(0, micros)
+        since.map_or(0, saturating_micros)
     }
 
     /// # Panics
@@ -134,10 +134,10 @@ mod boottime {
     use tokio::io::Interest;
     use tokio::io::unix::AsyncFd;
 
-    use super::{CLOCK_OFFSET_NANOS, SystemEnv};
+    use super::{MONOTONIC_OFFSET_NANOS, SystemEnv};
     use crate::types::{Env as _, Moment, Timer};
 
-    const NANOS: u64 = 1_000_000_000;
+    const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
     /// A timer based on a timerfd with `CLOCK_BOOTTIME`. If its deadline passes during a suspend,
     /// it fires right after the resume.
@@ -166,10 +166,10 @@ mod boottime {
         fn arm(&mut self, at: Moment) -> io::Result<()> {
             // The seconds of a u64 of nanoseconds fit into an i64. Zero would disarm the timer, but
             // `at` is in the future.
-            let nanos = at.as_nanos().saturating_sub(CLOCK_OFFSET_NANOS);
+            let nanos = at.as_nanos().saturating_sub(MONOTONIC_OFFSET_NANOS);
             let it_value = Timespec {
-                tv_sec: (nanos / NANOS) as i64,
-                tv_nsec: (nanos % NANOS) as _,
+                tv_sec: (nanos / NANOS_PER_SECOND) as i64,
+                tv_nsec: (nanos % NANOS_PER_SECOND) as _,
             };
             let it_interval = Timespec {
                 tv_sec: 0,

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::Redlock;
-use crate::clock::{CLOCK_OFFSET_NANOS, SystemEnv, TokioTimer};
+use crate::clock::{MONOTONIC_OFFSET_NANOS, SystemEnv, TokioTimer};
 use crate::config::{NodeUrl, RedlockBuilder, check_runtime};
 use crate::error::{NodeFailure, SettingsError};
 use crate::group::Network;
@@ -68,7 +68,7 @@ const IN_FLIGHT_MAX: usize = 1024;
 pub struct InProcessCluster(Arc<Cluster>);
 
 struct Cluster {
-    time: TokioTime,
+    time: TokioEnv,
     nodes: [Node; 3],
     conditions: watch::Sender<NetworkConditions>,
 }
@@ -98,7 +98,7 @@ impl InProcessCluster {
         reason = "tokio's time, which a test may pause"
     )]
     pub fn new() -> Self {
-        let time = TokioTime {
+        let time = TokioEnv {
             started: Instant::now(),
             started_micros: SystemEnv.wall_micros().max(START_MICROS_MIN),
         };
@@ -132,20 +132,20 @@ impl InProcessCluster {
         let settings = builder
             .without_nodes()
             .nodes(["redis://a", "redis://b", "redis://c"])
-            .validate()?;
+            .settings_or_first_error()?;
         Ok(settings.connect_via(Arc::new(self.0.time), self).await)
     }
 
     /// Takes a lock without expiry, as if by another client. `key` is the lock's name, preceded by
     /// the `key_prefix` if there is one. The current holder, if any, loses the lock.
     pub fn take(&self, key: &str) {
-        self.0.command(&["SET", key, "another client"]);
+        self.0.execute_on_all(&["SET", key, "another client"]);
     }
 
     /// Removes the key of a lock, regardless of the holder. A holder notices the loss at its next
     /// renewal, within a third of its TTL.
     pub fn remove(&self, key: &str) {
-        self.0.command(&["DEL", key]);
+        self.0.execute_on_all(&["DEL", key]);
     }
 
     /// Disconnects all nodes: attempts fail because there is no quorum, and held locks expire.
@@ -155,7 +155,7 @@ impl InProcessCluster {
             .send_modify(|weather| weather.is_down = true);
     }
 
-    /// Undoes [`cut_off`](Self::cut_off). Clients reconnect within about a second.
+    /// Undoes [`partition_temporarily`](Self::partition_temporarily). Clients reconnect within about a second.
     pub fn reconnect(&self) {
         self.0
             .conditions
@@ -164,8 +164,8 @@ impl InProcessCluster {
 
     /// Executes a command on one node.
     #[cfg(test)]
-    pub(crate) fn command(&self, node: usize, words: &[&str]) {
-        self.0.nodes[node].command(words, self.0.wall_time());
+    pub(crate) fn execute_on_node(&self, node: usize, words: &[&str]) {
+        self.0.nodes[node].execute(words, self.0.wall_time());
     }
 
     /// Delays every reply by `delay` from now on.
@@ -188,14 +188,19 @@ impl Cluster {
     }
 
     /// Executes a command on every node, as an operator would.
-    fn command(&self, words: &[&str]) {
+    fn execute_on_all(&self, words: &[&str]) {
         for node in &self.nodes {
-            node.command(words, self.wall_time());
+            node.execute(words, self.wall_time());
         }
     }
 
     /// Relays bytes between a client and a node until either side closes, or the nodes are cut off.
-    async fn relay(self: Arc<Self>, node: usize, id: ConnectionId, mut stream: DuplexStream) {
+    async fn relay_connection(
+        self: Arc<Self>,
+        node: usize,
+        id: ConnectionId,
+        mut stream: DuplexStream,
+    ) {
         let (words, mut said) = mpsc::unbounded_channel();
         self.nodes[node].connections.lock().insert(id, words);
         let mut weather = self.conditions.subscribe();
@@ -212,14 +217,14 @@ impl Cluster {
                 Some(bytes) = said.recv() => is_open &= stream.write_all(&bytes).await.is_ok(),
                 () = async { tokio::time::sleep_until(next.unwrap_or(self.time.started)).await }, if next.is_some() => {
                     if let Some((_, bytes)) = under_way.pop_front() {
-                        self.nodes[node].receive(id, &bytes, self.wall_time());
+                        self.nodes[node].handle_client_bytes(id, &bytes, self.wall_time());
                     }
                 }
                 read = stream.read(&mut buffer), if is_open && under_way.len() < IN_FLIGHT_MAX => match read {
                     Ok(length @ 1..) => {
                         let delay = self.conditions.borrow().delay;
                         if delay.is_zero() && under_way.is_empty() {
-                            self.nodes[node].receive(id, &buffer[..length], self.wall_time());
+                            self.nodes[node].handle_client_bytes(id, &buffer[..length], self.wall_time());
                         } else {
                             under_way.push_back((self.time.started + self.time.started.elapsed() + delay, buffer[..length].to_vec()));
                         }
@@ -244,24 +249,24 @@ impl Node {
             connections: Mutex::default(),
         };
         // Declare the node new, as `redlock init` does.
-        node.command(&["HSET", "redlock-quorum:node", "declared", "1"], now);
+        node.execute(&["HSET", "redlock-quorum:node", "declared", "1"], now);
         node
     }
 
-    fn command(&self, words: &[&str], now: WallTime) {
+    fn execute(&self, words: &[&str], now: WallTime) {
         let mut request = format!("*{}\r\n", words.len());
         words
             .iter()
             .for_each(|word| request += &format!("${}\r\n{word}\r\n", word.len()));
         let operator = self.server.lock().connect(now);
         if let Some(operator) = operator {
-            self.receive(operator, request.as_bytes(), now);
+            self.handle_client_bytes(operator, request.as_bytes(), now);
             self.server.lock().disconnect(operator);
         }
     }
 
     /// Feeds bytes to the server, and forwards its output to the connections that it is meant for.
-    fn receive(&self, id: ConnectionId, bytes: &[u8], now: WallTime) {
+    fn handle_client_bytes(&self, id: ConnectionId, bytes: &[u8], now: WallTime) {
         let mut server = self.server.lock();
         server.receive(id, bytes, now);
         let connections = self.connections.lock();
@@ -310,7 +315,7 @@ impl Connector for PipeConnector {
                 });
             };
             let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
-            tokio::spawn(Arc::clone(&self.cluster).relay(self.node, id, theirs));
+            tokio::spawn(Arc::clone(&self.cluster).relay_connection(self.node, id, theirs));
             Ok(ours.into())
         }
         .boxed()
@@ -318,21 +323,21 @@ impl Connector for PipeConnector {
 }
 
 impl Stream for DuplexStream {
-    fn abandon(&mut self) {}
+    fn reset_on_drop(&mut self) {}
 }
 
 /// An environment with tokio's clock, which tests can pause, and the system's randomness.
 #[derive(Clone, Copy)]
-struct TokioTime {
+struct TokioEnv {
     started: Instant,
     /// The system's wall clock at `started`, in microseconds. Fencing tokens derive from it, so
     /// they also grow from one cluster to the next.
     started_micros: u64,
 }
 
-impl Env for TokioTime {
+impl Env for TokioEnv {
     fn now(&self) -> Moment {
-        Moment::from_nanos(CLOCK_OFFSET_NANOS) + self.started.elapsed()
+        Moment::from_nanos(MONOTONIC_OFFSET_NANOS) + self.started.elapsed()
     }
 
     fn wall_micros(&self) -> u64 {

@@ -21,7 +21,7 @@ pub use redlock_testing::*;
 pub fn contended(resource: &str) -> LockError {
     LockError::Contended {
         resource: resource.to_owned(),
-        votes: votes(&NodeVote::Denied),
+        votes: unanimous_votes(&NodeVote::Denied),
         taken: Vec::new(),
     }
 }
@@ -32,7 +32,7 @@ pub fn no_quorum(resource: &str) -> LockError {
     LockError::NoQuorum {
         resource: resource.to_owned(),
         needed: 2,
-        votes: votes(&unreachable()),
+        votes: unanimous_votes(&unreachable_vote()),
     }
 }
 
@@ -41,7 +41,7 @@ pub fn no_quorum(resource: &str) -> LockError {
 pub fn expired(resource: &str) -> Loss {
     Loss::Expired {
         resource: resource.to_owned(),
-        votes: votes(&unreachable()),
+        votes: unanimous_votes(&unreachable_vote()),
     }
 }
 
@@ -51,14 +51,14 @@ pub fn fencing_token(token: u64) -> FencingToken {
     FencingToken::new(token)
 }
 
-fn unreachable() -> NodeVote {
+fn unreachable_vote() -> NodeVote {
     NodeVote::Unknown(NodeFailure::Unreachable {
         detail: "connection refused".into(),
     })
 }
 
 /// Creates the votes of three nodes that all cast `vote`.
-fn votes(vote: &NodeVote) -> Votes {
+fn unanimous_votes(vote: &NodeVote) -> Votes {
     let quorum = Quorum::new(3, QuorumSize::Majority).expect("a majority of three is valid");
     Votes::new(
         quorum,

@@ -27,12 +27,12 @@ pub(crate) use bit_set::{BitSet, NodeSet};
 pub(crate) use claim::{Claim, KEYS_MAX, KeySet};
 pub(crate) use ended_label::EndedLabel;
 pub use guard_settings::QuarantineCause;
-pub(crate) use guard_settings::{Eviction, GuardMode, NewNodes};
-pub(crate) use leader_label::{LeaderLabel, leader_label};
+pub(crate) use guard_settings::{Eviction, GuardMode, NewNodeAssumption};
+pub(crate) use leader_label::{LeaderLabel, format_leader_label};
 pub(crate) use lock_value::LockValue;
 pub(crate) use logging::{is_thread_muted, log, mute_thread};
 pub use login::Login;
-pub(crate) use published::Published;
+pub(crate) use published::Watched;
 pub(crate) use resource::{Resource, name_of_key, parse_slot_key};
 pub(crate) use wait_messages::{
     AccessMode, Channel, NotifyTarget, QueueReply, ReaderPrecedence, RegisterReply, Subscription,
@@ -54,7 +54,7 @@ pub(crate) struct KeyPrefix(Arc<str>);
 
 impl KeyPrefix {
     /// A description of the rules that [`parse`](Self::parse) checks, for error messages.
-    pub(crate) const BOUND: &'static str =
+    pub(crate) const RULES: &'static str =
         "at most 64 bytes without control characters, not beginning with `redlock-quorum:`";
 
     /// Validates a prefix. Returns `None` if `text` breaks the rules in [`RULES`](Self::RULES).
@@ -121,7 +121,7 @@ impl Token {
     }
 
     /// Returns a token with the same UUID and another label.
-    pub(crate) fn relabelled(&self, owner: &str) -> Self {
+    pub(crate) fn with_label(&self, owner: &str) -> Self {
         let random = self.0.rsplit_once(':').map_or("", |(_, random)| random);
         Self([owner, ":", random].concat().into())
     }
@@ -166,7 +166,7 @@ impl Ttl {
 
     /// Converts a duration, rounding down to whole milliseconds because a shorter lease is safer.
     pub(crate) fn from_duration(ttl: Duration) -> Self {
-        Self(millis(ttl))
+        Self(saturating_millis(ttl))
     }
 
     pub(crate) const fn from_millis(ms: u64) -> Self {
@@ -212,7 +212,7 @@ impl Epoch {
 
     /// The first epoch of a separate series of connections to the same node. A random start keeps
     /// the series apart without shared state.
-    pub(crate) fn first_of_series(random: u128) -> Self {
+    pub(crate) fn random_first(random: u128) -> Self {
         Self(random as u64)
     }
 }
@@ -239,13 +239,13 @@ impl Moment {
 
     /// Rounds down to a multiple of `grid`. Returns `self` if `grid` is zero.
     pub(crate) fn align_down(self, grid: Duration) -> Self {
-        let grid = nanos(grid).max(1);
+        let grid = saturating_nanos(grid).max(1);
         Self(self.0 - self.0 % grid)
     }
 
     /// The moment `duration` before `self`, but not before the clock's origin.
     pub(crate) fn saturating_sub(self, duration: Duration) -> Self {
-        Self(self.0.saturating_sub(nanos(duration)))
+        Self(self.0.saturating_sub(saturating_nanos(duration)))
     }
 
     /// The time from `self` until `later`; zero if `later` is not after `self`.
@@ -258,20 +258,20 @@ impl Add<Duration> for Moment {
     type Output = Self;
 
     fn add(self, duration: Duration) -> Self {
-        Self(self.0.saturating_add(nanos(duration)))
+        Self(self.0.saturating_add(saturating_nanos(duration)))
     }
 }
 
 /// Converts a duration to nanoseconds, saturating at `u64::MAX` (584 years).
-pub(crate) fn nanos(duration: Duration) -> u64 {
+pub(crate) fn saturating_nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-pub(crate) fn micros(duration: Duration) -> u64 {
+pub(crate) fn saturating_micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-pub(crate) fn millis(duration: Duration) -> u64 {
+pub(crate) fn saturating_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -289,7 +289,7 @@ pub(crate) trait Env: Send + Sync + 'static {
     fn timer(&self) -> Box<dyn Timer>;
     /// Wraps a task that is about to be spawned on the client's runtime. The simulation suspends
     /// these tasks to imitate a blocked runtime.
-    fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+    fn wrap_task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         task
     }
 }

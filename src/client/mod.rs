@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::SystemEnv;
-use crate::config::{NodeOptions, RedlockBuilder, Settings, check, check_runtime};
+use crate::config::{NodeOptions, RedlockBuilder, Settings, check_runtime, ensure_in_range};
 use crate::counters::Stats;
 #[cfg(feature = "config")]
 use crate::error::SettingOrigin;
@@ -340,13 +340,13 @@ impl Redlock {
     /// Returns the client's current view of each node, in configuration order. Sends no request.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeStatus> {
-        self.coordinator.nodes.statuses()
+        self.coordinator.nodes.node_statuses()
     }
 
     /// The minimum number of nodes that form a quorum.
     #[must_use]
     pub fn quorum(&self) -> usize {
-        self.coordinator.settings().quorum.needed()
+        self.coordinator.settings().quorum.smallest_quorum_size()
     }
 
     /// Whether enough nodes are currently eligible to vote for a lock, also during a change of the
@@ -402,12 +402,12 @@ impl Redlock {
     #[must_use]
     pub fn stats(&self) -> Stats {
         let nodes = &self.coordinator.nodes;
-        let failures = nodes.statuses().into_iter();
+        let failures = nodes.node_statuses().into_iter();
         let mut stats = nodes
             .counters
             .stats(failures.map(|known| known.failure().cloned()));
-        for (node, stats) in nodes.ids().zip(&mut stats.nodes) {
-            stats.releases_pending = nodes.node(node).pending_releases() as u64;
+        for (node, stats) in nodes.node_ids().zip(&mut stats.nodes) {
+            stats.releases_pending = nodes.node(node).pending_release_count() as u64;
         }
         stats
     }
@@ -448,7 +448,7 @@ impl Redlock {
         nodes.with_timers(tokens.check_clock()).await
     }
 
-    /// The longest `max_ttl` of all clients known to this client, capped at 20 s. Only clients of
+    /// The longest `longest_announced_ttl` of all clients known to this client, capped at 20 s. Only clients of
     /// an earlier version can raise it above the cap. A node that may have lost locks is in
     /// quarantine for this time, plus its drift, plus 2 s.
     #[must_use]
@@ -504,7 +504,7 @@ impl Redlock {
             LockState::Unknown => Err(LockError::NoQuorum {
                 resource: seen.resource().to_owned(),
                 needed: seen.quorum(),
-                votes: self.coordinator.nodes.votes_of(&seen),
+                votes: self.coordinator.nodes.inspection_votes(&seen),
             }),
         }
     }
@@ -534,7 +534,7 @@ impl Redlock {
     ///
     /// Cancel safe; nothing is changed.
     pub async fn clients(&self) -> Vec<NodeResult<BTreeSet<String>>> {
-        self.coordinator.nodes.clients().await
+        self.coordinator.nodes.list_connected_clients().await
     }
 
     /// Queries every node for the holders of a semaphore's permits. Returns one [`Inspection`] for
@@ -597,7 +597,7 @@ impl Redlock {
         &self,
         name: impl AsRef<str>,
     ) -> Result<Vec<NodeResult<Removal>>, SettingsError> {
-        let key = self.coordinator.settings().resource(name.as_ref())?;
+        let key = self.coordinator.settings().parse_resource(name.as_ref())?;
         self.break_claim(&Claim::Shared { key }, |_| true).await
     }
 
@@ -620,7 +620,7 @@ impl Redlock {
     ) -> Result<Vec<NodeResult<Removal>>, SettingsError> {
         let semaphore = self.semaphore(name, permits)?.resource().clone();
         let bound = format!("below {permits}, the number of permits");
-        check("slot", slot, slot < permits, bound)?;
+        ensure_in_range("slot", slot, slot < permits, bound)?;
         self.break_claim(&Claim::slot(&semaphore, slot), |_| true)
             .await
     }
@@ -698,8 +698,8 @@ impl Redlock {
     /// calls this.
     ///
     /// Intended for an operator who knows that **no running client uses other nodes or a longer
-    /// `max_ttl`**: if such a client still runs, two clients can hold the same lock at the same
-    /// time. Without this call, a client's announcement expires a little more than its `max_ttl`
+    /// `longest_announced_ttl`**: if such a client still runs, two clients can hold the same lock at the same
+    /// time. Without this call, a client's announcement expires a little more than its `longest_announced_ttl`
     /// after it was last written, because all its leases must have expired by then.
     ///
     /// [`NodeResult::result`] contains the reason if a node was unreachable or did not reply.
@@ -767,7 +767,7 @@ impl RedlockBuilder {
     pub async fn connect(self) -> Result<Redlock, SettingsError> {
         check_runtime()?;
         Ok(self
-            .validate()?
+            .settings_or_first_error()?
             .connect_via(Arc::new(SystemEnv), &TcpNetwork)
             .await)
     }
@@ -795,13 +795,18 @@ impl RedlockBuilder {
     /// ```
     pub fn connect_lazy(self) -> Result<Redlock, SettingsError> {
         check_runtime()?;
-        Ok(self.validate()?.start(Arc::new(SystemEnv), &TcpNetwork))
+        Ok(self
+            .settings_or_first_error()?
+            .start(Arc::new(SystemEnv), &TcpNetwork))
     }
 
     /// Like [`connect`](Self::connect), with the caller's sources of time and randomness.
     #[cfg(test)]
     pub(crate) async fn connect_with(self, env: Arc<dyn Env>) -> Result<Redlock, SettingsError> {
-        Ok(self.validate()?.connect_via(env, &TcpNetwork).await)
+        Ok(self
+            .settings_or_first_error()?
+            .connect_via(env, &TcpNetwork)
+            .await)
     }
 }
 

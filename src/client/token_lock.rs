@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Redlock;
-use crate::config::{HoldOptions, LeaseTerms, check};
+use crate::config::{HoldOptions, LeaseTerms, ensure_in_range};
 use crate::error::{ExtendError, LockError, ReleaseError, Released, SettingsError};
 use crate::lease::{Coordinator, LockRequest, TokenKeys, TokenLabel, acquire_token_lock};
 use crate::monitoring::{Holder, LockState};
@@ -88,7 +88,7 @@ impl Redlock {
 impl TokenLock {
     /// Acquires the lock. A quorum of nodes keeps it for `ttl` **from the moment that this
     /// returns**: the drift and the nodes' latency are added. `ttl` is at most the client's
-    /// `max_ttl`, which is 20 s by default. `value` may be any text of at most 512 bytes; other
+    /// `longest_announced_ttl`, which is 20 s by default. `value` may be any text of at most 512 bytes; other
     /// clients can read it with [`Holder::value`](crate::Holder::value).
     ///
     /// Never waits for another holder. An attempt that only collided with other attempts is
@@ -110,13 +110,13 @@ impl TokenLock {
         if settings.values.only_looks {
             return Err(LockError::OnlyLooks);
         }
-        check(
+        ensure_in_range(
             "value of a lock",
             format_args!("{} bytes", value.len()),
             value.len() <= VALUE_BYTES_MAX,
             format_args!("at most {VALUE_BYTES_MAX} bytes"),
         )?;
-        let request = self.request(value, ttl)?;
+        let request = self.build_request(value, ttl)?;
         self.coordinator.nodes.ensure_ready().await;
         let nodes = &self.coordinator.nodes;
         let began = nodes.now();
@@ -149,17 +149,21 @@ impl TokenLock {
             if give_up <= nodes.now() {
                 return Err(self.contended_to_no_quorum(error));
             }
-            nodes.backoff(attempt).await;
+            nodes.sleep_before_retry(attempt).await;
             attempt += 1;
         }
     }
 
-    fn request<'a>(&'a self, value: &'a str, ttl: Duration) -> Result<LockRequest<'a>, LockError> {
+    fn build_request<'a>(
+        &'a self,
+        value: &'a str,
+        ttl: Duration,
+    ) -> Result<LockRequest<'a>, LockError> {
         Ok(LockRequest {
             claim: &self.claim,
             terms: self.lease_terms(ttl)?,
             keep: HoldOptions {
-                alive: false,
+                keep_alive: false,
                 max_hold: None,
             },
             retry: self.coordinator.settings().values.retry,
@@ -230,7 +234,7 @@ impl TokenLock {
         self.coordinator.settings().check_runtime()?;
         let terms = self.lease_terms(ttl)?;
         self.coordinator.nodes.ensure_ready().await;
-        self.keys(token).extend(terms, how).await
+        self.token_keys(token).extend(terms, how).await
     }
 
     /// Releases the lock. Returns [`Released::InTime`] if the token still held it.
@@ -245,7 +249,7 @@ impl TokenLock {
     /// When the future is dropped, the release continues in the background.
     pub async fn release(&self, token: &str) -> Result<Released, ReleaseError> {
         self.coordinator.nodes.ensure_started().await;
-        let keys = self.keys(Token::from_stored(token));
+        let keys = self.token_keys(Token::from_stored(token));
         self.coordinator.nodes.with_timers(keys.release()).await
     }
 
@@ -264,12 +268,12 @@ impl TokenLock {
     /// When the future is dropped, some nodes may have released the lock.
     pub async fn release_of_value(&self, value: &str) -> Result<Released, ReleaseError> {
         self.coordinator.nodes.ensure_started().await;
-        let keys = self.keys(Token::value_prefix(value));
+        let keys = self.token_keys(Token::value_prefix(value));
         let released = keys.release_by_value();
         self.coordinator.nodes.with_timers(released).await
     }
 
-    fn keys(&self, token: Token) -> TokenKeys<'_> {
+    fn token_keys(&self, token: Token) -> TokenKeys<'_> {
         TokenKeys {
             coordinator: &self.coordinator,
             claim: &self.claim,
@@ -286,7 +290,10 @@ impl TokenLock {
     pub async fn holder(&self) -> LockState {
         self.coordinator.nodes.ensure_ready().await;
         let limit = self.coordinator.settings().node_timeout() * TIME_LIMIT_NODE_TIMEOUTS;
-        let holder = self.coordinator.nodes.holder(self.claim.clone(), limit);
+        let holder = self
+            .coordinator
+            .nodes
+            .query_lock_state(self.claim.clone(), limit);
         self.coordinator.nodes.with_timers(holder).await
     }
 
@@ -311,7 +318,7 @@ impl TokenLock {
         };
         LockError::NoQuorum {
             resource,
-            needed: self.coordinator.settings().quorum.needed(),
+            needed: self.coordinator.settings().quorum.smallest_quorum_size(),
             votes,
         }
     }
@@ -323,7 +330,7 @@ impl TokenLock {
         let min_validity = asked.ttl.as_duration();
         let lasts = min_validity + settings.node_timeout();
         Ok(LeaseTerms {
-            ttl: settings.values.drift.ttl_for(lasts),
+            ttl: settings.values.drift.ttl_for_validity(lasts),
             min_validity,
         })
     }

@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, FutureExt};
 
 use super::nodes::common_setting_name;
 #[cfg(feature = "config")]
-use super::secret_files::Rereadable;
+use super::secret_files::ReloadableFile;
 use crate::error::SettingsError;
 use crate::types::{Login, Secret};
 
@@ -25,18 +25,18 @@ pub(crate) enum Password {
     Known(Secret),
     /// A file that is reread for every connection.
     #[cfg(feature = "config")]
-    InFile(Rereadable),
+    FromFile(ReloadableFile),
     /// A provider that is called for every connection.
-    Provided(Provider),
+    Provided(CredentialsProvider),
 }
 
 /// The application's credentials callback, which is called with the name of the node.
 #[derive(Clone)]
-pub(crate) struct Provider(pub(crate) Arc<ProviderFn>);
+pub(crate) struct CredentialsProvider(pub(crate) Arc<ProviderFn>);
 
 type ProviderFn = dyn Fn(Arc<str>) -> BoxFuture<'static, Result<Login, String>> + Send + Sync;
 
-impl fmt::Debug for Provider {
+impl fmt::Debug for CredentialsProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Provider")
     }
@@ -44,7 +44,7 @@ impl fmt::Debug for Provider {
 
 impl Credentials {
     /// Returns these credentials, with a missing user or password filled in from `others`.
-    pub(super) fn or(&self, others: &Self) -> Self {
+    pub(super) fn with_fallback(&self, others: &Self) -> Self {
         Self {
             username: self.username.clone().or_else(|| others.username.clone()),
             password: self.password.clone().or_else(|| others.password.clone()),
@@ -57,12 +57,12 @@ impl Credentials {
     /// # Errors
     ///
     /// Fails if the result has a user but no password.
-    pub(super) fn or_common(
+    pub(super) fn resolve_with_common(
         &self,
         common: &Self,
         user: &'static str,
     ) -> Result<Self, SettingsError> {
-        let all = self.or(common);
+        let all = self.with_fallback(common);
         if let Self {
             username: Some(name),
             password: None,
@@ -83,17 +83,17 @@ impl Credentials {
 }
 
 impl Password {
-    pub(super) fn known(text: impl Into<String>) -> Self {
+    pub(super) fn from_text(text: impl Into<String>) -> Self {
         Self::Known(Secret::new(text.into()))
     }
 
-    pub(super) fn provided<F, T, E>(provide: F) -> Self
+    pub(super) fn from_provider<F, T, E>(provide: F) -> Self
     where
         F: Fn(Arc<str>) -> T + Send + Sync + 'static,
         T: Future<Output = Result<Login, E>> + Send + 'static,
         E: Display,
     {
-        Self::Provided(Provider(Arc::new(move |node| {
+        Self::Provided(CredentialsProvider(Arc::new(move |node| {
             provide(node)
                 .map(|login| login.map_err(|error| error.to_string()))
                 .boxed()
@@ -105,7 +105,7 @@ impl Password {
         match self {
             Self::Known(secret) => secret.reveal().to_owned(),
             #[cfg(feature = "config")]
-            Self::InFile(file) => file.secret().unwrap().reveal().to_owned(),
+            Self::FromFile(file) => file.read_password().unwrap().reveal().to_owned(),
             Self::Provided(_) => panic!("asks the program"),
         }
     }

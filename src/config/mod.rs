@@ -36,11 +36,11 @@ use tokio::runtime::Handle;
 
 use crate::error::{SettingOrigin, SettingsError};
 use crate::protocol::{LONGEST_LEASE, Quorum, QuorumSize, Retry};
-use crate::types::{Eviction, GuardMode, Login, NewNodes, Ttl};
+use crate::types::{Eviction, GuardMode, Login, NewNodeAssumption, Ttl};
 
 use nodes::{ConnectOptions, ParsedNodes, setters};
 use origins::{ErrorCollector, SettingOrigins};
-use settings::Values;
+use settings::PlainSettings;
 
 pub use nodes::NodeOptions;
 #[cfg(feature = "config")]
@@ -50,7 +50,7 @@ pub use settings::{Fencing, Settings};
 pub(crate) use credentials::{Credentials, Password};
 pub(crate) use node_url::{Address, Location, NodeUrl};
 pub(crate) use nodes::Transport;
-pub(crate) use settings::{HoldOptions, LeaseTerms, check};
+pub(crate) use settings::{HoldOptions, LeaseTerms, ensure_in_range};
 #[cfg(feature = "tls")]
 pub(crate) use tls::TlsClient;
 
@@ -68,7 +68,7 @@ const DRIFT_FACTOR_MAX: f64 = 0.1;
 /// |---|---|---|
 /// | `quorum` | n/2 + 1 | the smallest number for which any two quorums have a node in common |
 /// | `ttl` | 10 s | a crashed holder blocks others for no longer than a TTL |
-/// | `max_ttl` | 20 s | a quarantine lasts for the longest lease, its drift and 2 s: 22.2 s, less than `max_wait` |
+/// | `longest_announced_ttl` | 20 s | a quarantine lasts for the longest lease, its drift and 2 s: 22.2 s, less than `max_wait` |
 /// | `clock_drift_factor`, `clock_drift_floor` | 0.01, 2 ms | the constants that most Redlock implementations use |
 /// | `min_validity` | a quarter of the TTL | a lease that is about to expire is of no use |
 /// | `node_timeout`, `connect_timeout` | 250 ms, 1 s | small against the TTL, large against a round trip |
@@ -96,7 +96,7 @@ pub struct RedlockBuilder {
     max_ttl: Duration,
     owner: Option<String>,
     key_prefix: String,
-    values: Values,
+    values: PlainSettings,
     origins: SettingOrigins,
     /// Errors found before validation, such as unreadable files and unknown settings.
     errors: Vec<SettingsError>,
@@ -145,7 +145,7 @@ impl RedlockBuilder {
             max_ttl: Duration::from_secs(20),
             owner: None,
             key_prefix: String::new(),
-            values: Values::default(),
+            values: PlainSettings::default(),
             origins: SettingOrigins::default(),
             errors: Vec::new(),
         }
@@ -202,7 +202,7 @@ impl RedlockBuilder {
         username(username: impl Into<String>) => common.credentials.username = Some(username.into());
 
         /// The password for all nodes that have no password of their own.
-        password(password: impl Into<String>) => common.credentials.password = Some(Password::known(password));
+        password(password: impl Into<String>) => common.credentials.password = Some(Password::from_text(password));
     }
 
     /// Sets a provider that returns the password, and optionally the user, instead of
@@ -243,7 +243,7 @@ impl RedlockBuilder {
         T: Future<Output = Result<Login, E>> + Send + 'static,
         E: Display,
     {
-        self.common.credentials.password = Some(Password::provided(provider));
+        self.common.credentials.password = Some(Password::from_provider(provider));
         self.mark_set_in_code("password")
     }
 
@@ -253,7 +253,7 @@ impl RedlockBuilder {
         sentinel_username(username: impl Into<String>) => common.sentinel.username = Some(username.into());
 
         /// The password on the sentinels, for all nodes that set none of their own.
-        sentinel_password(password: impl Into<String>) => common.sentinel.password = Some(Password::known(password));
+        sentinel_password(password: impl Into<String>) => common.sentinel.password = Some(Password::from_text(password));
     }
 
     /// Like [`credentials`](Self::credentials), for the sentinels: the provider is called for every
@@ -264,7 +264,7 @@ impl RedlockBuilder {
         T: Future<Output = Result<Login, E>> + Send + 'static,
         E: Display,
     {
-        self.common.sentinel.password = Some(Password::provided(provider));
+        self.common.sentinel.password = Some(Password::from_provider(provider));
         self.mark_set_in_code("sentinel_password")
     }
 
@@ -305,12 +305,12 @@ impl RedlockBuilder {
         /// leaders.
         owner(label: impl Into<String>) => owner = Some(label.into());
 
-        /// Time to live of a lease, in whole milliseconds; from 10 ms to `max_ttl`. Each lock may
+        /// Time to live of a lease, in whole milliseconds; from 10 ms to `longest_announced_ttl`. Each lock may
         /// set its own TTL.
         ttl(ttl: Duration) => ttl = ttl;
 
         /// The longest TTL that any lock may request; from 10 ms to 24 h. A node that may have lost
-        /// locks is in quarantine for a little longer than the largest `max_ttl` of all clients of
+        /// locks is in quarantine for a little longer than the largest `longest_announced_ttl` of all clients of
         /// the nodes, up to 20 s.
         max_ttl(max_ttl: Duration) => max_ttl = max_ttl;
 
@@ -334,7 +334,7 @@ impl RedlockBuilder {
         /// Whether leases are renewed while they are held. The first renewal is sent after a third
         /// of the TTL, or after 6.7 s if that is earlier, and is retried until the deadline.
         /// Without renewal, a lease expires one TTL after it was acquired or last extended.
-        keep_alive(keep_alive: bool) => values.keep.alive = keep_alive;
+        keep_alive(keep_alive: bool) => values.keep.keep_alive = keep_alive;
 
         /// The maximum time for which a lock may be held; at least 10 ms. After this time the lock
         /// is released, and its holder sees a loss. The limit bounds how long a hung holder, whose
@@ -376,7 +376,7 @@ impl RedlockBuilder {
         /// that it holds no locks. Intended for tests that start a server, and for development. **A
         /// node that has lost its data has no record either, and two clients can then hold one lock
         /// at the same time.** Nodes with a record are not affected.
-        dangerous_no_locks_on_new_nodes() => values.new_nodes = NewNodes::Free;
+        dangerous_no_locks_on_new_nodes() => values.new_nodes = NewNodeAssumption::HoldNoLocks;
 
         /// The maximum total time that `lock` waits; zero means a single attempt.
         max_wait(max_wait: Duration) => values.max_wait = max_wait;
@@ -397,7 +397,7 @@ impl RedlockBuilder {
     }
 
     /// Makes the client read-only, for monitoring and tools. A read-only client announces neither
-    /// its node list nor its `max_ttl`, so it may list only some of the nodes, or different nodes
+    /// its node list nor its `longest_announced_ttl`, so it may list only some of the nodes, or different nodes
     /// than the clients that acquire locks. If it announced such a list, other clients would
     /// conclude that a node was replaced, and ignore that node's votes for a while.
     ///
@@ -426,8 +426,9 @@ impl RedlockBuilder {
             origins: &self.origins,
             errors: std::mem::take(&mut self.errors),
         };
-        let nodes = nodes::parse_all(&self.nodes, &self.next_nodes, &self.common, &mut errors);
-        let quorum = self.joint_quorum(nodes.as_ref(), &mut errors);
+        let nodes =
+            nodes::parse_node_lists(&self.nodes, &self.next_nodes, &self.common, &mut errors);
+        let quorum = self.build_quorum(nodes.as_ref(), &mut errors);
         self.check_ranges(&mut errors);
         let owner = errors.ok_or_record(settings::parse_owner(self.owner));
         let key_prefix = errors.ok_or_record(settings::parse_prefix(&self.key_prefix));
@@ -437,7 +438,7 @@ impl RedlockBuilder {
             return Err(errors.into_sorted());
         };
         Ok(Settings {
-            all_nodes_local: nodes.iter().all(|node| node.location.is_this_machine()),
+            all_nodes_local: nodes.iter().all(|node| node.location.is_loopback()),
             nodes,
             quorum,
             ttl: Ttl::from_duration(self.ttl),
@@ -455,7 +456,7 @@ impl RedlockBuilder {
 
     /// Builds the quorum that a lock needs: a quorum of the current node list, and of the next list
     /// if there is one.
-    fn joint_quorum(
+    fn build_quorum(
         &self,
         nodes: Option<&ParsedNodes>,
         errors: &mut ErrorCollector<'_>,
@@ -470,7 +471,7 @@ impl RedlockBuilder {
                 expected: "given together with next_nodes",
             });
         }
-        errors.ok_or_record(nodes?.quorum(present?, self.next_quorum))
+        errors.ok_or_record(nodes?.joint_quorum(present?, self.next_quorum))
     }
 
     /// Checks the numeric settings against their bounds.
@@ -478,12 +479,12 @@ impl RedlockBuilder {
         let values = &self.values;
         let bound = format!("between {:?} and {LONGEST_LEASE:?}", Ttl::MIN);
         let is_in_range = (Ttl::MIN..=LONGEST_LEASE).contains(&self.max_ttl);
-        errors.ok_or_record(check("max_ttl", self.max_ttl, is_in_range, bound));
+        errors.ok_or_record(ensure_in_range("max_ttl", self.max_ttl, is_in_range, bound));
 
         let factor = values.drift.factor;
         let bound = format!("at least 0 and below {DRIFT_FACTOR_MAX}");
         let is_in_range = (0.0..DRIFT_FACTOR_MAX).contains(&factor);
-        errors.ok_or_record(check(
+        errors.ok_or_record(ensure_in_range(
             "clock_drift_factor",
             format_args!("{factor}"),
             is_in_range,
@@ -494,11 +495,16 @@ impl RedlockBuilder {
             ("max_clock_skew", values.max_clock_skew),
             ("connect_timeout", values.connect_timeout),
         ] {
-            errors.ok_or_record(check(setting, value, !value.is_zero(), "above zero"));
+            errors.ok_or_record(ensure_in_range(
+                setting,
+                value,
+                !value.is_zero(),
+                "above zero",
+            ));
         }
         errors.ok_or_record(values.check_retention());
         let max_ttl = Ttl::from_duration(self.max_ttl);
-        errors.ok_or_record(LeaseTerms::check(
+        errors.ok_or_record(LeaseTerms::new_checked(
             max_ttl,
             values.drift,
             self.ttl,
@@ -508,7 +514,7 @@ impl RedlockBuilder {
         let timeout = values.node_timeout;
         let bound = format!("above zero and below the ttl of {:?}", self.ttl);
         let is_in_range = !timeout.is_zero() && timeout < self.ttl;
-        errors.ok_or_record(check("node_timeout", timeout, is_in_range, bound));
+        errors.ok_or_record(ensure_in_range("node_timeout", timeout, is_in_range, bound));
         errors.ok_or_record(values.keep.check());
         self.check_retry(errors);
     }
@@ -523,12 +529,17 @@ impl RedlockBuilder {
                 self.origins.origin_of(setting),
                 SettingOrigin::Default | SettingOrigin::Code
             );
-            errors.ok_or_record(check(setting, format_args!("given"), is_left_out, bound));
+            errors.ok_or_record(ensure_in_range(
+                setting,
+                format_args!("given"),
+                is_left_out,
+                bound,
+            ));
         }
     }
 
     /// Like [`settings`](Self::settings), but returns only the first error.
-    pub(crate) fn validate(self) -> Result<Settings, SettingsError> {
+    pub(crate) fn settings_or_first_error(self) -> Result<Settings, SettingsError> {
         // The list is never empty; the fallback only satisfies the type.
         self.settings()
             .map_err(|errors| errors.into_iter().next().unwrap_or(SettingsError::NoNodes))

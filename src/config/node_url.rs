@@ -12,18 +12,18 @@ use crate::error::SettingsError;
 /// The scheme suffix of a URL whose hosts are sentinels.
 const SENTINEL_SUFFIX: &str = "+sentinel";
 
-const EXPECTED: &str = "redis://[user:password@]host[:port][/db]";
-const EXPECTED_BY_SENTINEL: &str =
+const URL_SYNTAX: &str = "redis://[user:password@]host[:port][/db]";
+const SENTINEL_URL_SYNTAX: &str =
     "redis+sentinel://[user:password@]host[:port],host[:port],host[:port]/service[/db]";
 
 /// The error text for a URL with a `/`, `?` or `#` before its last `@`. Such a character ends the
 /// address, so the beginning of the password would be parsed as a host or a port.
-const NOT_ENCODED: &str = "in the user or password, write # as %23, / as %2F, ? as %3F and @ as %40, because they end the address";
+const NOT_ENCODED_PROBLEM: &str = "in the user or password, write # as %23, / as %2F, ? as %3F and @ as %40, because they end the address";
 
 /// The error text for a string that contains several URLs, as an environment variable does.
-const SEVERAL_URLS: &str = "several URLs are in one text; write commas between them in REDLOCK_NODES or a flag, and make a list in code or a file, as by `split(',')`";
+const SEVERAL_URLS_PROBLEM: &str = "several URLs are in one text; write commas between them in REDLOCK_NODES or a flag, and make a list in code or a file, as by `split(',')`";
 
-const SEVERAL_HOSTS: &str =
+const SEVERAL_HOSTS_PROBLEM: &str =
     "the host has a comma in it; each URL is one server, and begins with redis://";
 
 /// A URL's scheme, which selects plain TCP or TLS.
@@ -68,11 +68,11 @@ impl NodeUrl {
         let url = format!("URL number {number}");
         let mut further = rest.split([',', ' ', ';', '\n']).skip(1);
         if further.any(|part| part.starts_with("redis") && part.contains("://")) {
-            return Err(url_error(&scheme, url, SEVERAL_URLS));
+            return Err(url_error(&scheme, url, SEVERAL_URLS_PROBLEM));
         }
         let before = rest.rsplit_once('@').map_or("", |(before, _)| before);
         if before.contains(['/', '?', '#']) {
-            return Err(url_error(&scheme, url, NOT_ENCODED));
+            return Err(url_error(&scheme, url, NOT_ENCODED_PROBLEM));
         }
         match scheme.strip_suffix(SENTINEL_SUFFIX) {
             // The hosts are not shown, because they may be part of a password with an unexpected
@@ -82,14 +82,14 @@ impl NodeUrl {
             // Without this case, the parser would read `localhost` in `localhost:6379` as the
             // scheme.
             None if scheme.is_empty() => Err(url_error(&scheme, url, "redis:// is missing")),
-            None => Self::parse_fixed(text).map_err(|problem| {
+            None => Self::parse_direct(text).map_err(|problem| {
                 let address = redacted_address(text).unwrap_or_default();
                 url_error(&scheme, url + &address, &problem)
             }),
         }
     }
 
-    fn parse_fixed(text: &str) -> Result<Self, String> {
+    fn parse_direct(text: &str) -> Result<Self, String> {
         let url = Url::parse(text).map_err(|error| explain_parse_error(text, error))?;
         let scheme = Scheme::parse(url.scheme());
         let scheme = scheme.ok_or_else(|| format!("scheme {:?} is not supported", url.scheme()))?;
@@ -114,7 +114,7 @@ impl NodeUrl {
         // path.
         let url = Url::parse(&format!("redis://{user}@host/{path}"))
             .map_err(|_| "the user or the password before the @ has to be percent-encoded")?;
-        Self::new(scheme, Location::sentinel(hosts, service)?, &url)
+        Self::new(scheme, Location::parse_sentinel(hosts, service)?, &url)
     }
 
     /// Creates a node with the user, password and database of `url`.
@@ -127,12 +127,16 @@ impl NodeUrl {
         if url.query().is_some() || url.fragment().is_some() {
             return Err("parameters are not supported");
         }
-        let username = Some(decode(url.username())?).filter(|name| !name.is_empty());
-        let password = url.password().map(decode).transpose()?.map(Password::known);
+        let username = Some(percent_decode(url.username())?).filter(|name| !name.is_empty());
+        let password = url
+            .password()
+            .map(percent_decode)
+            .transpose()?
+            .map(Password::from_text);
         let name = if db == 0 {
-            location.name()
+            location.default_name()
         } else {
-            format!("{}/{db}", location.name())
+            format!("{}/{db}", location.default_name())
         };
         Ok(Self {
             name: name.into(),
@@ -173,7 +177,7 @@ impl NodeUrl {
             self.scheme_name(),
             self.location.format_for_url()
         );
-        if *self.name == format!("{}{db}", self.location.name()) {
+        if *self.name == format!("{}{db}", self.location.default_name()) {
             url
         } else {
             format!("{} = {url}", self.name)
@@ -181,7 +185,7 @@ impl NodeUrl {
     }
 
     /// Builds an error about this node, for options that are set outside of its URL.
-    pub(super) fn error(&self, number: usize, problem: &str) -> SettingsError {
+    pub(super) fn settings_error(&self, number: usize, problem: &str) -> SettingsError {
         url_error(&self.scheme_name(), self.error_label(number), problem)
     }
 
@@ -190,7 +194,7 @@ impl NodeUrl {
         format!(
             "URL number {number} ({}://{})",
             self.scheme_name(),
-            self.location.name()
+            self.location.default_name()
         )
     }
 
@@ -198,7 +202,7 @@ impl NodeUrl {
     /// TLS.
     pub(super) fn sends_password_unencrypted(&self) -> bool {
         let has_one = self.credentials.password.is_some() || self.sentinel.password.is_some();
-        self.scheme == Scheme::Plain && has_one && !self.location.is_this_machine()
+        self.scheme == Scheme::Plain && has_one && !self.location.is_loopback()
     }
 
     fn scheme_name(&self) -> String {
@@ -212,7 +216,7 @@ impl NodeUrl {
     }
 }
 
-fn decode(part: &str) -> Result<String, &'static str> {
+fn percent_decode(part: &str) -> Result<String, &'static str> {
     let decoded = percent_encoding::percent_decode_str(part).decode_utf8();
     let decoded = decoded.map_err(|_| "user and password must be UTF-8")?;
     Ok(decoded.into_owned())
@@ -222,9 +226,9 @@ fn decode(part: &str) -> Result<String, &'static str> {
 /// in the message.
 fn url_error(scheme: &str, url: String, problem: &str) -> SettingsError {
     let expected = if scheme.ends_with(SENTINEL_SUFFIX) {
-        EXPECTED_BY_SENTINEL
+        SENTINEL_URL_SYNTAX
     } else {
-        EXPECTED
+        URL_SYNTAX
     };
     SettingsError::NodeUrl {
         url,
@@ -287,7 +291,7 @@ impl Address {
             .filter(|host| !host.is_empty())
             .ok_or("the host is missing")?;
         if host.contains(',') {
-            return Err(SEVERAL_HOSTS);
+            return Err(SEVERAL_HOSTS_PROBLEM);
         }
         let port = url.port().unwrap_or(default_port);
         if port == 0 {
@@ -314,7 +318,7 @@ impl Address {
 
 impl Location {
     /// Parses a Sentinel location. `hosts` has the form `host[:port],host[:port]`.
-    pub(super) fn sentinel(hosts: &str, service: &str) -> Result<Self, &'static str> {
+    pub(super) fn parse_sentinel(hosts: &str, service: &str) -> Result<Self, &'static str> {
         let sentinels = hosts.split(',').map(|host| {
             let url = Url::parse(&format!("redis://{host}"))
                 .map_err(|_| "a sentinel's host or port is wrong")?;
@@ -342,7 +346,7 @@ impl Location {
     }
 
     /// The default name of a node at this location, for messages.
-    pub(super) fn name(&self) -> String {
+    pub(super) fn default_name(&self) -> String {
         match self {
             Self::Fixed(address) => address.host_and_port(),
             Self::Sentinel { sentinels, service } => {
@@ -364,7 +368,7 @@ impl Location {
     }
 
     /// Whether all hosts of this location are `localhost` or loopback addresses.
-    pub(crate) fn is_this_machine(&self) -> bool {
+    pub(crate) fn is_loopback(&self) -> bool {
         self.hosts().all(|host| {
             let address = host.parse::<IpAddr>();
             host == "localhost" || address.is_ok_and(|address| address.is_loopback())
@@ -411,7 +415,7 @@ fn explain_parse_error(text: &str, error: ParseError) -> String {
     if error == ParseError::RelativeUrlWithoutBase {
         "something is before redis://, such as a quote or a bracket; take it away".to_owned()
     } else if address.contains(',') {
-        SEVERAL_HOSTS.to_owned()
+        SEVERAL_HOSTS_PROBLEM.to_owned()
     } else if address.parse::<Ipv6Addr>().is_ok() {
         "an IPv6 address needs brackets, as in redis://[::1]:6379".to_owned()
     } else {

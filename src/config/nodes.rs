@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::node_url::Scheme;
 use super::origins::ErrorCollector;
-use super::settings::{check, check_label};
+use super::settings::{check_label, ensure_in_range};
 #[cfg(feature = "tls")]
-use super::tls::{TlsClient, TlsClients};
+use super::tls::{TlsClient, TlsClientCache};
 use super::{Credentials, Location, NodeUrl, Password};
 use crate::error::{SettingOrigin, SettingsError};
 use crate::protocol::{NODES_MAX, Quorum, QuorumError, QuorumSize};
@@ -89,7 +89,7 @@ impl NodeOptions {
 
         /// The password of this node, overriding the client's password for all nodes. Cannot be
         /// combined with a password in the URL.
-        password(password: impl Into<String>) => own.credentials.password = Some(Password::known(password));
+        password(password: impl Into<String>) => own.credentials.password = Some(Password::from_text(password));
     }
 
     /// As [`RedlockBuilder::credentials`](crate::RedlockBuilder::credentials), for this node.
@@ -99,7 +99,7 @@ impl NodeOptions {
         T: Future<Output = Result<Login, E>> + Send + 'static,
         E: Display,
     {
-        self.own.credentials.password = Some(Password::provided(provider));
+        self.own.credentials.password = Some(Password::from_provider(provider));
         self
     }
 
@@ -108,7 +108,7 @@ impl NodeOptions {
         sentinel_username(username: impl Into<String>) => own.sentinel.username = Some(username.into());
 
         /// The password on this node's sentinels.
-        sentinel_password(password: impl Into<String>) => own.sentinel.password = Some(Password::known(password));
+        sentinel_password(password: impl Into<String>) => own.sentinel.password = Some(Password::from_text(password));
     }
 
     /// As [`RedlockBuilder::sentinel_credentials`](crate::RedlockBuilder::sentinel_credentials),
@@ -119,7 +119,7 @@ impl NodeOptions {
         T: Future<Output = Result<Login, E>> + Send + 'static,
         E: Display,
     {
-        self.own.sentinel.password = Some(Password::provided(provider));
+        self.own.sentinel.password = Some(Password::from_provider(provider));
         self
     }
 
@@ -193,18 +193,18 @@ pub(super) struct ParsedNodes {
 
 /// Parses both node lists. Records the errors of all nodes, each with its origin, and returns
 /// `None` if any node is invalid.
-pub(super) fn parse_all(
+pub(super) fn parse_node_lists(
     nodes: &[NodeOptions],
     next_nodes: &[NodeOptions],
     common: &ConnectOptions,
     errors: &mut ErrorCollector<'_>,
 ) -> Option<ParsedNodes> {
     let mut parsed = ParsedNodes::default();
-    let mut clients = TlsClients::default();
+    let mut clients = TlsClientCache::default();
     let mut is_wrong = false;
     let numbers = (1..=nodes.len()).chain(1..=next_nodes.len());
     for (i, (options, number)) in nodes.iter().chain(next_nodes).zip(numbers).enumerate() {
-        let node = parse(number, options, common, &mut clients);
+        let node = parse_node(number, options, common, &mut clients);
         let Err(error) = node.and_then(|node| parsed.add(node, i >= nodes.len())) else {
             continue;
         };
@@ -220,7 +220,7 @@ pub(super) fn parse_all(
         return None;
     }
     if !parsed.nodes.is_empty() {
-        errors.ok_or_record(common.check_used(&parsed.nodes, common_setting_name));
+        errors.ok_or_record(common.reject_unused(&parsed.nodes, common_setting_name));
     }
     Some(parsed)
 }
@@ -250,7 +250,7 @@ impl ParsedNodes {
             }
             Some(_) => {
                 return Err(SettingsError::DuplicateNode {
-                    node: node.location.name(),
+                    node: node.location.default_name(),
                 });
             }
         };
@@ -262,7 +262,7 @@ impl ParsedNodes {
 
     /// Combines `present`, the quorum of the current list, with a quorum of the next list if there
     /// is one.
-    pub(super) fn quorum(
+    pub(super) fn joint_quorum(
         &self,
         present: Quorum,
         next_size: QuorumSize,
@@ -287,10 +287,10 @@ impl ParsedNodes {
             },
         })?;
         let bound = "other nodes, or another next_quorum";
-        check(
+        ensure_in_range(
             "next_nodes",
             format_args!("the same as nodes"),
-            !joint.next_equals_present(),
+            !joint.next_equals_current(),
             bound,
         )?;
         Ok(joint)
@@ -320,20 +320,20 @@ pub(super) fn common_setting_name(own: &'static str) -> &'static str {
     not(feature = "tls"),
     expect(unused_variables, reason = "clients are those of TLS")
 )]
-fn parse(
+fn parse_node(
     number: usize,
     options: &NodeOptions,
     common: &ConnectOptions,
-    clients: &mut TlsClients,
+    clients: &mut TlsClientCache,
 ) -> Result<NodeUrl, SettingsError> {
     let own = &options.own;
     let mut node = NodeUrl::parse(number, options.url.reveal())?;
-    node.credentials = credentials(number, &node, &own.credentials, &common.credentials)?;
-    own.check_used(std::slice::from_ref(&node), |own| own)?;
+    node.credentials = resolve_credentials(number, &node, &own.credentials, &common.credentials)?;
+    own.reject_unused(std::slice::from_ref(&node), |own| own)?;
     if matches!(node.location, Location::Sentinel { .. }) {
         node.sentinel = own
             .sentinel
-            .or_common(&common.sentinel, "nodes.sentinel_username")?;
+            .resolve_with_common(&common.sentinel, "nodes.sentinel_username")?;
     }
     if let Some(name) = &options.name {
         check_label("nodes.name", name, NAME_BYTES_MAX)?;
@@ -347,14 +347,15 @@ fn parse(
             feature: "tls",
         });
         #[cfg(feature = "tls")]
-        (node.transport = Transport::Tls(clients.client(&node.location, &own.tls, &common.tls)?));
+        (node.transport =
+            Transport::Tls(clients.build_client(&node.location, &own.tls, &common.tls)?));
     }
     Ok(node)
 }
 
 /// Resolves a node's credentials from its URL and its own options, falling back to the credentials
 /// for all nodes.
-fn credentials(
+fn resolve_credentials(
     number: usize,
     node: &NodeUrl,
     own: &Credentials,
@@ -362,18 +363,18 @@ fn credentials(
 ) -> Result<Credentials, SettingsError> {
     let in_url = &node.credentials;
     if own.username.is_some() && in_url.username.is_some() {
-        return Err(node.error(number, "the user is given both in the URL and beside it"));
+        return Err(node.settings_error(number, "the user is given both in the URL and beside it"));
     }
     if own.password.is_some() && in_url.password.is_some() {
         let problem = "the password is given both in the URL and beside it";
-        return Err(node.error(number, problem));
+        return Err(node.settings_error(number, problem));
     }
-    let login = own.or(in_url);
+    let login = own.with_fallback(in_url);
     login
-        .or_common(common, "nodes.username")
+        .resolve_with_common(common, "nodes.username")
         .map_err(|error| {
             if login.username.is_some() {
-                node.error(
+                node.settings_error(
                     number,
                     "a user needs a password; a password alone has a colon before it, as in redis://:password@host",
                 )
@@ -393,7 +394,7 @@ pub(crate) enum Transport {
 
 #[cfg(not(feature = "tls"))]
 #[derive(Default)]
-struct TlsClients {}
+struct TlsClientCache {}
 
 /// The TLS options of one node, or of all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -407,7 +408,7 @@ pub(crate) struct TlsOptions {
 impl ConnectOptions {
     /// Rejects options that none of `nodes` uses, because the user expects them to have an effect,
     /// such as encryption. `name` maps the per-node name of a setting to the name to report.
-    fn check_used(
+    fn reject_unused(
         &self,
         nodes: &[NodeUrl],
         name: fn(&'static str) -> &'static str,
@@ -423,7 +424,7 @@ impl ConnectOptions {
             ("nodes.tls_server_name", tls.server_name.clone()),
         ];
         if !nodes.iter().any(|node| node.scheme == Scheme::Tls) {
-            check_unset(
+            reject_if_set(
                 name,
                 of_tls,
                 "given for rediss:// URLs only, and there is none",
@@ -439,7 +440,7 @@ impl ConnectOptions {
         ];
         let mut locations = nodes.iter().map(|node| &node.location);
         if !locations.any(|location| matches!(location, Location::Sentinel { .. })) {
-            check_unset(
+            reject_if_set(
                 name,
                 of_sentinels,
                 "given for redis+sentinel:// URLs only, and there is none",
@@ -450,7 +451,7 @@ impl ConnectOptions {
 }
 
 /// Returns an error for the first of `options` that is set.
-fn check_unset<const N: usize>(
+fn reject_if_set<const N: usize>(
     name: fn(&'static str) -> &'static str,
     options: [(&'static str, Option<String>); N],
     expected: &'static str,

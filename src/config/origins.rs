@@ -35,7 +35,7 @@ impl SettingOrigins {
     }
 
     #[cfg(feature = "config")]
-    pub(super) fn is_given(&self, setting: &str) -> bool {
+    pub(super) fn is_set_explicitly(&self, setting: &str) -> bool {
         self.0
             .get(base_setting_name(setting))
             .is_some_and(|(given, _)| *given == setting)
@@ -54,7 +54,7 @@ impl SettingOrigins {
         if *own != SettingOrigin::Default {
             return error.with_origin(own);
         }
-        let others = dependencies(error.setting()).iter();
+        let others = bound_dependencies(error.setting()).iter();
         let mut causes = others.map(|other| self.origin_of(other));
         let Some(cause) = causes.find(|origin| **origin != SettingOrigin::Default) else {
             return error;
@@ -79,7 +79,7 @@ fn is_about_a_whole_file(error: &SettingsError) -> bool {
     )
 }
 
-fn dependencies(setting: &str) -> &'static [&'static str] {
+fn bound_dependencies(setting: &str) -> &'static [&'static str] {
     DEPENDENCIES
         .iter()
         .find(|(name, _)| *name == setting)
@@ -105,7 +105,7 @@ impl ErrorCollector<'_> {
             // The nodes may be listed in the file that could not be read or parsed.
             return;
         }
-        let mut others = dependencies(setting).iter();
+        let mut others = bound_dependencies(setting).iter();
         if !self.has_error_for(setting) && !others.any(|other| self.has_error_for(other)) {
             self.errors.push(self.origins.attach_origin(error));
         }

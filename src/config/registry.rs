@@ -11,7 +11,7 @@
 //! `setters!`
 //!    row with the same name, a line in the table of defaults, and the bounds check. A setting that
 //!    each node can override is a field of [`ConnectOptions`] instead, and its row uses
-//!    [`Access::OfNode`].
+//!    [`SettingAccessors::OfNode`].
 //! 4. Add a line to `DEPENDENCIES` in `origins.rs` if its bounds depend on other settings.
 //! 5. Add invalid values to `tests/bad_input.rs`, and a line to the changelog.
 
@@ -19,35 +19,35 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::nodes::{ConnectOptions, common_setting_name};
-use super::settings::{Values, unused_retry_settings};
+use super::settings::{PlainSettings, unused_retry_settings};
 use super::sources::RawValue;
 use super::{Credentials, Fencing, Password, RedlockBuilder, Settings};
 use crate::error::SettingsError;
 use crate::protocol::{ListQuorum, QuorumSize, Strategy};
-use crate::types::{Eviction, GuardMode, NewNodes};
+use crate::types::{Eviction, GuardMode, NewNodeAssumption};
 
-use Access::{OfNode, Other, Time, YesOrNo};
-use Field::{Login, Path, Text};
+use NodeOptionField::{Login, Path, Text};
+use SettingAccessors::{OfNode, Other, Time, YesOrNo};
 
 /// The default prefix of the environment variables that are settings.
-pub(super) const PREFIX: &str = "REDLOCK_";
+pub(super) const VARIABLE_PREFIX: &str = "REDLOCK_";
 
 /// A settings file with all settings and their descriptions.
-const EXAMPLE: &str = include_str!("../../redlock.example.toml");
+const EXAMPLE_FILE: &str = include_str!("../../redlock.example.toml");
 
 /// One setting, with the description that the example file and the documentation show.
 #[derive(Debug)]
-pub struct Setting(&'static str, Access);
+pub struct Setting(&'static str, SettingAccessors);
 
 /// The functions that set and show a setting. The shown value is `None` if the setting does not
 /// apply.
 #[derive(Debug)]
-enum Access {
-    Time(fn(&mut Values) -> &mut Duration),
-    YesOrNo(fn(&mut Values, bool), fn(&Values) -> bool),
+enum SettingAccessors {
+    Time(fn(&mut PlainSettings) -> &mut Duration),
+    YesOrNo(fn(&mut PlainSettings, bool), fn(&PlainSettings) -> bool),
     /// A setting for all nodes that a node's table can override. The registry and messages about a
     /// single node use the per-node name, which begins with `nodes.`.
-    OfNode(Field),
+    OfNode(NodeOptionField),
     Other(
         fn(&mut RedlockBuilder, &RawValue<'_>) -> Result<(), SettingsError>,
         fn(&Settings) -> Option<String>,
@@ -56,7 +56,7 @@ enum Access {
 
 /// An accessor for the field of a setting that each node can override.
 #[derive(Debug)]
-pub(super) enum Field {
+pub(super) enum NodeOptionField {
     Text(fn(&mut ConnectOptions) -> &mut Option<String>),
     Path(fn(&mut ConnectOptions) -> &mut Option<PathBuf>),
     /// The password of these credentials, which several settings can supply.
@@ -73,7 +73,7 @@ impl Setting {
     /// descriptions.
     #[must_use]
     pub fn example_file() -> String {
-        EXAMPLE.to_owned()
+        EXAMPLE_FILE.to_owned()
     }
 
     /// The setting's name in files, such as `ttl` or `retry.first`. The environment variable is
@@ -86,7 +86,7 @@ impl Setting {
     /// An example value in TOML syntax: the default, if that is a plain value.
     #[must_use]
     pub fn example(&self) -> String {
-        self.example_field(&self.assignment()).to_owned()
+        self.example_field(&self.assignment_prefix()).to_owned()
     }
 
     /// The default, in words if it is not a plain value.
@@ -122,13 +122,13 @@ impl Setting {
     /// Returns the text after `label` in the setting's six lines of the example file. The first
     /// line has no label.
     fn example_field(&self, label: &str) -> &'static str {
-        let lines: Vec<_> = EXAMPLE
+        let lines: Vec<_> = EXAMPLE_FILE
             .lines()
             .map(|line| line.trim_start_matches("# "))
             .collect();
         let mut described = lines
             .windows(6)
-            .filter(|six| six[5].starts_with(&self.assignment()));
+            .filter(|six| six[5].starts_with(&self.assignment_prefix()));
         let line = described
             .next()
             .and_then(|six| six.iter().find_map(|line| line.strip_prefix(label)));
@@ -136,30 +136,31 @@ impl Setting {
     }
 
     /// The beginning of the setting's assignment in a file, such as `ttl = `.
-    fn assignment(&self) -> String {
+    fn assignment_prefix(&self) -> String {
         format!("{} = ", self.name().trim_start_matches("retry."))
     }
 
     /// The name of the setting's environment variable.
     #[must_use]
     pub fn variable(&self) -> String {
-        self.variable_with(PREFIX)
+        self.variable_with_prefix(VARIABLE_PREFIX)
     }
 
-    pub(super) fn variable_with(&self, prefix: &str) -> String {
+    pub(super) fn variable_with_prefix(&self, prefix: &str) -> String {
         format!(
             "{prefix}{}",
             self.name().to_ascii_uppercase().replace('.', "__")
         )
     }
 
-    pub(super) fn find(name: &str) -> Option<&'static Self> {
+    pub(super) fn find_by_name(name: &str) -> Option<&'static Self> {
         Self::all().find(|setting| setting.name() == name)
     }
 
     /// Returns the settings that a node's table can override, with their per-node names
     /// (`nodes.*`).
-    pub(super) fn per_node() -> impl Iterator<Item = (&'static str, &'static Field)> {
+    pub(super) fn per_node_settings()
+    -> impl Iterator<Item = (&'static str, &'static NodeOptionField)> {
         Self::all().filter_map(|Self(name, access)| {
             if let OfNode(field) = access {
                 Some((*name, field))
@@ -175,8 +176,8 @@ impl Setting {
         given: &RawValue<'_>,
     ) -> Result<(), SettingsError> {
         match &self.1 {
-            Time(field) => *field(&mut builder.values) = given.duration()?,
-            YesOrNo(set, _) => set(&mut builder.values, given.boolean()?),
+            Time(field) => *field(&mut builder.values) = given.parse_duration()?,
+            YesOrNo(set, _) => set(&mut builder.values, given.parse_bool()?),
             OfNode(field) => field.set(&mut builder.common, given)?,
             Other(set, _) => set(builder, given)?,
         }
@@ -185,7 +186,7 @@ impl Setting {
 
     /// The effective value, written as in a file but without quotes; `None` where the setting does
     /// not apply.
-    pub(super) fn show(&self, settings: &Settings) -> Option<String> {
+    pub(super) fn format_value(&self, settings: &Settings) -> Option<String> {
         let mut values = settings.values;
         if unused_retry_settings(values.retry.strategy)
             .0
@@ -205,27 +206,27 @@ impl Setting {
             // alternatives.
             OfNode(Login(_)) => settings
                 .origins
-                .is_given(self.name())
+                .is_set_explicitly(self.name())
                 .then(|| "***".to_owned()),
             Other(_, show) => show(settings),
         }
     }
 }
 
-impl Field {
+impl NodeOptionField {
     pub(super) fn set(
         &self,
         node: &mut ConnectOptions,
         given: &RawValue<'_>,
     ) -> Result<(), SettingsError> {
         match self {
-            Text(field) => *field(node) = Some(given.text()?.to_owned()),
-            Path(field) => *field(node) = Some(given.path()?),
+            Text(field) => *field(node) = Some(given.require_str()?.to_owned()),
+            Path(field) => *field(node) = Some(given.resolve_path()?),
             Login(login) => {
                 // If the password cannot be read, an empty one is set, so that the error does not
                 // cause a second one about a user without a password.
-                login(node).password = Some(Password::known(""));
-                login(node).password = Some(given.password()?);
+                login(node).password = Some(Password::from_text(""));
+                login(node).password = Some(given.resolve_password()?);
             }
         }
         Ok(())
@@ -238,8 +239,8 @@ static ALL: [Setting; 40] = [
     Setting(
         "nodes",
         Other(
-            |it, given| given.nodes().map(|nodes| it.nodes = nodes),
-            |it| Some(format_nodes(it, it.quorum.present())),
+            |it, given| given.parse_node_list().map(|nodes| it.nodes = nodes),
+            |it| Some(format_nodes(it, it.quorum.current_list())),
         ),
     ),
     Setting(
@@ -279,17 +280,17 @@ static ALL: [Setting; 40] = [
         Other(
             |it, given| {
                 given
-                    .count()
+                    .parse_count()
                     .map(|nodes| it.quorum = QuorumSize::Exactly(nodes))
             },
-            |it| Some(it.quorum.present().needed().to_string()),
+            |it| Some(it.quorum.current_list().needed().to_string()),
         ),
     ),
     Setting(
         "next_nodes",
         Other(
-            |it, given| given.nodes().map(|nodes| it.next_nodes = nodes),
-            |it| it.quorum.next().map(|list| format_nodes(it, list)),
+            |it, given| given.parse_node_list().map(|nodes| it.next_nodes = nodes),
+            |it| it.quorum.next_list().map(|list| format_nodes(it, list)),
         ),
     ),
     Setting(
@@ -297,23 +298,31 @@ static ALL: [Setting; 40] = [
         Other(
             |it, given| {
                 given
-                    .count()
+                    .parse_count()
                     .map(|nodes| it.next_quorum = QuorumSize::Exactly(nodes))
             },
-            |it| it.quorum.next().map(|list| list.needed().to_string()),
+            |it| it.quorum.next_list().map(|list| list.needed().to_string()),
         ),
     ),
     Setting(
         "key_prefix",
         Other(
-            |it, given| given.text().map(|text| it.key_prefix = text.to_owned()),
+            |it, given| {
+                given
+                    .require_str()
+                    .map(|text| it.key_prefix = text.to_owned())
+            },
             |it| Some(it.key_prefix().to_owned()).filter(|prefix| !prefix.is_empty()),
         ),
     ),
     Setting(
         "owner",
         Other(
-            |it, given| given.text().map(|text| it.owner = Some(text.to_owned())),
+            |it, given| {
+                given
+                    .require_str()
+                    .map(|text| it.owner = Some(text.to_owned()))
+            },
             |it| Some(it.owner.to_string()),
         ),
     ),
@@ -336,14 +345,14 @@ static ALL: [Setting; 40] = [
     Setting(
         "ttl",
         Other(
-            |it, given| given.duration().map(|ttl| it.ttl = ttl),
+            |it, given| given.parse_duration().map(|ttl| it.ttl = ttl),
             |it| Some(format_duration(it.ttl())),
         ),
     ),
     Setting(
         "max_ttl",
         Other(
-            |it, given| given.duration().map(|ttl| it.max_ttl = ttl),
+            |it, given| given.parse_duration().map(|ttl| it.max_ttl = ttl),
             |it| Some(format_duration(it.max_ttl())),
         ),
     ),
@@ -351,7 +360,7 @@ static ALL: [Setting; 40] = [
         "min_validity",
         Other(
             |it, given| {
-                let time = given.duration();
+                let time = given.parse_duration();
                 time.map(|time| it.values.min_validity = Some(time))
             },
             |it| Some(format_duration(it.min_validity())),
@@ -360,7 +369,11 @@ static ALL: [Setting; 40] = [
     Setting(
         "clock_drift_factor",
         Other(
-            |it, given| given.ratio().map(|factor| it.values.drift.factor = factor),
+            |it, given| {
+                given
+                    .parse_ratio()
+                    .map(|factor| it.values.drift.factor = factor)
+            },
             |it| Some(it.values.drift.factor.to_string()),
         ),
     ),
@@ -369,13 +382,13 @@ static ALL: [Setting; 40] = [
     Setting("connect_timeout", Time(|it| &mut it.connect_timeout)),
     Setting(
         "keep_alive",
-        YesOrNo(|it, yes| it.keep.alive = yes, |it| it.keep.alive),
+        YesOrNo(|it, yes| it.keep.keep_alive = yes, |it| it.keep.keep_alive),
     ),
     Setting(
         "max_hold",
         Other(
             |it, given| {
-                let time = given.duration();
+                let time = given.parse_duration();
                 time.map(|time| it.values.keep.max_hold = Some(time))
             },
             |it| it.values.keep.max_hold.map(format_duration),
@@ -393,7 +406,7 @@ static ALL: [Setting; 40] = [
         "fence_retention",
         Other(
             |it, given| {
-                let time = given.duration();
+                let time = given.parse_duration();
                 time.map(|time| it.values.fence_retention = Some(time))
             },
             |it| Some(format_duration(it.values.fence_retention())),
@@ -431,12 +444,12 @@ static ALL: [Setting; 40] = [
         YesOrNo(
             |it, yes| {
                 it.new_nodes = if yes {
-                    NewNodes::Free
+                    NewNodeAssumption::HoldNoLocks
                 } else {
-                    NewNodes::Unknown
+                    NewNodeAssumption::Unknown
                 }
             },
-            |it| it.new_nodes == NewNodes::Free,
+            |it| it.new_nodes == NewNodeAssumption::HoldNoLocks,
         ),
     ),
     Setting("max_wait", Time(|it| &mut it.max_wait)),
@@ -444,7 +457,7 @@ static ALL: [Setting; 40] = [
         "retry.strategy",
         Other(
             |it, given| {
-                let name = given.text()?.to_ascii_lowercase();
+                let name = given.require_str()?.to_ascii_lowercase();
                 let known = STRATEGIES.iter().find(|(known, _)| *known == name);
                 let expected = "\"fifo\", \"exponential\" or \"fixed\"";
                 let (_, strategy) = known.ok_or_else(|| given.malformed_error(expected))?;
@@ -458,13 +471,13 @@ static ALL: [Setting; 40] = [
             },
         ),
     ),
-    Setting("retry.first", Time(|it| &mut it.retry.first)),
+    Setting("retry.first", Time(|it| &mut it.retry.initial_backoff)),
     Setting("retry.longest", Time(|it| &mut it.retry.longest)),
     Setting(
         "retry.attempts",
         Other(
             |it, given| {
-                let attempts = u32::try_from(given.count()?).unwrap_or(0);
+                let attempts = u32::try_from(given.parse_count()?).unwrap_or(0);
                 if attempts == 0 {
                     return Err(given.malformed_error("a whole number from 1 to 4294967295"));
                 }

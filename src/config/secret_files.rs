@@ -42,15 +42,19 @@ pub(super) fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
     // Windows tools save UTF-16, with or without a byte order mark. Without the mark, the zero byte
     // identifies the encoding, because a settings file begins with an ASCII character.
     let text = match &bytes[..] {
-        [0xff, 0xfe, text @ ..] | text @ [1..=127, 0, ..] => utf16(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] | text @ [0, 1..=127, ..] => utf16(text, u16::from_be_bytes),
+        [0xff, 0xfe, text @ ..] | text @ [1..=127, 0, ..] => {
+            utf16_to_string(text, u16::from_le_bytes)
+        }
+        [0xfe, 0xff, text @ ..] | text @ [0, 1..=127, ..] => {
+            utf16_to_string(text, u16::from_be_bytes)
+        }
         _ => String::from_utf8(bytes).ok(),
     };
     text.ok_or_else(|| io::Error::other("not UTF-8; save it as UTF-8"))
 }
 
 #[cfg(feature = "config")]
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
+fn utf16_to_string(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
     let units = bytes
         .chunks(2)
         .map(|pair| pair.try_into().map_or(0xd800, unit));
@@ -59,7 +63,7 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
 
 /// A password or TLS file that is reread on each use, because its content may change.
 #[derive(Clone)]
-pub(crate) struct Rereadable {
+pub(crate) struct ReloadableFile {
     setting: &'static str,
     /// The path as the user wrote it, for messages.
     display_path: String,
@@ -69,7 +73,7 @@ pub(crate) struct Rereadable {
     cached: Option<Vec<u8>>,
 }
 
-impl Rereadable {
+impl ReloadableFile {
     /// Checks that the file exists. A file that can be read only once is read now and cached.
     ///
     /// # Errors
@@ -88,11 +92,12 @@ impl Rereadable {
             bytes_max,
             cached: None,
         };
-        if !this.is_regular()? {
-            this.cached = Some(read_bytes(path, bytes_max).map_err(|error| this.error(&error))?);
+        if !this.is_regular_file()? {
+            this.cached =
+                Some(read_bytes(path, bytes_max).map_err(|error| this.file_error(&error))?);
         }
         // The working directory may have changed by the next read.
-        this.path = std::path::absolute(path).map_err(|error| this.error(&error))?;
+        this.path = std::path::absolute(path).map_err(|error| this.file_error(&error))?;
         Ok(this)
     }
 
@@ -102,19 +107,19 @@ impl Rereadable {
             return Ok(kept.clone());
         }
         // If the file has been replaced by a pipe, opening it would block until a writer appears.
-        if !self.is_regular()? {
-            return Err(self.error(&"not a file any more"));
+        if !self.is_regular_file()? {
+            return Err(self.file_error(&"not a file any more"));
         }
-        read_bytes(&self.path, self.bytes_max).map_err(|error| self.error(&error))
+        read_bytes(&self.path, self.bytes_max).map_err(|error| self.file_error(&error))
     }
 
     /// Reads the password from the file, without a trailing newline. This call blocks.
     #[cfg(feature = "config")]
-    pub(crate) fn secret(&self) -> Result<Secret, SettingsError> {
-        let text = String::from_utf8(self.read()?).map_err(|_| self.error(&"not UTF-8"))?;
+    pub(crate) fn read_password(&self) -> Result<Secret, SettingsError> {
+        let text = String::from_utf8(self.read()?).map_err(|_| self.file_error(&"not UTF-8"))?;
         // Some editors begin a file with a byte order mark.
         let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-        Ok(Secret::new(without_line_end(text).to_owned()))
+        Ok(Secret::new(strip_trailing_newline(text).to_owned()))
     }
 
     /// The name of the setting, and the path as the user wrote it.
@@ -122,12 +127,12 @@ impl Rereadable {
         (self.setting, &self.display_path)
     }
 
-    fn is_regular(&self) -> Result<bool, SettingsError> {
-        let metadata = std::fs::metadata(&self.path).map_err(|error| self.error(&error))?;
+    fn is_regular_file(&self) -> Result<bool, SettingsError> {
+        let metadata = std::fs::metadata(&self.path).map_err(|error| self.file_error(&error))?;
         Ok(metadata.is_file())
     }
 
-    pub(super) fn error(&self, problem: &dyn fmt::Display) -> SettingsError {
+    pub(super) fn file_error(&self, problem: &dyn fmt::Display) -> SettingsError {
         SettingsError::File {
             setting: self.setting,
             path: self.display_path.clone(),
@@ -136,7 +141,7 @@ impl Rereadable {
     }
 }
 
-impl fmt::Debug for Rereadable {
+impl fmt::Debug for ReloadableFile {
     /// Omits the content, which may be secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Rereadable")
@@ -148,7 +153,7 @@ impl fmt::Debug for Rereadable {
 /// Strips one trailing newline, which editors and `echo` append but which is not part of a
 /// password.
 #[cfg(feature = "config")]
-pub(super) fn without_line_end(text: &str) -> &str {
+pub(super) fn strip_trailing_newline(text: &str) -> &str {
     text.strip_suffix('\n')
         .map_or(text, |line| line.strip_suffix('\r').unwrap_or(line))
 }

@@ -13,10 +13,10 @@ use tracing::warn;
 
 use super::nodes::common_setting_name;
 use super::origins::base_setting_name;
-use super::registry::{PREFIX, Setting};
-use super::secret_files::{Rereadable, SECRET_BYTES_MAX, read_text, without_line_end};
+use super::registry::{Setting, VARIABLE_PREFIX};
+use super::secret_files::{ReloadableFile, SECRET_BYTES_MAX, read_text, strip_trailing_newline};
 use super::settings::QUOTED_CHARS_MAX;
-use super::{NodeOptions, Password, RedlockBuilder, check};
+use super::{NodeOptions, Password, RedlockBuilder, ensure_in_range};
 use crate::error::{SettingOrigin, SettingsError};
 use crate::types::Secret;
 
@@ -44,7 +44,7 @@ impl RedlockBuilder {
     /// [`connect`](RedlockBuilder::connect) or [`settings`](RedlockBuilder::settings) with file,
     /// line and column.
     pub fn file(mut self, path: impl AsRef<Path>) -> Self {
-        read(&mut self, path.as_ref());
+        apply_file(&mut self, path.as_ref());
         self
     }
 
@@ -57,14 +57,14 @@ impl RedlockBuilder {
     /// `REDLOCK_CONFIG`, the variables that `redlock run` sets for its command, those of this
     /// project's Docker nodes and tests, and those that Kubernetes adds for services.
     pub fn environment(self) -> Self {
-        self.environment_with_prefix(PREFIX)
+        self.environment_with_prefix(VARIABLE_PREFIX)
     }
 
     /// Like [`environment`](Self::environment), but with `prefix` instead of `REDLOCK_`. With the
     /// prefix `BILLING_LOCK_`, the variable `BILLING_LOCK_TTL` sets `ttl`.
     pub fn environment_with_prefix(mut self, prefix: &str) -> Self {
         let bound = "one character or more, because other variables have names of settings";
-        let checked = check(
+        let checked = ensure_in_range(
             "prefix of the environment",
             prefix,
             !prefix.is_empty(),
@@ -103,7 +103,7 @@ impl RedlockBuilder {
             let value = value.to_str().map(string_value);
             self.apply_value(setting, value.as_ref(), Path::new(""), origin);
         }
-        self.errors.extend(find_conflict(&given));
+        self.errors.extend(find_password_conflict(&given));
         self
     }
 
@@ -112,14 +112,14 @@ impl RedlockBuilder {
     fn setting_for_variable(&mut self, prefix: &str, variable: &str) -> Option<&'static Setting> {
         let name = variable[prefix.len()..].to_ascii_lowercase();
         let name = name.replace("__", ".");
-        let setting = Setting::find(&name);
-        if setting.is_some_and(|setting| setting.variable_with(prefix) == variable) {
+        let setting = Setting::find_by_name(&name);
+        if setting.is_some_and(|setting| setting.variable_with_prefix(prefix) == variable) {
             return setting;
         }
         if let Some(nearest) = closest_setting(&name) {
             self.errors.push(SettingsError::Unknown {
                 name: variable.to_owned(),
-                nearest: Some(nearest.variable_with(prefix)),
+                nearest: Some(nearest.variable_with_prefix(prefix)),
             });
         } else {
             // The variable may be meant for a later version or for another program.
@@ -132,7 +132,7 @@ impl RedlockBuilder {
     /// messages; `setting` and `value` are written as in a file, but without quotes.
     pub fn flag(mut self, flag: &str, setting: &str, value: &str) -> Self {
         let origin = SettingOrigin::Flag { flag: flag.into() };
-        match Setting::find(setting) {
+        match Setting::find_by_name(setting) {
             Some(setting) => {
                 self.apply_value(setting, Some(&string_value(value)), Path::new(""), origin)
             }
@@ -180,7 +180,7 @@ impl RedlockBuilder {
 
 /// Wraps text from the environment or a command line as a TOML string, without a trailing newline.
 fn string_value(text: &str) -> DeValue<'_> {
-    DeValue::String(without_line_end(text).into())
+    DeValue::String(strip_trailing_newline(text).into())
 }
 
 /// Whether the variable looks like one that Kubernetes sets in each container for every service. A
@@ -204,11 +204,11 @@ fn unknown_setting_error(name: &str) -> SettingsError {
 /// when a setting is appended to a file, below a table header.
 fn misplaced_setting_hint(name: &str) -> Option<String> {
     let (table, own) = name.rsplit_once('.')?;
-    Setting::find(own).map(|_| format!("{own}, before the line of [{table}]"))
+    Setting::find_by_name(own).map(|_| format!("{own}, before the line of [{table}]"))
 }
 
 fn closest_setting(name: &str) -> Option<&'static Setting> {
-    closest_name(name, Setting::all().map(Setting::name)).and_then(Setting::find)
+    closest_name(name, Setting::all().map(Setting::name)).and_then(Setting::find_by_name)
 }
 
 /// Returns the known name that was probably meant: the closest one, if at most a third of its
@@ -228,7 +228,7 @@ fn closest_name(name: &str, known: impl Iterator<Item = &'static str>) -> Option
 
 /// Returns an error if one source supplies a password in two ways. `given` lists the settings of
 /// that source.
-fn find_conflict(given: &[(&'static str, SettingOrigin)]) -> Option<SettingsError> {
+fn find_password_conflict(given: &[(&'static str, SettingOrigin)]) -> Option<SettingsError> {
     given.iter().enumerate().find_map(|(i, (setting, origin))| {
         let (other, _) = given[..i]
             .iter()
@@ -240,15 +240,15 @@ fn find_conflict(given: &[(&'static str, SettingOrigin)]) -> Option<SettingsErro
 /// Maximum size of a settings file in bytes. A larger file is assumed to be the wrong file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-const NODES_KIND: &str = "a list of URLs or of tables with a url";
+const NODES_EXPECTED: &str = "a list of URLs or of tables with a url";
 
 /// Applies the file's settings to the builder, and records the file's errors.
-fn read(builder: &mut RedlockBuilder, path: &Path) {
+fn apply_file(builder: &mut RedlockBuilder, path: &Path) {
     let shown = path.display().to_string();
     match read_text(path, FILE_BYTES_MAX) {
         Ok(text) => {
             let base = path.parent().unwrap_or(Path::new(""));
-            parse(builder, &shown, base, &text);
+            apply_toml(builder, &shown, base, &text);
         }
         Err(error) => builder.errors.push(SettingsError::File {
             setting: "file",
@@ -259,7 +259,7 @@ fn read(builder: &mut RedlockBuilder, path: &Path) {
 }
 
 /// Like [`apply_file`], but from text. Relative paths in the text are resolved against `base`.
-fn parse(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str) {
+fn apply_toml(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str) {
     let typed = strip_paste_artifacts(text);
     // Use the cleaned text only if the original is not valid TOML.
     let text = if DeTable::parse(text).is_ok() {
@@ -319,7 +319,7 @@ pub(super) fn parse_embedded(text: &str) -> RedlockBuilder {
     // upgrade does not break a program that has such a setting.
     let (unused, strategy) = super::settings::unused_retry_settings(builder.values.retry.strategy);
     for setting in unused {
-        if builder.origins.is_given(setting) {
+        if builder.origins.is_set_explicitly(setting) {
             warn!("{setting} has no effect unless retry.strategy is {strategy}");
         }
     }
@@ -379,7 +379,7 @@ impl TomlSource<'_> {
         for (key, value) in table {
             let name = format!("{prefix}{}", key.get_ref());
             let origin = self.origin(&value.span());
-            match (Setting::find(&name), value.get_ref()) {
+            match (Setting::find_by_name(&name), value.get_ref()) {
                 (Some(setting), DeValue::Array(list))
                     if builder.node_list_mut(setting).is_some() =>
                 {
@@ -396,14 +396,14 @@ impl TomlSource<'_> {
                     given.push((setting.name(), origin.clone()));
                     builder.apply_value(setting, Some(value), self.base, origin);
                 }
-                (None, DeValue::Table(inner)) if is_table(&name) => {
+                (None, DeValue::Table(inner)) if is_settings_table(&name) => {
                     self.apply_table(builder, &format!("{name}."), inner);
                 }
                 (None, DeValue::Table(inner))
                     if prefix.is_empty()
                         && inner
                             .keys()
-                            .any(|key| Setting::find(key.get_ref()).is_some()) =>
+                            .any(|key| Setting::find_by_name(key.get_ref()).is_some()) =>
                 {
                     let nearest = Some(format!("its settings, without the line of [{name}]"));
                     let error = SettingsError::Unknown { name, nearest };
@@ -416,7 +416,7 @@ impl TomlSource<'_> {
                     .push(unknown_setting_error(&name).with_origin(&self.origin(&key.span()))),
             }
         }
-        builder.errors.extend(find_conflict(&given));
+        builder.errors.extend(find_password_conflict(&given));
     }
 
     /// Parses one entry of a node list. Returns `None` for a node without a URL.
@@ -438,12 +438,12 @@ impl TomlSource<'_> {
         };
         let url = match url {
             Some(url) => {
-                let text = self.raw_value("nodes.url", url.get_ref()).text();
+                let text = self.raw_value("nodes.url", url.get_ref()).require_str();
                 text.map_err(|error| error.with_origin(&self.origin(&url.span())))
             }
             None => Err(self
                 .raw_value("nodes", node.get_ref())
-                .malformed_error(NODES_KIND)
+                .malformed_error(NODES_EXPECTED)
                 .with_origin(&origin)),
         };
         options.url = Secret::new(url.map_err(|error| errors.push(error)).ok()?.to_owned());
@@ -463,17 +463,18 @@ impl TomlSource<'_> {
             let key_origin = self.origin(&key.span());
             let key = key.get_ref();
             let value = value.get_ref();
-            let found = Setting::per_node().find(|(own, _)| common_setting_name(own) == key);
+            let found =
+                Setting::per_node_settings().find(|(own, _)| common_setting_name(own) == key);
             let set = if let Some((own, field)) = found {
                 given.push((common_setting_name(own), origin.clone()));
                 field.set(&mut options.own, &self.raw_value(own, value))
             } else if key == "name" {
-                let name = self.raw_value("nodes.name", value).text();
+                let name = self.raw_value("nodes.name", value).require_str();
                 name.map(|name| options.name = Some(name.to_owned()))
             } else {
                 let known = ["name", "url"]
                     .into_iter()
-                    .chain(Setting::per_node().map(|(own, _)| common_setting_name(own)));
+                    .chain(Setting::per_node_settings().map(|(own, _)| common_setting_name(own)));
                 let nearest = closest_name(key, known).map(|known| format!("nodes.{known}"));
                 let name = format!("nodes.{key}");
                 Err(SettingsError::Unknown {
@@ -484,7 +485,7 @@ impl TomlSource<'_> {
             };
             errors.extend(set.err().map(|error| error.with_origin(&origin)));
         }
-        errors.extend(find_conflict(&given));
+        errors.extend(find_password_conflict(&given));
     }
 
     fn raw_value<'v>(&'v self, setting: &'static str, value: &'v DeValue<'_>) -> RawValue<'v> {
@@ -497,7 +498,7 @@ impl TomlSource<'_> {
 }
 
 /// Whether `name` is a table of settings, such as `retry`.
-fn is_table(name: &str) -> bool {
+fn is_settings_table(name: &str) -> bool {
     let mut tables = Setting::all().filter_map(|setting| setting.name().split_once('.'));
     tables.any(|(table, _)| table == name)
 }
@@ -518,7 +519,7 @@ impl<'a> RawValue<'a> {
         self.value.and_then(DeValue::as_str)
     }
 
-    pub(super) fn duration(&self) -> Result<Duration, SettingsError> {
+    pub(super) fn parse_duration(&self) -> Result<Duration, SettingsError> {
         let text = self.as_str();
         let duration = text.and_then(|text| humantime::parse_duration(text).ok());
         if duration.is_some() && text.is_some_and(|text| text.contains('M')) {
@@ -532,7 +533,7 @@ impl<'a> RawValue<'a> {
         })
     }
 
-    pub(super) fn count(&self) -> Result<usize, SettingsError> {
+    pub(super) fn parse_count(&self) -> Result<usize, SettingsError> {
         let count = match self.value.and_then(DeValue::as_integer) {
             Some(number) => usize::from_str_radix(number.as_str(), number.radix()).ok(),
             None => self.as_str().and_then(|text| text.parse().ok()),
@@ -540,7 +541,7 @@ impl<'a> RawValue<'a> {
         count.ok_or_else(|| self.malformed_error("a whole number"))
     }
 
-    pub(super) fn ratio(&self) -> Result<f64, SettingsError> {
+    pub(super) fn parse_ratio(&self) -> Result<f64, SettingsError> {
         let text = match self.value {
             Some(DeValue::Float(number)) => Some(number.as_str()),
             Some(DeValue::Integer(number)) => Some(number.as_str()),
@@ -550,7 +551,7 @@ impl<'a> RawValue<'a> {
         ratio.ok_or_else(|| self.malformed_error("a number, such as 0.01"))
     }
 
-    pub(super) fn boolean(&self) -> Result<bool, SettingsError> {
+    pub(super) fn parse_bool(&self) -> Result<bool, SettingsError> {
         let yes = match self.value {
             Some(DeValue::Boolean(yes)) => Some(*yes),
             _ => self
@@ -560,16 +561,16 @@ impl<'a> RawValue<'a> {
         yes.ok_or_else(|| self.malformed_error("true or false"))
     }
 
-    pub(super) fn text(&self) -> Result<&'a str, SettingsError> {
+    pub(super) fn require_str(&self) -> Result<&'a str, SettingsError> {
         self.as_str().ok_or_else(|| self.malformed_error("a text"))
     }
 
     /// Parses a list of URLs separated by commas or newlines, as in an environment variable. Files
     /// accept this form too, because a configuration may be assembled from variables.
-    pub(super) fn nodes(&self) -> Result<Vec<NodeOptions>, SettingsError> {
+    pub(super) fn parse_node_list(&self) -> Result<Vec<NodeOptions>, SettingsError> {
         let text = self
             .as_str()
-            .ok_or_else(|| self.malformed_error(NODES_KIND))?;
+            .ok_or_else(|| self.malformed_error(NODES_EXPECTED))?;
         if text.trim_start().starts_with(['"', '\'']) {
             return Err(self.malformed_error(
                 "URLs without quotes around them, which the option --env-file of Docker would keep",
@@ -595,21 +596,26 @@ impl<'a> RawValue<'a> {
             .collect())
     }
 
-    pub(super) fn path(&self) -> Result<PathBuf, SettingsError> {
-        Ok(self.base.join(self.text()?))
+    pub(super) fn resolve_path(&self) -> Result<PathBuf, SettingsError> {
+        Ok(self.base.join(self.require_str()?))
     }
 
     /// Resolves a password: the value itself, or the content of the file (`*_file`) or environment
     /// variable (`*_env`) that it names.
-    pub(super) fn password(&self) -> Result<Password, SettingsError> {
+    pub(super) fn resolve_password(&self) -> Result<Password, SettingsError> {
         let setting = self.setting;
-        let text = self.text()?;
+        let text = self.require_str()?;
         if setting.ends_with("_file") {
-            let file = Rereadable::open(setting, text.to_owned(), &self.path()?, SECRET_BYTES_MAX)?;
-            return file.secret().map(|_| Password::InFile(file));
+            let file = ReloadableFile::open(
+                setting,
+                text.to_owned(),
+                &self.resolve_path()?,
+                SECRET_BYTES_MAX,
+            )?;
+            return file.read_password().map(|_| Password::FromFile(file));
         }
         if !setting.ends_with("_env") {
-            return Ok(Password::known(text));
+            return Ok(Password::from_text(text));
         }
         // The user may have written the password here by mistake, so errors show only text that
         // looks like a variable name.
@@ -620,7 +626,7 @@ impl<'a> RawValue<'a> {
             "*** (hidden, as it may be the password itself; give the name of a variable)"
         };
         let problem = match std::env::var(text) {
-            Ok(secret) => return Ok(Password::known(without_line_end(&secret))),
+            Ok(secret) => return Ok(Password::from_text(strip_trailing_newline(&secret))),
             Err(std::env::VarError::NotPresent) => "not set",
             Err(std::env::VarError::NotUnicode(_)) => "not UTF-8",
         };

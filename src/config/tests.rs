@@ -8,8 +8,14 @@ fn three() -> RedlockBuilder {
 
 #[test]
 fn defaults_hold_together() {
-    let settings = three().validate().unwrap();
-    assert_eq!((settings.quorum.nodes(), settings.quorum.needed()), (3, 2));
+    let settings = three().settings_or_first_error().unwrap();
+    assert_eq!(
+        (
+            settings.quorum.node_count(),
+            settings.quorum.smallest_quorum_size()
+        ),
+        (3, 2)
+    );
     let terms = settings
         .lease_terms(settings.ttl.as_duration(), None)
         .unwrap();
@@ -31,7 +37,7 @@ fn a_builder_in_a_log_is_one_line_with_its_hosts() {
         .password("hunter2");
     let shown = r#"{ nodes: ["a:7001", invalid URL, "third"], .. }"#;
     assert_eq!(format!("{builder:?}"), format!("RedlockBuilder {shown}"));
-    let settings = three().validate().unwrap();
+    let settings = three().settings_or_first_error().unwrap();
     assert_eq!(
         format!("{settings:?}"),
         r#"Settings { nodes: ["a:6379", "b:6379", "c:6379"], .. }"#

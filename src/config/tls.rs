@@ -11,7 +11,7 @@ use tokio_rustls::rustls::{ClientConfig, Error as TlsError, RootCertStore};
 
 use super::Location;
 use super::nodes::{TlsOptions, common_setting_name};
-use super::secret_files::Rereadable;
+use super::secret_files::ReloadableFile;
 use crate::error::SettingsError;
 use crate::types::sync::Mutex;
 
@@ -39,19 +39,19 @@ impl fmt::Debug for TlsClient {
 /// A cache for building the TLS clients of all nodes. Nodes that are configured with the same files
 /// share one [`TlsFiles`].
 #[derive(Default)]
-pub(in crate::config) struct TlsClients {
+pub(in crate::config) struct TlsClientCache {
     system: Option<Result<Arc<RootCertStore>, SettingsError>>,
     known: Vec<([Option<PathBuf>; 3], Arc<TlsFiles>)>,
 }
 
-impl TlsClients {
+impl TlsClientCache {
     /// Builds the TLS settings of a node. Each option comes from `own`, or else from `common`.
     ///
     /// # Errors
     ///
     /// Fails if a file cannot be read or has invalid content, or if the server's name is not valid
     /// in a certificate.
-    pub(in crate::config) fn client(
+    pub(in crate::config) fn build_client(
         &mut self,
         location: &Location,
         own: &TlsOptions,
@@ -62,21 +62,21 @@ impl TlsClients {
             &own.server_name,
             &common.server_name,
         ) {
-            Some((setting, name)) => Some(server_name(setting, name)?),
+            Some((setting, name)) => Some(parse_server_name(setting, name)?),
             // Only the configured hosts can be checked here. The host of a master that is
             // discovered through sentinels is checked once it is known.
             None => location
                 .hosts()
-                .try_for_each(|host| server_name("nodes", host).map(drop))
+                .try_for_each(|host| parse_server_name("nodes", host).map(drop))
                 .map(|()| None)?,
         };
         Ok(TlsClient {
-            files: self.files(own, common)?,
+            files: self.shared_files(own, common)?,
             server_name,
         })
     }
 
-    fn files(
+    fn shared_files(
         &mut self,
         own: &TlsOptions,
         common: &TlsOptions,
@@ -107,7 +107,7 @@ impl TlsClients {
         }
         let system = if files[0].is_none() {
             let system = &mut self.system;
-            let roots = system.get_or_insert_with(|| system_roots().map(Arc::new));
+            let roots = system.get_or_insert_with(|| load_system_roots().map(Arc::new));
             Some(roots.clone()?)
         } else {
             None
@@ -116,15 +116,15 @@ impl TlsClients {
         for (opened, file) in opened.iter_mut().zip(files) {
             if let Some((setting, path)) = file {
                 let shown = path.display().to_string();
-                *opened = Some(Rereadable::open(setting, shown, path, PEM_BYTES_MAX)?);
+                *opened = Some(ReloadableFile::open(setting, shown, path, PEM_BYTES_MAX)?);
             }
         }
         let files = TlsFiles {
             files: opened,
-            system,
+            system_roots: system,
             cached_config: Mutex::default(),
         };
-        files.read()?;
+        files.load_config()?;
         let files = Arc::new(files);
         self.known.push((paths, Arc::clone(&files)));
         Ok(files)
@@ -134,18 +134,18 @@ impl TlsClients {
 /// The TLS files, and the cached rustls configuration that was last built from them.
 pub(crate) struct TlsFiles {
     /// The CAs, the client's certificate, and its key.
-    files: [Option<Rereadable>; 3],
+    files: [Option<ReloadableFile>; 3],
     /// The CAs that the system trusts, if no CA file is set.
-    system: Option<Arc<RootCertStore>>,
-    cached_config: Mutex<Option<(Contents, Arc<ClientConfig>)>>,
+    system_roots: Option<Arc<RootCertStore>>,
+    cached_config: Mutex<Option<(FileContents, Arc<ClientConfig>)>>,
 }
 
 /// The content of each file.
-type Contents = [Option<Vec<u8>>; 3];
+type FileContents = [Option<Vec<u8>>; 3];
 
 impl TlsFiles {
     /// The first configured file, in the order CAs, certificate, key.
-    pub(crate) fn first(&self) -> Option<&Rereadable> {
+    pub(crate) fn first_file(&self) -> Option<&ReloadableFile> {
         self.files.iter().find_map(Option::as_ref)
     }
 
@@ -156,10 +156,10 @@ impl TlsFiles {
     /// # Errors
     ///
     /// [`SettingsError::File`] when a file cannot be read or has the wrong content.
-    pub(crate) fn read(&self) -> Result<Arc<ClientConfig>, SettingsError> {
-        let mut contents = Contents::default();
+    pub(crate) fn load_config(&self) -> Result<Arc<ClientConfig>, SettingsError> {
+        let mut contents = FileContents::default();
         for (content, file) in contents.iter_mut().zip(&self.files) {
-            *content = file.as_ref().map(Rereadable::read).transpose()?;
+            *content = file.as_ref().map(ReloadableFile::read).transpose()?;
         }
         let mut made = self.cached_config.lock();
         if let Some((of, config)) = &*made
@@ -172,18 +172,18 @@ impl TlsFiles {
         Ok(config)
     }
 
-    fn build_config(&self, contents: &Contents) -> Result<Arc<ClientConfig>, SettingsError> {
+    fn build_config(&self, contents: &FileContents) -> Result<Arc<ClientConfig>, SettingsError> {
         let [ca_pem, cert_pem, key_pem] = contents
             .each_ref()
             .map(|content| content.as_deref().unwrap_or_default());
         let [ca, cert, key] = &self.files;
-        let roots = match (ca, &self.system) {
-            (Some(ca), _) => Arc::new(ca_roots(ca, ca_pem)?),
+        let roots = match (ca, &self.system_roots) {
+            (Some(ca), _) => Arc::new(parse_ca_roots(ca, ca_pem)?),
             (None, system) => system
                 .clone()
                 .unwrap_or_else(|| Arc::new(RootCertStore::empty())),
         };
-        let builder = ClientConfig::builder_with_provider(provider())
+        let builder = ClientConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| SettingsError::Malformed {
                 setting: "nodes",
@@ -193,7 +193,10 @@ impl TlsFiles {
             .with_root_certificates(roots);
         let config = match (cert, key) {
             (Some(cert), Some(key)) => builder
-                .with_client_auth_cert(certificates(cert, cert_pem)?, private_key(key, key_pem)?)
+                .with_client_auth_cert(
+                    parse_certificates(cert, cert_pem)?,
+                    parse_private_key(key, key_pem)?,
+                )
                 .map_err(|error| client_cert_error(cert, key, &error))?,
             (None, _) | (_, None) => builder.with_no_client_auth(),
         };
@@ -207,19 +210,23 @@ impl TlsFiles {
     deprecated,
     reason = "programs that need post-quantum algorithms install a provider that has them"
 )]
-fn provider() -> Arc<CryptoProvider> {
+fn crypto_provider() -> Arc<CryptoProvider> {
     CryptoProvider::get_default().map_or_else(|| Arc::new(ring::default_provider()), Arc::clone)
 }
 
 /// Builds the error for a client certificate and key that rustls rejected.
-fn client_cert_error(cert: &Rereadable, key: &Rereadable, error: &TlsError) -> SettingsError {
+fn client_cert_error(
+    cert: &ReloadableFile,
+    key: &ReloadableFile,
+    error: &TlsError,
+) -> SettingsError {
     // `openssl x509 -req` creates a version 1 certificate unless it is given an extension.
     if let TlsError::InvalidCertificate(_) = error {
-        return cert.error(&format!(
+        return cert.file_error(&format!(
             "only a certificate of version 3 can be used; sign it with an extension, as basicConstraints=CA:FALSE ({error})"
         ));
     }
-    key.error(&format!("not the key of the certificate: {error}"))
+    key.file_error(&format!("not the key of the certificate: {error}"))
 }
 
 /// Returns the node's own value, or else the value for all nodes, with the name of the setting that
@@ -246,7 +253,10 @@ fn incomplete_pair_error(
     }
 }
 
-fn server_name(setting: &'static str, name: &str) -> Result<ServerName<'static>, SettingsError> {
+fn parse_server_name(
+    setting: &'static str,
+    name: &str,
+) -> Result<ServerName<'static>, SettingsError> {
     ServerName::try_from(name.to_owned()).map_err(|_| SettingsError::Malformed {
         setting,
         value: format!("{name:?}"),
@@ -254,7 +264,7 @@ fn server_name(setting: &'static str, name: &str) -> Result<ServerName<'static>,
     })
 }
 
-fn system_roots() -> Result<RootCertStore, SettingsError> {
+fn load_system_roots() -> Result<RootCertStore, SettingsError> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);
@@ -272,30 +282,36 @@ fn system_roots() -> Result<RootCertStore, SettingsError> {
     })
 }
 
-fn ca_roots(file: &Rereadable, pem: &[u8]) -> Result<RootCertStore, SettingsError> {
+fn parse_ca_roots(file: &ReloadableFile, pem: &[u8]) -> Result<RootCertStore, SettingsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(file, pem)? {
-        roots.add(certificate).map_err(|error| file.error(&error))?;
+    for certificate in parse_certificates(file, pem)? {
+        roots
+            .add(certificate)
+            .map_err(|error| file.file_error(&error))?;
     }
     Ok(roots)
 }
 
-fn certificates(
-    file: &Rereadable,
+fn parse_certificates(
+    file: &ReloadableFile,
     pem: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, SettingsError> {
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let certificates = certificates.map_err(|error| file.error(&format!("not PEM: {error}")))?;
+    let certificates =
+        certificates.map_err(|error| file.file_error(&format!("not PEM: {error}")))?;
     if certificates.is_empty() {
-        return Err(file.error(&"no PEM certificate in it"));
+        return Err(file.file_error(&"no PEM certificate in it"));
     }
     Ok(certificates)
 }
 
 /// Parses the private key. An error never repeats the content of the file.
-fn private_key(file: &Rereadable, pem: &[u8]) -> Result<PrivateKeyDer<'static>, SettingsError> {
+fn parse_private_key(
+    file: &ReloadableFile,
+    pem: &[u8],
+) -> Result<PrivateKeyDer<'static>, SettingsError> {
     PrivateKeyDer::from_pem_slice(pem)
-        .map_err(|_| file.error(&"no PEM private key in it; an encrypted one cannot be used"))
+        .map_err(|_| file.file_error(&"no PEM private key in it; an encrypted one cannot be used"))
 }
 
 #[cfg(test)]

@@ -9,84 +9,84 @@ use std::time::Duration;
 /// Every metric with its kind and description. Tests compare `docs/operations.md` and the dashboard
 /// with this table.
 #[cfg(any(feature = "metrics", test))]
-pub(super) const METRICS: [(&str, Kind, &str); 14] = [
+pub(super) const METRICS: [(&str, MetricKind, &str); 14] = [
     (
         "redlock_attempts_total",
-        Kind::Counter,
+        MetricKind::Counter,
         "Attempts at locks, by outcome",
     ),
     (
         "redlock_attempt_seconds",
-        Kind::Histogram,
+        MetricKind::Histogram,
         "How long an attempt takes, by outcome",
     ),
     (
         "redlock_wait_seconds",
-        Kind::Histogram,
+        MetricKind::Histogram,
         "How long lock() takes in all, by outcome",
     ),
     (
         "redlock_waiting",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Calls of lock() that are under way now",
     ),
     (
         "redlock_hold_seconds",
-        Kind::Histogram,
+        MetricKind::Histogram,
         "How long locks are held",
     ),
     (
         "redlock_leases_held",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Locks that are held now",
     ),
     (
         "redlock_losses_total",
-        Kind::Counter,
+        MetricKind::Counter,
         "Locks that were lost while somebody held them, by reason",
     ),
     (
         "redlock_votes_total",
-        Kind::Counter,
+        MetricKind::Counter,
         "Votes in attempts, by node and vote, and why one is unknown",
     ),
     (
         "redlock_renewals_total",
-        Kind::Counter,
+        MetricKind::Counter,
         "Renewals of leases, by node and vote",
     ),
     (
         "redlock_restored_total",
-        Kind::Counter,
+        MetricKind::Counter,
         "Keys that were set again on a node that had lost them, by node",
     ),
     (
         "redlock_round_trip_seconds",
-        Kind::Histogram,
+        MetricKind::Histogram,
         "From the first bytes of a command to the first of an answer, by node",
     ),
     (
         "redlock_node_connected",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Clients with a usable connection, by node: 1 or 0 where there is one client",
     ),
     (
         "redlock_releases_pending",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Releases that a node has not answered yet, by node",
     ),
     (
         "redlock_disconnects_total",
-        Kind::Counter,
+        MetricKind::Counter,
         "Connections that were lost, by node and reason",
     ),
 ];
 
 /// The deprecated name of `redlock_restored_total`, for dashboards that use it. Both count the
 /// same.
-pub(super) const HEALED: (&str, Kind, &str) = (
+pub(super) const DEPRECATED_HEALED_METRIC: (&str, MetricKind, &str) = (
     "redlock_healed_total",
-    Kind::Counter,
+    MetricKind::Counter,
     "Deprecated name of `redlock_restored_total`",
 );
 
@@ -95,7 +95,7 @@ pub(super) const HEALED: (&str, Kind, &str) = (
     not(feature = "metrics"),
     allow(dead_code, reason = "nobody describes metrics")
 )]
-pub(super) enum Kind {
+pub(super) enum MetricKind {
     Counter,
     Gauge,
     Histogram,
@@ -104,7 +104,7 @@ pub(super) enum Kind {
 /// An update of a metric.
 #[derive(Clone, Copy)]
 #[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "nobody reads it"))]
-pub(super) enum Update {
+pub(super) enum MetricUpdate {
     /// Increments a counter.
     Counter(usize),
     /// Adds a positive or negative amount to a gauge.
@@ -127,7 +127,7 @@ pub(super) fn update_metric(
     name: &'static str,
     node: Option<&Arc<str>>,
     labels: Labels<'_>,
-    change: Update,
+    change: MetricUpdate,
 ) {
     // Update both versions of the facade. A program installs a recorder for only one of them, and
     // an update sent only to the other would be lost silently.
@@ -138,9 +138,9 @@ pub(super) fn update_metric(
             let labels = labels.iter().map(|(key, value)| $facade::Label::from_static_parts(key, value));
             let labels: Vec<_> = node.into_iter().chain(labels).collect();
             match change {
-                Update::Counter(by) => $facade::counter!(name, labels).increment(by as u64),
-                Update::Gauge(by) => $facade::gauge!(name, labels).increment(by),
-                Update::Histogram(time) => $facade::histogram!(name, labels).record(time),
+                MetricUpdate::Counter(by) => $facade::counter!(name, labels).increment(by as u64),
+                MetricUpdate::Gauge(by) => $facade::gauge!(name, labels).increment(by),
+                MetricUpdate::Histogram(time) => $facade::histogram!(name, labels).record(time),
             }
         })+};
     }
@@ -152,15 +152,15 @@ pub(super) fn update_metric(
 
 /// Describes all metrics to the recorder. Repeated for each client, because the recorder may have
 /// been installed since the previous one connected.
-pub(super) fn describe() {
+pub(super) fn describe_metrics() {
     #[cfg(feature = "metrics")]
     macro_rules! tell {
         ($($facade:ident)+) => {$(
-            for (name, kind, text) in METRICS.into_iter().chain([HEALED]) {
+            for (name, kind, text) in METRICS.into_iter().chain([DEPRECATED_HEALED_METRIC]) {
                 match kind {
-                    Kind::Counter => $facade::describe_counter!(name, text),
-                    Kind::Gauge => $facade::describe_gauge!(name, text),
-                    Kind::Histogram => $facade::describe_histogram!(name, $facade::Unit::Seconds, text),
+                    MetricKind::Counter => $facade::describe_counter!(name, text),
+                    MetricKind::Gauge => $facade::describe_gauge!(name, text),
+                    MetricKind::Histogram => $facade::describe_histogram!(name, $facade::Unit::Seconds, text),
                 }
             }
         )+};

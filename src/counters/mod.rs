@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::error::{LockError, Loss, NodeFailure, NodeVote};
 use crate::types::{Env, Moment, NodeId};
 
-use metrics::{Update, update_metric};
+use metrics::{MetricUpdate, update_metric};
 pub(crate) use node::NodeCounters;
 pub use stats::{Attempts, Losses, NodeStats, Renewals, Stats, VoteCounts};
 
@@ -38,12 +38,12 @@ impl Outcome {
         Self::Cancelled,
     ];
 
-    fn of_error(error: &LockError) -> Self {
+    fn from_error(error: &LockError) -> Self {
         match error {
             LockError::Contended { .. } => Self::Contended,
             LockError::NoQuorum { .. } => Self::NoQuorum,
             LockError::TooLate { .. } => Self::TooLate,
-            LockError::Timeout { last, .. } => Self::of_error(last),
+            LockError::Timeout { last, .. } => Self::from_error(last),
             LockError::ClockSkew { .. }
             | LockError::FenceTooHigh { .. }
             | LockError::OtherPermits { .. }
@@ -95,16 +95,26 @@ struct Totals {
 
 impl Counters {
     pub(crate) fn new(names: &[Arc<str>], env: Arc<dyn Env>) -> Self {
-        metrics::describe();
+        metrics::describe_metrics();
         // Initialize the series with zero, so that an alert on an increase sees the first loss in
         // the process.
         for reason in Loss::KINDS {
             let labels = [("reason", reason)];
-            update_metric("redlock_losses_total", None, &labels, Update::Counter(0));
+            update_metric(
+                "redlock_losses_total",
+                None,
+                &labels,
+                MetricUpdate::Counter(0),
+            );
         }
         for outcome in Outcome::ALL {
             let labels = [("outcome", outcome.label())];
-            update_metric("redlock_attempts_total", None, &labels, Update::Counter(0));
+            update_metric(
+                "redlock_attempts_total",
+                None,
+                &labels,
+                MetricUpdate::Counter(0),
+            );
         }
         Self {
             env,
@@ -118,7 +128,7 @@ impl Counters {
     }
 
     /// Runs an attempt and counts its outcome. An attempt that is dropped counts as cancelled.
-    pub(crate) async fn count_attempt<T, E: Borrow<LockError>>(
+    pub(crate) async fn run_counted_attempt<T, E: Borrow<LockError>>(
         &self,
         attempt: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
@@ -129,32 +139,37 @@ impl Counters {
     }
 
     fn record_attempt(&self, outcome: Outcome, took: Duration) {
-        add(&self.totals.attempts[outcome as usize], 1);
+        increment_counter(&self.totals.attempts[outcome as usize], 1);
         let labels = [("outcome", outcome.label())];
-        update_metric("redlock_attempts_total", None, &labels, Update::Counter(1));
+        update_metric(
+            "redlock_attempts_total",
+            None,
+            &labels,
+            MetricUpdate::Counter(1),
+        );
         update_metric(
             "redlock_attempt_seconds",
             None,
             &labels,
-            Update::Histogram(took),
+            MetricUpdate::Histogram(took),
         );
     }
 
     /// Starts counting a wait for a lock, which may take one attempt or many.
-    pub(crate) fn start_wait(&self) -> OutcomeTimer<'_> {
+    pub(crate) fn start_wait_timer(&self) -> OutcomeTimer<'_> {
         self.totals.waiting.fetch_add(1, Ordering::Relaxed);
-        update_metric("redlock_waiting", None, &[], Update::Gauge(1.0));
+        update_metric("redlock_waiting", None, &[], MetricUpdate::Gauge(1.0));
         OutcomeTimer::start(self, Self::record_wait)
     }
 
     fn record_wait(&self, outcome: Outcome, took: Duration) {
         self.totals.waiting.fetch_sub(1, Ordering::Relaxed);
-        update_metric("redlock_waiting", None, &[], Update::Gauge(-1.0));
+        update_metric("redlock_waiting", None, &[], MetricUpdate::Gauge(-1.0));
         update_metric(
             "redlock_wait_seconds",
             None,
             &[("outcome", outcome.label())],
-            Update::Histogram(took),
+            MetricUpdate::Histogram(took),
         );
     }
 
@@ -170,7 +185,7 @@ impl Counters {
     pub(crate) fn stats(&self, failures: impl Iterator<Item = Option<NodeFailure>>) -> Stats {
         let totals = &self.totals;
         let [won, contended, no_quorum, too_late, refused, cancelled] =
-            totals.attempts.each_ref().map(get);
+            totals.attempts.each_ref().map(load_counter);
         Stats {
             attempts: Attempts {
                 won,
@@ -180,16 +195,16 @@ impl Counters {
                 refused,
                 cancelled,
             },
-            waiting: get_non_negative(&totals.waiting),
-            leases_held: get_non_negative(&totals.held),
-            released: get(&totals.released),
+            waiting: load_non_negative(&totals.waiting),
+            leases_held: load_non_negative(&totals.held),
+            released: load_counter(&totals.released),
             lost: Losses {
-                expired: get(&totals.expired),
-                stood_still: get(&totals.stood_still),
-                denied: get(&totals.denied),
-                max_hold: get(&totals.max_hold),
-                shut_down: get(&totals.shut_down),
-                runtime_ended: get(&totals.runtime_ended),
+                expired: load_counter(&totals.expired),
+                stood_still: load_counter(&totals.stood_still),
+                denied: load_counter(&totals.denied),
+                max_hold: load_counter(&totals.max_hold),
+                shut_down: load_counter(&totals.shut_down),
+                runtime_ended: load_counter(&totals.runtime_ended),
             },
             nodes: self
                 .nodes
@@ -203,23 +218,28 @@ impl Counters {
     /// The number of attempts that have ended.
     #[cfg(test)]
     pub(crate) fn ended_attempts(&self) -> u64 {
-        self.totals.attempts.iter().map(get).sum()
+        self.totals.attempts.iter().map(load_counter).sum()
     }
 
     pub(crate) fn record_lease_start(&self) {
         self.totals.held.fetch_add(1, Ordering::Relaxed);
-        update_metric("redlock_leases_held", None, &[], Update::Gauge(1.0));
+        update_metric("redlock_leases_held", None, &[], MetricUpdate::Gauge(1.0));
     }
 
     /// Counts the end of a lease: as lost if `loss` is given, otherwise as released.
     pub(crate) fn record_lease_end(&self, loss: Option<&Loss>, held: Duration) {
         let totals = &self.totals;
         totals.held.fetch_sub(1, Ordering::Relaxed);
-        update_metric("redlock_leases_held", None, &[], Update::Gauge(-1.0));
-        update_metric("redlock_hold_seconds", None, &[], Update::Histogram(held));
+        update_metric("redlock_leases_held", None, &[], MetricUpdate::Gauge(-1.0));
+        update_metric(
+            "redlock_hold_seconds",
+            None,
+            &[],
+            MetricUpdate::Histogram(held),
+        );
         match loss {
             Some(loss) => self.record_loss(loss),
-            None => add(&totals.released, 1),
+            None => increment_counter(&totals.released, 1),
         }
     }
 
@@ -236,10 +256,10 @@ impl Counters {
             "redlock_losses_total",
             None,
             &[("reason", loss.kind())],
-            Update::Counter(1),
+            MetricUpdate::Counter(1),
         );
         if loss.process_pause().is_some() {
-            add(&totals.stood_still, 1);
+            increment_counter(&totals.stood_still, 1);
         }
         let count = match loss {
             Loss::Released { .. } => &totals.released,
@@ -249,7 +269,7 @@ impl Counters {
             Loss::ShutDown { .. } => &totals.shut_down,
             Loss::RuntimeEnded { .. } => &totals.runtime_ended,
         };
-        add(count, 1);
+        increment_counter(count, 1);
     }
 }
 
@@ -275,7 +295,7 @@ impl<'a> OutcomeTimer<'a> {
     pub(crate) fn set_outcome<T>(&mut self, result: &Result<T, impl Borrow<LockError>>) {
         self.outcome = match result {
             Ok(_) => Outcome::Won,
-            Err(error) => Outcome::of_error(error.borrow()),
+            Err(error) => Outcome::from_error(error.borrow()),
         };
     }
 }
@@ -290,14 +310,14 @@ impl Drop for OutcomeTimer<'_> {
     }
 }
 
-fn add(counter: &AtomicU64, count: usize) {
+fn increment_counter(counter: &AtomicU64, count: usize) {
     counter.fetch_add(count as u64, Ordering::Relaxed);
 }
 
-fn get(counter: &AtomicU64) -> u64 {
+fn load_counter(counter: &AtomicU64) -> u64 {
     counter.load(Ordering::Relaxed)
 }
 
-fn get_non_negative(counter: &AtomicI64) -> u64 {
+fn load_non_negative(counter: &AtomicI64) -> u64 {
     u64::try_from(counter.load(Ordering::Relaxed)).unwrap_or(0)
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::metrics::{self, Labels, Update};
-use super::{NodeStats, Renewals, VoteCounts, add, get};
+use super::metrics::{self, Labels, MetricUpdate};
+use super::{NodeStats, Renewals, VoteCounts, increment_counter, load_counter};
 use crate::error::{NodeFailure, NodeVote};
 use crate::protocol::Vote;
 use crate::types::Moment;
@@ -18,14 +18,14 @@ const ROUND_TRIP_SMOOTHING: u64 = 8;
 const ROUND_TRIP_STALE_AFTER: Duration = Duration::from_millis(250);
 
 /// The labels of votes, in the order of [`Vote`].
-const VOTES: [&str; 3] = ["granted", "denied", "unknown"];
+const VOTE_LABELS: [&str; 3] = ["granted", "denied", "unknown"];
 
 #[derive(Default)]
 pub(crate) struct NodeCounters {
     name: Arc<str>,
     /// The number of votes in attempts, indexed like [`VOTE_LABELS`].
-    votes: [AtomicU64; VOTES.len()],
-    renewals: [AtomicU64; VOTES.len()],
+    votes: [AtomicU64; VOTE_LABELS.len()],
+    renewals: [AtomicU64; VOTE_LABELS.len()],
     restored: AtomicU64,
     connected: AtomicU64,
     releases_pending: AtomicU64,
@@ -45,11 +45,11 @@ impl NodeCounters {
             ..Self::default()
         };
         // Initialize the gauge, so that a node that was never reached also has a time series.
-        this.update_metric("redlock_node_connected", &[], Update::Gauge(0.0));
+        this.update_metric("redlock_node_connected", &[], MetricUpdate::Gauge(0.0));
         this
     }
 
-    fn update_metric(&self, metric: &'static str, labels: Labels<'_>, by: Update) {
+    fn update_metric(&self, metric: &'static str, labels: Labels<'_>, by: MetricUpdate) {
         metrics::update_metric(metric, Some(&self.name), labels, by);
     }
 
@@ -60,25 +60,25 @@ impl NodeCounters {
             NodeVote::Unknown(failure) => (2, failure.kind()),
             NodeVote::NotAwaited => return,
         };
-        add(&self.votes[vote], 1);
+        increment_counter(&self.votes[vote], 1);
         self.update_metric(
             "redlock_votes_total",
-            &[("vote", VOTES[vote]), ("reason", reason)],
-            Update::Counter(1),
+            &[("vote", VOTE_LABELS[vote]), ("reason", reason)],
+            MetricUpdate::Counter(1),
         );
     }
 
     /// Counts the votes in the reply to one renewal command, one vote per lease.
     pub(crate) fn record_renewals(&self, votes: &[Vote]) {
-        let mut renewals = [0; VOTES.len()];
+        let mut renewals = [0; VOTE_LABELS.len()];
         votes.iter().for_each(|vote| renewals[*vote as usize] += 1);
-        for ((count, vote), leases) in self.renewals.iter().zip(VOTES).zip(renewals) {
+        for ((count, vote), leases) in self.renewals.iter().zip(VOTE_LABELS).zip(renewals) {
             if leases > 0 {
-                add(count, leases);
+                increment_counter(count, leases);
                 self.update_metric(
                     "redlock_renewals_total",
                     &[("vote", vote)],
-                    Update::Counter(leases),
+                    MetricUpdate::Counter(leases),
                 );
             }
         }
@@ -87,9 +87,12 @@ impl NodeCounters {
     pub(crate) fn record_restored(&self, vote: Vote) {
         match vote {
             Vote::Granted => {
-                add(&self.restored, 1);
-                for name in ["redlock_restored_total", metrics::HEALED.0] {
-                    self.update_metric(name, &[], Update::Counter(1));
+                increment_counter(&self.restored, 1);
+                for name in [
+                    "redlock_restored_total",
+                    metrics::DEPRECATED_HEALED_METRIC.0,
+                ] {
+                    self.update_metric(name, &[], MetricUpdate::Counter(1));
                 }
             }
             Vote::Denied | Vote::Unknown => {}
@@ -97,16 +100,16 @@ impl NodeCounters {
     }
 
     pub(crate) fn record_up(&self) {
-        add(&self.connected, 1);
-        self.update_metric("redlock_node_connected", &[], Update::Gauge(1.0));
+        increment_counter(&self.connected, 1);
+        self.update_metric("redlock_node_connected", &[], MetricUpdate::Gauge(1.0));
     }
 
     pub(crate) fn record_down(&self, failure: &NodeFailure) {
-        self.update_metric("redlock_node_connected", &[], Update::Gauge(-1.0));
+        self.update_metric("redlock_node_connected", &[], MetricUpdate::Gauge(-1.0));
         self.update_metric(
             "redlock_disconnects_total",
             &[("reason", failure.kind())],
-            Update::Counter(1),
+            MetricUpdate::Counter(1),
         );
         // The outstanding replies will never arrive.
         self.sent_at.store(0, Ordering::Relaxed);
@@ -114,7 +117,7 @@ impl NodeCounters {
 
     /// Records that the connection was closed because the client was dropped.
     pub(crate) fn record_closed(&self) {
-        self.update_metric("redlock_node_connected", &[], Update::Gauge(-1.0));
+        self.update_metric("redlock_node_connected", &[], MetricUpdate::Gauge(-1.0));
     }
 
     pub(crate) fn record_pending_releases(&self, releases: usize) {
@@ -124,15 +127,15 @@ impl NodeCounters {
         if before != releases as u64 {
             // The conversion is exact, because no node has 2^53 pending releases.
             let by = releases as f64 - before as f64;
-            self.update_metric("redlock_releases_pending", &[], Update::Gauge(by));
+            self.update_metric("redlock_releases_pending", &[], MetricUpdate::Gauge(by));
         }
     }
 
     /// Starts a round-trip sample when bytes are about to be written, unless one is running. Like
     /// [`finish_round_trip_sample`](Self::finish_round_trip_sample), called only by the
     /// connection's driver.
-    pub(crate) fn record_write(&self, now: Moment) {
-        if get(&self.sent_at) == 0 {
+    pub(crate) fn start_round_trip_sample(&self, now: Moment) {
+        if load_counter(&self.sent_at) == 0 {
             self.sent_at.store(now.as_nanos(), Ordering::Relaxed);
         }
     }
@@ -140,15 +143,15 @@ impl NodeCounters {
     /// Ends the round-trip sample when bytes are read from the node. The sample counts even if no
     /// caller awaits the reply: measuring only the replies that decide attempts would leave out the
     /// slowest node.
-    pub(crate) fn record_read(&self, now: Moment) {
-        let asked_at = get(&self.sent_at);
+    pub(crate) fn finish_round_trip_sample(&self, now: Moment) {
+        let asked_at = load_counter(&self.sent_at);
         if asked_at == 0 {
             return;
         }
         self.sent_at.store(0, Ordering::Relaxed);
         let nanos = now.as_nanos().saturating_sub(asked_at);
         let asked_before = self.previous_sent_at.swap(asked_at, Ordering::Relaxed);
-        let mean = match get(&self.round_trip) {
+        let mean = match load_counter(&self.round_trip) {
             0 => nanos,
             mean => mean - mean / ROUND_TRIP_SMOOTHING + nanos / ROUND_TRIP_SMOOTHING,
         };
@@ -159,22 +162,22 @@ impl NodeCounters {
         self.update_metric(
             "redlock_round_trip_seconds",
             &[],
-            Update::Histogram(Duration::from_nanos(nanos)),
+            MetricUpdate::Histogram(Duration::from_nanos(nanos)),
         );
     }
 
     /// The node's mean round trip; zero before the first reply.
-    pub(crate) fn round_trip(&self) -> Duration {
-        Duration::from_nanos(get(&self.round_trip))
+    pub(crate) fn mean_round_trip(&self) -> Duration {
+        Duration::from_nanos(load_counter(&self.round_trip))
     }
 
     /// Returns a snapshot of the node's counters. `failure` is the reason why the node currently
     /// has no vote.
     pub(crate) fn stats(&self, failure: Option<NodeFailure>) -> NodeStats {
-        let round_trip = get(&self.round_trip);
-        let restored = get(&self.restored);
-        let [granted, denied, unknown] = self.votes.each_ref().map(get);
-        let [renewed, not_renewed, unanswered] = self.renewals.each_ref().map(get);
+        let round_trip = load_counter(&self.round_trip);
+        let restored = load_counter(&self.restored);
+        let [granted, denied, unknown] = self.votes.each_ref().map(load_counter);
+        let [renewed, not_renewed, unanswered] = self.renewals.each_ref().map(load_counter);
         #[allow(deprecated, reason = "`healed` is the deprecated name of `restored`")]
         NodeStats {
             name: self.name.to_string(),
@@ -191,8 +194,8 @@ impl NodeCounters {
             },
             restored,
             healed: restored,
-            connected: get(&self.connected),
-            releases_pending: get(&self.releases_pending),
+            connected: load_counter(&self.connected),
+            releases_pending: load_counter(&self.releases_pending),
             round_trip: (round_trip > 0).then_some(Duration::from_nanos(round_trip)),
         }
     }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::protocol::{
     ClockHistory, ClockJumps, ClockOffset, ClockReading, Drift, DriftAllowance, NodeView, Quorum,
-    jump_against_peers, lease_horizon, observation_interval, quarantine_length,
+    jump_against_peers, membership_in_use_period, observation_interval, quarantine_length,
 };
 use crate::types::sync::Mutex;
-use crate::types::{GuardMode, Moment, NodeId, Published, Ttl};
+use crate::types::{GuardMode, Moment, NodeId, Ttl, Watched};
 
 /// The clock guard of one client. It tracks each node's clock, and records the jumps that shorten
 /// leases and delay grants.
@@ -25,7 +25,7 @@ pub(crate) struct ClockGuard {
     /// The jumps of the nodes' clocks relative to ours.
     pub(crate) clock_jumps: Arc<ClockJumps>,
     /// Signals that our own clock may have stopped, which triggers an observation of all nodes.
-    pub(crate) pause_suspected: Published<()>,
+    pub(crate) pause_suspected: Watched<()>,
     /// A callback that triggers a check of all leases.
     check_leases: Box<dyn Fn() + Send + Sync>,
 }
@@ -45,13 +45,17 @@ impl ClockGuard {
             rule,
             clock_drift_factor: drift.factor,
             quorum,
-            histories: quorum.all().iter().map(|_| Mutex::default()).collect(),
+            histories: quorum
+                .all_nodes()
+                .iter()
+                .map(|_| Mutex::default())
+                .collect(),
             clock_jumps: Arc::new(ClockJumps::new(
                 quorum,
                 hidden,
                 quarantine_length(max_ttl, drift.factor),
             )),
-            pause_suspected: Published::new(()),
+            pause_suspected: Watched::new(()),
             check_leases: Box::new(check_leases),
         }
     }
@@ -106,7 +110,8 @@ impl ClockGuard {
                 .is_none()
         });
         let distances = settled.filter_map(|(other, known)| {
-            let distance = ClockOffset::between(reading, self.histories[other.0].lock().last()?);
+            let distance =
+                ClockOffset::between(reading, self.histories[other.0].lock().last_reading()?);
             Some((known.record.id.clone(), distance))
         });
         distances.collect()
@@ -114,7 +119,7 @@ impl ClockGuard {
 
     /// Compares the nodes' clocks with the offsets in their records, and stores the jumps that this
     /// reveals. `longest` is the longest lease of any client.
-    pub(crate) fn check_recorded_offsets(
+    pub(crate) fn detect_jumps_from_offsets(
         &self,
         known: &[Option<NodeView>],
         longest: Ttl,
@@ -123,13 +128,13 @@ impl ClockGuard {
         if !self.is_enabled() {
             return;
         }
-        let ahead = self.quorum.all().iter().filter_map(|node| {
+        let ahead = self.quorum.all_nodes().iter().filter_map(|node| {
             let (by, left) = jump_against_peers(
                 node.0,
                 known,
                 self.quorum,
                 self.rule,
-                lease_horizon(longest),
+                membership_in_use_period(longest),
             )?;
             Some((node, by, now + left))
         });
@@ -143,19 +148,22 @@ impl ClockGuard {
     /// Returns the longest round trip among the nodes' latest clock readings.
     #[cfg(test)]
     pub(crate) fn longest_round_trip(&self) -> Duration {
-        let readings = self.histories.iter().filter_map(|node| node.lock().last());
+        let readings = self
+            .histories
+            .iter()
+            .filter_map(|node| node.lock().last_reading());
         let round_trips = readings.map(ClockReading::round_trip);
         round_trips.max().unwrap_or_default()
     }
 
     /// Whether every quorum includes at least one node whose clock has been read since `at`.
     #[cfg(test)]
-    pub(crate) fn are_read_since(&self, at: Moment) -> bool {
-        let all = self.quorum.all().iter();
+    pub(crate) fn enough_clocks_read_since(&self, at: Moment) -> bool {
+        let all = self.quorum.all_nodes().iter();
         let read = all.filter(|node| {
             self.histories[node.0]
                 .lock()
-                .last()
+                .last_reading()
                 .is_some_and(|last| at < last.sent)
         });
         !self.quorum.is_met_without(read.collect())

@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::{EligibilityTracker, TrackedNode, nodes_where};
 use crate::protocol::{
     ActiveQuorums, ChangeProgress, ListQuorum, Membership, MembershipUsage, NodeRecord, NodeSet,
-    NodeView, VotePurpose, VoterSet, membership_to_adopt, quarantine_length, superset_in_use,
+    NodeView, VotePurpose, VoterSet, find_excluding_superset, membership_to_adopt,
+    quarantine_length,
 };
 use crate::types::{GuardMode, Moment, NodeId};
 
@@ -62,13 +63,13 @@ impl EligibilityTracker {
     /// Returns whether other clients use `node` with a different node list or quorum.
     pub(crate) fn other_clients(&self, node: NodeId) -> OtherClients {
         self.members
-            .with(|members| members[node.0].other_clients.clone())
+            .read_with(|members| members[node.0].other_clients.clone())
     }
 
     /// Returns the memberships that were in the node's record at its last observation.
     pub(crate) fn recorded_memberships(&self, node: NodeId) -> Vec<ListInUse> {
-        let ours = self.membership.with(Membership::clone);
-        self.members.with(|members| {
+        let ours = self.membership.read_with(Membership::clone);
+        self.members.read_with(|members| {
             let Some(known) = &members[node.0].view else {
                 return Vec::new();
             };
@@ -77,7 +78,7 @@ impl EligibilityTracker {
             lists
                 .map(|(list, used)| ListInUse {
                     keeps_ours_out: whole == Some(list),
-                    ..list_in_use(list, *used, &ours, known)
+                    ..describe_membership(list, *used, &ours, known)
                 })
                 .collect()
         })
@@ -86,7 +87,7 @@ impl EligibilityTracker {
     /// Whether our voter set is [excluded by an older superset](find_excluding_superset) in the
     /// current observation. Before the check, sets `had_votes` if a quorum of nodes is eligible,
     /// because this observation may make them ineligible.
-    pub(super) fn is_excluded_by_superset(
+    pub(super) fn update_superset_exclusion(
         &self,
         members: &[TrackedNode],
         ours: &Membership,
@@ -130,18 +131,18 @@ impl EligibilityTracker {
                         &*known.record,
                         known
                             .record
-                            .complete_until(known.reading.clock, known.uptime),
+                            .memberships_known_until(known.reading.clock, known.uptime),
                     )
                 }),
             });
-        superset_in_use(ours, &records.collect::<Vec<_>>())
+        find_excluding_superset(ours, &records.collect::<Vec<_>>())
     }
 
     /// Returns the quorum rules under which clients may currently hold locks. Falls back to our own
     /// rules if the records show no membership in use.
     pub(crate) fn active_quorums(&self) -> ActiveQuorums {
-        self.members.with(|members| {
-            let ids: Vec<_> = members.iter().map(TrackedNode::id).collect();
+        self.members.read_with(|members| {
+            let ids: Vec<_> = members.iter().map(TrackedNode::record_id).collect();
             let connected = members.iter().filter_map(TrackedNode::view_if_connected);
             let in_use =
                 connected.flat_map(|known| known.record.memberships_in_use(known.reading.clock));
@@ -155,7 +156,7 @@ impl EligibilityTracker {
     pub(crate) async fn wait_for_other_clients_check(&self, node: NodeId) {
         if self
             .membership
-            .with(|list| list.is_empty() || !list.is_complete())
+            .read_with(|list| list.is_empty() || !list.is_complete())
         {
             return;
         }
@@ -169,30 +170,34 @@ impl EligibilityTracker {
     /// During a membership change they are the current voter set, where the clients that have not
     /// joined the change are waiting. Once those clients are excluded, they are the next voter set.
     pub(crate) fn queue_node_candidates(&self) -> NodeSet {
-        let Some(next) = self.quorum.next() else {
-            return self.quorum.all();
+        let Some(next) = self.quorum.next_list() else {
+            return self.quorum.all_nodes();
         };
-        let ours = self.membership.with(Membership::clone);
+        let ours = self.membership.read_with(Membership::clone);
         let is_closed = self
             .members
-            .with(|members| self.is_present_closed(members, &ours));
+            .read_with(|members| self.is_closed_on_current_quorum(members, &ours));
         if is_closed {
             next.nodes()
         } else {
-            self.quorum.present().nodes()
+            self.quorum.current_list().nodes()
         }
     }
 
     /// Whether the change `list` is closed on a quorum of the current voter set, according to their
     /// records. Clients that use only the current set are then excluded.
-    pub(super) fn is_present_closed(&self, members: &[TrackedNode], list: &Membership) -> bool {
+    pub(super) fn is_closed_on_current_quorum(
+        &self,
+        members: &[TrackedNode],
+        list: &Membership,
+    ) -> bool {
         let closed = nodes_where(members, |member| {
             member
                 .view
                 .as_ref()
-                .is_some_and(|known| known.has_closed(list))
+                .is_some_and(|known| known.is_change_closed(list))
         });
-        self.quorum.present().is_met_by(closed)
+        self.quorum.current_list().is_met_by(closed)
     }
 
     /// Updates our membership once we have seen a quorum of nodes. The membership stays unchanged
@@ -201,10 +206,10 @@ impl EligibilityTracker {
     pub(super) fn update_membership(&self, now: Moment) {
         // Read the nodes while the membership is locked, because another node may be observed
         // concurrently.
-        self.membership.change_if(|list| {
+        self.membership.modify_if(|list| {
             let met = self
                 .members
-                .with(|members| self.compute_membership(members, now));
+                .read_with(|members| self.compute_membership(members, now));
             let met = met.filter(|met| list != met);
             let is_news = met.is_some();
             if let Some(met) = met {
@@ -219,8 +224,8 @@ impl EligibilityTracker {
     fn compute_membership(&self, members: &[TrackedNode], now: Moment) -> Option<Membership> {
         // None of our leases can still rely on a node that has been unreachable since this time.
         let lost_before = now.saturating_sub(quarantine_length(self.restart_guard.max_ttl, 0.1));
-        let ids: Vec<_> = members.iter().map(TrackedNode::id).collect();
-        let met = nodes_where(members, |member| !member.id().is_empty());
+        let ids: Vec<_> = members.iter().map(TrackedNode::record_id).collect();
+        let met = nodes_where(members, |member| !member.record_id().is_empty());
         let is_any_twice = met.iter().any(|node| ids[..node.0].contains(&ids[node.0]));
         if is_any_twice || !self.quorum.is_met_by(met) {
             return None;
@@ -251,30 +256,34 @@ impl EligibilityTracker {
     /// Builds our membership from the ids of the nodes in `met`. All other nodes count as unseen.
     fn membership_from_ids(&self, ids: &[&str], met: NodeSet) -> Membership {
         Membership {
-            present: voter_set_from_ids(self.quorum.present(), ids, met),
+            present: voter_set_from_ids(self.quorum.current_list(), ids, met),
             next: self
                 .quorum
-                .next()
+                .next_list()
                 .map(|next| voter_set_from_ids(next, ids, met)),
         }
     }
 
-    pub(super) fn compare_other_clients(&self, seen: &NodeView, ours: &Membership) -> OtherClients {
+    pub(super) fn classify_other_clients(
+        &self,
+        seen: &NodeView,
+        ours: &Membership,
+    ) -> OtherClients {
         if ours.is_empty() || !ours.is_complete() {
             return OtherClients::Unknown;
         }
         let clock = seen.reading.clock;
-        let recent = quarantine_length(self.max_ttl(), 0.0);
+        let recent = quarantine_length(self.longest_announced_ttl(), 0.0);
         let lists = &seen.record.memberships;
         // Warn only the clients of the newer membership, not the clients that were there first.
-        let since = lists.get(ours).map_or(clock, |ours| ours.first);
+        let since = lists.get(ours).map_or(clock, |ours| ours.first_announced);
         let different = lists.iter().find(|(theirs, used)| {
             theirs.contains(&seen.record.id)
                 && !theirs.intersects(ours)
                 && theirs.is_complete()
-                && !used.is_left
-                && used.first <= since
-                && time_since(used.last, clock) <= recent
+                && !used.was_left_by_client
+                && used.first_announced <= since
+                && time_since(used.last_announced, clock) <= recent
         });
         different.map_or(OtherClients::Same, |(theirs, _)| {
             OtherClients::Different(theirs.to_string())
@@ -299,10 +308,10 @@ pub(super) fn membership_age<'a>(
     now: Moment,
 ) -> Duration {
     let ages = nodes.filter_map(|known| {
-        let clock = known.wall_micros(now);
+        let clock = known.estimated_wall_micros(now);
         let used = known.record.memberships.get(list)?;
         let is_in_use = used.is_in_use(clock, known.record.max_announcement_gap());
-        is_in_use.then(|| time_since(used.first, clock))
+        is_in_use.then(|| time_since(used.first_announced, clock))
     });
     ages.max().unwrap_or_default()
 }
@@ -312,29 +321,30 @@ fn voter_set_from_ids(list: ListQuorum, ids: &[&str], met: NodeSet) -> VoterSet 
     let mut members: Vec<_> = met.iter().map(|node| ids[node.0].to_owned()).collect();
     members.sort_unstable();
     VoterSet {
-        needed: list.needed(),
+        quorum_size: list.needed(),
         unseen: list.nodes().len() - members.len(),
         members: members.into(),
     }
 }
 
-fn list_in_use(
+fn describe_membership(
     list: &Membership,
     used: MembershipUsage,
     ours: &Membership,
     known: &NodeView,
 ) -> ListInUse {
     let now = known.reading.clock;
-    let may_hold_locks = used.is_in_use(now, known.record.lease_horizon());
+    let may_hold_locks = used.is_in_use(now, known.record.membership_in_use_period());
     // A client announces a membership without this node only until it learns the node's new id, for
     // example after a `FLUSHALL`.
     let is_used_here = list.contains(&known.record.id);
-    let may_miss_ours = may_hold_locks && is_used_here && !used.is_left && !ours.is_empty();
+    let may_miss_ours =
+        may_hold_locks && is_used_here && !used.was_left_by_client && !ours.is_empty();
     ListInUse {
         list: list.to_string(),
         is_ours: list == ours,
-        begun: time_since(used.first, now),
-        announced: time_since(used.last, now),
+        begun: time_since(used.first_announced, now),
+        announced: time_since(used.last_announced, now),
         may_hold_locks,
         misses_ours: may_miss_ours && !list.intersects(ours),
         keeps_ours_out: false,

@@ -17,7 +17,7 @@ use crate::protocol::{
     RestartGuard, StateLoss, VotePurpose, is_announced_to_all, longest_lease, missing_versions,
     observation_interval, observation_validity, wall_clock,
 };
-use crate::types::{Env, Moment, NewNodes, NodeId, Published, Ttl, log};
+use crate::types::{Env, Moment, NewNodeAssumption, NodeId, Ttl, Watched, log};
 pub(crate) use clock_guard::ClockGuard;
 pub use membership::{ListInUse, OtherClients};
 
@@ -34,12 +34,12 @@ pub(crate) struct EligibilityTracker {
     had_votes: AtomicBool,
     /// When the client was created.
     created_at: Moment,
-    members: Published<Vec<TrackedNode>>,
+    members: Watched<Vec<TrackedNode>>,
     /// When the oldest observation of a connected node becomes stale, in nanoseconds on our clock.
     stale_at: AtomicU64,
     /// Our membership: the nodes and the quorum that we use. Empty until we have seen a quorum of
     /// nodes.
-    pub(crate) membership: Published<Membership>,
+    pub(crate) membership: Watched<Membership>,
     /// The clock guard, which detects jumps of the nodes' clocks.
     pub(crate) clock_guard: ClockGuard,
 }
@@ -50,7 +50,7 @@ pub(crate) struct AnnouncedSettings {
     /// The retention time for fencing tokens, in seconds.
     pub(crate) retention: u64,
     pub(crate) is_read_only: bool,
-    pub(crate) new_nodes: NewNodes,
+    pub(crate) new_nodes: NewNodeAssumption,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -73,7 +73,10 @@ fn nodes_where(members: &[TrackedNode], is_one: impl Fn(&TrackedNode) -> bool) -
 fn wall_clocks(members: &[TrackedNode], now: Moment) -> impl Iterator<Item = (NodeId, u64)> {
     let members = members.iter().enumerate();
     members.filter_map(move |(i, member)| {
-        Some((NodeId(i), member.view_if_connected()?.wall_micros(now)))
+        Some((
+            NodeId(i),
+            member.view_if_connected()?.estimated_wall_micros(now),
+        ))
     })
 }
 
@@ -87,7 +90,7 @@ impl EligibilityTracker {
         clocks: ClockGuard,
     ) -> Self {
         let tracker = Self {
-            members: Published::new(vec![TrackedNode::default(); names.len()]),
+            members: Watched::new(vec![TrackedNode::default(); names.len()]),
             names,
             quorum,
             settings: terms,
@@ -96,11 +99,11 @@ impl EligibilityTracker {
             had_votes: AtomicBool::new(false),
             created_at: now,
             stale_at: AtomicU64::new(u64::MAX),
-            membership: Published::new(Membership::default()),
+            membership: Watched::new(Membership::default()),
             clock_guard: clocks,
         };
         // Compute the initial eligibility: without the restart guard, even unobserved nodes count.
-        tracker.members.change(|members| {
+        tracker.members.modify(|members| {
             tracker.recompute_eligibility(members);
         });
         tracker
@@ -122,7 +125,7 @@ impl EligibilityTracker {
 
     /// Returns the longest lease that any client has announced to these nodes, or our own if that
     /// is longer.
-    pub(crate) fn max_ttl(&self) -> Ttl {
+    pub(crate) fn longest_announced_ttl(&self) -> Ttl {
         longest_lease(&self.node_views(), self.restart_guard.max_ttl)
     }
 
@@ -130,7 +133,7 @@ impl EligibilityTracker {
     /// observed.
     pub(crate) fn node_views(&self) -> Vec<Option<NodeView>> {
         self.members
-            .with(|members| members.iter().map(|member| member.view.clone()).collect())
+            .read_with(|members| members.iter().map(|member| member.view.clone()).collect())
     }
 
     /// Calls `read` with the eligibility of `node` for `purpose`.
@@ -141,7 +144,7 @@ impl EligibilityTracker {
         read: impl FnOnce(&Eligibility) -> R,
     ) -> R {
         self.members
-            .with(|members| read(&members[node.0].eligibility[purpose as usize]))
+            .read_with(|members| read(&members[node.0].eligibility[purpose as usize]))
     }
 
     /// Whether the reply of the server process `run_id` to a command sent at `sent_at` counts as a
@@ -150,24 +153,24 @@ impl EligibilityTracker {
     /// Eligibility is derived from the last observation, so it says nothing about any other
     /// process. A client can have two connections to one node, and they can lead to different
     /// processes.
-    pub(crate) fn reply_counts(
+    pub(crate) fn reply_counts_as_vote(
         &self,
         node: NodeId,
         run_id: &str,
         purpose: VotePurpose,
         sent_at: Moment,
     ) -> bool {
-        self.members.with(|members| {
+        self.members.read_with(|members| {
             let member = &members[node.0];
             let eligibility = &member.eligibility[purpose as usize];
-            member.is_process(run_id) && eligibility.counts_during.contains(&sent_at)
+            member.is_current_process(run_id) && eligibility.counts_during.contains(&sent_at)
         })
     }
 
     /// Returns the nodes that have loaded older data since `at`, which is in microseconds since
     /// 1970. On these nodes, a key that was released may have reappeared.
-    pub(crate) fn rolled_back_since(&self, at: u64) -> NodeSet {
-        self.members.with(|members| {
+    pub(crate) fn nodes_rolled_back_since(&self, at: u64) -> NodeSet {
+        self.members.read_with(|members| {
             nodes_where(members, |member| {
                 let record = member.view.as_ref().map(|known| &known.record);
                 record.is_some_and(|record| {
@@ -179,14 +182,15 @@ impl EligibilityTracker {
 
     /// Returns the random id from the record of `node`, or an empty string if the node has not been
     /// observed.
-    pub(crate) fn id(&self, node: NodeId) -> String {
-        self.with_id(node, str::to_owned)
+    pub(crate) fn record_id(&self, node: NodeId) -> String {
+        self.with_record_id(node, str::to_owned)
     }
 
     /// Calls `read` with the node's [`record_id`](Self::record_id). The id may change during the
     /// life of a connection.
-    pub(crate) fn with_id<R>(&self, node: NodeId, read: impl FnOnce(&str) -> R) -> R {
-        self.members.with(|members| read(members[node.0].id()))
+    pub(crate) fn with_record_id<R>(&self, node: NodeId, read: impl FnOnce(&str) -> R) -> R {
+        self.members
+            .read_with(|members| read(members[node.0].record_id()))
     }
 
     /// Waits until every connected node has been [announced to all connected
@@ -214,7 +218,7 @@ impl EligibilityTracker {
         if now.as_nanos() <= self.stale_at.load(Ordering::Relaxed) {
             return false;
         }
-        self.members.with(|members| {
+        self.members.read_with(|members| {
             let connected = nodes_where(members, |member| member.view_if_connected().is_some());
             let voting = nodes_where(members, |member| member.is_eligible(now));
             !self.quorum.is_met_by(voting)
@@ -246,8 +250,8 @@ impl EligibilityTracker {
     }
 
     /// Waits until the tracker has been updated since `version`. Cancel safe.
-    pub(crate) async fn changed_since(&self, version: u64) {
-        self.members.changed_since(version).await;
+    pub(crate) async fn wait_for_change_since(&self, version: u64) {
+        self.members.wait_for_change_since(version).await;
     }
 
     /// Allows the server process `run_id` to vote under the name of `node`.
@@ -255,9 +259,9 @@ impl EligibilityTracker {
     /// # Errors
     ///
     /// Returns [`NodeFailure::Duplicate`] if the same server is already admitted as another node.
-    pub(crate) fn admit(&self, node: NodeId, run_id: &str) -> Result<(), NodeFailure> {
+    pub(crate) fn admit_process(&self, node: NodeId, run_id: &str) -> Result<(), NodeFailure> {
         let mut admitted = Ok(());
-        self.members.change_if(|members| {
+        self.members.modify_if(|members| {
             let mut others = (0..members.len()).filter(|i| *i != node.0);
             match others.find(|i| members[*i].run_id == run_id) {
                 Some(other) => {
@@ -278,7 +282,7 @@ impl EligibilityTracker {
 
     /// Passes a reading of a node's clock to the clock guard, and logs a warning if it shows a
     /// large jump.
-    pub(crate) fn handle_reading(&self, node: NodeId, reading: ClockReading) {
+    pub(crate) fn handle_clock_reading(&self, node: NodeId, reading: ClockReading) {
         if let Some(gained) = self.clock_guard.handle_reading(node, reading) {
             let node = &self.names[node.0];
             log!(warn, %node, ?gained, "a clock ran ahead of ours, or ours stood still; locks end earlier by that");
@@ -287,22 +291,31 @@ impl EligibilityTracker {
 
     /// Waits until the wall clocks of a quorum agree with ours, and returns our wall clock in
     /// microseconds since 1970. Cancel safe.
-    pub(crate) async fn confirmed_wall_clock(&self, max_skew: Duration, env: &dyn Env) -> u64 {
+    pub(crate) async fn wait_for_confirmed_wall_clock(
+        &self,
+        max_skew: Duration,
+        env: &dyn Env,
+    ) -> u64 {
         loop {
             let version = self.members.version();
             let ours = env.wall_micros();
             if self.quorum_confirms_clock(ours, env.now(), max_skew) {
                 return ours;
             }
-            self.members.changed_since(version).await;
+            self.members.wait_for_change_since(version).await;
         }
     }
 
     /// Whether the wall clocks of a quorum of connected nodes are within `max_skew` of `ours`,
     /// judging by their last observations.
     pub(crate) fn quorum_confirms_clock(&self, ours: u64, now: Moment, max_skew: Duration) -> bool {
-        self.members.with(|members| {
-            wall_clock::is_confirmed(self.quorum, wall_clocks(members, now), ours, max_skew)
+        self.members.read_with(|members| {
+            wall_clock::is_confirmed_by_quorum(
+                self.quorum,
+                wall_clocks(members, now),
+                ours,
+                max_skew,
+            )
         })
     }
 
@@ -310,7 +323,7 @@ impl EligibilityTracker {
     /// 1970.
     pub(crate) fn wall_clocks(&self, now: Moment) -> Vec<(NodeId, u64)> {
         self.members
-            .with(|members| wall_clocks(members, now).collect())
+            .read_with(|members| wall_clocks(members, now).collect())
     }
 
     /// Prepares the [`Observation`] with which the record of `node` is updated. The node must have
@@ -319,15 +332,15 @@ impl EligibilityTracker {
     /// This function fills in what the tracker knows: the settings and the membership that the
     /// client announces, and the client's knowledge of the other nodes. The caller adds the facts
     /// that the node has reported about itself.
-    pub(crate) fn announcement<'a>(
+    pub(crate) fn prepare_observation<'a>(
         &self,
         node: NodeId,
         record: Option<&NodeRecord>,
         reading: ClockReading,
         uptime: Duration,
     ) -> Observation<'a> {
-        let ours = self.membership.with(Membership::clone);
-        self.members.with(|members| {
+        let ours = self.membership.read_with(Membership::clone);
+        self.members.read_with(|members| {
             let own = &members[node.0];
             // Our membership does not yet include a node that we are observing for the first time.
             // Announce no membership to such a node, unless we have already announced one to
@@ -358,10 +371,15 @@ impl EligibilityTracker {
                 let met = own.map(|own| own.record.version());
                 lacks.extend(met.filter(|met| !record.includes_version(met)));
             }
-            let read =
-                record.map(|record| (node, record, record.complete_until(reading.clock, uptime)));
+            let read = record.map(|record| {
+                (
+                    node,
+                    record,
+                    record.memberships_known_until(reading.clock, uptime),
+                )
+            });
             Observation {
-                is_excluded: self.is_excluded_by_superset(members, &list, read, reading.received),
+                is_excluded: self.update_superset_exclusion(members, &list, read, reading.received),
                 membership_age: membership::membership_age(
                     &list,
                     // Include this node's previous view: if the client has only one node, no other
@@ -369,10 +387,10 @@ impl EligibilityTracker {
                     members.iter().filter_map(|member| member.view.as_ref()),
                     reading.received,
                 ),
-                is_declared_new: self.settings.new_nodes == NewNodes::Free,
+                is_declared_new: self.settings.new_nodes == NewNodeAssumption::HoldNoLocks,
                 is_copy: record.is_some_and(|record| {
                     let mut others = others.clone();
-                    others.any(|(_, other)| other.has_copy(record, &own.run_id))
+                    others.any(|(_, other)| other.has_copy_of_record(record, &own.run_id))
                 }),
                 missing_versions: lacks,
                 is_read_only: self.settings.is_read_only || self.has_stopped_announcing(),
@@ -380,7 +398,7 @@ impl EligibilityTracker {
                 client_age: self.client_age(reading.sent),
                 retention: self.settings.retention,
                 previous_membership: own.previous_membership(&list),
-                is_present_closed: self.is_present_closed(members, &list),
+                is_present_closed: self.is_closed_on_current_quorum(members, &list),
                 membership: list,
                 peer_records: known
                     .clone()
@@ -404,7 +422,7 @@ impl EligibilityTracker {
         mut seen: NodeView,
         announced: &Observation<'_>,
     ) {
-        let others = self.compare_other_clients(&seen, &announced.membership);
+        let others = self.classify_other_clients(&seen, &announced.membership);
         let now = seen.reading.received;
         if self.other_clients(node) != others && matches!(others, OtherClients::Different(_)) {
             log!(
@@ -414,7 +432,7 @@ impl EligibilityTracker {
                  still does, two quorums may not meet: see redlock members"
             );
         }
-        self.members.change(|members| {
+        self.members.modify(|members| {
             let member = &mut members[node.0];
             let is_newer = |known: &NodeView| seen.reading.sent < known.reading.sent;
             if member.view.as_ref().is_some_and(is_newer) {
@@ -423,9 +441,10 @@ impl EligibilityTracker {
             let before = member.view.take();
             let is_same = before.as_ref().is_none_or(|before| {
                 let [before, now] = [&before.record, &seen.record];
-                // After a `FLUSHALL`, the same server has a new record. With `NewNodes::Free`, the
+                // After a `FLUSHALL`, the same server has a new record. With `NewNodeAssumption::Free`, the
                 // user vouches that no lock was lost.
-                let is_vouched = self.settings.new_nodes == NewNodes::Free && !now.run.is_empty();
+                let is_vouched = self.settings.new_nodes == NewNodeAssumption::HoldNoLocks
+                    && !now.run.is_empty();
                 before.id == now.id || is_vouched && before.run == now.run
             });
             let replaced = before.and_then(|before| before.replaced_at);
@@ -443,14 +462,14 @@ impl EligibilityTracker {
             // an older state could otherwise overwrite a newer one.
             let longest = longest_lease(&known, self.restart_guard.max_ttl);
             self.clock_guard
-                .check_recorded_offsets(&known, longest, now);
+                .detect_jumps_from_offsets(&known, longest, now);
         });
         self.update_membership(now);
     }
 
     /// Marks a node as disconnected.
     pub(crate) fn handle_down(&self, node: NodeId) {
-        self.members.change_if(|members| {
+        self.members.modify_if(|members| {
             let known = members[node.0].view.as_mut();
             let is_news = known.is_some_and(|known| std::mem::replace(&mut known.is_up, false));
             if is_news {
@@ -477,8 +496,8 @@ impl TrackedNode {
     /// Whether this node is admitted and has the same record id as a different server process
     /// `run_id`, so that one has a copy of the other's data. A server that has moved from one name
     /// to another is not a copy, because its process is the same.
-    fn has_copy(&self, record: &NodeRecord, run_id: &str) -> bool {
-        !self.run_id.is_empty() && self.id() == record.id && self.run_id != run_id
+    fn has_copy_of_record(&self, record: &NodeRecord, run_id: &str) -> bool {
+        !self.run_id.is_empty() && self.record_id() == record.id && self.run_id != run_id
     }
 
     /// Returns the membership that we last announced to this node if it differs from `list`, and an
@@ -490,13 +509,13 @@ impl TrackedNode {
             .unwrap_or_default()
     }
 
-    fn id(&self) -> &str {
+    fn record_id(&self) -> &str {
         self.view.as_ref().map_or("", |known| &known.record.id)
     }
 
     /// Whether the server process `run_id` is admitted, and is also the process that was last
     /// observed.
-    fn is_process(&self, run_id: &str) -> bool {
+    fn is_current_process(&self, run_id: &str) -> bool {
         let is_observed = |known: &NodeView| known.record.run == run_id;
         self.run_id == run_id && self.view.as_ref().is_some_and(is_observed)
     }

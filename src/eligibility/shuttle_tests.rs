@@ -4,7 +4,7 @@ use shuttle::thread;
 
 use super::membership::tests::client_of_three;
 use super::*;
-use crate::protocol::PeerClock;
+use crate::protocol::ClockOffset;
 use crate::verification::shuttle_harness::explore;
 
 const TTL: Ttl = Ttl::from_millis(20_000);
@@ -15,17 +15,17 @@ const CLOCK: u64 = 5_000_000_000;
 const STEP: u64 = 50_000_000;
 
 /// Other clients have written that all clocks are alike.
-fn look(tracker: &Roster, node: usize) {
-    let alike = PeerClock {
+fn look(tracker: &EligibilityTracker, node: usize) {
+    let alike = ClockOffset {
         at: CLOCK,
         least: 0,
         most: 0,
     };
     let others = ["a", "b", "c"].into_iter().enumerate();
     let others = others.filter(|(other, _)| *other != node);
-    let record = Record {
+    let record = NodeRecord {
         id: tracker.names[node].to_string(),
-        clocks: others.map(|(_, id)| (id.to_owned(), alike)).collect(),
+        clock_offsets: others.map(|(_, id)| (id.to_owned(), alike)).collect(),
         ..NodeRecord::default()
     };
     let clock = if node == 0 { CLOCK + STEP } else { CLOCK };
@@ -46,8 +46,14 @@ fn what_all_nodes_tell_is_seen_when_they_are_met_at_once() {
         for look in looks {
             look.join().unwrap();
         }
-        assert!(tracker.clocks.gains.delay(NodeId(0), NOW).is_some());
-        assert!(tracker.list.with(Membership::is_complete));
+        assert!(
+            tracker
+                .clock_guard
+                .clock_jumps
+                .grant_delay(NodeId(0), NOW)
+                .is_some()
+        );
+        assert!(tracker.membership.read_with(Membership::is_complete));
     });
 }
 
@@ -57,13 +63,19 @@ fn what_all_nodes_tell_is_seen_when_they_are_met_at_once() {
 fn a_grant_heeds_a_gain_that_another_reading_has_shown() {
     explore(|| {
         let tracker = Arc::new(client_of_three(TTL, NOW));
-        tracker.handle_reading(NodeId(0), ClockReading::at(NOW, CLOCK));
+        tracker.handle_clock_reading(NodeId(0), ClockReading::at(NOW, CLOCK));
         let readings = [1, 2].map(|millis| {
             let tracker = Arc::clone(&tracker);
             let later = NOW + Duration::from_millis(millis);
             thread::spawn(move || {
-                tracker.handle_reading(NodeId(0), ClockReading::at(later, CLOCK + STEP));
-                assert!(tracker.clocks.gains.delay(NodeId(0), later).is_some());
+                tracker.handle_clock_reading(NodeId(0), ClockReading::at(later, CLOCK + STEP));
+                assert!(
+                    tracker
+                        .clock_guard
+                        .clock_jumps
+                        .grant_delay(NodeId(0), later)
+                        .is_some()
+                );
             })
         });
         for reading in readings {

@@ -136,12 +136,12 @@ pub struct Taken {
 
 impl fmt::Display for Taken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} by {}", self.resource, self.holder())
+        write!(f, "{:?} by {}", self.resource, self.describe_holder())
     }
 }
 
 impl Taken {
-    fn holder(&self) -> String {
+    fn describe_holder(&self) -> String {
         match self {
             Self {
                 is_this_client: true,
@@ -168,7 +168,7 @@ fn format_time_left(left: Duration) -> String {
 fn format_holders(resource: &str, taken: &[Taken]) -> String {
     match taken {
         [] => "another owner".to_owned(),
-        [one] if one.resource == resource => one.holder(),
+        [one] if one.resource == resource => one.describe_holder(),
         several => {
             let several: Vec<_> = several.iter().map(ToString::to_string).collect();
             format!("others: {}", several.join(", "))

@@ -69,7 +69,7 @@ pub enum SettingsError {
         expected: &'static str,
     },
     /// No setting has this name.
-    #[error("{name}: no such setting{}", suggestion(nearest.as_deref()))]
+    #[error("{name}: no such setting{}", format_suggestion(nearest.as_deref()))]
     Unknown {
         /// The name as given.
         name: String,
@@ -147,7 +147,7 @@ pub enum SettingsError {
     },
 }
 
-fn suggestion(nearest: Option<&str>) -> String {
+fn format_suggestion(nearest: Option<&str>) -> String {
     nearest.map_or_else(String::new, |nearest| format!("; did you mean {nearest}?"))
 }
 

@@ -34,7 +34,7 @@ pub(crate) trait SideRuntime: Network + Send + Sync {
     fn spawn(&self, task: BoxFuture<'static, ()>);
 
     /// Limits how many watchdogs of the process start a takeover at the same time.
-    fn takeovers(&self) -> &Semaphore;
+    fn takeover_permits(&self) -> &Semaphore;
 }
 
 /// How many watchdogs of a process may start a takeover at the same time. A process that is
@@ -61,7 +61,7 @@ impl SideRuntime for TcpNetwork {
         watchdog_thread::spawn(task);
     }
 
-    fn takeovers(&self) -> &Semaphore {
+    fn takeover_permits(&self) -> &Semaphore {
         static TAKEOVERS: Semaphore = Semaphore::const_new(TAKEOVERS_MAX);
         &TAKEOVERS
     }
@@ -74,7 +74,7 @@ impl Network for TcpNetwork {
 
     fn connector(&self, node: &NodeUrl, limit: Duration) -> Arc<dyn Connector> {
         // All connections of a node share one transport, because they use the same TLS files.
-        let transport = transport(&node.transport, limit);
+        let transport = build_transport(&node.transport, limit);
         match &node.location {
             Location::Fixed(Address { host, port }) => {
                 let tcp = Tcp {
@@ -84,12 +84,12 @@ impl Network for TcpNetwork {
                 };
                 Arc::new(DirectOrCluster::new(
                     tcp,
-                    login_source(&node.name, &node.credentials, limit),
+                    build_login_supplier(&node.name, &node.credentials, limit),
                     limit,
                 ))
             }
             Location::Sentinel { sentinels, service } => {
-                let login = login_source(&node.name, &node.sentinel, limit);
+                let login = build_login_supplier(&node.name, &node.sentinel, limit);
                 let majority = MasterDiscovery::new(
                     Sentinels {
                         service: service.clone(),
@@ -99,8 +99,8 @@ impl Network for TcpNetwork {
                     limit,
                 );
                 let sentinels = sentinels.iter();
-                let servers =
-                    sentinels.map(|address| Server::at(address.host.clone(), address.port));
+                let servers = sentinels
+                    .map(|address| Server::from_address(address.host.clone(), address.port));
                 majority.set_voters(&servers.collect::<Vec<_>>());
                 Arc::new(majority)
             }
@@ -110,7 +110,7 @@ impl Network for TcpNetwork {
 
 /// Builds the function that fetches the credentials for `node`. `limit` is the connect timeout, as
 /// in [`Network::connector`].
-pub(super) fn login_source(
+pub(super) fn build_login_supplier(
     node: &Arc<str>,
     credentials: &Credentials,
     limit: Duration,
@@ -120,12 +120,12 @@ pub(super) fn login_source(
         None => None,
         Some(Password::Known(password)) => Some(password.clone()),
         #[cfg(feature = "config")]
-        Some(Password::InFile(file)) => {
+        Some(Password::FromFile(file)) => {
             let read = file.clone();
             let password = Arc::new(FileReloader::new(
                 file.setting_and_path(),
                 limit / 2,
-                move || read.secret(),
+                move || read.read_password(),
             ));
             return Arc::new(move || {
                 let username = username.clone();
@@ -170,7 +170,7 @@ async fn call_provider(
             ..login
         }),
         Err(said) => Err(NodeFailure::Credentials {
-            detail: node::detail(said),
+            detail: node::sanitize_detail(said),
         }),
     }
 }
@@ -179,16 +179,16 @@ async fn call_provider(
     not(feature = "tls"),
     expect(unused_variables, reason = "files are those of TLS")
 )]
-fn transport(transport: &config::Transport, limit: Duration) -> node::Transport {
+fn build_transport(transport: &config::Transport, limit: Duration) -> node::Transport {
     match transport {
         config::Transport::Plain => node::Transport::Plain,
         #[cfg(feature = "tls")]
         config::Transport::Tls(config::TlsClient { files, server_name }) => {
             let files = Arc::clone(files);
-            let config: AsyncSupplier<_> = match files.first() {
+            let config: AsyncSupplier<_> = match files.first_file() {
                 None => {
                     // Without files there is nothing to reload, so the configuration is built once.
-                    let config = files.read().map_err(|mistake| NodeFailure::Refused {
+                    let config = files.load_config().map_err(|mistake| NodeFailure::Refused {
                         detail: mistake.to_string(),
                     });
                     Arc::new(move || std::future::ready(config.clone()).boxed())
@@ -198,7 +198,7 @@ fn transport(transport: &config::Transport, limit: Duration) -> node::Transport 
                     let config = Arc::new(FileReloader::new(
                         first.setting_and_path(),
                         limit / 2,
-                        move || read.read(),
+                        move || read.load_config(),
                     ));
                     Arc::new(move || {
                         let config = Arc::clone(&config);

@@ -9,12 +9,12 @@ use futures::future::FutureExt;
 use tokio::time::{Sleep, sleep};
 
 use crate::error::{NodeFailure, NodeVote};
-use crate::node::{Acquired, DeleteReply, KeyReply, Score};
+use crate::node::{AcquireOutcome, DeleteReply, KeyReply, Score};
 use crate::protocol::{NodeSet, Quorum, Round, RoundFailure, Vote};
 use crate::types::{NodeId, Token};
 
 /// A reply that counts as a vote in a round.
-pub(crate) trait Ballot: Send + 'static {
+pub(crate) trait AsVote: Send + 'static {
     /// The vote that this reply represents. By default every reply is a grant, which suits commands
     /// that only read.
     fn vote(&self) -> Vote {
@@ -22,7 +22,7 @@ pub(crate) trait Ballot: Send + 'static {
     }
 }
 
-impl Ballot for KeyReply {
+impl AsVote for KeyReply {
     fn vote(&self) -> Vote {
         match self {
             Self::Yes => Vote::Granted,
@@ -31,7 +31,7 @@ impl Ballot for KeyReply {
     }
 }
 
-impl Ballot for Acquired {
+impl AsVote for AcquireOutcome {
     fn vote(&self) -> Vote {
         match self {
             Self::Granted(_) => Vote::Granted,
@@ -41,14 +41,14 @@ impl Ballot for Acquired {
 }
 
 /// A delete is granted if the key was there.
-impl Ballot for DeleteReply {
+impl AsVote for DeleteReply {
     fn vote(&self) -> Vote {
         self.key.vote()
     }
 }
 
 /// The reply is the token of the deleted key, or `None` if no key was deleted.
-impl Ballot for Option<Token> {
+impl AsVote for Option<Token> {
     fn vote(&self) -> Vote {
         match self {
             Some(_) => Vote::Granted,
@@ -58,16 +58,16 @@ impl Ballot for Option<Token> {
 }
 
 /// Any reply to the read of a score counts as granted.
-impl Ballot for Score {}
+impl AsVote for Score {}
 
 /// Any reply to the read of a clock counts as granted.
-impl Ballot for u64 {}
+impl AsVote for u64 {}
 
 /// A node's reply, or the reason why there is none.
 pub(crate) type Reply<A> = Result<A, NodeFailure>;
 
-pub(crate) fn vote_of<A: Ballot>(reply: &Reply<A>) -> Vote {
-    reply.as_ref().map_or(Vote::Unknown, Ballot::vote)
+pub(crate) fn vote_of<A: AsVote>(reply: &Reply<A>) -> Vote {
+    reply.as_ref().map_or(Vote::Unknown, AsVote::vote)
 }
 
 /// Polls the pending replies, and removes and returns the first that is ready.
@@ -106,40 +106,43 @@ pub(crate) struct Fanout<F> {
     pub(crate) votes: Vec<NodeVote>,
 }
 
-impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
+impl<A: AsVote, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
     pub(crate) fn new(quorum: Quorum) -> Self {
         Self {
             quorum,
-            targets: quorum.all(),
-            pending: Vec::with_capacity(quorum.nodes()),
-            votes: vec![NodeVote::NotAwaited; quorum.nodes()],
+            targets: quorum.all_nodes(),
+            pending: Vec::with_capacity(quorum.node_count()),
+            votes: vec![NodeVote::NotAwaited; quorum.node_count()],
         }
     }
 
     /// Awaits votes until they decide the round, for at most `limit`. Calls `record` with each
     /// reply.
-    pub(crate) async fn decide(
+    pub(crate) async fn wait_for_decision(
         &mut self,
         limit: Duration,
         record: impl FnMut(NodeId, &Reply<A>),
     ) -> Result<(), RoundFailure> {
-        self.count(limit, Round::is_pending, record).await.outcome()
+        self.count_votes_while(limit, Round::is_pending, record)
+            .await
+            .outcome()
     }
 
     /// Like [`wait_for_decision`](Self::wait_for_decision), for a round that checks whether the
     /// nodes have our keys. Continues until a quorum has them, or until the lock is
     /// [denied](Round::is_denied).
-    pub(crate) async fn confirm(
+    pub(crate) async fn wait_until_won_or_denied(
         &mut self,
         limit: Duration,
         record: impl FnMut(NodeId, &Reply<A>),
     ) -> Round {
-        self.count(limit, Round::is_in_doubt, record).await
+        self.count_votes_while(limit, Round::is_in_doubt, record)
+            .await
     }
 
     /// Awaits votes while `is_open` holds, for at most `limit`, and then counts any further votes
     /// that have already arrived.
-    async fn count(
+    async fn count_votes_while(
         &mut self,
         limit: Duration,
         is_open: impl Fn(&Round) -> bool,
@@ -151,7 +154,7 @@ impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
         let mut timer = pin!(sleep(limit));
         loop {
             let timer = is_open(&round).then_some(timer.as_mut());
-            let Some((node, reply)) = self.next(timer).await else {
+            let Some((node, reply)) = self.next_reply(timer).await else {
                 break;
             };
             record(node, &reply);
@@ -165,7 +168,7 @@ impl<A: Ballot, F: Future<Output = Reply<A>> + Unpin> Fanout<F> {
 
     /// Returns the next reply; `None` if no reply is pending, or if the timer fires first. Without
     /// a timer, returns only a reply that has already arrived.
-    pub(crate) async fn next(
+    pub(crate) async fn next_reply(
         &mut self,
         timer: Option<Pin<&mut Sleep>>,
     ) -> Option<(NodeId, Reply<A>)> {

@@ -10,14 +10,14 @@ use crate::error::{NodeFailure, SettingsError};
 /// Reads a file on a short-lived thread, one read at a time. A hung file system therefore blocks
 /// only one thread, however many connection attempts need the file.
 pub(super) struct FileReloader<T> {
-    read: Box<dyn Fn() -> FileRead<T> + Send + Sync>,
-    running: Mutex<Option<FileRead<T>>>,
+    read: Box<dyn Fn() -> PendingFileRead<T> + Send + Sync>,
+    running: Mutex<Option<PendingFileRead<T>>>,
     /// The name of the setting and the path as configured, for error messages.
     name: (&'static str, String),
     limit: Duration,
 }
 
-type FileRead<T> = oneshot::Receiver<Result<T, SettingsError>>;
+type PendingFileRead<T> = oneshot::Receiver<Result<T, SettingsError>>;
 
 impl<T: Send + 'static> FileReloader<T> {
     pub(super) fn new(
@@ -42,7 +42,7 @@ impl<T: Send + 'static> FileReloader<T> {
     pub(super) async fn read(&self) -> Result<T, NodeFailure> {
         tokio::time::timeout(self.limit, self.read_once())
             .await
-            .unwrap_or_else(|_| Err(self.failure(format!("not read within {:?}", self.limit))))
+            .unwrap_or_else(|_| Err(self.file_failure(format!("not read within {:?}", self.limit))))
     }
 
     async fn read_once(&self) -> Result<T, NodeFailure> {
@@ -66,13 +66,13 @@ impl<T: Send + 'static> FileReloader<T> {
                 path,
                 problem,
             }),
-            Ok(Err(mistake)) => Err(self.failure(mistake.to_string())),
+            Ok(Err(mistake)) => Err(self.file_failure(mistake.to_string())),
             // The read panicked.
-            Err(_) => Err(self.failure("reading ended early".to_owned())),
+            Err(_) => Err(self.file_failure("reading ended early".to_owned())),
         }
     }
 
-    fn failure(&self, problem: String) -> NodeFailure {
+    fn file_failure(&self, problem: String) -> NodeFailure {
         let (setting, path) = self.name.clone();
         NodeFailure::File {
             setting,
@@ -86,7 +86,7 @@ impl<T: Send + 'static> FileReloader<T> {
 /// tokio would panic, reads the file on the current thread.
 fn spawn_read<T: Send + 'static>(
     read: impl Fn() -> Result<T, SettingsError> + Clone + Send + 'static,
-) -> FileRead<T> {
+) -> PendingFileRead<T> {
     let (tell, told) = oneshot::channel();
     let there = read.clone();
     // A failed send is ignored: the receiver may be gone before the read finishes.

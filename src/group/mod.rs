@@ -22,7 +22,8 @@ use crate::counters::Counters;
 use crate::eligibility::{AnnouncedSettings, ClockGuard, EligibilityTracker};
 use crate::error::{LockError, NodeFailure, NodeVote, Taken, Votes};
 use crate::node::{
-    Command, FenceGc, KeyReply, Link, Node, NodeContext, Notifications, Pending, Role,
+    Command, ConnectionRole, FenceGc, KeyReply, Link, Node, NodeContext, Notifications,
+    PendingReply,
 };
 use crate::protocol::{ANNOUNCED_TTL_MAX, NodeSet, RestartGuard, RoundFailure, Vote};
 use crate::types::sync::spawn_on;
@@ -31,7 +32,7 @@ use crate::types::{Claim, Env, Moment, NodeId, Ttl};
 pub(crate) use connect::{Network, SideRuntime, TcpNetwork};
 #[cfg(test)]
 pub(crate) use connect::{NetworkWithoutWatchdog, TAKEOVERS_MAX};
-pub(crate) use fanout::{Ballot, Fanout, Reply, take_ready_reply, vote_of};
+pub(crate) use fanout::{AsVote, Fanout, Reply, take_ready_reply, vote_of};
 pub(crate) use vote_filter::{PendingAcquire, VoteFilter};
 
 /// The live connection to each node, or the reason why there is none, in configuration order.
@@ -117,9 +118,13 @@ impl NodeGroup {
         let nodes = settings.nodes.iter().enumerate().map(|(i, url)| {
             Node::start(NodeContext {
                 name: Arc::clone(&url.name),
-                role: Role::Main,
+                role: ConnectionRole::Main,
                 connector: network.connector(url, values.connect_timeout),
-                login: connect::login_source(&url.name, &url.credentials, values.connect_timeout),
+                login: connect::build_login_supplier(
+                    &url.name,
+                    &url.credentials,
+                    values.connect_timeout,
+                ),
                 db: url.db,
                 notifications: Arc::clone(&notifications),
                 grace: values.node_timeout,
@@ -173,7 +178,7 @@ impl NodeGroup {
     /// paused.
     pub(crate) async fn refresh_observations(&self) {
         if self.tracker.has_stale_observations(self.now()) {
-            Box::pin(self.with_timers(self.observe_again())).await;
+            Box::pin(self.with_timers(self.observe_until_eligible())).await;
         }
     }
 
@@ -224,7 +229,7 @@ impl NodeGroup {
 
     /// Triggers an observation of all nodes, and waits for at most a node timeout until a quorum is
     /// eligible again. Some nodes may have to reconnect first.
-    async fn observe_again(&self) {
+    async fn observe_until_eligible(&self) {
         self.tracker.clock_guard.pause_suspected.set(());
         let enough = async {
             loop {
@@ -234,7 +239,7 @@ impl NodeGroup {
                 }
                 let _ = tokio::time::timeout(
                     ELIGIBILITY_POLL_INTERVAL,
-                    self.tracker.changed_since(version),
+                    self.tracker.wait_for_change_since(version),
                 )
                 .await;
             }
@@ -248,14 +253,17 @@ impl NodeGroup {
     pub(crate) async fn wait_for_reconnects(&self, round: u32) -> bool {
         // Back off first, because a command fails before the supervisor notices that its connection
         // has ended.
-        self.backoff(round).await;
+        self.sleep_before_retry(round).await;
         loop {
-            let mut changes: FuturesUnordered<_> = self.nodes.iter().map(Node::changed).collect();
+            let mut changes: FuturesUnordered<_> =
+                self.nodes.iter().map(Node::wait_for_state_change).collect();
             let voting = self.eligible_nodes();
             if self.settings.quorum.is_met_by(voting) {
                 return true;
             }
-            let reconnecting = self.ids().filter(|node| self.node(*node).is_reconnecting());
+            let reconnecting = self
+                .node_ids()
+                .filter(|node| self.node(*node).is_reconnecting());
             if !self
                 .settings
                 .quorum
@@ -271,7 +279,7 @@ impl NodeGroup {
     fn eligible_nodes(&self) -> NodeSet {
         let now = self.now();
         let live = self.connected_nodes().iter();
-        live.filter(|node| self.filter.default_refusal(*node, now).is_none())
+        live.filter(|node| self.filter.default_grant_refusal(*node, now).is_none())
             .collect()
     }
 
@@ -287,18 +295,18 @@ impl NodeGroup {
     }
 
     /// Returns 64 random bits.
-    pub(crate) fn random(&self) -> u64 {
+    pub(crate) fn random_u64(&self) -> u64 {
         self.env.random() as u64
     }
 
     /// Sleeps before the retry of a contended attempt. `attempt` counts from 0. The backoff is
     /// exponential, with jitter so that competing clients retry at different times.
-    pub(crate) async fn backoff(&self, attempt: u32) {
+    pub(crate) async fn sleep_before_retry(&self, attempt: u32) {
         let longest = self.settings.node_timeout() / 4;
         let pause = BACKOFF_MIN
             .saturating_mul(1 << attempt.min(16))
             .min(longest);
-        let random = self.random() as f64 / u64::MAX as f64;
+        let random = self.random_u64() as f64 / u64::MAX as f64;
         tokio::time::sleep(pause.mul_f64(0.5 + random)).await;
     }
 
@@ -306,7 +314,7 @@ impl NodeGroup {
         &self.nodes[node.0]
     }
 
-    pub(crate) fn ids(&self) -> impl Iterator<Item = NodeId> + use<> {
+    pub(crate) fn node_ids(&self) -> impl Iterator<Item = NodeId> + use<> {
         (0..self.nodes.len()).map(NodeId)
     }
 
@@ -326,14 +334,14 @@ impl NodeGroup {
         // address starts to lead to another server.
         nodes
             .map(|(node, url)| {
-                node.start_side(network.connector(url, timeout), Arc::clone(&counts))
+                node.start_side_supervisor(network.connector(url, timeout), Arc::clone(&counts))
             })
             .collect()
     }
 
     /// Spawns a task on the client's runtime.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        spawn_on(&self.runtime, self.env.task(task.boxed()));
+        spawn_on(&self.runtime, self.env.wrap_task(task.boxed()));
     }
 
     /// Whether the runtime on which the client connected has ended.
@@ -345,7 +353,7 @@ impl NodeGroup {
 
     /// The nodes with a live connection.
     pub(crate) fn connected_nodes(&self) -> NodeSet {
-        self.ids()
+        self.node_ids()
             .filter(|node| self.node(*node).link().is_ok())
             .collect()
     }
@@ -353,7 +361,7 @@ impl NodeGroup {
     /// The reason why a grant of `node` does not count at `now`; `None` if it counts, or if the
     /// node is not connected. While too few nodes are connected for a quorum, `NotObserved` is
     /// suppressed, so that the error blames the nodes that are down.
-    pub(crate) fn refusal(
+    pub(crate) fn grant_refusal(
         &self,
         node: NodeId,
         links: &Links,
@@ -362,13 +370,16 @@ impl NodeGroup {
     ) -> Option<NodeFailure> {
         let link = links[node.0].as_ref().ok()?;
         let refusal = self.filter.refusal_on_link(node, link, now, latest_start)?;
-        let connected = self.ids().filter(|node| links[node.0].is_ok()).collect();
+        let connected = self
+            .node_ids()
+            .filter(|node| links[node.0].is_ok())
+            .collect();
         let is_of_use = self.settings.quorum.is_met_by(connected);
         (is_of_use || refusal != NodeFailure::NotObserved).then_some(refusal)
     }
 
     pub(crate) fn is_quarantined(&self, node: NodeId, now: Moment) -> bool {
-        let refusal = self.filter.default_refusal(node, now);
+        let refusal = self.filter.default_grant_refusal(node, now);
         self.node(node).link().is_ok() && matches!(refusal, Some(NodeFailure::Quarantined { .. }))
     }
 
@@ -377,15 +388,20 @@ impl NodeGroup {
     /// The grant of a node whose clock has jumped counts only after a delay, and the attempt may
     /// wait for it until this time. If the other nodes form a quorum without any delay, the result
     /// is `now`.
-    pub(crate) fn latest_start(&self, links: &Links, terms: LeaseTerms, now: Moment) -> Moment {
+    pub(crate) fn latest_lease_start(
+        &self,
+        links: &Links,
+        terms: LeaseTerms,
+        now: Moment,
+    ) -> Moment {
         let validity = self.settings.values.drift.validity(terms.ttl);
         let latest = now + validity.saturating_sub(terms.min_validity);
         if !self.tracker.clock_guard.clock_jumps.has_recent_jump(now) {
             return latest;
         }
-        let count_at_once = self
-            .ids()
-            .filter(|node| links[node.0].is_ok() && self.filter.refusal(*node, now, now).is_none());
+        let count_at_once = self.node_ids().filter(|node| {
+            links[node.0].is_ok() && self.filter.grant_refusal(*node, now, now).is_none()
+        });
         if self.settings.quorum.is_met_by(count_at_once.collect()) {
             now
         } else {
@@ -394,17 +410,17 @@ impl NodeGroup {
     }
 
     /// Sends a command to the given nodes. The other nodes take no part in the round.
-    pub(crate) fn send_to<R: Ballot>(
+    pub(crate) fn send_to<R: AsVote>(
         &self,
         nodes: NodeSet,
         command: &Command<R>,
-    ) -> Fanout<Pending<R>> {
+    ) -> Fanout<PendingReply<R>> {
         self.fan_out(nodes, |_, link| link.mux.send(command.clone()))
     }
 
     /// Sends a command that extends keys to the given nodes. `sent_at` must have been sampled
     /// before this call. `handle` is called with the vote of each reply that is awaited.
-    pub(crate) fn extend<H: Fn(NodeId, Vote) + Clone>(
+    pub(crate) fn send_extension<H: Fn(NodeId, Vote) + Clone>(
         &self,
         nodes: NodeSet,
         command: &Command<KeyReply>,
@@ -424,7 +440,7 @@ impl NodeGroup {
 
     /// Starts a round by calling `send` for each of the given nodes that is connected. The vote of
     /// a disconnected node is unknown.
-    pub(crate) fn fan_out<A: Ballot, F: Future<Output = Reply<A>> + Unpin>(
+    pub(crate) fn fan_out<A: AsVote, F: Future<Output = Reply<A>> + Unpin>(
         &self,
         nodes: NodeSet,
         send: impl Fn(NodeId, Arc<Link>) -> F,
@@ -442,12 +458,12 @@ impl NodeGroup {
 
     /// Hands pending replies to the supervisors, which await and discard them. Simply dropping a
     /// reply could cancel its command before it is written.
-    pub(crate) fn detach<A>(
+    pub(crate) fn detach_replies<A>(
         &self,
         answers: Vec<(NodeId, impl Future<Output = Reply<A>> + Send + 'static)>,
     ) {
         for (node, answer) in answers {
-            self.node(node).detach(answer);
+            self.node(node).detach_reply(answer);
         }
     }
 
@@ -476,7 +492,7 @@ impl NodeGroup {
             RoundFailure::NoQuorum if self.has_runtime_ended() => LockError::RuntimeEnded,
             RoundFailure::NoQuorum => LockError::NoQuorum {
                 resource,
-                needed: self.settings.quorum.needed(),
+                needed: self.settings.quorum.smallest_quorum_size(),
                 votes,
             },
         }

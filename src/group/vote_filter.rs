@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use super::fanout::{Ballot, Reply, vote_of};
+use super::fanout::{AsVote, Reply, vote_of};
 use crate::config::Settings;
 use crate::eligibility::EligibilityTracker;
 use crate::error::NodeFailure;
-use crate::node::{AcquireReply, Acquired, Link, Pending};
+use crate::node::{AcquireOutcome, AcquireReply, Link, PendingReply};
 use crate::protocol::{Eligibility, GrantDelay, MembershipRefusal, Quarantine, Vote, VotePurpose};
 use crate::types::{Moment, NodeId, QuarantineCause};
 
@@ -31,8 +31,8 @@ impl VoteFilter {
     }
 
     /// The reason why a node's grant does not count at `now`, for a lease that has to start before
-    /// `latest_start`; `None` if the grant counts.
-    pub(crate) fn refusal(
+    /// `latest_lease_start`; `None` if the grant counts.
+    pub(crate) fn grant_refusal(
         &self,
         node: NodeId,
         now: Moment,
@@ -51,12 +51,12 @@ impl VoteFilter {
     }
 
     /// Like [`grant_refusal`](Self::grant_refusal), for a lease with the default settings.
-    pub(crate) fn default_refusal(&self, node: NodeId, now: Moment) -> Option<NodeFailure> {
-        self.refusal(node, now, self.default_latest_start(now))
+    pub(crate) fn default_grant_refusal(&self, node: NodeId, now: Moment) -> Option<NodeFailure> {
+        self.grant_refusal(node, now, self.default_latest_start(now))
     }
 
     /// The reason why the clock guard rejects a grant of the node at `now`: a clock jump delays the
-    /// grant until `latest_start` or later. `None` if the grant counts in time.
+    /// grant until `latest_lease_start` or later. `None` if the grant counts in time.
     fn clock_refusal(
         &self,
         node: NodeId,
@@ -88,18 +88,18 @@ impl VoteFilter {
     ) -> Option<NodeFailure> {
         if self
             .tracker
-            .reply_counts(node, link.run_id(), VotePurpose::Grant, now)
+            .reply_counts_as_vote(node, link.run_id(), VotePurpose::Grant, now)
         {
             return self.clock_refusal(node, now, latest_start);
         }
-        let refusal = self.refusal(node, now, latest_start);
+        let refusal = self.grant_refusal(node, now, latest_start);
         Some(refusal.unwrap_or(NodeFailure::NotObserved))
     }
 
     /// Whether the node's vote counts for a renewal that was sent on `link` at `sent_at`.
-    pub(crate) fn counts_renewal(&self, node: NodeId, link: &Link, sent_at: Moment) -> bool {
+    pub(crate) fn renewal_vote_counts(&self, node: NodeId, link: &Link, sent_at: Moment) -> bool {
         self.tracker
-            .reply_counts(node, link.run_id(), VotePurpose::Renewal, sent_at)
+            .reply_counts_as_vote(node, link.run_id(), VotePurpose::Renewal, sent_at)
     }
 
     /// The time of the node's state loss, if it is or was in quarantine for one. Keys that were set
@@ -115,7 +115,7 @@ impl VoteFilter {
 
     /// Filters the reply to an extension or a restore that was sent on `link` at `sent_at`. A grant
     /// that does not count is replaced by the reason why.
-    pub(crate) fn filter_renewal<A: Ballot>(
+    pub(crate) fn filter_renewal<A: AsVote>(
         &self,
         node: NodeId,
         link: &Link,
@@ -123,8 +123,8 @@ impl VoteFilter {
         reply: Reply<A>,
     ) -> Reply<A> {
         match vote_of(&reply) {
-            Vote::Granted if !self.counts_renewal(node, link, sent_at) => Err(self
-                .default_refusal(node, sent_at)
+            Vote::Granted if !self.renewal_vote_counts(node, link, sent_at) => Err(self
+                .default_grant_refusal(node, sent_at)
                 .unwrap_or(NodeFailure::NotObserved)),
             Vote::Granted | Vote::Denied | Vote::Unknown => reply,
         }
@@ -134,7 +134,7 @@ impl VoteFilter {
 /// A node's pending reply to an acquire command. A grant counts only if the node's clock, read
 /// right after the grant, shows no jump that endangers leases.
 pub(crate) struct PendingAcquire {
-    pub(crate) reply: Pending<AcquireReply>,
+    pub(crate) reply: PendingReply<AcquireReply>,
     pub(crate) filter: Arc<VoteFilter>,
     pub(crate) node: NodeId,
     /// The latest time at which the lease may start.
@@ -142,7 +142,7 @@ pub(crate) struct PendingAcquire {
 }
 
 impl Future for PendingAcquire {
-    type Output = Reply<Acquired>;
+    type Output = Reply<AcquireOutcome>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let reply = ready!(Pin::new(&mut self.reply).poll(cx));
@@ -153,11 +153,14 @@ impl Future for PendingAcquire {
 impl PendingAcquire {
     /// Applies the clock guard to a grant. A clock reading that took longer than the node timeout
     /// is rejected, because it could hide a jump.
-    fn handle_reply(&self, AcquireReply { acquired, clock }: AcquireReply) -> Reply<Acquired> {
+    fn handle_reply(
+        &self,
+        AcquireReply { acquired, clock }: AcquireReply,
+    ) -> Reply<AcquireOutcome> {
         let Some(reading) = clock else {
             return Ok(acquired);
         };
-        if let Acquired::Denied(_) = acquired {
+        if let AcquireOutcome::Denied(_) = acquired {
             return Ok(acquired);
         }
         let reading = reading?;

@@ -13,7 +13,7 @@ use crate::types::mute_thread;
 use crate::types::sync::{Mutex, spawn_thread};
 
 /// How long the thread outlives its last task. Starting it costs as much as a short lock.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 static INBOX: LazyLock<Mutex<Inbox>> = LazyLock::new(Mutex::default);
 static WAKE: Notify = Notify::const_new();
@@ -24,21 +24,21 @@ struct Inbox {
     tasks: Vec<BoxFuture<'static, ()>>,
     /// The id of the process in which the thread runs; `None` if it is not running. The child of a
     /// fork has no such thread, and must not renew its parent's locks.
-    process: Option<u32>,
+    pid: Option<u32>,
 }
 
 /// Runs a task on the watchdog thread, and starts the thread if necessary.
 pub(super) fn spawn(task: BoxFuture<'static, ()>) {
     let mut inbox = INBOX.lock();
     let process = Some(std::process::id());
-    if inbox.process != process {
+    if inbox.pid != process {
         // Discard tasks inherited through a fork. If no process is recorded, the tasks are our own,
         // and are waiting for a thread that could not be started.
-        if inbox.process.take().is_some() {
+        if inbox.pid.take().is_some() {
             inbox.tasks.clear();
         }
-        match spawn_thread(run) {
-            Ok(()) => inbox.process = process,
+        match spawn_thread(run_thread) {
+            Ok(()) => inbox.pid = process,
             Err(error) => {
                 tracing::warn!(%error, "no thread that renews locks while synchronous work blocks their runtime");
             }
@@ -49,31 +49,31 @@ pub(super) fn spawn(task: BoxFuture<'static, ()>) {
     WAKE.notify_one();
 }
 
-fn run() {
+fn run_thread() {
     match Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
             mute_thread();
-            runtime.block_on(spawn_tasks());
+            runtime.block_on(spawn_tasks_until_idle());
         }
         Err(error) => {
-            INBOX.lock().process = None;
+            INBOX.lock().pid = None;
             tracing::warn!(%error, "locks are not renewed while synchronous work blocks their runtime");
         }
     }
 }
 
 /// Spawns the tasks of the inbox, until the thread has been idle for long enough.
-async fn spawn_tasks() {
+async fn spawn_tasks_until_idle() {
     let metrics = Handle::current().metrics();
     loop {
         let tasks = std::mem::take(&mut INBOX.lock().tasks);
         for task in tasks {
             tokio::spawn(task);
         }
-        if timeout(IDLE, WAKE.notified()).await.is_err() && metrics.num_alive_tasks() == 0 {
+        if timeout(IDLE_TIMEOUT, WAKE.notified()).await.is_err() && metrics.num_alive_tasks() == 0 {
             let mut inbox = INBOX.lock();
             if inbox.tasks.is_empty() {
-                inbox.process = None;
+                inbox.pid = None;
                 return;
             }
         }

@@ -11,7 +11,7 @@ use super::denials::{resource_to_wait_for, with_holder};
 use super::shared::SharedLease;
 use super::{Coordinator, renewer};
 use crate::error::{LockError, NodeFailure, NodeVote};
-use crate::protocol::{Failure, RoundFailure, Step, Strategy, WaitMode, WaitTerms};
+use crate::protocol::{RetryableFailure, RoundFailure, Strategy, WaitMode, WaitStep, WaitTerms};
 use crate::types::{Claim, Moment};
 use crate::wait::Waiter;
 
@@ -34,9 +34,9 @@ pub(crate) async fn lock(
     } else {
         WaitMode::Backoff
     };
-    let mut waited = coordinator.nodes.counters.start_wait();
+    let mut waited = coordinator.nodes.counters.start_wait_timer();
     // Pin the future first, because it is too large to move cheaply.
-    let mut held = pin!(wait(coordinator, request, mode, started))
+    let mut held = pin!(wait_and_acquire(coordinator, request, mode, started))
         .instrument(span.clone())
         .await;
     if mode == WaitMode::Once {
@@ -44,7 +44,7 @@ pub(crate) async fn lock(
             if is_permanent(&error) {
                 error
             } else {
-                request.timeout(error)
+                request.timeout_error(error)
             }
         });
     }
@@ -64,7 +64,7 @@ pub(crate) async fn try_lock(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
 ) -> Result<Arc<SharedLease>, LockError> {
-    wait(
+    wait_and_acquire(
         coordinator,
         request,
         WaitMode::Once,
@@ -73,7 +73,7 @@ pub(crate) async fn try_lock(
     .await
 }
 
-async fn wait(
+async fn wait_and_acquire(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
     mode: WaitMode,
@@ -94,8 +94,8 @@ async fn wait(
     };
     let mut waiter = Waiter::new(&coordinator.queues, request.claim, terms);
     loop {
-        match waiter.next(now) {
-            Step::Attempt(how) => match attempt(coordinator, request, how).await {
+        match waiter.next_step(now) {
+            WaitStep::Attempt(how) => match attempt(coordinator, request, how).await {
                 Ok(lease) => {
                     renewer::register_lease(&lease, request.keep)?;
                     waiter.handle_acquired();
@@ -113,16 +113,20 @@ async fn wait(
                     )?;
                 }
             },
-            Step::Register(registration) => waiter.register(registration).await,
-            Step::Sleep(until, watch) => waiter.sleep(until, watch).await,
-            Step::Pause(pause) => tokio::time::sleep(pause).await,
-            Step::GiveUp if is_once => {
+            WaitStep::Register(registration) => waiter.register(registration).await,
+            WaitStep::Sleep(until, watch) => waiter.sleep(until, watch).await,
+            WaitStep::Pause(pause) => tokio::time::sleep(pause).await,
+            WaitStep::GiveUp if is_once => {
                 return Err(give_up_error(coordinator, request.claim, &waiter));
             }
-            Step::GiveUp => {
-                return Err(request.timeout(give_up_error(coordinator, request.claim, &waiter)));
+            WaitStep::GiveUp => {
+                return Err(request.timeout_error(give_up_error(
+                    coordinator,
+                    request.claim,
+                    &waiter,
+                )));
             }
-            Step::Closed => return Err(LockError::ShutDown),
+            WaitStep::Closed => return Err(LockError::ShutDown),
         }
         now = coordinator.nodes.now();
     }
@@ -135,16 +139,16 @@ fn give_up_error(coordinator: &Coordinator, claim: &Claim, waiter: &Waiter<'_>) 
     // No attempt has failed if another waiter of this process holds the lock, or if only the queue
     // node reported it as held. Report plain contention in that case.
     let error = error.unwrap_or_else(|| {
-        let nobody_asked = vec![NodeVote::NotAwaited; nodes.settings.quorum.nodes()];
+        let nobody_asked = vec![NodeVote::NotAwaited; nodes.settings.quorum.node_count()];
         nodes.round_error(claim, RoundFailure::Contended, nobody_asked, Vec::new())
     });
-    with_holder(coordinator, error, waiter.resource(), holder)
+    with_holder(coordinator, error, waiter.awaited_resource(), holder)
 }
 
 /// Classifies a retryable error for the wait state machine.
-fn classify_failure(claim: &Claim, error: &LockError, node_timeout: Duration) -> Failure {
+fn classify_failure(claim: &Claim, error: &LockError, node_timeout: Duration) -> RetryableFailure {
     if let LockError::Contended { votes, .. } = error {
-        return Failure::Contended {
+        return RetryableFailure::Contended {
             taken: resource_to_wait_for(claim, error),
             is_split: votes.denials().count() < votes.iter().count(),
         };
@@ -154,9 +158,9 @@ fn classify_failure(claim: &Claim, error: &LockError, node_timeout: Duration) ->
     if let LockError::NoQuorum { votes, .. } = error
         && !votes.failures().any(is_early)
     {
-        return Failure::Outage(error.quarantine().unwrap_or_default());
+        return RetryableFailure::Outage(error.quarantine().unwrap_or_default());
     }
-    Failure::CutShort
+    RetryableFailure::CutShort
 }
 
 /// Warns that the wait will last until a quarantine ends. Without this warning, a first deployment
@@ -182,7 +186,7 @@ fn warn_of_quarantine(coordinator: &Coordinator, error: &LockError, wait_left: D
 }
 
 impl LockRequest<'_> {
-    fn timeout(&self, last: LockError) -> LockError {
+    fn timeout_error(&self, last: LockError) -> LockError {
         LockError::Timeout {
             max_wait: self.max_wait,
             last: Box::new(last),

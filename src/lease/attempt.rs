@@ -10,16 +10,20 @@ use tracing::{Instrument as _, debug};
 
 use super::Coordinator;
 use super::denials::{
-    AttemptFailure, ImmediateRetry, attempt_failure, keys_to_notify, owners_disagree, random_slot,
+    AttemptFailure, ImmediateRetry, attempt_failure, holders_are_tied, keys_to_notify, random_slot,
 };
-use super::shared::{SharedLease, handle_acquired};
+use super::shared::{SharedLease, handle_acquire_reply};
 use crate::clock::TokioTimer;
 use crate::config::{HoldOptions, LeaseTerms};
 use crate::error::{LockError, NodeVote};
 use crate::group::{Fanout, NodeGroup, PendingAcquire, vote_of};
-use crate::node::{Acquired, Denial, acquire as acquire_keys, raise_fence};
-use crate::protocol::{Attempt, AttemptStep, Decision, Fence, NodeSet, Retry, Round, RoundFailure};
-use crate::types::{Claim, FencingToken, Moment, NotifyTarget, Timer as _, Token, leader_label};
+use crate::node::{AcquireOutcome, Denial, acquire as acquire_keys, raise_fence};
+use crate::protocol::{
+    Attempt, AttemptStep, Decision, FenceProposal, NodeSet, Retry, Round, RoundFailure,
+};
+use crate::types::{
+    Claim, FencingToken, Moment, NotifyTarget, Timer as _, Token, format_leader_label,
+};
 
 /// The maximum number of immediate tries in one call of [`attempt`]: for other slots of a
 /// semaphore, with a new leader term, or after reconnects. A try for a slot that was reported free
@@ -93,7 +97,7 @@ async fn acquire_with_retries(
     let nodes = &coordinator.nodes;
     let give_up = started + attempt.limit;
     let mut slot = request.claim.as_slot().map(|slot| {
-        let slots = slot.semaphore.slots().len();
+        let slots = slot.semaphore.slot_keys().len();
         let free = attempt.slot.filter(|free| *free < slots);
         // Without a known free slot, pick one at random, so that clients do not all collide on one.
         Claim::slot(
@@ -104,11 +108,11 @@ async fn acquire_with_retries(
     let mut tries = 1;
     loop {
         let claim = slot.as_ref().unwrap_or(request.claim);
-        let acquired = acquire(coordinator, request, claim, attempt);
+        let acquired = acquire_once(coordinator, request, claim, attempt);
         let AttemptFailure {
             error,
             retry: again,
-        } = match nodes.counters.count_attempt(acquired).await {
+        } = match nodes.counters.run_counted_attempt(acquired).await {
             Ok(lease) => return Ok(lease),
             Err(failure) => failure,
         };
@@ -139,7 +143,7 @@ async fn acquire_with_retries(
 
 /// Makes a single try with a new token: requests all keys of `claim` from every node, and obtains
 /// the fencing token.
-async fn acquire(
+async fn acquire_once(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
     claim: &Claim,
@@ -150,16 +154,16 @@ async fn acquire(
         fence_allocator: tokens,
         ..
     } = &**coordinator;
-    coordinator.check_open()?;
+    coordinator.check_not_shut_down()?;
     if let TokenLabel::Leader(_) = request.label {
         let give_up = nodes.now() + attempt.limit;
         tokens.refresh_cache(claim, attempt.limit).await?;
         attempt.limit = nodes.now().until(give_up);
     }
-    let fence = match (tokens.propose(claim).await?, request.label) {
-        (None, _) => Fence::Off,
-        (Some(term), TokenLabel::Leader(_)) => Fence::Term(term),
-        (Some(token), TokenLabel::Client | TokenLabel::Value(_)) => Fence::Token(token),
+    let fence = match (tokens.propose_token(claim).await?, request.label) {
+        (None, _) => FenceProposal::Off,
+        (Some(term), TokenLabel::Leader(_)) => FenceProposal::Term(term),
+        (Some(token), TokenLabel::Client | TokenLabel::Value(_)) => FenceProposal::Token(token),
     };
     let token = new_token(nodes, request.label, fence);
     let lease = SharedLease::new(coordinator, claim, token, request.terms, fence);
@@ -175,19 +179,18 @@ async fn acquire(
 }
 
 /// Creates the unique token of an attempt.
-fn new_token(nodes: &NodeGroup, label: TokenLabel<'_>, fence: Fence) -> Token {
+fn new_token(nodes: &NodeGroup, label: TokenLabel<'_>, fence: FenceProposal) -> Token {
     let owner = &nodes.settings.owner;
     let wall_micros = nodes.env.wall_micros();
     let random = nodes.env.random();
     match (label, fence) {
         (TokenLabel::Value(value), _) => Token::with_value(value, wall_micros, random),
-        (TokenLabel::Leader(value), Fence::Term(term)) => {
-            let label = leader_label(term, wall_micros / 1000, value);
+        (TokenLabel::Leader(value), FenceProposal::Term(term)) => {
+            let label = format_leader_label(term, wall_micros / 1000, value);
             Token::with_timestamp(&label, wall_micros, random)
         }
-        (TokenLabel::Leader(_), Fence::Off | Fence::Token(_)) | (TokenLabel::Client, _) => {
-            Token::with_timestamp(owner, wall_micros, random)
-        }
+        (TokenLabel::Leader(_), FenceProposal::Off | FenceProposal::Token(_))
+        | (TokenLabel::Client, _) => Token::with_timestamp(owner, wall_micros, random),
     }
 }
 
@@ -201,7 +204,7 @@ async fn run_rounds(
     let nodes = &lease.coordinator.nodes;
     let claim = lease.claim();
     loop {
-        let next = lease.lock().state.next_step(nodes.now());
+        let next = lease.lock_state().state.next_step(nodes.now());
         match next {
             AttemptStep::Held => return Ok(()),
             AttemptStep::Wait(until) => {
@@ -246,7 +249,7 @@ async fn acquire_round(
         ..
     } = fanout;
     if !answers.is_empty() {
-        lease.lock().late_replies = answers;
+        lease.lock_state().late_replies = answers;
     }
     coordinator.nodes.counters.record_votes(&votes);
     match round.outcome() {
@@ -271,7 +274,7 @@ async fn await_votes(
     denials: &mut Vec<Denial>,
 ) -> Round {
     let Coordinator { nodes, queues, .. } = &*lease.coordinator;
-    let mut round = lease.lock().state.round();
+    let mut round = lease.lock_state().state.vote_tally();
     let mut limit = attempt.limit;
     if attempt.fails_early() {
         limit = limit.min(queues.late_threshold());
@@ -281,16 +284,16 @@ async fn await_votes(
         let is_open = match round.decision() {
             Decision::Won => false,
             Decision::Pending => true,
-            Decision::Failed => attempt.reports_holder && owners_disagree(denials),
+            Decision::Failed => attempt.reports_holder && holders_are_tied(denials),
         };
-        if let Some((node, reply)) = fanout.next(is_open.then_some(timer.as_mut())).await {
+        if let Some((node, reply)) = fanout.next_reply(is_open.then_some(timer.as_mut())).await {
             let now = nodes.now();
-            let hold = &mut lease.lock().state;
+            let hold = &mut lease.lock_state().state;
             let name = nodes.node(node).name();
             tracing::trace!(node = %name, vote = ?vote_of(&reply), elapsed = ?hold.sent_at().until(now), "vote");
-            handle_acquired(hold, node, &reply, now);
-            round = hold.round();
-            if let Ok(Acquired::Denied(denial)) = reply {
+            handle_acquire_reply(hold, node, &reply, now);
+            round = hold.vote_tally();
+            if let Ok(AcquireOutcome::Denied(denial)) = reply {
                 denials.push(denial);
             }
         } else if !round.is_pending() {
@@ -315,12 +318,12 @@ fn send_acquire(
     let nodes = &lease.coordinator.nodes;
     let links = nodes.links();
     let mut fanout = Fanout::new(nodes.settings.quorum);
-    let mut state = lease.lock();
+    let mut state = lease.lock_state();
     let sent_at = state.state.sent_at();
-    let latest_start = nodes.latest_start(&links, terms, sent_at);
-    for (node, link) in nodes.ids().zip(&links) {
+    let latest_start = nodes.latest_lease_start(&links, terms, sent_at);
+    for (node, link) in nodes.node_ids().zip(&links) {
         let failure = match link {
-            Ok(_) => nodes.refusal(node, &links, sent_at, latest_start),
+            Ok(_) => nodes.grant_refusal(node, &links, sent_at, latest_start),
             Err(failure) => Some(failure.clone()),
         };
         if let Some(failure) = failure {
@@ -330,7 +333,7 @@ fn send_acquire(
     }
     // Send nothing: thousands of callers may be waiting for a quarantine to end, and their commands
     // would fill up memory.
-    if state.state.round().decision() == Decision::Failed {
+    if state.state.vote_tally().decision() == Decision::Failed {
         return fanout;
     }
     let claim = lease.claim();
@@ -345,7 +348,7 @@ fn send_acquire(
         state.state.fence().map(FencingToken::new),
         nodes.tracker.clock_guard.is_enabled(),
     );
-    for (node, link) in nodes.ids().zip(links) {
+    for (node, link) in nodes.node_ids().zip(links) {
         let Ok(link) = link else { continue };
         state.state.handle_queued(node, link.epoch);
         let acquiring = PendingAcquire {
@@ -377,17 +380,23 @@ async fn raise_scores(lease: &SharedLease, holders: NodeSet) -> Result<(), LockE
         .read_scores(claim, holders, fencing_timeout(lease))
         .await?;
     let wall_micros = nodes.env.wall_micros();
-    let token = tokens.choose_above(claim, &known, |known| {
-        lease.lock().state.handle_scores(known, wall_micros)
+    let token = tokens.choose_token_above(claim, &known, |known| {
+        lease
+            .lock_state()
+            .state
+            .choose_fence_above_scores(known, wall_micros)
     })?;
     let mut fanout = nodes.send_to(holders, &raise_fence(claim, FencingToken::new(token)));
-    let Err(why) = fanout.decide(fencing_timeout(lease), |_, _| {}).await else {
-        lease.lock().state.handle_raised();
+    let Err(why) = fanout
+        .wait_for_decision(fencing_timeout(lease), |_, _| {})
+        .await
+    else {
+        lease.lock_state().state.handle_raised();
         return Ok(());
     };
-    let random = nodes.random();
+    let random = nodes.random_u64();
     let now = nodes.now();
-    if lease.lock().state.handle_not_raised(why, random, now) {
+    if lease.lock_state().state.handle_not_raised(why, random, now) {
         return Ok(());
     }
     Err(nodes.round_error(claim, why, fanout.votes, Vec::new()))
@@ -397,6 +406,6 @@ async fn raise_scores(lease: &SharedLease, holders: NodeSet) -> Result<(), LockE
 /// `node_timeout`.
 fn fencing_timeout(lease: &SharedLease) -> Duration {
     let nodes = &lease.coordinator.nodes;
-    let spare = lease.lock().state.time_budget(nodes.now());
+    let spare = lease.lock_state().state.time_budget(nodes.now());
     spare.min(nodes.settings.node_timeout())
 }

@@ -52,14 +52,14 @@ impl Borrow<LockError> for AttemptFailure {
 }
 
 /// A holder of one resource, and the number of denying nodes that report this holder.
-struct Owner<'a> {
+struct ReportedHolder<'a> {
     key: usize,
     value: &'a LockValue,
     nodes: usize,
 }
 
-fn owners(denials: &[Denial]) -> Vec<Owner<'_>> {
-    let mut owners: Vec<Owner<'_>> = Vec::new();
+fn tally_holders(denials: &[Denial]) -> Vec<ReportedHolder<'_>> {
+    let mut owners: Vec<ReportedHolder<'_>> = Vec::new();
     for denial in denials {
         let Denial::Taken(taken) = denial else {
             continue;
@@ -70,7 +70,7 @@ fn owners(denials: &[Denial]) -> Vec<Owner<'_>> {
                 .find(|owner| owner.key == *key && owner.value == value);
             match known {
                 Some(owner) => owner.nodes += 1,
-                None => owners.push(Owner {
+                None => owners.push(ReportedHolder {
                     key: *key,
                     value,
                     nodes: 1,
@@ -83,8 +83,8 @@ fn owners(denials: &[Denial]) -> Vec<Owner<'_>> {
 
 /// Whether the denials are tied between different holders of one resource. A tie is inconclusive,
 /// because a node may have a stale key of a former holder.
-pub(super) fn owners_disagree(denials: &[Denial]) -> bool {
-    let owners = owners(denials);
+pub(super) fn holders_are_tied(denials: &[Denial]) -> bool {
+    let owners = tally_holders(denials);
     let named = owners.iter().map(|owner| (owner.nodes, owner.key));
     let most = named.clone().max();
     named.filter(|named| Some(*named) == most).count() > 1
@@ -100,7 +100,9 @@ pub(super) fn attempt_failure(
     votes: Vec<NodeVote>,
 ) -> AttemptFailure {
     let nodes = &coordinator.nodes;
-    let taken = taken_resources(claim, denials, |value| is_ours(coordinator, value));
+    let taken = taken_resources(claim, denials, |value| {
+        is_held_by_this_client(coordinator, value)
+    });
     let error = nodes.round_error(claim, failure, votes, taken);
     let free = denials.iter().filter_map(|denial| match denial {
         Denial::SlotTaken { free } => Some(*free),
@@ -112,8 +114,8 @@ pub(super) fn attempt_failure(
     }
     let permits = claim
         .as_slot()
-        .map_or(0, |slot| slot.semaphore.slots().len());
-    let slot = best_slot(
+        .map_or(0, |slot| slot.semaphore.slot_keys().len());
+    let slot = best_free_slot(
         &free,
         nodes.settings.quorum,
         permits,
@@ -132,7 +134,7 @@ fn taken_resources(
     denials: &[Denial],
     is_ours: impl Fn(&LockValue) -> bool,
 ) -> Vec<Taken> {
-    let mut owners = owners(denials);
+    let mut owners = tally_holders(denials);
     owners.sort_by_key(|owner| (owner.key, std::cmp::Reverse(owner.nodes)));
     if claim.keys().len() == 1 {
         // Report only the most frequent holder: a single node may have a stale key of a former
@@ -142,7 +144,7 @@ fn taken_resources(
     let taken = owners.iter().filter_map(|owner| {
         Some(Taken {
             resource: claim.resources().get(owner.key)?.name().to_owned(),
-            owner: owner.value.owner(),
+            owner: owner.value.readable_owner(),
             nodes: owner.nodes,
             is_this_client: is_ours(owner.value),
         })
@@ -164,27 +166,27 @@ pub(super) fn with_holder(
     {
         *taken = vec![Taken {
             resource: resource.name().to_owned(),
-            owner: holder.owner(),
+            owner: holder.readable_owner(),
             nodes: 1,
-            is_this_client: is_ours(coordinator, &holder),
+            is_this_client: is_held_by_this_client(coordinator, &holder),
         }];
     }
     error
 }
 
 /// Whether this client holds a lock with this value.
-fn is_ours(coordinator: &Coordinator, value: &LockValue) -> bool {
+fn is_held_by_this_client(coordinator: &Coordinator, value: &LockValue) -> bool {
     let owner = &*coordinator.nodes.settings.owner;
     // Check the label first, because searching all leases is slower.
     value
         .label()
         .is_some_and(|label| label == owner || LeaderLabel::parse(label).is_some())
-        && coordinator.holds(value)
+        && coordinator.holds_lock_with_value(value)
 }
 
 /// Picks a random slot of a semaphore that has `slots` slots.
 pub(super) fn random_slot(nodes: &NodeGroup, slots: usize) -> usize {
-    usize::try_from(nodes.random() % slots as u64).unwrap_or(0)
+    usize::try_from(nodes.random_u64() % slots as u64).unwrap_or(0)
 }
 
 /// Returns the index in the claim of the resource to wait for after `error`: the resource that most
@@ -235,7 +237,7 @@ pub(super) fn keys_to_notify(claim: &Claim, failure: &AttemptFailure) -> KeySet 
 
 /// Returns the semaphore slot that is free on the most denying nodes, among the slots that can
 /// still reach a quorum. In a tie, picks the first slot from `start` on, wrapping around.
-fn best_slot(free: &[KeySet], quorum: Quorum, slots: usize, start: usize) -> Option<usize> {
+fn best_free_slot(free: &[KeySet], quorum: Quorum, slots: usize, start: usize) -> Option<usize> {
     // Reversed, because `max_by_key` returns the last of equal maxima.
     let in_order = (0..slots).rev().map(|i| (start + i) % slots);
     in_order

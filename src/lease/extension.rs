@@ -8,7 +8,7 @@ use futures::future::FutureExt as _;
 use super::loss::{already_ended_error, extend_error};
 use super::shared::SharedLease;
 use crate::error::{ExtendError, Released};
-use crate::node::{extend, leave_taken};
+use crate::node::{extend, leave_to_expire};
 use crate::protocol::Decision;
 use crate::types::{Claim, EndedLabel, KeySet, Token, Ttl};
 use crate::wait::NotifyTargets;
@@ -24,13 +24,14 @@ impl SharedLease {
         self.coordinator.nodes.ensure_ready().await;
         let nodes = &self.coordinator.nodes;
         let claim = self.claim();
-        let ttl = self.lock().state.cap_ttl(ttl, nodes.now());
-        let (sent_at, deadline) = self.update(|hold, now| (now, hold.extend(ttl, now)));
+        let ttl = self.lock_state().state.cap_ttl(ttl, nodes.now());
+        let (sent_at, deadline) =
+            self.update_state(|hold, now| (now, hold.begin_extension(ttl, now)));
         let deadline = deadline.ok_or_else(|| already_ended_error(nodes, claim))?;
         let command = extend(claim, &self.token, ttl);
         let lease = Arc::downgrade(self);
-        let all = nodes.settings.quorum.all();
-        let mut fanout = nodes.extend(all, &command, sent_at, move |node, vote| {
+        let all = nodes.settings.quorum.all_nodes();
+        let mut fanout = nodes.send_extension(all, &command, sent_at, move |node, vote| {
             if let Some(lease) = lease.upgrade() {
                 lease.handle_vote(node, vote, |hold, now| {
                     hold.handle_extended(node, sent_at, ttl, vote, now);
@@ -38,11 +39,13 @@ impl SharedLease {
             }
         });
         let limit = nodes.settings.node_timeout().min(sent_at.until(deadline));
-        let decided = fanout.decide(limit, |_, _| {}).await;
+        let decided = fanout.wait_for_decision(limit, |_, _| {}).await;
         // Keep handling the outstanding replies: a lease without automatic renewal gets no other
         // grants from those nodes.
-        nodes.detach(fanout.pending);
-        let left = self.deadline().map(|(now, deadline)| now.until(deadline));
+        nodes.detach_replies(fanout.pending);
+        let left = self
+            .now_and_deadline()
+            .map(|(now, deadline)| now.until(deadline));
         if decided.is_ok() && left.is_some() {
             return Ok(());
         }
@@ -59,10 +62,10 @@ impl SharedLease {
     /// When the future is dropped, the lease is already a read lock. Nodes that were not reached
     /// convert the key at the next renewal.
     pub(crate) async fn downgrade(self: &Arc<Self>) {
-        let key = self.claim().first().clone();
+        let key = self.claim().first_resource().clone();
         // The mutex orders the downgrade against the end of the lease, whose releases depend on the
         // claim.
-        let state = self.lock();
+        let state = self.lock_state();
         let _ = self.downgraded.set(Claim::Shared { key: key.clone() });
         drop(state);
         // Extend by the remaining validity. The deadline stays the same, and a node whose grant
@@ -80,7 +83,7 @@ impl SharedLease {
     /// # Cancel safety
     ///
     /// When the future is dropped, keys may be removed or expire earlier.
-    pub(crate) async fn leave(
+    pub(crate) async fn leave_to_expire(
         &self,
         at_least: Duration,
         exit_code: Option<u8>,
@@ -88,9 +91,9 @@ impl SharedLease {
         let nodes = &self.coordinator.nodes;
         let claim = self.claim();
         let (now, deadline) = self
-            .deadline()
+            .now_and_deadline()
             .ok_or_else(|| already_ended_error(nodes, claim))?;
-        let rest = now.until(self.lock().state.held_since() + at_least);
+        let rest = now.until(self.lock_state().state.held_since() + at_least);
         if rest.is_zero() {
             return match self.release().await {
                 Ok(Released::AlreadyExpired) => Err(already_ended_error(nodes, claim)),
@@ -100,7 +103,7 @@ impl SharedLease {
         }
         // Rounded up to whole milliseconds.
         let rest = Ttl::from_duration(rest + Duration::from_nanos(999_999));
-        self.lock().state.extend(rest, now);
+        self.lock_state().state.begin_extension(rest, now);
         if !self.end_by_holder() {
             return Err(already_ended_error(nodes, claim));
         }
@@ -108,12 +111,12 @@ impl SharedLease {
         // would reset the keys to their full TTL.
         self.coordinator.schedule.wait_for_check();
         let stays = self.ended_token(exit_code);
-        let leave = leave_taken(claim, &self.token, &stays, rest);
-        let mut fanout = nodes.fan_out(nodes.settings.quorum.all(), |node, link| {
+        let leave = leave_to_expire(claim, &self.token, &stays, rest);
+        let mut fanout = nodes.fan_out(nodes.settings.quorum.all_nodes(), |node, link| {
             // Complete the command even if this future is dropped. Otherwise the lock would stay
             // taken for its full TTL.
             let answer = link.mux.send(leave.clone()).shared();
-            nodes.node(node).detach(answer.clone());
+            nodes.node(node).detach_reply(answer.clone());
             answer
         });
         // Wake the next waiter of this process, so that it learns the new expiry time.
@@ -121,13 +124,13 @@ impl SharedLease {
         let handed_over = queues.update(|local| local.promise_hand_over(claim));
         queues.handle_released(claim, handed_over, &NotifyTargets::NOBODY);
         let limit = nodes.settings.node_timeout();
-        let round = fanout.confirm(limit, |_, _| {}).await;
+        let round = fanout.wait_until_won_or_denied(limit, |_, _| {}).await;
         if round.decision() == Decision::Won {
             return Ok(());
         }
         let mut left = Some(nodes.now().until(deadline));
         if round.is_denied() {
-            self.handle_denied(fanout.votes.clone());
+            self.record_loss_after_end(fanout.votes.clone());
             // Release the keys that were not lost, which would otherwise stay taken.
             self.release_keys(
                 &stays,
@@ -153,6 +156,6 @@ impl SharedLease {
             exit_code,
             owner: &nodes.settings.owner,
         };
-        self.token.relabelled(&ended.to_string())
+        self.token.with_label(&ended.to_string())
     }
 }

@@ -10,7 +10,7 @@ use crate::types::{Claim, Moment, NodeId};
 
 /// Builds the [`Loss`] for a lease that has ended; `None` if it was released. `check_at` is when
 /// the renewer's next check of the lease was due.
-pub(super) fn loss(
+pub(super) fn build_loss(
     coordinator: &Coordinator,
     claim: &Claim,
     hold: &LeaseState,
@@ -23,7 +23,9 @@ pub(super) fn loss(
     let nodes = &coordinator.nodes;
     let now = nodes.now();
     let resource = claim.name().to_owned();
-    let votes = nodes.ids().map(|node| vote(coordinator, node, hold, now));
+    let votes = nodes
+        .node_ids()
+        .map(|node| last_known_vote(coordinator, node, hold, now));
     let votes = nodes.named_votes(votes.collect());
     Some(match end {
         EndReason::Released => return None,
@@ -42,7 +44,7 @@ pub(super) fn loss(
             Loss::Expired { resource, votes }
         }
         EndReason::Denied => {
-            let denied = hold.round().denied.iter();
+            let denied = hold.vote_tally().denied.iter();
             let forgetful = denied.filter(|node| nodes.is_quarantined(*node, now));
             Loss::Denied {
                 resource,
@@ -56,7 +58,12 @@ pub(super) fn loss(
 }
 
 /// The last known state of our keys on a node, as a vote.
-fn vote(coordinator: &Coordinator, node: NodeId, state: &LeaseState, now: Moment) -> NodeVote {
+fn last_known_vote(
+    coordinator: &Coordinator,
+    node: NodeId,
+    state: &LeaseState,
+    now: Moment,
+) -> NodeVote {
     match state.last_vote(node, now) {
         Vote::Granted => return NodeVote::Granted,
         Vote::Denied => return NodeVote::Denied,
@@ -104,6 +111,6 @@ pub(super) fn extend_error(
 
 /// Builds the error for an extension that was never sent, because the lease had already ended.
 pub(super) fn already_ended_error(nodes: &NodeGroup, claim: &Claim) -> ExtendError {
-    let nobody_asked = vec![NodeVote::NotAwaited; nodes.settings.quorum.nodes()];
+    let nobody_asked = vec![NodeVote::NotAwaited; nodes.settings.quorum.node_count()];
     extend_error(nodes, claim, None, nobody_asked)
 }

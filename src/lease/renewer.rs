@@ -50,7 +50,7 @@ pub(super) fn register_lease(
     coordinator.nodes.spawn(renewer.run());
     // If the runtime has ended, `spawn` has dropped the renewer, which has ended this lease and
     // closed the schedule. Report that to the caller.
-    coordinator.check_open()
+    coordinator.check_not_shut_down()
 }
 
 /// The state of the renewer task. It does not keep its client alive.
@@ -69,7 +69,9 @@ impl Renewer {
         let mut idle = None;
         loop {
             let now = self.env.now();
-            if schedule.check(now, |due| renewals.check(&due, now)) == CHECKS_MAX {
+            if schedule.check_due_leases(now, |due| renewals.check_and_renew(&due, now))
+                == CHECKS_MAX
+            {
                 tokio::task::yield_now().await;
             }
             let Some(alarm) = schedule.set_alarm(renewals.len(), &mut idle, now) else {

@@ -16,18 +16,18 @@ pub(super) const CHECKS_MAX: usize = 1024;
 /// How long the renewer may keep sleeping after the last lease has ended. It normally stays until
 /// its next alarm, because another lock may be acquired soon. If that alarm is further away than
 /// this, the renewer is woken.
-const LINGER: Duration = Duration::from_secs(1);
+const EMPTY_SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// How long a renewer without leases waits before it exits. It keeps running if a lease is created
 /// meanwhile. Without this delay, every lock that is released at once would cost a task and a
 /// timer: five allocations and four system calls.
-pub(super) const IDLE: Duration = Duration::from_millis(20);
+pub(super) const EXIT_DELAY: Duration = Duration::from_millis(20);
 
 /// The leases of one client, ordered by their next check. The first lease starts the renewer task,
 /// which exits after the last lease has ended.
 pub(super) struct Schedule<L> {
     numbers: AtomicU64,
-    timers: Mutex<Timers<L>>,
+    timers: Mutex<ScheduleState<L>>,
     /// Wakes the renewer task.
     pub(super) wake: Notify,
     /// Held while the renewer checks leases, for about a millisecond at most. The leases being
@@ -40,7 +40,7 @@ pub(super) struct Schedule<L> {
     pub(super) is_watched: AtomicBool,
 }
 
-struct Timers<L> {
+struct ScheduleState<L> {
     /// The leases, keyed by the time of their next check and their number.
     leases: BTreeMap<(Moment, u64), L>,
     /// When the renewer wakes up on its own; `None` if the renewer is not running.
@@ -61,7 +61,7 @@ pub(super) enum RenewerStatus {
 
 impl<L: Clone> Schedule<L> {
     pub(super) fn new() -> Self {
-        let timers = Timers {
+        let timers = ScheduleState {
             leases: BTreeMap::new(),
             alarm: None,
             are_all_due: false,
@@ -78,12 +78,12 @@ impl<L: Clone> Schedule<L> {
     }
 
     /// Returns why the schedule was closed; `None` while it accepts leases.
-    pub(super) fn closed(&self) -> Option<EndReason> {
+    pub(super) fn close_reason(&self) -> Option<EndReason> {
         self.timers.lock().closed
     }
 
     /// Allocates the number of a new lease.
-    pub(super) fn next_number(&self) -> u64 {
+    pub(super) fn next_lease_number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
 
@@ -107,7 +107,7 @@ impl<L: Clone> Schedule<L> {
             timers.alarm = Some(check_at);
             return Ok(RenewerStatus::NotRunning);
         }
-        self.wake_before(check_at, &timers);
+        self.wake_if_alarm_after(check_at, &timers);
         Ok(RenewerStatus::Running)
     }
 
@@ -127,7 +127,7 @@ impl<L: Clone> Schedule<L> {
         let mut timers = self.timers.lock();
         timers.leases.remove(&(check_at, number));
         if timers.leases.is_empty() {
-            self.wake_before(now + LINGER, &timers);
+            self.wake_if_alarm_after(now + EMPTY_SLEEP_MAX, &timers);
         }
     }
 
@@ -142,18 +142,18 @@ impl<L: Clone> Schedule<L> {
             return from;
         };
         timers.leases.insert((to, number), lease);
-        self.wake_before(to, &timers);
+        self.wake_if_alarm_after(to, &timers);
         to
     }
 
     /// Makes all leases due at once, because their deadlines may have moved.
-    pub(super) fn check_all(&self) {
+    pub(super) fn make_all_due(&self) {
         self.timers.lock().are_all_due = true;
         self.wake.notify_one();
     }
 
     /// Wakes the renewer if its alarm is later than `at`.
-    fn wake_before(&self, at: Moment, timers: &Timers<L>) {
+    fn wake_if_alarm_after(&self, at: Moment, timers: &ScheduleState<L>) {
         if timers.alarm.is_some_and(|alarm| at < alarm) {
             self.wake.notify_one();
         }
@@ -186,7 +186,7 @@ impl<L: Clone> Schedule<L> {
 
     /// Removes the leases that are due and passes them to `check`: at most [`CHECKS_MAX`], or all
     /// leases if `are_all_due` is set. Returns their number.
-    pub(super) fn check(&self, now: Moment, check: impl FnOnce(Vec<L>)) -> usize {
+    pub(super) fn check_due_leases(&self, now: Moment, check: impl FnOnce(Vec<L>)) -> usize {
         let _checking = self.checking.lock();
         let mut timers = self.timers.lock();
         let due = if std::mem::take(&mut timers.are_all_due) {
@@ -222,14 +222,14 @@ impl<L: Clone> Schedule<L> {
             None
         } else {
             *idle = Some(taken);
-            Some(now + IDLE)
+            Some(now + EXIT_DELAY)
         };
         timers.alarm
     }
 
     /// Returns the leases whose check is due before `moment`, for the watchdog. If the renewer has
     /// ended or the schedule is closed, clears `is_watched` and returns `None`.
-    pub(super) fn due_before(&self, moment: Moment) -> Option<Vec<L>> {
+    pub(super) fn leases_due_before(&self, moment: Moment) -> Option<Vec<L>> {
         let timers = self.timers.lock();
         if timers.alarm.is_none() || timers.closed.is_some() {
             self.is_watched.store(false, Ordering::Relaxed);

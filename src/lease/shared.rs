@@ -12,15 +12,16 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::Coordinator;
-use super::loss::loss;
+use super::loss::build_loss;
 use super::release::{send_releases, unconfirmed_error};
 use crate::clock::TokioTimer;
 use crate::config::{HoldOptions, LeaseTerms, Settings};
 use crate::error::{Loss, NodeVote, ReleaseError, Released};
 use crate::group::{Fanout, PendingAcquire, Reply, take_ready_reply, vote_of};
-use crate::node::{Acquired, DeleteReply, Pending, Release};
+use crate::node::{AcquireOutcome, DeleteReply, PendingReply, Release};
 use crate::protocol::{
-    EndReason, Fence, LeaseState, NodeSet, Raise, Renewal, Vote, stagger_fraction,
+    EndReason, FenceProposal, LeaseState, NodeSet, RaiseOutcome, RenewalState, Vote,
+    stagger_fraction,
 };
 use crate::types::sync::{Mutex, MutexGuard, OnceLock};
 use crate::types::{
@@ -31,7 +32,7 @@ use crate::wait::NotifyTargets;
 /// The delay between the acquisition of a lease and the renewer's first check. That check handles
 /// the replies that arrived after the attempt was decided, and frees their memory: pending replies
 /// are large. A healthy node has replied by then, and most short leases have already ended.
-const FIRST_CHECK: Duration = Duration::from_millis(20);
+const FIRST_CHECK_DELAY: Duration = Duration::from_millis(20);
 
 /// How long after the acquire request we still await replies from nodes that missed the decision.
 ///
@@ -78,7 +79,7 @@ impl SharedLease {
         claim: &Claim,
         token: Token,
         terms: LeaseTerms,
-        fence: Fence,
+        fence: FenceProposal,
     ) -> Arc<Self> {
         let nodes = &coordinator.nodes;
         let quorum = nodes.settings.quorum;
@@ -91,7 +92,7 @@ impl SharedLease {
             loss: None,
         };
         Arc::new(Self {
-            number: coordinator.schedule.next_number(),
+            number: coordinator.schedule.next_lease_number(),
             coordinator: Arc::clone(coordinator),
             claim: claim.clone(),
             downgraded: OnceLock::new(),
@@ -107,16 +108,16 @@ impl SharedLease {
     pub(super) fn handle_won(&self, keep: HoldOptions) -> Moment {
         self.coordinator.nodes.counters.record_lease_start();
         let now = self.coordinator.nodes.now();
-        let mut state = self.lock();
-        let renewal = keep.alive.then(|| {
-            Renewal::new(
+        let mut state = self.lock_state();
+        let renewal = keep.keep_alive.then(|| {
+            RenewalState::new(
                 self.ttl,
                 state.state.sent_at(),
                 stagger_fraction(self.number),
             )
         });
         state.state.start_holding(renewal, keep.max_hold, now);
-        state.check_at = state.next_check(now).min(now + FIRST_CHECK);
+        state.check_at = state.next_check(now).min(now + FIRST_CHECK_DELAY);
         state.check_at
     }
 
@@ -131,7 +132,7 @@ impl SharedLease {
     }
 
     pub(crate) fn fencing_token(&self) -> FencingToken {
-        FencingToken::new(self.lock().state.fence().unwrap_or(0))
+        FencingToken::new(self.lock_state().state.fence().unwrap_or(0))
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -140,8 +141,8 @@ impl SharedLease {
 
     /// Returns the current time, and the deadline until which the lock is exclusively ours. `None`
     /// once the lease has ended.
-    pub(crate) fn deadline(&self) -> Option<(Moment, Moment)> {
-        let state = self.lock();
+    pub(crate) fn now_and_deadline(&self) -> Option<(Moment, Moment)> {
+        let state = self.lock_state();
         // Read the clock under the mutex. A renewal may have been counted while we waited for the
         // mutex, and its grants do not count at a time before it was sent.
         let now = self.coordinator.nodes.now();
@@ -150,31 +151,31 @@ impl SharedLease {
 
     /// Time left until the deadline; zero once the lease has ended.
     pub(crate) fn remaining(&self) -> Duration {
-        self.deadline()
+        self.now_and_deadline()
             .map_or(Duration::ZERO, |(now, deadline)| now.until(deadline))
     }
 
     /// Returns why the lease was lost; `None` while it is held or if it was released. The first
     /// call after the deadline ends the lease.
     pub(crate) fn loss(&self) -> Option<Loss> {
-        if self.check_held(self.lock()).is_some() {
+        if self.check_held(self.lock_state()).is_some() {
             return None;
         }
-        self.lock().loss.as_deref().cloned()
+        self.lock_state().loss.as_deref().cloned()
     }
 
     /// Returns a token that is cancelled when the lease ends for any reason.
     pub(crate) fn cancellation_token(&self) -> CancellationToken {
         let token = self.ended.get_or_init(CancellationToken::new).clone();
         // The lease may have ended before the token existed, or just now.
-        if self.deadline().is_none() {
+        if self.now_and_deadline().is_none() {
             token.cancel();
         }
         token
     }
 
     /// Waits until the lease has ended. Returns the loss, or `None` if the lease was released.
-    pub(crate) async fn ended(&self) -> Option<Loss> {
+    pub(crate) async fn wait_until_ended(&self) -> Option<Loss> {
         let ended = self.cancellation_token();
         let mut ended = pin!(ended.cancelled());
         let mut alarm = TokioTimer::new(Arc::clone(&self.coordinator.nodes.env));
@@ -186,7 +187,7 @@ impl SharedLease {
                     return Poll::Ready(loss);
                 }
                 let over = ended.as_mut().poll(cx).is_ready();
-                match self.deadline() {
+                match self.now_and_deadline() {
                     // Use our own timer, because the renewer's runtime may be blocked. When the
                     // timer fires, loop: a renewal may have moved the deadline.
                     Some((_, deadline)) if !over => ready!(alarm.poll_reached(deadline, cx)),
@@ -198,7 +199,7 @@ impl SharedLease {
         .await
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, LeaseInner> {
+    pub(super) fn lock_state(&self) -> MutexGuard<'_, LeaseInner> {
         self.inner.lock()
     }
 
@@ -207,9 +208,13 @@ impl SharedLease {
     /// The renewer's periodic check. Ends the lease if it is lost. Otherwise schedules the next
     /// check, and returns the subset of the `live` nodes to send a renewal to. That renewal counts
     /// from `sent_at`.
-    pub(super) fn check(self: &Arc<Self>, live: NodeSet, sent_at: Moment) -> NodeSet {
+    pub(super) fn check_and_plan_renewal(
+        self: &Arc<Self>,
+        live: NodeSet,
+        sent_at: Moment,
+    ) -> NodeSet {
         let schedule = &self.coordinator.schedule;
-        let mut state = self.lock();
+        let mut state = self.lock_state();
         let now = self.coordinator.nodes.now();
         state.handle_late_replies(now);
         let Some(mut state) = self.check_held(state) else {
@@ -218,7 +223,7 @@ impl SharedLease {
         if state.state.is_renewal_overdue(now) {
             schedule.is_any_late.store(true, Ordering::Relaxed);
         }
-        let asked = state.state.renew(live, sent_at);
+        let asked = state.state.nodes_to_renew(live, sent_at);
         state.check_at = state.next_check(now);
         let scheduled = schedule.add(state.check_at, self.number, Arc::clone(self));
         drop(state);
@@ -231,19 +236,19 @@ impl SharedLease {
 
     /// Whether the renewal of this lease is long overdue.
     pub(super) fn is_renewal_overdue(&self, now: Moment) -> bool {
-        self.lock().state.is_renewal_overdue(now)
+        self.lock_state().state.is_renewal_overdue(now)
     }
 
     /// Returns the subset of the `live` nodes to which the watchdog sends a renewal over its side
     /// connections.
-    pub(super) fn renew_on_takeover(&self, live: NodeSet) -> NodeSet {
-        self.update(|hold, now| hold.renew_on_takeover(live, now))
+    pub(super) fn nodes_to_renew_on_takeover(&self, live: NodeSet) -> NodeSet {
+        self.update_state(|hold, now| hold.nodes_to_renew_on_takeover(live, now))
     }
 
     /// Returns the TTL for a renewal that is sent now, capped by `max_hold`.
     pub(super) fn renewal_ttl(&self) -> Ttl {
         let now = self.coordinator.nodes.now();
-        self.lock().state.cap_ttl(self.ttl, now)
+        self.lock_state().state.cap_ttl(self.ttl, now)
     }
 
     /// Handles the reply of `node` to a renewal. Returns the nodes on which the key may be
@@ -267,7 +272,7 @@ impl SharedLease {
             Vote::Denied => self.coordinator.nodes.filter.state_lost_at(node),
             Vote::Granted | Vote::Unknown => None,
         };
-        self.update(|hold, now| {
+        self.update_state(|hold, now| {
             if let Some(lost_at) = lost_at {
                 hold.handle_state_loss(node, lost_at);
             }
@@ -277,8 +282,8 @@ impl SharedLease {
 
     /// Applies an event, such as a node's reply or a call by the holder, to the lease state. Then
     /// ends the lease if it is lost, and otherwise reschedules its next check.
-    pub(super) fn update<T>(&self, handle: impl FnOnce(&mut LeaseState, Moment) -> T) -> T {
-        let mut state = self.lock();
+    pub(super) fn update_state<T>(&self, handle: impl FnOnce(&mut LeaseState, Moment) -> T) -> T {
+        let mut state = self.lock_state();
         // Read the clock under the mutex. A reply that had to wait for the mutex must not extend a
         // lease that other threads have already seen end.
         let now = self.coordinator.nodes.now();
@@ -307,12 +312,12 @@ impl SharedLease {
         }
         let nodes = &self.coordinator.nodes;
         let mut fanout = self.release_and_wake(EndReason::Released);
-        let round = fanout.confirm(nodes.settings.node_timeout(), |_, _| {});
+        let round = fanout.wait_until_won_or_denied(nodes.settings.node_timeout(), |_, _| {});
         let round = nodes.with_timers(round).await;
         if round.is_denied() {
             // A short lease ends before any renewal could detect that its keys are gone, so record
             // the loss here.
-            self.handle_denied(fanout.votes);
+            self.record_loss_after_end(fanout.votes);
             Ok(Released::AlreadyExpired)
         } else if round.has_quorum_of_replies() {
             Ok(Released::InTime)
@@ -342,9 +347,9 @@ impl SharedLease {
     /// Ends the lease locally, without releasing its keys. Returns the actual reason; `None` if the
     /// lease had already ended.
     fn end_locally(&self, reason: EndReason) -> Option<EndReason> {
-        let mut state = self.lock();
+        let mut state = self.lock_state();
         let end = state.state.end(reason, self.coordinator.nodes.now())?;
-        self.handle_end(state, end);
+        self.publish_end(state, end);
         Some(end)
     }
 
@@ -357,7 +362,7 @@ impl SharedLease {
         let Some(end) = state.state.poll_end(self.coordinator.nodes.now()) else {
             return state.state.is_held().then_some(state);
         };
-        self.handle_end(state, end);
+        self.publish_end(state, end);
         self.release_and_wake(end);
         None
     }
@@ -365,12 +370,12 @@ impl SharedLease {
     /// Publishes the end of the lease within this process: to the log, the counters, the renewer's
     /// schedule and the cancellation token. On the watchdog thread, logging and counting are
     /// delegated to the client's runtime.
-    fn handle_end(&self, mut state: MutexGuard<'_, LeaseInner>, end: EndReason) {
+    fn publish_end(&self, mut state: MutexGuard<'_, LeaseInner>, end: EndReason) {
         let coordinator = &*self.coordinator;
         let now = coordinator.nodes.now();
         let claim = self.claim();
         let held = state.state.held_since().until(now);
-        let loss = loss(coordinator, claim, &state.state, end, state.check_at);
+        let loss = build_loss(coordinator, claim, &state.state, end, state.check_at);
         state.loss = loss.clone().map(Box::new);
         let counts = &coordinator.nodes.counters;
         if !is_thread_muted() {
@@ -379,7 +384,7 @@ impl SharedLease {
         coordinator
             .schedule
             .remove(state.check_at, self.number, now);
-        state.withdraw(now);
+        state.withdraw_unsent_acquires(now);
         // Unlock first, because loggers and wakers run foreign code that may block.
         drop(state);
         if is_thread_muted() {
@@ -399,7 +404,7 @@ impl SharedLease {
 
     /// Records a loss that the nodes' replies revealed only after the holder had ended the lease.
     /// The holder reads it next, through [`loss`](Self::loss).
-    pub(super) fn handle_denied(&self, votes: Vec<NodeVote>) {
+    pub(super) fn record_loss_after_end(&self, votes: Vec<NodeVote>) {
         let nodes = &self.coordinator.nodes;
         let loss = Loss::Denied {
             resource: self.claim().name().to_owned(),
@@ -408,12 +413,12 @@ impl SharedLease {
         };
         tracing::warn!(resource = self.claim().name(), %loss, "lease lost");
         nodes.counters.record_lost_before_release(&loss);
-        self.lock().loss = Some(Box::new(loss));
+        self.lock_state().loss = Some(Box::new(loss));
     }
 
     /// Releases the keys of a lease that has ended, and wakes the next waiters. The releases
     /// continue even if the returned fan-out is dropped.
-    fn release_and_wake(&self, end: EndReason) -> Fanout<Pending<DeleteReply>> {
+    fn release_and_wake(&self, end: EndReason) -> Fanout<PendingReply<DeleteReply>> {
         let queues = &self.coordinator.queues;
         let claim = self.claim();
         let handed_over = if end == EndReason::Released {
@@ -434,9 +439,9 @@ impl SharedLease {
     /// keys in `notified`. Does nothing if the lock was won or the attempt has already ended.
     pub(super) fn roll_back(&self, notified: KeySet) {
         let Coordinator { nodes, queues, .. } = &*self.coordinator;
-        let mut state = self.lock();
-        if state.state.is_attempt() {
-            state.withdraw(nodes.now());
+        let mut state = self.lock_state();
+        if state.state.is_attempt_in_progress() {
+            state.withdraw_unsent_acquires(nodes.now());
             drop(state);
             let notifying = queues.notify_targets(&self.claim, notified);
             self.release_keys(&self.token, &notifying, KeySet::EMPTY);
@@ -449,17 +454,17 @@ impl SharedLease {
         value: &Token,
         notifying: &NotifyTargets,
         handed_over: KeySet,
-    ) -> Fanout<Pending<DeleteReply>> {
+    ) -> Fanout<PendingReply<DeleteReply>> {
         let nodes = &self.coordinator.nodes;
-        let hold = &mut self.lock().state;
+        let hold = &mut self.lock_state().state;
         let ttl = hold.longest_ttl();
         let expires = nodes.now() + ttl.as_duration();
         send_releases(nodes, handed_over, |node| {
             Some(Release {
-                set_status: hold.release(node)?,
+                set_status: hold.take_needed_release(node)?,
                 claim: self.claim().clone(),
                 token: value.clone(),
-                notify: notifying.on(node),
+                notify: notifying.keys_on_node(node),
                 ttl,
                 expires,
             })
@@ -479,7 +484,7 @@ impl LeaseInner {
     /// the rest after [`LATE_REPLY_TIMEOUT`].
     fn handle_late_replies(&mut self, now: Moment) {
         while let Some((node, reply)) = take_ready_reply(&mut self.late_replies) {
-            handle_acquired(&mut self.state, node, &reply, now);
+            handle_acquire_reply(&mut self.state, node, &reply, now);
         }
         if self.late_replies.is_empty() || LATE_REPLY_TIMEOUT <= self.state.sent_at().until(now) {
             // Replace the vector, because `clear` would keep its allocation.
@@ -489,7 +494,7 @@ impl LeaseInner {
 
     /// Withdraws the acquire commands that have not left the process yet. Commands that were
     /// already sent are not sent again.
-    fn withdraw(&mut self, now: Moment) {
+    fn withdraw_unsent_acquires(&mut self, now: Moment) {
         self.handle_late_replies(now);
         for (node, acquiring) in std::mem::take(&mut self.late_replies) {
             if acquiring.reply.withdraw() {
@@ -521,17 +526,17 @@ fn log_end(claim: &Claim, loss: Option<&Loss>, held: Duration) {
 }
 
 /// Passes the reply of `node` to the acquire request on to the lease state.
-pub(super) fn handle_acquired(
+pub(super) fn handle_acquire_reply(
     hold: &mut LeaseState,
     node: NodeId,
-    reply: &Reply<Acquired>,
+    reply: &Reply<AcquireOutcome>,
     now: Moment,
 ) {
     let raise = match reply {
-        Ok(Acquired::Granted(raise)) => *raise,
-        Ok(Acquired::Denied(_)) | Err(_) => Raise::Off,
+        Ok(AcquireOutcome::Granted(raise)) => *raise,
+        Ok(AcquireOutcome::Denied(_)) | Err(_) => RaiseOutcome::NoToken,
     };
-    hold.handle_acquired(node, vote_of(reply), raise, now);
+    hold.handle_acquire_reply(node, vote_of(reply), raise, now);
 }
 
 #[cfg(test)]

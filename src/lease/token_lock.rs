@@ -28,10 +28,10 @@ pub(crate) async fn acquire_token_lock(
     let nodes = &coordinator.nodes;
     let single = Attempt {
         reports_holder: false,
-        ..Attempt::single(nodes.settings.node_timeout())
+        ..Attempt::without_queue(nodes.settings.node_timeout())
     };
     let lease = attempt(coordinator, request, single).await?;
-    nodes.detach(std::mem::take(&mut lease.lock().late_replies));
+    nodes.detach_replies(std::mem::take(&mut lease.lock_state().late_replies));
     Ok((lease.token().clone(), lease.fencing_token()))
 }
 
@@ -66,19 +66,19 @@ impl TokenKeys<'_> {
         // A full token contains the time at which the lock was requested. If the caller knows only
         // the lock's value, that time is unknown. Use 0 then, which excludes every node that is
         // known to have been rolled back at any time.
-        let taken_ms = LockValue::new(self.token.as_bytes()).since_ms();
+        let taken_ms = LockValue::new(self.token.as_bytes()).requested_at_ms();
         let rolled_back = nodes
             .tracker
-            .rolled_back_since(taken_ms.unwrap_or(0) * 1000);
+            .nodes_rolled_back_since(taken_ms.unwrap_or(0) * 1000);
         if !quorum.is_met_without(rolled_back) {
             return Err(already_ended_error(nodes, self.claim));
         }
-        let targets = quorum.all().without(rolled_back);
+        let targets = quorum.all_nodes().without(rolled_back);
         let command = build_command(self.claim, &self.token, terms.ttl);
-        let mut fanout = nodes.extend(targets, &command, sent_at, |_, _| {});
+        let mut fanout = nodes.send_extension(targets, &command, sent_at, |_, _| {});
         let limit = sent_at.until(deadline).saturating_sub(terms.min_validity);
-        let round = fanout.confirm(limit, |_, _| {}).await;
-        nodes.detach(fanout.pending);
+        let round = fanout.wait_until_won_or_denied(limit, |_, _| {}).await;
+        nodes.detach_replies(fanout.pending);
         let left = nodes.now().until(deadline);
         let left = match round.decision() {
             Decision::Won if left >= terms.min_validity => return Ok(()),
@@ -99,9 +99,11 @@ impl TokenKeys<'_> {
         let Coordinator { nodes, queues, .. } = self.coordinator;
         let notifying = queues.notify_targets(self.claim, self.claim.all_keys());
         let mut fanout = send_releases(nodes, KeySet::EMPTY, |node| {
-            Some(self.build_release(&self.token, notifying.on(node)))
+            Some(self.build_release(&self.token, notifying.keys_on_node(node)))
         });
-        let round = fanout.confirm(self.release_timeout(), |_, _| {}).await;
+        let round = fanout
+            .wait_until_won_or_denied(self.release_timeout(), |_, _| {})
+            .await;
         release_outcome(&round).ok_or_else(|| unconfirmed_error(nodes, self.claim, fanout.votes))
     }
 
@@ -116,15 +118,15 @@ impl TokenKeys<'_> {
         let Coordinator { nodes, queues, .. } = self.coordinator;
         let notifying = queues.notify_targets(self.claim, self.claim.all_keys());
         let command = delete_by_value(self.claim, &self.token);
-        let mut fanout = nodes.send_to(nodes.settings.quorum.all(), &command);
+        let mut fanout = nodes.send_to(nodes.settings.quorum.all_nodes(), &command);
         let mut removed = Vec::new();
-        let round = fanout.confirm(self.release_timeout(), |node, reply| {
+        let round = fanout.wait_until_won_or_denied(self.release_timeout(), |node, reply| {
             if let Ok(Some(token)) = reply {
                 removed.push((node, token.clone()));
             }
         });
         let released = release_outcome(&round.await);
-        nodes.detach(fanout.pending);
+        nodes.detach_replies(fanout.pending);
         let Some((_, token)) = removed.first() else {
             return released.ok_or_else(|| ReleaseError::UnknownToken {
                 resource: self.claim.name().to_owned(),
@@ -133,8 +135,8 @@ impl TokenKeys<'_> {
         };
         // Release on the remaining nodes by the full token. Releases are retried until the node
         // replies, and a retry by value could remove a later lock with the same value.
-        for node in nodes.ids() {
-            let notify = notifying.on(node);
+        for node in nodes.node_ids() {
+            let notify = notifying.keys_on_node(node);
             let is_removed = removed.iter().any(|(on, of)| *on == node && of == token);
             if !is_removed || !notify.is_empty() {
                 nodes.node(node).release(self.build_release(token, notify));

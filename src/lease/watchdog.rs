@@ -23,19 +23,19 @@ use crate::types::sync::{AtomicBool, spawn_thread};
 use crate::types::{Moment, NodeId};
 
 /// The interval at which the watchdog checks the schedule.
-const TICK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The longest interval after which the renewer retries an incomplete renewal.
-const RETRY_MAX: Duration = Duration::from_millis(500);
+const RENEWAL_RETRY_MAX: Duration = Duration::from_millis(500);
 
 /// How long a takeover continues after the runtime has recovered. Longer than
 /// [`RENEWAL_RETRY_MAX`], so that an outage of the nodes causes one takeover instead of one per
 /// retry.
-const LINGER: Duration = Duration::from_secs(2);
+const TAKEOVER_LINGER: Duration = Duration::from_secs(2);
 
 /// A runtime that has run no task for this long is considered deadlocked. Its leases are left to
 /// expire, so that other clients get the locks.
-const DEAD_AFTER: Duration = Duration::from_secs(10 * 60);
+const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// Starts the client's watchdog unless it is running.
 pub(super) fn ensure_watchdog(coordinator: &Arc<Coordinator>) {
@@ -47,25 +47,25 @@ pub(super) fn ensure_watchdog(coordinator: &Arc<Coordinator>) {
         .is_watched
         .swap(true, Ordering::Relaxed)
     {
-        side.spawn(run(Arc::downgrade(coordinator), Arc::clone(side)).boxed());
+        side.spawn(run_watchdog(Arc::downgrade(coordinator), Arc::clone(side)).boxed());
     }
 }
 
-async fn run(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
+async fn run_watchdog(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
     let mut heartbeat = Heartbeat::default();
     let mut takeover: Option<Takeover> = None;
     while let Some(coordinator) = client.upgrade() {
         let now = coordinator.nodes.now();
-        let Some(overdue) = overdue(&coordinator, now) else {
+        let Some(overdue) = overdue_leases(&coordinator, now) else {
             break;
         };
         let blocked_for = if overdue.is_empty() && takeover.is_none() {
             Duration::ZERO
         } else {
-            heartbeat.send(&coordinator.nodes, now)
+            heartbeat.probe_runtime(&coordinator.nodes, now)
         };
-        if blocked_for > DEAD_AFTER {
-            give_up(&coordinator, blocked_for);
+        if blocked_for > DEADLOCK_TIMEOUT {
+            stop_watching_deadlocked_runtime(&coordinator, blocked_for);
             break;
         }
         let is_late = overdue.iter().any(|lease| lease.is_renewal_overdue(now));
@@ -74,22 +74,22 @@ async fn run(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
         if let Some(takeover) = &mut takeover {
             takeover.renewals.renew_on_takeover(&coordinator, &overdue);
             if is_late || !blocked_for.is_zero() {
-                takeover.ends = now + LINGER;
+                takeover.ends = now + TAKEOVER_LINGER;
             }
             if !blocked_for.is_zero() {
                 warn_of_blocking(&coordinator, now);
             }
         } else if is_late {
-            permit = side.takeovers().try_acquire().ok();
+            permit = side.takeover_permits().try_acquire().ok();
             takeover = (permit.is_some()).then(|| Takeover::start(&coordinator, &*side, &overdue));
         }
         takeover.take_if(|takeover| takeover.ends <= now && takeover.renewals.len() == 0);
         drop(overdue);
         drop(coordinator);
         // Align the ticks, so that the thread wakes once for all clients of the process.
-        let tick = now.until((now + TICK * 3 / 2).align_down(TICK));
+        let tick = now.until((now + CHECK_INTERVAL * 3 / 2).align_down(CHECK_INTERVAL));
         match &mut takeover {
-            Some(takeover) => drop(timeout(tick, takeover.serve()).await),
+            Some(takeover) => drop(timeout(tick, takeover.drive_renewals()).await),
             None => sleep(tick).await,
         }
         drop(permit);
@@ -107,13 +107,13 @@ async fn run(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
 
 /// Returns the leases that the renewer has not checked or renewed in time; `None` if the renewer
 /// has ended.
-fn overdue(coordinator: &Coordinator, now: Moment) -> Option<Vec<Arc<SharedLease>>> {
+fn overdue_leases(coordinator: &Coordinator, now: Moment) -> Option<Vec<Arc<SharedLease>>> {
     let schedule = &coordinator.schedule;
     // The renewer may be running while the connection tasks are stuck behind blocking work.
     if schedule.is_any_late.swap(false, Ordering::Relaxed) {
-        schedule.due_before(now + RETRY_MAX)
+        schedule.leases_due_before(now + RENEWAL_RETRY_MAX)
     } else {
-        schedule.due_before(now.saturating_sub(TICK))
+        schedule.leases_due_before(now.saturating_sub(CHECK_INTERVAL))
     }
 }
 
@@ -132,7 +132,7 @@ fn warn_of_blocking(coordinator: &Coordinator, now: Moment) {
 }
 
 /// Stops watching a deadlocked runtime. The client's next lock starts another watchdog.
-fn give_up(coordinator: &Coordinator, dead_for: Duration) {
+fn stop_watching_deadlocked_runtime(coordinator: &Coordinator, dead_for: Duration) {
     let schedule = &coordinator.schedule;
     schedule.is_watched.store(false, Ordering::Relaxed);
     let locks = schedule.len();
@@ -157,7 +157,7 @@ struct Heartbeat {
 impl Heartbeat {
     /// Spawns the heartbeat task, unless the previous one is still pending. Returns how long the
     /// pending task has been waiting to run.
-    fn send(&mut self, nodes: &NodeGroup, now: Moment) -> Duration {
+    fn probe_runtime(&mut self, nodes: &NodeGroup, now: Moment) -> Duration {
         if !self.is_pending.swap(true, Ordering::Relaxed) {
             self.sent_at = now;
             let is_pending = Arc::clone(&self.is_pending);
@@ -184,11 +184,11 @@ impl Takeover {
     ) -> Self {
         let nodes = &coordinator.nodes;
         let side_nodes = nodes.start_side_nodes(side);
-        let all = nodes.settings.quorum.all();
+        let all = nodes.settings.quorum.all_nodes();
         let asked = group_by_node(overdue, side_nodes.len(), |lease| {
-            lease.renew_on_takeover(all)
+            lease.nodes_to_renew_on_takeover(all)
         });
-        let connecting = nodes.ids().zip(asked).map(|(node, leases)| {
+        let connecting = nodes.node_ids().zip(asked).map(|(node, leases)| {
             let side_nodes = Arc::clone(&side_nodes);
             let tried = async move {
                 side_nodes[node.0].wait_first_attempt().await;
@@ -200,21 +200,21 @@ impl Takeover {
             connecting: connecting.collect(),
             renewals: InFlightRenewals::with_side_nodes(Arc::clone(&side_nodes)),
             side_nodes,
-            ends: nodes.now() + LINGER,
+            ends: nodes.now() + TAKEOVER_LINGER,
         }
     }
 
     /// Sends each node its first renewals as soon as it is connected, and handles replies. Never
     /// returns. Cancel safe.
-    async fn serve(&mut self) {
+    async fn drive_renewals(&mut self) {
         loop {
             tokio::select! {
                 biased;
                 () = self.renewals.handle_next_reply() => {}
                 Some((node, mut leases)) = self.connecting.next() => {
-                    leases.retain(|lease| lease.deadline().is_some());
+                    leases.retain(|lease| lease.now_and_deadline().is_some());
                     if let (Ok(link), Some(lease)) = (self.side_nodes[node.0].link(), leases.first()) {
-                        self.renewals.renew(node, &link, &leases, lease.coordinator.nodes.now());
+                        self.renewals.renew_on_node(node, &link, &leases, lease.coordinator.nodes.now());
                     }
                 }
             }

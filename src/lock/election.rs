@@ -7,8 +7,8 @@ use super::Guard;
 use super::guard::is_a_guard;
 use super::leader::{LeaderState, LeaderWatch};
 use super::options::{LockOptions, lock_settings};
-use super::run::until_lost;
-use crate::config::{Fencing, check};
+use super::run::run_until_lost;
+use crate::config::{Fencing, ensure_in_range};
 use crate::error::{LockError, SettingsError};
 use crate::lease::Coordinator;
 use crate::types::FencingToken;
@@ -43,7 +43,7 @@ impl Election {
         let settings = coordinator.settings();
         let has_terms = settings.values.fencing == Fencing::On;
         let bound = "true for an election, whose terms are tokens";
-        check("fencing", has_terms, has_terms, bound)?;
+        ensure_in_range("fencing", has_terms, has_terms, bound)?;
         let claim = settings.exclusive_claim(name)?;
         let owner = Arc::clone(&settings.owner);
         let mut locking = LockOptions::new(coordinator, claim);
@@ -124,7 +124,7 @@ impl Election {
     fn check_value(&self) -> Result<(), SettingsError> {
         let value = self.locking.leader_value.as_ref();
         let bytes = value.map_or(0, |value| value.len());
-        check(
+        ensure_in_range(
             "value of a leader",
             format_args!("{bytes} bytes"),
             bytes <= VALUE_BYTES_MAX,
@@ -176,7 +176,7 @@ impl Election {
         loop {
             let leadership = self.campaign().await?;
             // A loss needs no log message here: the code that ends the lease logs it.
-            if let Ok(value) = until_lost(&leadership, body.clone()(&leadership)).await
+            if let Ok(value) = run_until_lost(&leadership, body.clone()(&leadership)).await
                 && Guard::from(leadership).release_checked().await.is_ok()
             {
                 return Ok(value);
@@ -200,7 +200,7 @@ impl Election {
             state = LeaderState::from_node_values(
                 seen.active_quorums(),
                 seen.unknown_nodes(),
-                seen.values(),
+                seen.key_values(),
             );
             state != LeaderState::Unknown
         });

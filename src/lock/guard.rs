@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use tokio_util::sync::CancellationToken;
 
-use super::lease::{Lease, deadline};
-use crate::config::check;
+use super::lease::{Lease, deadline_from_remaining};
+use crate::config::ensure_in_range;
 use crate::error::{ExtendError, LockError, Loss, ReleaseError, Released};
 use crate::lease::SharedLease;
 use crate::protocol::EndReason;
@@ -73,7 +73,7 @@ impl Guard {
     /// during which the machine is suspended; on other systems it may not.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        self.held.deadline().is_some()
+        self.held.now_and_deadline().is_some()
     }
 
     /// Checks that the lease is still held. Call `guard.check()?` before each step of long work.
@@ -87,7 +87,7 @@ impl Guard {
 
     /// The shared lease, which the simulation inspects.
     #[cfg(test)]
-    pub(crate) fn held(&self) -> &Arc<SharedLease> {
+    pub(crate) fn shared_lease(&self) -> &Arc<SharedLease> {
         &self.held
     }
 
@@ -111,10 +111,10 @@ impl Guard {
     /// After a suspend, call this method again.
     #[must_use]
     pub fn deadline(&self) -> Instant {
-        deadline(|| self.remaining())
+        deadline_from_remaining(|| self.remaining())
     }
 
-    /// Extends the lease to `ttl` from now, 10 ms to `max_ttl`. Never shortens the lease: a quorum
+    /// Extends the lease to `ttl` from now, 10 ms to `longest_announced_ttl`. Never shortens the lease: a quorum
     /// of nodes keeps the lock at least as long as before. An extension beyond `max_hold` is
     /// capped: the result is `Ok`, and [`remaining`](Self::remaining) returns the time that is
     /// left.
@@ -260,13 +260,13 @@ impl Guard {
         exit_code: Option<u8>,
     ) -> Result<(), ExtendError> {
         self.held.settings().check_runtime()?;
-        check(
+        ensure_in_range(
             "at_least",
             at_least,
             at_least <= LEAVE_DURATION_MAX,
             format_args!("at most {LEAVE_DURATION_MAX:?}"),
         )?;
-        self.held.leave(at_least, exit_code).await
+        self.held.leave_to_expire(at_least, exit_code).await
     }
 
     /// Waits until the lease is lost, and returns the reason. Never returns while the lease is
@@ -285,7 +285,7 @@ impl Guard {
     ///
     /// Cancel safe.
     pub async fn lost(&self) -> Loss {
-        match self.held.ended().await {
+        match self.held.wait_until_ended().await {
             Some(loss) => loss,
             // The lease was released. A release consumes the guard, so there is no loss to report.
             None => pending().await,

@@ -34,13 +34,13 @@ impl LeaderState {
         values: impl Iterator<Item = (NodeId, &'a LockValue)>,
     ) -> Self {
         let mut leaders: HashMap<&LockValue, NodeSet> = HashMap::new();
-        for (node, value) in values.filter(|(_, value)| leader_label(value).is_some()) {
+        for (node, value) in values.filter(|(_, value)| parse_leader_label(value).is_some()) {
             leaders.entry(value).or_default().insert(node);
         }
         let leads = leaders
             .iter()
             .find(|(_, nodes)| holders.is_held_on(**nodes));
-        if let Some(leader) = leads.and_then(|(value, _)| leader_label(value)) {
+        if let Some(leader) = leads.and_then(|(value, _)| parse_leader_label(value)) {
             return Self::Leads(Leader::new(leader));
         }
         let mut all = leaders.values().chain([&NodeSet::EMPTY]);
@@ -52,7 +52,7 @@ impl LeaderState {
     }
 }
 
-fn leader_label(value: &LockValue) -> Option<LeaderLabel<'_>> {
+fn parse_leader_label(value: &LockValue) -> Option<LeaderLabel<'_>> {
     value.label().and_then(LeaderLabel::parse)
 }
 
@@ -115,14 +115,14 @@ impl fmt::Display for Leader {
 #[derive(Debug)]
 pub struct LeaderWatch {
     election: Election,
-    readings: Readings,
+    readings: PollHistory,
     /// The last result of [`changed`](Self::changed), or `None` before the first call.
-    told: Option<Option<Leader>>,
+    last_reported: Option<Option<Leader>>,
 }
 
 /// The recent poll results of a watch, used to decide which states to report.
 #[derive(Debug)]
-struct Readings {
+struct PollHistory {
     last: Option<LeaderState>,
     reported: Option<LeaderState>,
     term: FencingToken,
@@ -130,7 +130,7 @@ struct Readings {
 
 impl LeaderWatch {
     pub(super) fn new(election: Election) -> Self {
-        let readings = Readings {
+        let readings = PollHistory {
             last: None,
             reported: None,
             term: FencingToken::new(0),
@@ -138,7 +138,7 @@ impl LeaderWatch {
         Self {
             election,
             readings,
-            told: None,
+            last_reported: None,
         }
     }
 
@@ -154,7 +154,7 @@ impl LeaderWatch {
     /// Cancel safe; no change is lost.
     pub async fn changed(&mut self) -> Option<Leader> {
         loop {
-            if self.told == Some(None) && self.election.runtime_has_ended() {
+            if self.last_reported == Some(None) && self.election.runtime_has_ended() {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 return None;
             }
@@ -164,8 +164,8 @@ impl LeaderWatch {
                 LeaderState::Unknown if self.election.runtime_has_ended() => None,
                 LeaderState::Unknown => continue,
             };
-            if self.told.as_ref() != Some(&told) {
-                self.told = Some(told.clone());
+            if self.last_reported.as_ref() != Some(&told) {
+                self.last_reported = Some(told.clone());
                 return told;
             }
         }
@@ -197,7 +197,7 @@ impl LeaderWatch {
     }
 }
 
-impl Readings {
+impl PollHistory {
     /// Records a poll result, and returns whether to report it as a change.
     fn should_report(&mut self, state: &LeaderState) -> bool {
         let is_seen_again = self.last.replace(state.clone()).as_ref() == Some(state);

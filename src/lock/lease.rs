@@ -83,7 +83,7 @@ impl Lease {
     /// [`Guard::deadline`](crate::Guard::deadline).
     #[must_use]
     pub fn deadline(&self) -> Instant {
-        deadline(|| self.remaining())
+        deadline_from_remaining(|| self.remaining())
     }
 
     /// The fencing token of the lock, which stays available after the lease has ended; see
@@ -104,7 +104,7 @@ impl Lease {
     ///
     /// Cancel safe.
     pub async fn lost(&self) -> Option<Loss> {
-        self.held.upgrade()?.ended().await
+        self.held.upgrade()?.wait_until_ended().await
     }
 }
 
@@ -124,7 +124,7 @@ impl fmt::Debug for Lease {
     clippy::disallowed_methods,
     reason = "translates a moment of our clock into the standard library's"
 )]
-pub(super) fn deadline(remaining: impl FnOnce() -> Duration) -> Instant {
+pub(super) fn deadline_from_remaining(remaining: impl FnOnce() -> Duration) -> Instant {
     let now = Instant::now();
     now + remaining()
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::options::{LockOptions, lock_methods};
-use crate::config::check;
+use crate::config::ensure_in_range;
 use crate::error::SettingsError;
 use crate::lease::Coordinator;
 use crate::types::{Claim, KEYS_MAX};
@@ -38,11 +38,11 @@ impl Multi {
         let keys = names
             .by_ref()
             .take(KEYS_MAX)
-            .map(|name| settings.resource(name.as_ref()));
+            .map(|name| settings.parse_resource(name.as_ref()));
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
         let count = keys.len() + names.count();
         let is_allowed = (1..=KEYS_MAX).contains(&count);
-        check(
+        ensure_in_range(
             "number of names",
             count,
             is_allowed,

@@ -48,7 +48,7 @@ impl LockOptions {
     /// Returns a copy of these options that claims the resource as a reader.
     pub(super) fn for_reader(&self) -> Self {
         let claim = Claim::Shared {
-            key: self.claim.first().clone(),
+            key: self.claim.first_resource().clone(),
         };
         Self {
             claim,
@@ -58,13 +58,13 @@ impl LockOptions {
 
     pub(super) async fn lock(&self) -> Result<Guard, LockError> {
         self.wait_until_connected().await?;
-        let held = lock(&self.coordinator, &self.request()?).await?;
+        let held = lock(&self.coordinator, &self.build_request()?).await?;
         Ok(Guard { held })
     }
 
     pub(super) async fn try_lock(&self) -> Result<Guard, LockError> {
         self.wait_until_connected().await?;
-        let held = try_lock(&self.coordinator, &self.request()?).await?;
+        let held = try_lock(&self.coordinator, &self.build_request()?).await?;
         Ok(Guard { held })
     }
 
@@ -105,7 +105,7 @@ impl LockOptions {
             if give_up <= nodes.now() {
                 return Err(refusal);
             }
-            nodes.backoff(attempt).await;
+            nodes.sleep_before_retry(attempt).await;
             attempt += 1;
         }
     }
@@ -118,7 +118,7 @@ impl LockOptions {
         Ok(())
     }
 
-    fn request(&self) -> Result<LockRequest<'_>, LockError> {
+    fn build_request(&self) -> Result<LockRequest<'_>, LockError> {
         if self.coordinator.settings().values.only_looks {
             return Err(LockError::OnlyLooks);
         }
@@ -154,7 +154,7 @@ impl LockOptions {
 /// modifies its [`LockOptions`].
 macro_rules! setters {
     () => {
-        /// Sets the lease's time to live, overriding the client's default: 10 ms to `max_ttl`,
+        /// Sets the lease's time to live, overriding the client's default: 10 ms to `longest_announced_ttl`,
         /// rounded down to whole milliseconds. Locking fails with
         /// [`LockError::Invalid`](crate::LockError::Invalid) for a value outside these bounds.
         pub fn ttl(self, ttl: std::time::Duration) -> Self {
@@ -179,7 +179,7 @@ macro_rules! setters {
         /// client's default. Without renewal, the lease expires one TTL after it was acquired or
         /// [extended](crate::Guard::extend).
         pub fn keep_alive(self, keep_alive: bool) -> Self {
-            self.set(|locking| locking.keep.alive = keep_alive)
+            self.set(|locking| locking.keep.keep_alive = keep_alive)
         }
 
         /// Sets the maximum time for which the lock may be held, at least 10 ms, overriding the
@@ -334,7 +334,7 @@ macro_rules! lock_methods {
             where
                 F: AsyncFnOnce(&crate::Guard) -> Result<T, E>,
             {
-                super::run::run(self.locking.lock().await?, body).await
+                super::run::run_and_release(self.locking.lock().await?, body).await
             }
 
             /// Like `run`, but converts every error into the body's error type. That type must

@@ -10,12 +10,12 @@ use crate::error::{Loss, RunError};
 
 /// Runs `body` while the lock is held, and releases the lock; see
 /// [`Mutex::run`](crate::Mutex::run).
-pub(super) async fn run<G, T, E, F>(held: G, body: F) -> Result<T, RunError<E>>
+pub(super) async fn run_and_release<G, T, E, F>(held: G, body: F) -> Result<T, RunError<E>>
 where
     G: Borrow<Guard> + Into<Guard>,
     F: AsyncFnOnce(&G) -> Result<T, E>,
 {
-    match until_lost(held.borrow(), body(&held)).await {
+    match run_until_lost(held.borrow(), body(&held)).await {
         Err(loss) => Err(RunError::Lost(loss)),
         Ok(Err(error)) => Err(RunError::Body {
             error,
@@ -53,7 +53,7 @@ macro_rules! run_methods {
             where
                 F: AsyncFnOnce(&$guard) -> Result<T, E>,
             {
-                super::run::run(<$guard>::from(self.$lock().await?), body).await
+                super::run::run_and_release(<$guard>::from(self.$lock().await?), body).await
             }
 
             #[doc = concat!("As [`", stringify!($run), "`](Self::", stringify!($run), "), with one type for all")]
@@ -80,7 +80,10 @@ macro_rules! run_methods {
 pub(super) use run_methods;
 
 /// Polls `body` as long as the lock is held, and drops it when the lock is lost.
-pub(super) async fn until_lost<T>(guard: &Guard, body: impl Future<Output = T>) -> Result<T, Loss> {
+pub(super) async fn run_until_lost<T>(
+    guard: &Guard,
+    body: impl Future<Output = T>,
+) -> Result<T, Loss> {
     let mut lost = pin!(guard.lost());
     let mut body = pin!(body);
     poll_fn(|cx| match lost.as_mut().poll(cx) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Guard;
 use super::guard::is_a_guard;
 use super::options::{LockOptions, lock_settings};
-use crate::config::check;
+use crate::config::ensure_in_range;
 use crate::error::{LockError, SettingsError};
 use crate::lease::Coordinator;
 use crate::types::{Claim, KEYS_MAX, Resource};
@@ -37,9 +37,9 @@ impl Semaphore {
         name: &str,
         permits: usize,
     ) -> Result<Self, SettingsError> {
-        let plain = coordinator.settings().resource(name)?;
+        let plain = coordinator.settings().parse_resource(name)?;
         let is_allowed = (1..=KEYS_MAX).contains(&permits);
-        check(
+        ensure_in_range(
             "number of permits",
             permits,
             is_allowed,
@@ -47,14 +47,14 @@ impl Semaphore {
                 "between 1 and {KEYS_MAX}, because each permit is a lock of its own on every node"
             ),
         )?;
-        let claim = Claim::slot(&plain.semaphore(0..permits), 0);
+        let claim = Claim::slot(&plain.to_semaphore(0..permits), 0);
         Ok(Self {
             locking: LockOptions::new(coordinator, claim),
         })
     }
 
     pub(crate) fn resource(&self) -> &Resource {
-        self.locking.claim.first()
+        self.locking.claim.first_resource()
     }
 
     /// Waits until a permit is free, for at most `max_wait`, and acquires it.

@@ -85,10 +85,10 @@ pub struct Waiter {
 impl Holder {
     /// Creates a holder from a key's value. `clock_ms` is the clock of a node that has the value.
     fn new(value: &LockValue, remaining: Option<Duration>, clock_ms: u64) -> Self {
-        let since = value.since_ms();
+        let since = value.requested_at_ms();
         Self {
             value: value.clone(),
-            owner: value.owner(),
+            owner: value.readable_owner(),
             remaining,
             held: since.map(|since| Duration::from_millis(clock_ms.saturating_sub(since))),
         }
@@ -212,7 +212,7 @@ impl Inspection {
     }
 
     /// Returns the key's value on each node where the key is a string.
-    pub(crate) fn values(&self) -> impl Iterator<Item = (NodeId, &LockValue)> {
+    pub(crate) fn key_values(&self) -> impl Iterator<Item = (NodeId, &LockValue)> {
         self.snapshots().filter_map(|(node, seen)| match &seen.key {
             FoundKey::Plain(value) => Some((node, value)),
             FoundKey::Absent | FoundKey::Readers(_) | FoundKey::Other => None,
@@ -248,7 +248,7 @@ impl Inspection {
     /// The minimum number of nodes in a quorum.
     #[must_use]
     pub fn quorum(&self) -> usize {
-        self.quorum.needed()
+        self.quorum.smallest_quorum_size()
     }
 
     /// The result for each node, in configuration order.
@@ -310,7 +310,7 @@ impl Inspection {
         for (node, seen) in self.snapshots() {
             match &seen.key {
                 FoundKey::Plain(value) => {
-                    let left = ttl(seen).unwrap_or(Duration::MAX);
+                    let left = key_ttl(seen).unwrap_or(Duration::MAX);
                     keys.entry(value).or_default().push((node, left));
                 }
                 FoundKey::Readers(readers) => {
@@ -323,7 +323,7 @@ impl Inspection {
         }
         let mut readers: Vec<Holder> = reading
             .iter()
-            .filter_map(|(token, nodes)| self.holder(token, nodes))
+            .filter_map(|(token, nodes)| self.holder_if_on_quorum(token, nodes))
             .collect();
         if !readers.is_empty() {
             readers.sort_by(|one, other| {
@@ -333,7 +333,7 @@ impl Inspection {
         }
         if let Some(holder) = keys
             .iter()
-            .find_map(|(value, nodes)| self.holder(value, nodes))
+            .find_map(|(value, nodes)| self.holder_if_on_quorum(value, nodes))
         {
             return LockState::Held(holder);
         }
@@ -356,7 +356,7 @@ impl Inspection {
 
     /// Returns the holder of `value` if `nodes` form a quorum. The holder's remaining time is how
     /// long the value stays on a quorum.
-    fn holder(&self, value: &LockValue, nodes: &NodeTtls) -> Option<Holder> {
+    fn holder_if_on_quorum(&self, value: &LockValue, nodes: &NodeTtls) -> Option<Holder> {
         let remaining = self.holders.remaining_hold_time(|node| {
             let (_, left) = nodes.iter().find(|(on, _)| *on == node)?;
             Some(*left)
@@ -391,7 +391,7 @@ impl NodeInspection {
         Some(match &seen.key {
             FoundKey::Absent => KeyContent::Nothing,
             FoundKey::Plain(value) => {
-                KeyContent::Lock(Holder::new(value, ttl(seen), seen.clock_ms))
+                KeyContent::Lock(Holder::new(value, key_ttl(seen), seen.clock_ms))
             }
             FoundKey::Readers(readers) => {
                 let readers = readers.iter();
@@ -412,7 +412,7 @@ impl NodeInspection {
     }
 }
 
-fn ttl(seen: &KeySnapshot) -> Option<Duration> {
+fn key_ttl(seen: &KeySnapshot) -> Option<Duration> {
     seen.ttl_ms.map(Duration::from_millis)
 }
 

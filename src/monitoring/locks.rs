@@ -8,7 +8,7 @@ use futures::StreamExt as _;
 use futures::future::{join_all, try_join_all};
 use futures::stream::FuturesUnordered;
 
-use super::{Inspection, LockState, NodeInspection, NodeResult, vote};
+use super::{Inspection, LockState, NodeInspection, NodeResult, vote_from_failure};
 use crate::error::{NodeFailure, Votes};
 use crate::group::NodeGroup;
 use crate::node::{
@@ -53,8 +53,8 @@ impl NodeGroup {
         self.refresh_observations().await;
         let ask = |link| self.send_to_node(link, inspect_key(&claim));
         let mut pending: FuturesUnordered<_> = self
-            .ids()
-            .map(|node| async move { (node, self.on_node(node, ask).await) })
+            .node_ids()
+            .map(|node| async move { (node, self.query_node(node, ask).await) })
             .collect();
         let after = Duration::ZERO;
         let mut replies = vec![Err(NodeFailure::NoAnswer { after }); pending.len()];
@@ -65,7 +65,7 @@ impl NodeGroup {
                 }
                 // Rebuild the inspection each time, because a node that connects meanwhile can
                 // change which voter sets are known and which nodes vote.
-                let inspection = self.inspection(&claim, &replies);
+                let inspection = self.build_inspection(&claim, &replies);
                 if is_decided(&inspection) || pending.is_empty() {
                     return inspection;
                 }
@@ -74,13 +74,13 @@ impl NodeGroup {
         self.with_timers(reading).await
     }
 
-    fn inspection(
+    fn build_inspection(
         &self,
         claim: &Claim,
         replies: &[Result<KeySnapshot, NodeFailure>],
     ) -> Inspection {
-        let replies = self.ids().zip(replies);
-        let nodes = replies.map(|(node, reply)| self.node_inspection(node, reply.clone()));
+        let replies = self.node_ids().zip(replies);
+        let nodes = replies.map(|(node, reply)| self.build_node_inspection(node, reply.clone()));
         let holders = self.tracker.active_quorums();
         Inspection::new(
             claim.clone(),
@@ -90,7 +90,7 @@ impl NodeGroup {
         )
     }
 
-    fn node_inspection(
+    fn build_node_inspection(
         &self,
         node: NodeId,
         mut seen: Result<KeySnapshot, NodeFailure>,
@@ -98,7 +98,10 @@ impl NodeGroup {
         if let Ok(seen) = &mut seen
             && seen.key == FoundKey::Absent
         {
-            seen.may_have_lost_key = self.filter.default_refusal(node, self.now()).is_some();
+            seen.may_have_lost_key = self
+                .filter
+                .default_grant_refusal(node, self.now())
+                .is_some();
         }
         NodeInspection {
             name: Arc::clone(self.node(node).name()),
@@ -108,23 +111,23 @@ impl NodeGroup {
 
     /// Queries the connected nodes for the holder of a claim. Meant for programs rather than
     /// operators: returns as soon as the replies decide the state, or `Unknown` after `limit`.
-    pub(crate) async fn holder(&self, claim: Claim, limit: Duration) -> LockState {
+    pub(crate) async fn query_lock_state(&self, claim: Claim, limit: Duration) -> LockState {
         let mut answers = FuturesUnordered::new();
-        for (node, link) in self.ids().zip(self.links()) {
+        for (node, link) in self.node_ids().zip(self.links()) {
             if let Ok(link) = link {
                 let answer = link.mux.send(inspect_holder(&claim.keys()[0]));
                 answers.push(async move { (node, answer.await) });
             }
         }
-        let silent = self
-            .ids()
-            .map(|node| self.node_inspection(node, Err(NodeFailure::NoAnswer { after: limit })));
+        let silent = self.node_ids().map(|node| {
+            self.build_node_inspection(node, Err(NodeFailure::NoAnswer { after: limit }))
+        });
         let holders = self.tracker.active_quorums();
         let mut inspection =
             Inspection::new(claim, self.settings.quorum, holders, silent.collect());
         let reading = async {
             while let Some((node, answer)) = answers.next().await {
-                inspection.nodes[node.0] = self.node_inspection(node, answer);
+                inspection.nodes[node.0] = self.build_node_inspection(node, answer);
                 let state = inspection.state();
                 if state != LockState::Unknown {
                     return state;
@@ -140,7 +143,7 @@ impl NodeGroup {
     /// Whether any key of a claim is held or, for a semaphore, whether all its permits are held.
     pub(crate) async fn is_taken(&self, claim: &Claim) -> bool {
         let parts: Vec<Claim> = match claim.as_slot() {
-            Some(slot) => (0..slot.semaphore.slots().len())
+            Some(slot) => (0..slot.semaphore.slot_keys().len())
                 .map(|number| Claim::slot(&slot.semaphore, number))
                 .collect(),
             None => claim
@@ -150,7 +153,12 @@ impl NodeGroup {
                 .collect(),
         };
         let limit = self.settings.node_timeout();
-        let states = join_all(parts.into_iter().map(|part| self.holder(part, limit))).await;
+        let states = join_all(
+            parts
+                .into_iter()
+                .map(|part| self.query_lock_state(part, limit)),
+        )
+        .await;
         let mut held = states
             .iter()
             .map(|state| matches!(state, LockState::Held(_) | LockState::HeldByReaders(_)));
@@ -163,9 +171,10 @@ impl NodeGroup {
 
     /// Returns a vote for each node, with the failure of each node that did not reply to the
     /// inspection or whose vote does not count.
-    pub(crate) fn votes_of(&self, seen: &Inspection) -> Votes {
-        let known = self.statuses().into_iter().zip(seen.nodes());
-        let votes = known.map(|(known, seen)| vote(seen.failure().cloned().or(known.failure)));
+    pub(crate) fn inspection_votes(&self, seen: &Inspection) -> Votes {
+        let known = self.node_statuses().into_iter().zip(seen.nodes());
+        let votes =
+            known.map(|(known, seen)| vote_from_failure(seen.failure().cloned().or(known.failure)));
         self.named_votes(votes.collect())
     }
 
@@ -177,7 +186,7 @@ impl NodeGroup {
     ) -> Vec<NodeResult<BTreeSet<String>>> {
         let prefix = &self.settings.key_prefix;
         let part = format!("{}{name_prefix}", prefix.as_str());
-        self.on_each_node(|link| {
+        self.query_each_node(|link| {
             let part = &part;
             async move {
                 let mut names = BTreeSet::new();
@@ -212,14 +221,14 @@ impl NodeGroup {
         should_remove: impl Fn(&LockValue) -> bool,
     ) -> Vec<NodeResult<Removal>> {
         let should_remove = &should_remove;
-        self.on_each_node(|link| async {
+        self.query_each_node(|link| async {
             let seen = self.send_to_node(link.clone(), inspect_key(claim)).await?;
             match seen.key {
                 FoundKey::Absent => Ok(Removal::Absent),
                 FoundKey::Other => Ok(Removal::NoLock),
                 FoundKey::Plain(_) if claim.is_shared() => Ok(Removal::Absent),
                 FoundKey::Plain(value) if should_remove(&value) => {
-                    self.remove(link, claim, &value).await
+                    self.remove_owner_on_node(link, claim, &value).await
                 }
                 FoundKey::Plain(_) => Ok(Removal::TooLate),
                 FoundKey::Readers(_) if !claim.is_shared() => Ok(Removal::Readers),
@@ -227,7 +236,7 @@ impl NodeGroup {
                     let readers = readers.iter().map(|(reader, _)| reader);
                     let removed = readers
                         .filter(|reader| should_remove(reader))
-                        .map(|reader| self.remove(link.clone(), claim, reader));
+                        .map(|reader| self.remove_owner_on_node(link.clone(), claim, reader));
                     let removed = try_join_all(removed).await?;
                     if removed.contains(&Removal::Removed) {
                         Ok(Removal::Removed)
@@ -240,7 +249,7 @@ impl NodeGroup {
         .await
     }
 
-    async fn remove(
+    async fn remove_owner_on_node(
         &self,
         link: Arc<Link>,
         claim: &Claim,

@@ -24,7 +24,7 @@ pub use inspection::{Holder, Inspection, KeyContent, LockState, NodeInspection, 
 pub use locks::Removal;
 pub use status::{ClockRate, NodeResult, NodeStatus, NodeSurvey};
 
-fn vote(failure: Option<NodeFailure>) -> NodeVote {
+fn vote_from_failure(failure: Option<NodeFailure>) -> NodeVote {
     failure.map_or(NodeVote::Granted, NodeVote::Unknown)
 }
 
@@ -51,16 +51,16 @@ impl NodeGroup {
 
     /// Runs `ask` on all nodes concurrently, each after its first connection attempt has finished.
     /// A node that is not connected yields its failure instead.
-    async fn on_each_node<T, F: Future<Output = Result<T, NodeFailure>>>(
+    async fn query_each_node<T, F: Future<Output = Result<T, NodeFailure>>>(
         &self,
         ask: impl Fn(Arc<Link>) -> F,
     ) -> Vec<NodeResult<T>> {
-        let all = join_all(self.ids().map(|node| self.on_node(node, &ask)));
+        let all = join_all(self.node_ids().map(|node| self.query_node(node, &ask)));
         self.with_timers(all).await
     }
 
     /// Runs `ask` on one node, as described for [`query_each_node`](Self::query_each_node).
-    async fn on_node<T, F: Future<Output = Result<T, NodeFailure>>>(
+    async fn query_node<T, F: Future<Output = Result<T, NodeFailure>>>(
         &self,
         node: NodeId,
         ask: impl FnOnce(Arc<Link>) -> F,

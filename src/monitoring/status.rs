@@ -155,12 +155,12 @@ impl<T> NodeResult<T> {
 pub struct NodeSurvey {
     pub(super) status: NodeStatus,
     pub(super) addresses: Vec<IpAddr>,
-    pub(super) probed: Result<Measured, NodeFailure>,
+    pub(super) probed: Result<Measurements, NodeFailure>,
 }
 
 /// The measurements of a node.
 #[derive(Clone, Debug)]
-pub(super) struct Measured {
+pub(super) struct Measurements {
     /// All round-trip times, sorted; never empty.
     pub(super) round_trips: Vec<Duration>,
     pub(super) clock_offset_micros: i64,
@@ -204,7 +204,7 @@ impl NodeSurvey {
         self.probed.as_ref().err()
     }
 
-    fn measured(&self) -> Option<&Measured> {
+    fn measurements(&self) -> Option<&Measurements> {
         self.probed.as_ref().ok()
     }
 
@@ -212,7 +212,7 @@ impl NodeSurvey {
     /// `None` if the node could not be measured.
     #[must_use]
     pub fn round_trip(&self, quantile: f64) -> Option<Duration> {
-        let round_trips = &self.measured()?.round_trips;
+        let round_trips = &self.measurements()?.round_trips;
         let last = round_trips.len().saturating_sub(1);
         // There are only a few dozen samples, and the cast saturates, so this is the nearest index.
         let index = (last as f64 * quantile).round() as usize;
@@ -231,14 +231,14 @@ impl NodeSurvey {
     /// measured, or the user may not write.
     #[must_use]
     pub fn writes(&self) -> &[Duration] {
-        self.measured().map_or(&[], |measured| &measured.writes)
+        self.measurements().map_or(&[], |measured| &measured.writes)
     }
 
     /// How many microseconds the node's wall clock is ahead of this machine's, to within half a
     /// round trip. `None` if the node could not be measured.
     #[must_use]
     pub fn clock_offset_micros(&self) -> Option<i64> {
-        Some(self.measured()?.clock_offset_micros)
+        Some(self.measurements()?.clock_offset_micros)
     }
 
     /// The rate of the node's clock relative to this machine's since `earlier`, a survey of the
@@ -249,8 +249,8 @@ impl NodeSurvey {
     /// wrong rate.
     #[must_use]
     pub fn clock_rate_since(&self, earlier: &Self) -> Option<ClockRate> {
-        let reading = self.measured()?.reading;
-        let (least, most) = reading.rate_since(earlier.measured()?.reading)?;
+        let reading = self.measurements()?.reading;
+        let (least, most) = reading.rate_since(earlier.measurements()?.reading)?;
         Some(ClockRate {
             ppm: f64::midpoint(least, most),
             uncertainty_ppm: (most - least) / 2.0,
@@ -261,6 +261,6 @@ impl NodeSurvey {
     /// not be measured.
     #[must_use]
     pub fn connected_clients(&self) -> Option<u64> {
-        Some(self.measured()?.clients)
+        Some(self.measurements()?.clients)
     }
 }

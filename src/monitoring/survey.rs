@@ -9,43 +9,45 @@ use futures::StreamExt as _;
 use futures::future::{join, join_all};
 use futures::stream::FuturesUnordered;
 
-use super::status::{Measured, NodeResult, NodeStatus, NodeSurvey};
-use super::vote;
+use super::status::{Measurements, NodeResult, NodeStatus, NodeSurvey};
+use super::vote_from_failure;
 use crate::config::Fencing;
 use crate::error::{NodeFailure, NodeVote, Votes};
 use crate::group::NodeGroup;
-use crate::node::{Declared, Link, count_clients, declare, list_clients, read_clock, try_write};
+use crate::node::{
+    Declared, Link, count_clients, declare_new_command, list_clients, read_clock, test_write,
+};
 use crate::protocol::{ANNOUNCED_TTL_MAX, ClockReading};
-use crate::types::micros;
+use crate::types::saturating_micros;
 
 /// The number of `TIME` requests per node in a survey: enough for a median and a rough maximum of
 /// the round-trip time.
-pub(crate) const PROBES: usize = 50;
+pub(crate) const CLOCK_PROBES: usize = 50;
 
 /// The longest wait for a reply before a survey sends its next `TIME` request. Sending 50 requests
 /// thus takes at most half a second on a slow link, instead of 50 round trips.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The number of test writes per node in a survey.
-const WRITES: usize = 5;
+const TEST_WRITES: usize = 5;
 
 impl NodeGroup {
     /// Returns the last known status of each node. Sends nothing.
-    pub(crate) fn statuses(&self) -> Vec<NodeStatus> {
+    pub(crate) fn node_statuses(&self) -> Vec<NodeStatus> {
         let links = self.links();
         let now = self.now();
         let latest_start = self.filter.default_latest_start(now);
-        let nodes = self.ids().map(|node| {
+        let nodes = self.node_ids().map(|node| {
             let link = links[node.0].as_ref();
             NodeStatus {
                 name: Arc::clone(self.node(node).name()),
                 failure: match link {
                     Ok(_) if self.tracker.has_stopped_announcing() => Some(NodeFailure::ShutDown),
-                    Ok(_) => self.refusal(node, &links, now, latest_start),
+                    Ok(_) => self.grant_refusal(node, &links, now, latest_start),
                     Err(failure) => Some(failure.clone()),
                 },
                 facts: self.node(node).facts(),
-                id: self.tracker.id(node),
+                id: self.tracker.record_id(node),
                 others: self.tracker.other_clients(node),
                 lists: self.tracker.recorded_memberships(node),
                 master: link.ok().and_then(|link| link.discovered_address.clone()),
@@ -57,7 +59,10 @@ impl NodeGroup {
 
     /// Returns the votes that the nodes would have in a round now. Sends nothing.
     pub(crate) fn current_votes(&self) -> Votes {
-        let votes = self.statuses().into_iter().map(|known| vote(known.failure));
+        let votes = self
+            .node_statuses()
+            .into_iter()
+            .map(|known| vote_from_failure(known.failure));
         self.named_votes(votes.collect())
     }
 
@@ -65,11 +70,18 @@ impl NodeGroup {
     /// reports a failure for any that does not reply. A node may have died since the client last
     /// heard from it.
     pub(crate) async fn votes_after_ping(&self) -> Votes {
-        let known = self.statuses();
-        let votes: Vec<_> = known.into_iter().map(|known| vote(known.failure)).collect();
-        let voting = self.ids().filter(|node| votes[node.0] == NodeVote::Granted);
+        let known = self.node_statuses();
+        let votes: Vec<_> = known
+            .into_iter()
+            .map(|known| vote_from_failure(known.failure))
+            .collect();
+        let voting = self
+            .node_ids()
+            .filter(|node| votes[node.0] == NodeVote::Granted);
         let mut round = self.send_to(voting.collect(), &read_clock());
-        let _ = round.decide(self.settings.node_timeout(), |_, _| {}).await;
+        let _ = round
+            .wait_for_decision(self.settings.node_timeout(), |_, _| {})
+            .await;
         let answered = votes.into_iter().zip(round.votes);
         let votes = answered.map(|(vote, answer)| match answer {
             NodeVote::Unknown(failure) if vote == NodeVote::Granted => NodeVote::Unknown(failure),
@@ -83,16 +95,23 @@ impl NodeGroup {
     /// Measures every connected node, and learns which nodes its other clients use.
     pub(crate) async fn survey(&self) -> Vec<NodeSurvey> {
         self.refresh_observations().await;
-        let addresses = join_all(self.ids().map(|node| self.node(node).addresses()));
-        let measured = self.on_each_node(|link| self.measure(link));
+        let addresses = join_all(
+            self.node_ids()
+                .map(|node| self.node(node).resolve_addresses()),
+        );
+        let measured = self.query_each_node(|link| self.measure_node(link));
         let (addresses, measured) = join(addresses, measured).await;
         let heard = join_all(
-            self.ids()
+            self.node_ids()
                 .map(|node| self.tracker.wait_for_other_clients_check(node)),
         );
         // If a node does not reply in time, its other clients stay unknown.
         let _ = tokio::time::timeout(self.settings.node_timeout(), heard).await;
-        let surveys = self.statuses().into_iter().zip(measured).zip(addresses);
+        let surveys = self
+            .node_statuses()
+            .into_iter()
+            .zip(measured)
+            .zip(addresses);
         surveys
             .map(|((status, measured), addresses)| NodeSurvey {
                 status,
@@ -104,7 +123,7 @@ impl NodeGroup {
 
     /// Returns the longest lease duration that any client of the nodes has announced.
     pub(crate) fn longest_max_ttl(&self) -> Duration {
-        let longest = self.tracker.max_ttl().as_duration();
+        let longest = self.tracker.longest_announced_ttl().as_duration();
         // Above `ANNOUNCED_TTL_MAX`, the milliseconds only identify the announcing client, so drop
         // them.
         if longest <= ANNOUNCED_TTL_MAX {
@@ -114,12 +133,12 @@ impl NodeGroup {
         }
     }
 
-    async fn measure(&self, link: Arc<Link>) -> Result<Measured, NodeFailure> {
+    async fn measure_node(&self, link: Arc<Link>) -> Result<Measurements, NodeFailure> {
         let answers = self.probe_clock(&link).await?;
         let (reading, wall) = answers[0];
         // Assume that the node read its clock in the middle of the round trip. The error is at most
         // half a round trip.
-        let half = micros(reading.round_trip()) / 2;
+        let half = saturating_micros(reading.round_trip()) / 2;
         let clock_offset_micros = reading
             .clock
             .cast_signed()
@@ -130,7 +149,7 @@ impl NodeGroup {
             .collect();
         let clients = self.send_to_node(link.clone(), count_clients()).await?;
         let writes = self.probe_writes(&link).await?;
-        Ok(Measured {
+        Ok(Measurements {
             round_trips,
             clock_offset_micros,
             reading,
@@ -139,12 +158,12 @@ impl NodeGroup {
         })
     }
 
-    /// Takes `PROBES` readings of the node's clock, each paired with our wall clock just before it.
+    /// Takes `CLOCK_PROBES` readings of the node's clock, each paired with our wall clock just before it.
     /// The result is sorted by round-trip time, and is never empty.
     async fn probe_clock(&self, link: &Arc<Link>) -> Result<Vec<(ClockReading, u64)>, NodeFailure> {
         let mut asked = FuturesUnordered::new();
-        let mut answers = Vec::with_capacity(PROBES);
-        for _ in 0..PROBES {
+        let mut answers = Vec::with_capacity(CLOCK_PROBES);
+        for _ in 0..CLOCK_PROBES {
             asked.push(self.read_clock(link));
             // A timeout here is not a failure, because each request has its own timeout.
             if let Ok(Some(answer)) = tokio::time::timeout(PROBE_INTERVAL, asked.next()).await {
@@ -159,9 +178,9 @@ impl NodeGroup {
     }
 
     async fn probe_writes(&self, link: &Arc<Link>) -> Result<Vec<Duration>, NodeFailure> {
-        let mut writes = Vec::with_capacity(WRITES);
-        let write = try_write(self.settings.values.fencing == Fencing::On);
-        for _ in 0..WRITES {
+        let mut writes = Vec::with_capacity(TEST_WRITES);
+        let write = test_write(self.settings.values.fencing == Fencing::On);
+        for _ in 0..TEST_WRITES {
             let began = self.now();
             match self.send_to_node(link.clone(), write.clone()).await {
                 Ok(()) => writes.push(began.until(self.now())),
@@ -194,21 +213,21 @@ impl NodeGroup {
     }
 
     /// Lists this library's clients that are connected to each node.
-    pub(crate) async fn clients(&self) -> Vec<NodeResult<BTreeSet<String>>> {
-        self.on_each_node(|link| self.send_to_node(link, list_clients()))
+    pub(crate) async fn list_connected_clients(&self) -> Vec<NodeResult<BTreeSet<String>>> {
+        self.query_each_node(|link| self.send_to_node(link, list_clients()))
             .await
     }
 
     /// Declares every node new, on an operator's request.
     pub(crate) async fn declare_new(&self) -> Vec<NodeResult<Declared>> {
-        self.on_each_node(|link| self.send_to_node(link, declare()))
+        self.query_each_node(|link| self.send_to_node(link, declare_new_command()))
             .await
     }
 
     /// Deletes the clients' announcements from every node: their node lists, quorums and longest
     /// leases.
     pub(crate) async fn forget_clients(&self) -> Vec<NodeResult<()>> {
-        self.on_each_node(|link| self.with_connect_timeout(link.forget_clients()))
+        self.query_each_node(|link| self.with_connect_timeout(link.forget_clients()))
             .await
     }
 }

@@ -13,7 +13,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use redis::Value;
 
 use super::NodeContext;
-use super::commands::RECORD;
+use super::commands::RECORD_KEY;
 use super::connection::{Pipeline, ReplyShape, Request, read_time};
 use super::dial::Dialer;
 use super::facts::NodeFacts;
@@ -24,7 +24,7 @@ use crate::types::{Login, Moment, internal_key};
 /// random, one probe in 256 misses the second master.
 const PROBE_CONNECTIONS: usize = 8;
 /// The round trips of a probe connection: TCP, two for TLS, the login and the request.
-const ROUND_TRIPS: usize = 5;
+const PROBE_ROUND_TRIPS: usize = 5;
 /// After a probe has found a second master, this many consecutive probes must find none before the
 /// node is used. A single probe can miss the second master by chance, and the client reconnects
 /// every few seconds.
@@ -92,7 +92,7 @@ impl Dialer {
             connect_timeout,
             ..
         } = &*self.config;
-        let Some(address) = connector.probed_address() else {
+        let Some(address) = connector.address_to_probe() else {
             return false;
         };
         if last.is_some_and(|last| last.run_id == facts.run_id()) {
@@ -110,7 +110,7 @@ impl Dialer {
         {
             return false;
         }
-        let id = tracker.id(*node);
+        let id = tracker.record_id(*node);
         let probes = (0..PROBE_CONNECTIONS).map(|_| self.reaches_another_master(login, &id));
         // Take the results in order of completion, because a connection may lead to a hung master.
         let mut probes: FuturesUnordered<_> = probes.collect();
@@ -128,20 +128,20 @@ impl Dialer {
         let found = tokio::select! {
             biased;
             found = probing => Some(found),
-            () = probe_timeout(connection, *connect_timeout / 2 + took * 2) => None,
+            () = wait_for_probe_timeout(connection, *connect_timeout / 2 + took * 2) => None,
         };
         let has_several = found.unwrap_or(is_suspicious);
         if only_looks {
             return has_several;
         }
         if has_several {
-            store(connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
+            store_probe_state(connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
         } else if has_connected {
-            store(connection, &key, ONE_MASTER, RESULT_TTL_MS).await;
+            store_probe_state(connection, &key, ONE_MASTER, RESULT_TTL_MS).await;
         } else if found.is_some() {
             // The server refuses further connections. Marking it as suspect makes all waiting
             // clients probe at once, instead of one after the other.
-            store(connection, SUSPICION_KEY, "", RUNNING_TTL_MS).await;
+            store_probe_state(connection, SUSPICION_KEY, "", RUNNING_TTL_MS).await;
         }
         has_several
     }
@@ -159,12 +159,12 @@ impl Dialer {
     ) -> bool {
         if let Some(last) = last {
             return last.may_have_restarted_as(facts, self.config.env.now())
-                && claim_probe(connection, key).await != ProbeState::Ours;
+                && claim_probe(connection, key).await != ProbeState::MustProbe;
         }
         loop {
             match claim_probe(connection, key).await {
                 ProbeState::OneMaster => return true,
-                ProbeState::Ours | ProbeState::Unknown => return false,
+                ProbeState::MustProbe | ProbeState::Unknown => return false,
                 ProbeState::Running => {}
             }
             // A probe takes about as long as this connection has taken so far.
@@ -177,14 +177,14 @@ impl Dialer {
     /// `id`; `None` if the connection or the request fails.
     async fn reaches_another_master(&self, login: &Login, id: &str) -> Option<bool> {
         let dialed = self.dial(login).await.ok()?;
-        let ask = Request::new("HMGET", ReplyShape::ListOf(1)).arg(internal_key(RECORD));
+        let ask = Request::new("HMGET", ReplyShape::ListOf(1)).arg(internal_key(RECORD_KEY));
         let reply = dialed.connection.request(&ask.arg("id")).await;
         let Ok(Value::Array(ids)) = reply else {
             return None;
         };
         let is_another = !matches!(&ids[..], [Value::BulkString(other)] if other == id.as_bytes());
         if is_another && !self.config.tracker.settings.is_read_only {
-            store(&dialed.connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
+            store_probe_state(&dialed.connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
         }
         Some(is_another)
     }
@@ -199,16 +199,16 @@ fn result_key(address: &str) -> String {
 /// Waits for `limit`, and then for as many round trips as a probe takes. A fixed timeout is too
 /// short when many clients start at once: the first client connects quickly, but its probe
 /// connections queue up behind all other clients.
-async fn probe_timeout(connection: &Multiplexer, limit: Duration) {
+async fn wait_for_probe_timeout(connection: &Multiplexer, limit: Duration) {
     tokio::time::sleep(limit).await;
-    for _ in 0..ROUND_TRIPS {
+    for _ in 0..PROBE_ROUND_TRIPS {
         let _ = connection.request(&read_time()).await;
     }
 }
 
 /// Stores a value for the other clients of this server. An error is ignored: it only changes how
 /// often other clients probe.
-async fn store(connection: &Multiplexer, key: &str, value: &str, ttl_ms: u32) {
+async fn store_probe_state(connection: &Multiplexer, key: &str, value: &str, ttl_ms: u32) {
     let set = Request::new("SET", ReplyShape::Okay).arg(internal_key(key));
     let _ = connection
         .request(&set.arg(value).arg("PX").arg(ttl_ms))
@@ -219,7 +219,7 @@ async fn store(connection: &Multiplexer, key: &str, value: &str, ttl_ms: u32) {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ProbeState {
     /// This client has to probe: no other client is probing, or the server is marked as suspect.
-    Ours,
+    MustProbe,
     /// Another client is probing.
     Running,
     /// Another client has probed the address, and has found only this master.
@@ -239,7 +239,7 @@ async fn claim_probe(connection: &Multiplexer, key: &str) -> ProbeState {
         .push(&claim)
         .push(&read(key));
     match &connection.request_all(pipeline).await.unwrap_or_default()[..] {
-        [Value::BulkString(_), ..] | [_, Value::Okay, _] => ProbeState::Ours,
+        [Value::BulkString(_), ..] | [_, Value::Okay, _] => ProbeState::MustProbe,
         [Value::Nil, _, Value::BulkString(found)] if found == ONE_MASTER.as_bytes() => {
             ProbeState::OneMaster
         }

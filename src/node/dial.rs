@@ -6,11 +6,11 @@ use std::sync::atomic::AtomicU32;
 use redis::ProtocolVersion;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::connection::{CLUSTER, MonitoredStream};
-use super::facts::not_standalone;
+use super::connection::{CLUSTER_MODE, MonitoredStream};
+use super::facts::not_standalone_failure;
 use super::multiplexer::Multiplexer;
 use super::reconnect::PeerResponse;
-use super::transport::{Certificate, MemberOfCluster, OpenedStream, TaggedStream, log_in};
+use super::transport::{Certificate, ClusterMemberAction, OpenedStream, TaggedStream, log_in};
 use super::{NodeContext, failure};
 use crate::error::{FailureCause, NodeFailure};
 use crate::types::sync::Mutex;
@@ -41,7 +41,7 @@ pub(super) enum ConnectStep {
 }
 
 /// A connection after the login, before the first observation.
-pub(super) struct Dialed {
+pub(super) struct LoggedInConnection {
     pub(super) connection: Multiplexer,
     pub(super) driver: AbortOnDropHandle<()>,
     pub(super) certificates: Vec<Certificate>,
@@ -89,14 +89,14 @@ impl Dialer {
 
     /// Awaits a handshake step, but fails as soon as discovery names another master. A hung server
     /// may never complete the step while its successor is elected.
-    pub(super) async fn unless_superseded<T, E: From<NodeFailure>>(
+    pub(super) async fn abort_if_master_changes<T, E: From<NodeFailure>>(
         &self,
         step: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         tokio::select! {
             biased;
             done = step => done,
-            failure = self.config.connector.superseded() => Err(failure.into()),
+            failure = self.config.connector.wait_until_no_longer_master() => Err(failure.into()),
         }
     }
 
@@ -111,7 +111,7 @@ impl Dialer {
 
     /// Connects to the node and logs in. If the node is a Redis Cluster and the first member does
     /// not serve our keys, connects to the member that does.
-    pub(super) async fn dial(&self, login: &Login) -> Result<Dialed, NodeFailure> {
+    pub(super) async fn dial(&self, login: &Login) -> Result<LoggedInConnection, NodeFailure> {
         loop {
             let dialed = match self.dial_with_protocol(ProtocolVersion::RESP3, login).await {
                 // Retry without `HELLO`, which the server may not know. That would not help with an
@@ -129,10 +129,10 @@ impl Dialer {
             if !dialed.is_cluster_member {
                 return Ok(dialed);
             }
-            match self.config.connector.handle_member() {
-                MemberOfCluster::IsNode => return Ok(dialed),
-                MemberOfCluster::LeadsToNode => {}
-                MemberOfCluster::Refused => return Err(not_standalone(CLUSTER)),
+            match self.config.connector.handle_cluster_member() {
+                ClusterMemberAction::UseConnection => return Ok(dialed),
+                ClusterMemberAction::Reconnect => {}
+                ClusterMemberAction::Refused => return Err(not_standalone_failure(CLUSTER_MODE)),
             }
         }
     }
@@ -141,7 +141,7 @@ impl Dialer {
         &self,
         protocol: ProtocolVersion,
         login: &Login,
-    ) -> Result<Dialed, NodeFailure> {
+    ) -> Result<LoggedInConnection, NodeFailure> {
         self.set_step(ConnectStep::Connection);
         let opened = self.config.connector.connect().await;
         // A TLS failure also shows that a server has responded.
@@ -154,18 +154,17 @@ impl Dialer {
         } = opened?;
         let mut stream = MonitoredStream::new(stream);
         let greeting = log_in(&mut stream, protocol, login, self.config.db);
-        let is_member = self.unless_superseded(greeting).await;
+        let is_member = self.abort_if_master_changes(greeting).await;
         // Prefer the fault that the stream has recorded, which is more precise.
-        let is_member =
-            is_member.map_err(|failure| stream.activity().fault().unwrap_or(failure))?;
+        let is_member = is_member.map_err(|failure| stream.status().fault().unwrap_or(failure))?;
         // Add hash tags before the first key is sent: a script that accesses keys of two slots may
         // break all scripts on the server.
         if is_member {
-            stream.wrap(TaggedStream::new);
+            stream.wrap_inner(TaggedStream::new);
         }
         let (connection, driver) = Multiplexer::new(stream, self.config.clone());
         let driver = AbortOnDropHandle::new(self.config.spawn(driver));
-        Ok(Dialed {
+        Ok(LoggedInConnection {
             connection,
             driver,
             certificates,

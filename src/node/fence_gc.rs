@@ -9,14 +9,14 @@ use std::time::Duration;
 use tracing::debug;
 
 use super::NodeContext;
-use super::commands::RECORD;
+use super::commands::RECORD_KEY;
 use super::commands::command::Command;
 use super::commands::fencing::{FENCES, FLOOR, GC_STEP_SIZE};
 use super::commands::script_call::ScriptCall;
 use super::commands::scripts::TRIM;
 use super::connection::{ReplyShape, Request};
 use super::multiplexer::Multiplexer;
-use crate::types::{internal_key, micros};
+use crate::types::{internal_key, saturating_micros};
 
 /// The maximum pause between two garbage collection steps.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -33,7 +33,7 @@ pub(crate) struct FenceGc {
     /// removed.
     max_clock_skew: Duration,
     /// Whether the last step found a full batch of old tokens, so that more may be left.
-    is_behind: AtomicBool,
+    has_backlog: AtomicBool,
 }
 
 impl FenceGc {
@@ -41,18 +41,18 @@ impl FenceGc {
         Arc::new(Self {
             retention,
             max_clock_skew,
-            is_behind: AtomicBool::new(false),
+            has_backlog: AtomicBool::new(false),
         })
     }
 
     /// Builds the script call for one step. A quorum of nodes must have confirmed `wall_micros`.
-    fn step(&self, wall_micros: u64) -> ScriptCall {
+    fn build_step(&self, wall_micros: u64) -> ScriptCall {
         ScriptCall::new(&TRIM, 256)
             .key(&internal_key(FENCES))
-            .key(&internal_key(RECORD))
+            .key(&internal_key(RECORD_KEY))
             .arg(wall_micros)
-            .arg(micros(self.retention))
-            .arg(micros(self.max_clock_skew))
+            .arg(saturating_micros(self.retention))
+            .arg(saturating_micros(self.max_clock_skew))
             .arg(GC_STEP_SIZE)
             .arg(&internal_key(FLOOR))
     }
@@ -60,7 +60,7 @@ impl FenceGc {
     /// Returns a step to send along with new fencing tokens, if the node has a backlog of old
     /// tokens and a quorum confirms our wall clock.
     pub(super) fn piggyback_step(&self, config: &NodeContext) -> Option<ScriptCall> {
-        if !self.is_behind.load(Ordering::Relaxed) {
+        if !self.has_backlog.load(Ordering::Relaxed) {
             return None;
         }
         let ours = config.env.wall_micros();
@@ -68,7 +68,7 @@ impl FenceGc {
             config
                 .tracker
                 .quorum_confirms_clock(ours, config.env.now(), self.max_clock_skew);
-        is_confirmed.then(|| self.step(ours))
+        is_confirmed.then(|| self.build_step(ours))
     }
 }
 
@@ -85,14 +85,18 @@ pub(super) async fn run_fence_gc(mux: &Multiplexer, config: &NodeContext) -> Inf
         // even if that host's clock is wrong.
         let ours = config
             .tracker
-            .confirmed_wall_clock(fence_gc.max_clock_skew, &*config.env)
+            .wait_for_confirmed_wall_clock(fence_gc.max_clock_skew, &*config.env)
             .await;
-        let step = Command::new(fence_gc.step(ours), |replies| replies.parse("EVALSHA"));
+        let step = Command::new(fence_gc.build_step(ours), |replies| {
+            replies.parse("EVALSHA")
+        });
         let connections: u32 = mux.send(step).await.unwrap_or_else(|failure| {
             debug!(reason = %failure, "old fencing tokens were not removed");
             0
         });
-        fence_gc.is_behind.store(connections > 0, Ordering::Relaxed);
+        fence_gc
+            .has_backlog
+            .store(connections > 0, Ordering::Relaxed);
         if connections > 0 {
             // Ignore a failure: the server then only uses more memory.
             let _ = mux.send(shrink_table()).await;

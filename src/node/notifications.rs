@@ -62,7 +62,7 @@ impl Notifications {
         match subscribed.and(published) {
             Ok(_) => Subscription::Active,
             Err(error) => {
-                let reason = failure::of_command(error).to_string();
+                let reason = failure::from_command_error(error).to_string();
                 self.warn_once(node, &reason);
                 Subscription::Absent
             }

@@ -43,7 +43,7 @@ impl Default for HandshakeTimeout {
 }
 
 impl HandshakeTimeout {
-    pub(super) fn get(&self, connect_timeout: Duration) -> Duration {
+    pub(super) fn duration(&self, connect_timeout: Duration) -> Duration {
         connect_timeout.saturating_mul(self.factor)
     }
 
@@ -119,7 +119,7 @@ const REPEAT_LOG_INTERVAL_MAX: Duration = Duration::from_secs(60 * 60);
 /// repetitions are summarized with their count. The state is reset when a connection becomes
 /// steady.
 #[derive(Debug, Default)]
-pub(super) struct ConnectionLog {
+pub(super) struct ConnectionLogLimiter {
     logged: Vec<NodeFailure>,
     is_up_logged: bool,
     /// Whether the last logged line says that the node is down.
@@ -140,7 +140,7 @@ pub(super) enum LogDecision {
     Skip,
 }
 
-impl ConnectionLog {
+impl ConnectionLogLimiter {
     /// Decides whether to log that the node is unusable or its connection is lost.
     pub(super) fn handle_failure(&mut self, failure: &NodeFailure, now: Moment) -> LogDecision {
         let is_news = !self.logged.contains(failure) && self.logged.len() < REASONS_MAX;
@@ -156,7 +156,7 @@ impl ConnectionLog {
         }
         if is_news || is_time {
             self.is_down_logged = true;
-            return self.emit();
+            return self.allow_line();
         }
         self.skipped += 1;
         LogDecision::Skip
@@ -168,7 +168,7 @@ impl ConnectionLog {
             return LogDecision::Skip;
         }
         (self.is_up_logged, self.is_down_logged) = (true, false);
-        self.emit()
+        self.allow_line()
     }
 
     /// Resets the limiter because the connection has become steady, and decides whether to log that
@@ -176,7 +176,7 @@ impl ConnectionLog {
     pub(super) fn handle_steady(&mut self) -> LogDecision {
         let is_news = self.skipped > 0 || self.is_down_logged;
         let line = if is_news {
-            self.emit()
+            self.allow_line()
         } else {
             LogDecision::Skip
         };
@@ -184,7 +184,7 @@ impl ConnectionLog {
         line
     }
 
-    fn emit(&mut self) -> LogDecision {
+    fn allow_line(&mut self) -> LogDecision {
         let skipped = std::mem::take(&mut self.skipped);
         LogDecision::Write {
             repeated: (skipped > 0).then_some(skipped),

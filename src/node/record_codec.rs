@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use redis::Value;
 
-use super::commands::RECORD;
+use super::commands::RECORD_KEY;
 use super::commands::command::{Command, Replies};
 use super::commands::script_call::ScriptCall;
 use super::commands::scripts::{DECLARE, WRITE_RECORD};
@@ -49,17 +49,17 @@ pub(super) struct StoredRecord {
 }
 
 pub(super) fn read_request() -> Request {
-    Request::new("HGETALL", ReplyShape::Map).arg(internal_key(RECORD))
+    Request::new("HGETALL", ReplyShape::Map).arg(internal_key(RECORD_KEY))
 }
 
 impl StoredRecord {
     pub(super) fn parse(reply: &Value) -> Result<Self, NodeFailure> {
-        let fields = fields(connection::check_reply(reply)?);
+        let fields = extract_fields(connection::check_reply(reply)?);
         let fields = fields.ok_or_else(|| failure::unexpected_reply("HGETALL", reply))?;
-        let version =
-            ["id", "sequence"].map(|name| get(&fields, name).unwrap_or_default().to_owned());
+        let version = ["id", "sequence"]
+            .map(|name| field_value(&fields, name).unwrap_or_default().to_owned());
         let record = decode_record(&fields);
-        let is_declared = get(&fields, "declared").is_some();
+        let is_declared = field_value(&fields, "declared").is_some();
         let remains = match &record {
             Some(_) => EncodedFields::new(),
             None => fields
@@ -83,7 +83,7 @@ type Fields<'a> = [(&'a str, &'a str)];
 
 /// Extracts the fields from an `HGETALL` reply. They are borrowed, because each client reads each
 /// record every few seconds.
-fn fields(reply: &Value) -> Option<Vec<(&str, &str)>> {
+fn extract_fields(reply: &Value) -> Option<Vec<(&str, &str)>> {
     fn text(value: &Value) -> Option<&str> {
         let Value::BulkString(bytes) = value else {
             return None;
@@ -96,13 +96,13 @@ fn fields(reply: &Value) -> Option<Vec<(&str, &str)>> {
 }
 
 /// Returns the value of the field `name`; `None` if the field is absent or empty.
-fn get<'a>(fields: &Fields<'a>, name: &str) -> Option<&'a str> {
+fn field_value<'a>(fields: &Fields<'a>, name: &str) -> Option<&'a str> {
     let (_, text) = fields.iter().find(|(field, _)| *field == name)?;
     Some(*text).filter(|text| !text.is_empty())
 }
 
 fn parse_field<T: FieldCodec>(fields: &Fields<'_>, name: &str) -> Option<T> {
-    T::from_text(get(fields, name)?)
+    T::from_text(field_value(fields, name)?)
 }
 
 /// Parses all fields whose names have the prefix `kind`, into a map keyed by the rest of the name.
@@ -118,18 +118,18 @@ fn parse_prefixed_fields<N: FieldCodec + Ord, T: FieldCodec>(
 }
 
 fn decode_record(fields: &Fields<'_>) -> Option<NodeRecord> {
-    let past = get(fields, "past").unwrap_or_default().split(' ');
+    let past = field_value(fields, "past").unwrap_or_default().split(' ');
     Some(NodeRecord {
         id: parse_field(fields, "id")?,
         sequence: parse_field(fields, "sequence")?,
         run: parse_field(fields, "run")?,
         past_runs: past.filter_map(RecordVersion::from_text).collect(),
         replication_id: parse_field(fields, "replication_id")?,
-        is_durable: get(fields, "durable").is_some(),
+        is_durable: field_value(fields, "durable").is_some(),
         created_at: parse_field(fields, "made")?,
         intact_since: parse_field(fields, "whole")?,
         state_loss: parse_field(fields, "broken_by")?,
-        is_declared_new: get(fields, "declared").is_some(),
+        is_declared_new: field_value(fields, "declared").is_some(),
         unused_since: parse_field(fields, "unused")
             .filter(|AnnouncementTimes { last, .. }| Some(*last) == parse_field(fields, "whole"))
             .map(|AnnouncementTimes { first, .. }| first),
@@ -293,21 +293,24 @@ impl FieldCodec for MembershipUsage {
             ChangeProgress::Begun
         };
         Some(Self {
-            first,
-            last,
-            is_left: marks.contains(&"left"),
+            first_announced: first,
+            last_announced: last,
+            was_left_by_client: marks.contains(&"left"),
             progress,
         })
     }
 
     fn to_text(&self) -> String {
-        let left = if self.is_left { " left" } else { "" };
+        let left = if self.was_left_by_client { " left" } else { "" };
         let progress = match self.progress {
             ChangeProgress::Begun => "",
             ChangeProgress::Closed => " closed",
             ChangeProgress::Done => " done",
         };
-        format!("{} {}{left}{progress}", self.first, self.last)
+        format!(
+            "{} {}{left}{progress}",
+            self.first_announced, self.last_announced
+        )
     }
 }
 
@@ -362,7 +365,7 @@ fn is_known_optional_field(name: &str) -> bool {
 
 /// The result of a compare-and-set of the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RecordWrite {
+pub(super) enum WriteOutcome {
     Written,
     /// Another client has changed the record since it was read, so nothing was written.
     Outdated,
@@ -371,18 +374,18 @@ pub(super) enum RecordWrite {
 impl StoredRecord {
     /// Writes `record`, unless the stored record has changed since it was read. Sends nothing if
     /// the two are equal.
-    pub(super) async fn write(
+    pub(super) async fn write_if_unchanged(
         &self,
         record: &NodeRecord,
         connection: &Multiplexer,
-    ) -> Result<RecordWrite, NodeFailure> {
+    ) -> Result<WriteOutcome, NodeFailure> {
         if self.record.as_ref() == Some(record) {
-            return Ok(RecordWrite::Written);
+            return Ok(WriteOutcome::Written);
         }
         let replaced = self.record.as_ref().map(encode_record);
         let replaced = replaced.as_ref().unwrap_or(&self.leftover_fields);
         let (gone, changed) = diff_fields(replaced, encode_record(record));
-        let part = ScriptCall::new(&WRITE_RECORD, 256).key(&internal_key(RECORD));
+        let part = ScriptCall::new(&WRITE_RECORD, 256).key(&internal_key(RECORD_KEY));
         let part = self.version.iter().fold(part, ScriptCall::arg);
         let part = gone
             .iter()
@@ -392,9 +395,9 @@ impl StoredRecord {
             .fold(part, |part, (name, text)| part.arg(name).arg(text));
         let write = Command::new(part, |replies| replies.parse("EVALSHA"));
         Ok(if connection.send(write).await? {
-            RecordWrite::Written
+            WriteOutcome::Written
         } else {
-            RecordWrite::Outdated
+            WriteOutcome::Outdated
         })
     }
 }
@@ -407,19 +410,22 @@ pub(super) async fn update_record(
 ) -> Result<(), NodeFailure> {
     for _ in 0..WRITE_TRIES_MAX {
         let reply = connection.request(&read_request()).await;
-        let stored = StoredRecord::parse(&reply.map_err(failure::of_command)?)?;
+        let stored = StoredRecord::parse(&reply.map_err(failure::from_command_error)?)?;
         let Some(record) = &stored.record else {
             return Ok(());
         };
-        match stored.write(&change(record), connection).await? {
-            RecordWrite::Written => return Ok(()),
-            RecordWrite::Outdated => {}
+        match stored
+            .write_if_unchanged(&change(record), connection)
+            .await?
+        {
+            WriteOutcome::Written => return Ok(()),
+            WriteOutcome::Outdated => {}
         }
     }
-    Err(too_many_conflicts())
+    Err(too_many_conflicts_failure())
 }
 
-pub(super) fn too_many_conflicts() -> NodeFailure {
+pub(super) fn too_many_conflicts_failure() -> NodeFailure {
     failure::unexpected("its record changes all the time")
 }
 
@@ -449,9 +455,9 @@ pub enum Declared {
 
 /// The command by which an operator declares that a node is new and that no client holds a lock on
 /// it.
-pub(crate) fn declare() -> Command<Declared> {
+pub(crate) fn declare_new_command() -> Command<Declared> {
     let part = ScriptCall::new(&DECLARE, 256)
-        .key(&internal_key(RECORD))
+        .key(&internal_key(RECORD_KEY))
         .arg(&internal_key(""));
     Command::new(part.arg(u64::from(DECLARED_KEYS_MAX)), parse_declare_reply)
 }

@@ -36,7 +36,7 @@ impl Release {
     /// If the `SET` went unanswered on an older connection, a stopped node may not have read it
     /// yet, and may execute it now that the node is back. The key then lives for a full TTL from
     /// now.
-    pub(crate) fn prepare(&mut self, epoch: Epoch, now: Moment) {
+    pub(crate) fn prepare_to_send(&mut self, epoch: Epoch, now: Moment) {
         match self.set_status {
             SetStatus::Unanswered(asked) if asked != epoch => {
                 self.set_status = SetStatus::Stray;
@@ -47,7 +47,7 @@ impl Release {
     }
 
     /// Builds the command that deletes the keys.
-    pub(crate) fn command(&self, grace: Duration) -> Command<DeleteReply> {
+    pub(crate) fn delete_command(&self, grace: Duration) -> Command<DeleteReply> {
         delete_key(&self.claim, self.token.as_bytes(), self.notify, grace)
     }
 
@@ -83,7 +83,7 @@ impl Release {
 }
 
 /// The outstanding releases of one node, shared by its handle, its connections and its supervisor.
-pub(super) struct Releases {
+pub(super) struct OutstandingReleases {
     /// The releases that have to be sent or resent.
     pub(super) backlog: Mutex<Backlog>,
     /// The number of releases in flight.
@@ -97,7 +97,7 @@ pub(super) struct Releases {
     config: Arc<NodeContext>,
 }
 
-impl Releases {
+impl OutstandingReleases {
     pub(super) fn new(config: Arc<NodeContext>) -> Self {
         Self {
             backlog: Mutex::default(),
@@ -110,7 +110,7 @@ impl Releases {
     }
 
     /// Adds a release that cannot be sent now to the backlog.
-    pub(super) fn postpone(&self, release: Release) {
+    pub(super) fn add_to_backlog(&self, release: Release) {
         self.backlog.lock().push(0, release, self.config.env.now());
         self.changed.notify_one();
     }
@@ -124,7 +124,7 @@ impl Releases {
         level: usize,
         epoch: Epoch,
     ) -> SentRelease {
-        release.prepare(epoch, self.config.env.now());
+        release.prepare_to_send(epoch, self.config.env.now());
         self.in_flight.fetch_add(1, Ordering::SeqCst);
         SentRelease {
             release,
@@ -136,7 +136,7 @@ impl Releases {
     /// Waits until a release is added to the backlog. If
     /// [`set_wake_when_drained`](Self::set_wake_when_drained) is set, also returns when the last
     /// release in flight completes. Cancel safe.
-    pub(super) async fn changed(&self) {
+    pub(super) async fn wait_for_change(&self) {
         self.changed.notified().await;
     }
 
@@ -150,7 +150,7 @@ impl Releases {
     pub(super) async fn wait_drained(&self) {
         self.set_wake_when_drained(true);
         while self.has_in_flight() {
-            self.changed().await;
+            self.wait_for_change().await;
         }
     }
 
@@ -170,7 +170,7 @@ pub(super) struct SentRelease {
     release: Release,
     /// The backoff level, as in [`DueRelease`].
     level: usize,
-    releases: Arc<Releases>,
+    releases: Arc<OutstandingReleases>,
 }
 
 impl SentRelease {
@@ -222,25 +222,25 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// A `SET` from an abandoned connection runs soon after the node resumes, if at all, and its key
 /// then survives for at most one backoff. The last entry is for a release that the node refuses,
 /// which it will keep doing until an operator acts.
-const RETRY_BACKOFFS: [Duration; LEVELS - 1] = [
+const RETRY_BACKOFFS: [Duration; BACKOFF_LEVELS - 1] = [
     Duration::from_secs(1),
     Duration::from_secs(2),
     Duration::from_secs(4),
     Duration::from_secs(8),
     Duration::from_secs(60),
 ];
-const LEVELS: usize = 6;
+const BACKOFF_LEVELS: usize = 6;
 /// The highest backoff level of a release that is repeated because of a stray `SET`, and (below) of
 /// a release that the node refuses.
-const REPEATED_LEVEL_MAX: usize = LEVELS - 2;
-const REFUSED_LEVEL_MAX: usize = LEVELS - 1;
+const REPEATED_LEVEL_MAX: usize = BACKOFF_LEVELS - 2;
+const REFUSED_LEVEL_MAX: usize = BACKOFF_LEVELS - 1;
 
 /// The releases of one node that are waiting to be sent or resent.
 #[derive(Default)]
 pub(super) struct Backlog {
     /// One queue per backoff level, with the time at which each release is due. All releases of a
     /// level have the same backoff, so the front of a queue is due first.
-    levels: [VecDeque<(Moment, Release)>; LEVELS],
+    levels: [VecDeque<(Moment, Release)>; BACKOFF_LEVELS],
     /// The earliest time at which the next batch may be sent.
     next: Option<Moment>,
 }
@@ -290,7 +290,7 @@ impl Backlog {
 
     /// Takes the next batch of due releases, as many as fit into one command; empty if none is due.
     /// Discards releases that have become unnecessary.
-    pub(super) fn take_due(&mut self, now: Moment) -> Vec<PendingRelease> {
+    pub(super) fn take_due(&mut self, now: Moment) -> Vec<DueRelease> {
         let mut taken = Vec::new();
         let mut keys = 0;
         if self.next.is_some_and(|next| now < next) {
@@ -304,7 +304,7 @@ impl Backlog {
             {
                 if release.is_needed(now) {
                     keys += release.claim.keys().len();
-                    taken.push(PendingRelease { release, level });
+                    taken.push(DueRelease { release, level });
                 }
             }
         }
@@ -325,7 +325,7 @@ impl Backlog {
 
 /// A due release that has been taken from the backlog.
 #[derive(Debug)]
-pub(super) struct PendingRelease {
+pub(super) struct DueRelease {
     pub(super) release: Release,
     /// The backoff level: how many times the release was sent before, up to a cap.
     pub(super) level: usize,

@@ -16,12 +16,12 @@ pub(crate) use eligibility::{
     clock_jumps::{ClockJumps, GrantDelay},
     clock_offsets::{ClockOffset, jump_against_peers},
     intervals::{
-        ANNOUNCED_TTL_MAX, LONGEST_LEASE, lease_horizon, observation_interval,
+        ANNOUNCED_TTL_MAX, LONGEST_LEASE, membership_in_use_period, observation_interval,
         observation_validity, quarantine_length,
     },
     membership::{
-        Membership, MembershipRefusal, MembershipUsage, VoterSet, membership_to_adopt,
-        superset_in_use,
+        Membership, MembershipRefusal, MembershipUsage, VoterSet, find_excluding_superset,
+        membership_to_adopt,
     },
     quarantine::{
         Eligibility, NodeView, Quarantine, RestartGuard, VotePurpose, is_announced_to_all,
@@ -33,9 +33,9 @@ pub(crate) use eligibility::{
 };
 pub(crate) use lease::{
     drift::Drift,
-    fencing::{Raise, ScoreTooHigh, TOKEN_MAX, next_token, propose_token},
-    renewal::{Renewal, stagger_fraction},
-    state::{AttemptStep, EndReason, Fence, LeaseState, LeaseTerms, SetStatus},
+    fencing::{RaiseOutcome, ScoreTooHigh, TOKEN_MAX, propose_token, token_above_scores},
+    renewal::{RenewalState, stagger_fraction},
+    state::{AttemptStep, EndReason, FenceProposal, LeaseState, LeaseTerms, SetStatus},
     wall_clock,
 };
 pub(crate) use votes::{
@@ -43,10 +43,11 @@ pub(crate) use votes::{
     round::{Decision, Round, RoundFailure, Vote},
 };
 pub use wait::backoff::Retry;
-pub(crate) use wait::backoff::{POLL_INTERVAL, Pause, Strategy};
+pub(crate) use wait::backoff::{POLL_INTERVAL, RetryDecision, Strategy};
 pub(crate) use wait::polling::{QUEUE_TTL, SLOW_QUEUE_TTL, SLOW_RANK};
-pub(crate) use wait::queue_node::{Health, nodes_to_notify, rendezvous_hash};
-pub(crate) use wait::queues::{Message, WaitQueues};
+pub(crate) use wait::queue_node::{QueueNodeHealth, nodes_to_notify, rendezvous_hash};
+pub(crate) use wait::queues::{QueueMessage, WaitQueues};
 pub(crate) use wait::state::{
-    Attempt, Failure, RegisterOutcome, Registration, SleepWatch, Step, Wait, WaitMode, WaitTerms,
+    Attempt, RegisterOutcome, Registration, RetryableFailure, SleepWatch, WaitMode, WaitStep,
+    WaitTerms, WaiterState,
 };

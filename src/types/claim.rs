@@ -113,7 +113,7 @@ impl Claim {
     }
 
     /// The claim's first resource.
-    pub(crate) fn first(&self) -> &Resource {
+    pub(crate) fn first_resource(&self) -> &Resource {
         &self.resources()[0]
     }
 

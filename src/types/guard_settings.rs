@@ -11,11 +11,11 @@ pub(crate) enum GuardMode {
 
 /// What a client may assume about nodes that show no sign of earlier use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NewNodes {
+pub(crate) enum NewNodeAssumption {
     /// Assume nothing: the nodes may have been used and have lost their data.
     Unknown,
     /// The user guarantees that no client holds locks on these nodes.
-    Free,
+    HoldNoLocks,
 }
 
 /// Whether a node may vote if it can evict locks when its memory is full.

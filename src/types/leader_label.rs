@@ -3,7 +3,7 @@
 
 /// Formats the label that replaces the owner label in a leader's token: the term, the start of the
 /// leadership in milliseconds since 1970, and the leader's own value, which may contain anything.
-pub(crate) fn leader_label(term: u64, since_ms: u64, value: &str) -> String {
+pub(crate) fn format_leader_label(term: u64, since_ms: u64, value: &str) -> String {
     format!("{PREFIX}{term}:{since_ms}:{value}")
 }
 

@@ -37,7 +37,7 @@ impl LockValue {
     /// The custom value that the owner supplied; `None` for a lock without one.
     pub(crate) fn custom_value(&self) -> Option<&str> {
         self.label().filter(|_| {
-            self.id()
+            self.uuid()
                 .is_some_and(|id| id.get_version_num() == UUID_VERSION_CUSTOM_VALUE)
         })
     }
@@ -50,7 +50,7 @@ impl LockValue {
         self.label().filter(|_| is_ours).and_then(EndedLabel::parse)
     }
 
-    fn id(&self) -> Option<uuid::Uuid> {
+    fn uuid(&self) -> Option<uuid::Uuid> {
         let id = uuid::Uuid::try_parse_ascii(&self.0[self.label()?.len() + 1..]).ok()?;
         // Clients of 0.1.0 write random digits instead of a UUID, so check that the UUID is
         // plausible.
@@ -61,8 +61,8 @@ impl LockValue {
 
     /// When the owner requested the lock, in milliseconds since 1970 by the owner's clock; `None`
     /// if the value has no timestamp.
-    pub(crate) fn since_ms(&self) -> Option<u64> {
-        let id = self.id().filter(|id| {
+    pub(crate) fn requested_at_ms(&self) -> Option<u64> {
+        let id = self.uuid().filter(|id| {
             [UUID_VERSION_TIMESTAMPED, UUID_VERSION_CUSTOM_VALUE].contains(&id.get_version_num())
         })?;
         u64::try_from(id.as_u128() >> 80).ok()
@@ -74,7 +74,7 @@ impl LockValue {
     /// Printable text is returned unchanged. In any other value, control characters are escaped as
     /// `\u{1b}`, invalid UTF-8 bytes as `\xff`, and backslashes as `\\`, because text that another
     /// client wrote must not control a terminal.
-    pub(crate) fn owner(&self) -> String {
+    pub(crate) fn readable_owner(&self) -> String {
         match std::str::from_utf8(&self.0) {
             Ok(text) if !text.chars().any(char::is_control) => {
                 if let Some(ended) = self.ended_label() {
@@ -85,12 +85,12 @@ impl LockValue {
                     .map_or(label, |leader| leader.value)
                     .to_owned()
             }
-            Ok(_) | Err(_) => escaped(&self.0),
+            Ok(_) | Err(_) => escape_unprintable(&self.0),
         }
     }
 }
 
-fn escaped(value: &[u8]) -> String {
+fn escape_unprintable(value: &[u8]) -> String {
     let mut shown = String::new();
     for chunk in value.utf8_chunks() {
         for c in chunk.valid().chars() {

@@ -10,7 +10,7 @@ use super::sync::{Notify, RwLock, RwLockReadGuard};
 /// A shared value whose changes tasks can await, like tokio's `watch`. Tasks are woken in the order
 /// in which they began to wait; `watch` wakes them in random order, which would make the simulation
 /// nondeterministic.
-pub(crate) struct Published<T> {
+pub(crate) struct Watched<T> {
     value: RwLock<Versioned<T>>,
     changed: Notify,
 }
@@ -21,7 +21,7 @@ struct Versioned<T> {
     version: u64,
 }
 
-impl<T> Published<T> {
+impl<T> Watched<T> {
     pub(crate) const fn new(value: T) -> Self {
         Self {
             value: RwLock::new(Versioned { value, version: 0 }),
@@ -29,19 +29,19 @@ impl<T> Published<T> {
         }
     }
 
-    /// Calls `read` with the value under a read lock. `read` must not access this `Published`
+    /// Calls `read` with the value under a read lock. `read` must not access this `Watched`
     /// again.
-    pub(crate) fn with<R>(&self, read: impl FnOnce(&T) -> R) -> R {
-        read(&self.lock().value)
+    pub(crate) fn read_with<R>(&self, read: impl FnOnce(&T) -> R) -> R {
+        read(&self.read_lock().value)
     }
 
     pub(crate) fn set(&self, value: T) {
-        self.change(|current| *current = value);
+        self.modify(|current| *current = value);
     }
 
     /// Changes the value and wakes all waiting tasks.
-    pub(crate) fn change(&self, change: impl FnOnce(&mut T)) {
-        self.change_if(|value| {
+    pub(crate) fn modify(&self, change: impl FnOnce(&mut T)) {
+        self.modify_if(|value| {
             change(value);
             true
         });
@@ -49,9 +49,9 @@ impl<T> Published<T> {
 
     /// Calls `change` with the value, and wakes all waiting tasks if it returns `true`. Returns the
     /// result of `change`.
-    pub(crate) fn change_if(&self, change: impl FnOnce(&mut T) -> bool) -> bool {
+    pub(crate) fn modify_if(&self, change: impl FnOnce(&mut T) -> bool) -> bool {
         let is_changed = {
-            let mut locked = self.write();
+            let mut locked = self.write_lock();
             let is_changed = change(&mut locked.value);
             locked.version += u64::from(is_changed);
             is_changed
@@ -64,26 +64,28 @@ impl<T> Published<T> {
 
     /// Waits until `condition` holds for the value, which may be immediately. Cancel safe.
     pub(crate) async fn wait_for(&self, condition: impl Fn(&T) -> bool) {
-        self.wait(|current| condition(&current.value)).await;
+        self.wait_for_versioned(|current| condition(&current.value))
+            .await;
     }
 
     /// The number of changes so far, for use with
     /// [`wait_for_change_since`](Self::wait_for_change_since).
     pub(crate) fn version(&self) -> u64 {
-        self.lock().version
+        self.read_lock().version
     }
 
     /// Waits until the version differs from `version`. Cancel safe.
-    pub(crate) async fn changed_since(&self, version: u64) {
-        self.wait(|current| current.version != version).await;
+    pub(crate) async fn wait_for_change_since(&self, version: u64) {
+        self.wait_for_versioned(|current| current.version != version)
+            .await;
     }
 
-    async fn wait(&self, condition: impl Fn(&Versioned<T>) -> bool) {
+    async fn wait_for_versioned(&self, condition: impl Fn(&Versioned<T>) -> bool) {
         let mut changed = pin!(self.changed.notified());
         loop {
             // Register before reading the value, so that no change is missed in between.
             changed.as_mut().enable();
-            if condition(&self.lock()) {
+            if condition(&self.read_lock()) {
                 return;
             }
             changed.as_mut().await;
@@ -91,18 +93,18 @@ impl<T> Published<T> {
         }
     }
 
-    fn write(&self) -> impl DerefMut<Target = Versioned<T>> {
+    fn write_lock(&self) -> impl DerefMut<Target = Versioned<T>> {
         self.value.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock(&self) -> RwLockReadGuard<'_, Versioned<T>> {
+    fn read_lock(&self) -> RwLockReadGuard<'_, Versioned<T>> {
         self.value.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<T: fmt::Debug> fmt::Debug for Published<T> {
+impl<T: fmt::Debug> fmt::Debug for Watched<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.lock().value.fmt(f)
+        self.read_lock().value.fmt(f)
     }
 }
 

@@ -74,7 +74,7 @@ impl Resource {
     }
 
     /// Returns the semaphore with this resource's name and the given slot numbers.
-    pub(crate) fn semaphore(&self, slots: impl Iterator<Item = usize>) -> Self {
+    pub(crate) fn to_semaphore(&self, slots: impl Iterator<Item = usize>) -> Self {
         // Reuse one buffer for all keys, because they are rebuilt for each permit.
         let mut slot = String::with_capacity(self.key.len() + 32);
         let slots = slots.map(|number| {
@@ -92,13 +92,13 @@ impl Resource {
     }
 
     /// The keys of a semaphore's slots; empty for any other resource.
-    pub(crate) fn slots(&self) -> &[Arc<str>] {
+    pub(crate) fn slot_keys(&self) -> &[Arc<str>] {
         self.slots.as_deref().unwrap_or(&[])
     }
 
     /// Returns slot `number` of this semaphore as a resource of its own.
     pub(crate) fn slot(&self, number: usize) -> Self {
-        let key = Arc::clone(&self.slots()[number]);
+        let key = Arc::clone(&self.slot_keys()[number]);
         let prefix_bytes = key.len() - self.name().len();
         Self {
             key,

@@ -26,7 +26,7 @@ pub(crate) enum ReaderPrecedence {
     /// The reader is new, and must not bypass waiting writers.
     New,
     /// The reader's turn has come, and it bypasses the writers, which arrived later.
-    Due,
+    InTurn,
     /// The reader already holds the lock, and bypasses writers to restore its key on a node that
     /// has lost it.
     Restore,
@@ -69,7 +69,7 @@ pub(crate) enum AccessMode {
 }
 
 impl AccessMode {
-    pub(crate) fn of(claim: &Claim) -> Self {
+    pub(crate) fn for_claim(claim: &Claim) -> Self {
         if claim.is_shared() {
             Self::Shared
         } else {

@@ -19,10 +19,10 @@ use shuttle::scheduler::{DfsScheduler, PctScheduler, RandomScheduler, Scheduler}
 use shuttle::{Config, FailurePersistence, Runner};
 
 use crate::config::{RedlockBuilder, Settings};
-use crate::group::Unwatched;
+use crate::group::NetworkWithoutWatchdog;
 use crate::lease::Coordinator;
 use crate::types::sync::{AtomicU64, Mutex};
-use crate::types::{Ambient, Moment, Timer};
+use crate::types::{Env, Moment, Timer};
 use crate::verification::planted::{self, Fault};
 
 /// The maximum number of schedules that [`explore_all`] tries. Its tests have a few hundred to a
@@ -156,7 +156,7 @@ impl Clock {
 /// deterministic "random" numbers.
 pub(crate) struct Shared(pub(crate) Arc<Clock>);
 
-impl Ambient for Shared {
+impl Env for Shared {
     fn now(&self) -> Moment {
         // The clock does not start at zero, because some code uses zero to mean "never".
         Moment::from_nanos(1_000_000_000 + self.0.now.load(Ordering::SeqCst))
@@ -196,7 +196,7 @@ pub(crate) fn with_client(test: impl FnOnce(Arc<Coordinator>, Arc<Clock>)) {
         RedlockBuilder::new()
             .nodes(["redis://127.0.0.1:1"])
             .dangerous_no_restart_guard()
-            .validate()
+            .settings_or_first_error()
             .unwrap()
     });
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -209,7 +209,7 @@ pub(crate) fn with_client(test: impl FnOnce(Arc<Coordinator>, Arc<Clock>)) {
         Coordinator::start(
             SETTINGS.clone(),
             Arc::new(Shared(Arc::clone(&clock))),
-            &Unwatched,
+            &NetworkWithoutWatchdog,
         ),
         clock,
     );

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use crate::error::LockError;
 use crate::group::{NodeGroup, STALL_AFTER_NODE_TIMEOUTS};
-use crate::node::{Link, Listener, leave, notify_behind, notify_next, set_intent};
+use crate::node::{Link, Listener, leave_queue, notify_behind, notify_next, set_intent};
 use crate::protocol::{
-    Health, Message, NODES_MAX, NodeSet, WaitQueues, nodes_to_notify, rendezvous_hash,
+    NODES_MAX, NodeSet, QueueMessage, QueueNodeHealth, WaitQueues, nodes_to_notify, rendezvous_hash,
 };
 use crate::types::sync::{AtomicU64, Mutex, Notify};
 use crate::types::{
@@ -28,34 +28,34 @@ const LATE_MARGIN: Duration = Duration::from_millis(30);
 /// All wait queues of a client.
 pub(crate) struct Queues {
     pub(crate) nodes: Arc<NodeGroup>,
-    local: Mutex<Local>,
+    local: Mutex<LocalQueues>,
     /// Combined with an intent's number to form the token of that intent.
     random: u128,
     /// For each node, the time until which it is not used as a queue node, in nanoseconds of our
     /// clock. Zero if the node has never been avoided.
-    avoided: Box<[AtomicU64]>,
+    avoided_until: Box<[AtomicU64]>,
 }
 
-type Local = WaitQueues<Arc<Notify>, LockError>;
+type LocalQueues = WaitQueues<Arc<Notify>, LockError>;
 
 impl Queues {
     pub(crate) fn new(nodes: Arc<NodeGroup>) -> Self {
-        let avoided = nodes.ids().map(|_| AtomicU64::new(0)).collect();
+        let avoided = nodes.node_ids().map(|_| AtomicU64::new(0)).collect();
         Self {
             random: nodes.env.random(),
             nodes,
-            local: Mutex::new(Local::new()),
-            avoided,
+            local: Mutex::new(LocalQueues::new()),
+            avoided_until: avoided,
         }
     }
 
     /// Runs `change` on the wait queues under their mutex, then sends the resulting messages and
     /// wakes the affected waiters.
-    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Local) -> T) -> T {
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut LocalQueues) -> T) -> T {
         let mut local = self.local.lock();
         let changed = change(&mut local);
         for (resource, message) in local.messages.drain(..) {
-            self.send(&resource, message);
+            self.send_queue_message(&resource, message);
         }
         let woken = std::mem::take(&mut local.woken);
         // Unlock first, because wakers run foreign code.
@@ -64,32 +64,35 @@ impl Queues {
         changed
     }
 
-    fn send(&self, resource: &Resource, message: Message) {
+    fn send_queue_message(&self, resource: &Resource, message: QueueMessage) {
         let settings = &self.nodes.settings;
         let channel = &self.nodes.notifications.channel;
-        let all = settings.quorum.all();
+        let all = settings.quorum.all_nodes();
         let grace = settings.node_timeout();
         let (nodes, command) = match message {
-            Message::Leave(node, for_whom) => (
+            QueueMessage::Leave(node, for_whom) => (
                 [node].into_iter().collect(),
-                leave(resource, for_whom, channel, grace),
+                leave_queue(resource, for_whom, channel, grace),
             ),
-            Message::LeaveAll => (all, leave(resource, AccessMode::Shared, channel, grace)),
-            Message::NotifyNext(for_whom) => (
+            QueueMessage::LeaveAll => (
+                all,
+                leave_queue(resource, AccessMode::Shared, channel, grace),
+            ),
+            QueueMessage::NotifyNext(for_whom) => (
                 self.nodes_to_notify(resource),
                 notify_next(resource, for_whom, grace),
             ),
-            Message::PassOn(slot, ticket) => {
-                let Ok(plain) = settings.resource(resource.name()) else {
+            QueueMessage::PassOnSlot(slot, ticket) => {
+                let Ok(plain) = settings.parse_resource(resource.name()) else {
                     return;
                 };
-                let slot = plain.semaphore(slot..slot + 1);
+                let slot = plain.to_semaphore(slot..slot + 1);
                 (
                     self.nodes_to_notify(resource),
                     notify_behind(&slot, channel, ticket.as_ref(), grace),
                 )
             }
-            Message::Intend(wait, lasts) => {
+            QueueMessage::SetIntent(wait, lasts) => {
                 let token = Token::new(&settings.owner, self.random ^ u128::from(wait));
                 (all, set_intent(resource, &token, lasts))
             }
@@ -115,12 +118,12 @@ impl Queues {
         // any of the nodes late either.
         let are_near = self
             .nodes
-            .ids()
-            .all(|node| self.nodes.counters.node(node).round_trip() <= LATE_MARGIN / 2);
+            .node_ids()
+            .all(|node| self.nodes.counters.node(node).mean_round_trip() <= LATE_MARGIN / 2);
         let health = if are_near && self.can_all_nodes_notify() {
-            Health::All
+            QueueNodeHealth::All
         } else {
-            Health::Partial
+            QueueNodeHealth::Partial
         };
         // During a membership change, clients may be waiting on nodes of either voter set.
         let mut nodes = NodeSet::EMPTY;
@@ -137,7 +140,7 @@ impl Queues {
         let key = resource.key();
         self.nodes
             .tracker
-            .with_id(node, |id| rendezvous_hash(key, id))
+            .with_record_id(node, |id| rendezvous_hash(key, id))
     }
 
     /// Wakes the next waiters after the releases of a lock were queued: local waiters for the keys
@@ -152,8 +155,8 @@ impl Queues {
             let slot = claim.as_slot().map(|slot| slot.number);
             self.update(|local| local.handle_released(resource, slot, self.nodes.now()));
         }
-        for node in self.nodes.ids() {
-            for resource in claim.resources_in(notifying.on(node)) {
+        for node in self.nodes.node_ids() {
+            for resource in claim.resources_in(notifying.keys_on_node(node)) {
                 let notify = notify_next(
                     resource,
                     AccessMode::Exclusive,
@@ -181,7 +184,7 @@ impl Queues {
 
     /// Whether every node is connected, responsive and able to notify us, as far as we know.
     pub(crate) fn can_all_nodes_notify(&self) -> bool {
-        self.nodes.ids().all(|node| {
+        self.nodes.node_ids().all(|node| {
             let subscription = self.nodes.node(node).with_link(Link::subscription);
             subscription == Some(Subscription::Active) && self.is_responsive(node)
         })
@@ -190,12 +193,12 @@ impl Queues {
     /// Whether `node` is responsive enough to host a queue: it is not being avoided, and is not
     /// much slower than a quorum. A late queue node would delay every change of holder.
     fn is_responsive(&self, node: NodeId) -> bool {
-        let avoided_until = self.avoided[node.0].load(Ordering::Relaxed);
+        let avoided_until = self.avoided_until[node.0].load(Ordering::Relaxed);
         // Zero is the common case, and avoids reading the clock.
         if avoided_until != 0 && self.nodes.now() < Moment::from_nanos(avoided_until) {
             return false;
         }
-        let round_trip = self.nodes.counters.node(node).round_trip();
+        let round_trip = self.nodes.counters.node(node).mean_round_trip();
         // Usually no node is late, and the first test avoids computing the quorum's round trip.
         round_trip <= LATE_MARGIN || round_trip <= self.late_threshold()
     }
@@ -205,17 +208,17 @@ impl Queues {
     pub(crate) fn late_threshold(&self) -> Duration {
         let nodes = self.nodes.settings.quorum;
         let of_quorum = nodes.highest_reached_by_quorum(|node| {
-            Some(Reverse(self.nodes.counters.node(node).round_trip()))
+            Some(Reverse(self.nodes.counters.node(node).mean_round_trip()))
         });
         of_quorum.unwrap_or_default().0 + LATE_MARGIN
     }
 
     /// Stops using `node` as a queue node for a while, because a registration on it failed or timed
     /// out. The period is long enough for the connection of a hung node to be closed.
-    fn avoid(&self, node: NodeId) {
+    fn avoid_as_queue_node(&self, node: NodeId) {
         let until =
             self.nodes.now() + self.nodes.settings.node_timeout() * STALL_AFTER_NODE_TIMEOUTS * 2;
-        self.avoided[node.0].store(until.as_nanos(), Ordering::Relaxed);
+        self.avoided_until[node.0].store(until.as_nanos(), Ordering::Relaxed);
     }
 }
 
@@ -230,17 +233,22 @@ impl Listener for Queues {
         let name = key
             .strip_prefix(settings.key_prefix.as_str())
             .unwrap_or(key);
-        let Ok(resource) = settings.resource(name) else {
+        let Ok(resource) = settings.parse_resource(name) else {
             return;
         };
-        let resource = slot.map_or(resource.clone(), |slot| resource.semaphore(slot..slot + 1));
+        let resource = slot.map_or(resource.clone(), |slot| {
+            resource.to_semaphore(slot..slot + 1)
+        });
         let name = self.nodes.node(node).name();
         tracing::debug!(resource = resource.name(), node = %name, is_free = told.is_none(), "notified");
         self.update(|local| match told {
             None => local.handle_notified(&resource, node, slot),
-            Some(_) => {
-                local.handle_first_in_line(&resource, node, self.nodes.now(), self.nodes.random())
-            }
+            Some(_) => local.handle_first_in_line(
+                &resource,
+                node,
+                self.nodes.now(),
+                self.nodes.random_u64(),
+            ),
         });
     }
 
@@ -248,7 +256,7 @@ impl Listener for Queues {
         self.update(|local| {
             claim
                 .resources_in(keys)
-                .for_each(|key| local.handle_wanted(key))
+                .for_each(|key| local.mark_wanted_by_others(key))
         });
     }
 }
@@ -260,7 +268,7 @@ pub(crate) struct NotifyTargets([KeySet; NODES_MAX]);
 impl NotifyTargets {
     pub(crate) const NOBODY: Self = Self([KeySet::EMPTY; NODES_MAX]);
 
-    pub(crate) fn on(&self, node: NodeId) -> KeySet {
+    pub(crate) fn keys_on_node(&self, node: NodeId) -> KeySet {
         self.0[node.0]
     }
 

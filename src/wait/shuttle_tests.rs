@@ -6,8 +6,10 @@ use shuttle::{future, thread};
 
 use super::*;
 use crate::lease::Coordinator;
-use crate::protocol::{Failure, Manner, QueueAnswer, Retry, Step, WaitTerms, Watch};
-use crate::types::{Notifies, QueueReply, Registered, Ticket};
+use crate::protocol::{
+    RegisterOutcome, Retry, RetryableFailure, SleepWatch, WaitMode, WaitStep, WaitTerms,
+};
+use crate::types::{NotifyTarget, QueueReply, RegisterReply, Ticket};
 use crate::verification::planted::Fault;
 use crate::verification::shuttle_harness::{ALL_WAIT, Clock, explore, finds_planted, with_client};
 
@@ -36,7 +38,7 @@ impl Place {
     /// A lock that is held.
     fn new(coordinator: Arc<Coordinator>, clock: Arc<Clock>) -> Arc<Self> {
         let claim = Claim::Exclusive {
-            key: coordinator.nodes.settings.resource("job").unwrap(),
+            key: coordinator.nodes.settings.parse_resource("job").unwrap(),
         };
         Arc::new(Self {
             coordinator,
@@ -50,29 +52,29 @@ impl Place {
     async fn lock(&self) -> Waited {
         let nodes = &self.coordinator.nodes;
         let terms = WaitTerms {
-            mode: Manner::InQueue,
+            mode: WaitMode::InQueue,
             retry: Retry::default(),
-            give_up: Moment::NEVER,
+            deadline: Moment::NEVER,
             node_timeout: nodes.settings.node_timeout(),
         };
         let mut waiter = Waiter::new(&self.coordinator.queues, &self.claim, terms);
         loop {
-            match waiter.next(nodes.now()) {
-                Step::Closed => return Waited::Closed,
-                Step::Pause(_) | Step::GiveUp => unreachable!("the wait has no end"),
-                Step::Sleep(..) => waiter.sleep(Moment::NEVER, Watch::Nothing).await,
-                Step::Register(registration) => {
+            match waiter.next_step(nodes.now()) {
+                WaitStep::Closed => return Waited::Closed,
+                WaitStep::Pause(_) | WaitStep::GiveUp => unreachable!("the wait has no end"),
+                WaitStep::Sleep(..) => waiter.sleep(Moment::NEVER, SleepWatch::Nothing).await,
+                WaitStep::Register(registration) => {
                     let turn = self.turn(registration.notifies);
                     future::yield_now().await;
                     self.handle_registered(&mut waiter, turn);
                 }
-                Step::Attempt(attempt) => {
+                WaitStep::Attempt(attempt) => {
                     future::yield_now().await;
                     if std::mem::take(&mut self.on_node.lock().unwrap().is_free) {
                         waiter.handle_acquired();
                         return Waited::Acquired;
                     }
-                    let failure = Failure::Contended {
+                    let failure = RetryableFailure::Contended {
                         taken: None,
                         is_split: false,
                     };
@@ -84,29 +86,32 @@ impl Place {
         }
     }
 
-    fn turn(&self, notifies: Notifies) -> QueueReply {
+    fn turn(&self, notifies: NotifyTarget) -> QueueReply {
         let mut on_node = self.on_node.lock().unwrap();
         on_node.is_registered = true;
         match (on_node.is_free, notifies) {
-            (true, Notifies::Next) => QueueReply::Ours,
-            (true, Notifies::Nobody) => QueueReply::Free,
-            (false, Notifies::Next | Notifies::Nobody) => QueueReply::Endless,
+            (true, NotifyTarget::Next) => QueueReply::OurTurn,
+            (true, NotifyTarget::Nobody) => QueueReply::Free,
+            (false, NotifyTarget::Next | NotifyTarget::Nobody) => QueueReply::HeldWithoutExpiry,
         }
     }
 
     fn handle_registered(&self, waiter: &mut Waiter<'_>, turn: QueueReply) {
-        let registered = Registered {
+        let registered = RegisterReply {
             reply: turn,
             ticket: Ticket::new("1"),
             slot: None,
-            ahead: None,
+            rank: None,
             holder: None,
-            is_read: false,
+            is_held_by_reader: false,
         };
-        waiter.handle_answer(QueueAnswer::Registered(registered, Subscription::Active));
+        waiter.handle_register_outcome(RegisterOutcome::Registered(
+            registered,
+            Subscription::Active,
+        ));
         if turn == QueueReply::Free {
             // The pause after a free lock that could not be acquired.
-            self.clock.advance(Retry::default().look_again);
+            self.clock.advance(Retry::default().poll_interval_min);
         }
     }
 
@@ -115,7 +120,7 @@ impl Place {
         let coordinator = &self.coordinator;
         let handed_over = coordinator
             .queues
-            .change(|local| local.promise(&self.claim));
+            .update(|local| local.promise_hand_over(&self.claim));
         let is_notified = {
             let mut on_node = self.on_node.lock().unwrap();
             on_node.is_free = true;
@@ -127,7 +132,7 @@ impl Place {
         if is_notified {
             coordinator
                 .queues
-                .handle_notified(NodeId(0), self.claim.first().key());
+                .handle_notified(NodeId(0), self.claim.first_resource().key());
         }
     }
 }
@@ -159,7 +164,7 @@ fn release_beside_waiters() {
             !place
                 .coordinator
                 .queues
-                .change(|local| local.is_waited_for(place.claim.first())),
+                .update(|local| local.has_local_waiter(place.claim.first_resource())),
             "a waiter is left behind"
         );
     });
@@ -198,7 +203,7 @@ fn a_shutdown_ends_all_waits() {
                     }
                 })
             });
-            place.coordinator.queues.change(Local::close);
+            place.coordinator.queues.update(LocalQueues::close);
             place.release();
             for wait in waits {
                 future::block_on(wait).unwrap();

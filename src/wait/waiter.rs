@@ -9,7 +9,8 @@ use super::Queues;
 use crate::error::{LockError, NodeFailure};
 use crate::node::register;
 use crate::protocol::{
-    Attempt, Failure, RegisterOutcome, Registration, SleepWatch, Step, Wait, WaitTerms,
+    Attempt, RegisterOutcome, Registration, RetryableFailure, SleepWatch, WaitStep, WaitTerms,
+    WaiterState,
 };
 use crate::types::sync::Notify;
 use crate::types::{AccessMode, Claim, LockValue, Moment, Resource};
@@ -19,7 +20,7 @@ use crate::types::{AccessMode, Claim, LockValue, Moment, Resource};
 pub(crate) struct Waiter<'a> {
     queues: &'a Queues,
     claim: &'a Claim,
-    wait: Wait<'a, Arc<Notify>, LockError>,
+    wait: WaiterState<'a, Arc<Notify>, LockError>,
     woken: Arc<Notify>,
 }
 
@@ -29,13 +30,13 @@ impl<'a> Waiter<'a> {
         Self {
             queues,
             claim,
-            wait: Wait::new(claim, terms, Arc::clone(&woken)),
+            wait: WaiterState::new(claim, terms, Arc::clone(&woken)),
             woken,
         }
     }
 
-    pub(crate) fn next(&mut self, now: Moment) -> Step {
-        self.queues.update(|local| self.wait.next(local, now))
+    pub(crate) fn next_step(&mut self, now: Moment) -> WaitStep {
+        self.queues.update(|local| self.wait.next_step(local, now))
     }
 
     pub(crate) fn handle_acquired(&mut self) {
@@ -44,15 +45,15 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Handles a failed attempt. See [`WaiterState::handle_failed`].
+    /// Handles a failed attempt. See [`WaiterState::handle_acquire_failed`].
     pub(crate) fn handle_failed(
         &mut self,
         attempt: Attempt,
-        failure: Failure,
+        failure: RetryableFailure,
         error: LockError,
     ) -> Result<(), LockError> {
         let now = self.queues.nodes.now();
-        let random = self.queues.nodes.random();
+        let random = self.queues.nodes.random_u64();
         self.queues.update(|local| {
             self.wait
                 .handle_failed(local, attempt, (failure, error), now, random)
@@ -61,7 +62,7 @@ impl<'a> Waiter<'a> {
 
     pub(super) fn handle_register_outcome(&mut self, outcome: RegisterOutcome) {
         let now = self.queues.nodes.now();
-        let random = self.queues.nodes.random();
+        let random = self.queues.nodes.random_u64();
         self.queues.update(|local| {
             self.wait
                 .handle_register_outcome(local, outcome, now, random)
@@ -73,8 +74,8 @@ impl<'a> Waiter<'a> {
         self.queues.update(|local| self.wait.give_up_reason(local))
     }
 
-    pub(crate) fn resource(&self) -> &'a Resource {
-        self.wait.resource()
+    pub(crate) fn awaited_resource(&self) -> &'a Resource {
+        self.wait.awaited_resource()
     }
 
     /// Executes a [`WaitStep::Sleep`]. Cancel safe.
@@ -83,7 +84,7 @@ impl<'a> Waiter<'a> {
         let answer = tokio::select! {
             biased;
             () = self.woken.notified() => None,
-            answer = self.watch(began, until, watch) => answer,
+            answer = self.sleep_watching_queue_node(began, until, watch) => answer,
         };
         if let Some(answer) = answer {
             self.handle_register_outcome(answer);
@@ -93,7 +94,7 @@ impl<'a> Waiter<'a> {
 
     /// Sleeps until `until`. Returns [`RegisterOutcome::Lost`] if the connection to the watched
     /// queue node closes, or if the queue has moved to another node by the end of the sleep.
-    async fn watch(
+    async fn sleep_watching_queue_node(
         &self,
         began: Moment,
         until: Moment,
@@ -111,7 +112,7 @@ impl<'a> Waiter<'a> {
                 () = timer => {
                     // Check whether the queue has moved: releases notify on the node that ranks
                     // highest now.
-                    let (best, _) = self.queues.queue_node(self.resource())?;
+                    let (best, _) = self.queues.queue_node(self.awaited_resource())?;
                     (best != node).then_some(RegisterOutcome::Lost)
                 }
                 () = nodes.node(node).wait_disconnected(epoch) => Some(RegisterOutcome::Lost),
@@ -137,18 +138,18 @@ impl<'a> Waiter<'a> {
             is_first,
         } = registration;
         let queues = self.queues;
-        let resource = self.resource();
+        let resource = self.awaited_resource();
         let Some((node, link)) = queues.queue_node(resource) else {
             return RegisterOutcome::NoNode;
         };
-        if !queues.update(|local| self.wait.handle_queue_node(local, node, link.epoch)) {
-            return RegisterOutcome::Missing;
+        if !queues.update(|local| self.wait.begin_registration(local, node, link.epoch)) {
+            return RegisterOutcome::TimedOut;
         }
         if is_first {
             limit = limit.min(queues.late_threshold());
         }
         let node_timeout = queues.nodes.settings.node_timeout();
-        let for_whom = AccessMode::of(self.claim);
+        let for_whom = AccessMode::for_claim(self.claim);
         let command = register(
             resource,
             for_whom,
@@ -162,7 +163,7 @@ impl<'a> Waiter<'a> {
             biased;
             answer = timeout(limit, link.mux.send(command)) => answer,
             // If the lock is released to us meanwhile, attempt without waiting for the reply.
-            () = self.notified() => return RegisterOutcome::Missing,
+            () = self.wait_until_notified() => return RegisterOutcome::TimedOut,
         };
         let name = queues.nodes.node(node).name();
         let failure = match answer {
@@ -170,7 +171,7 @@ impl<'a> Waiter<'a> {
                 tracing::debug!(resource = resource.name(), node = %name, turn = ?registered.reply, "registered");
                 return RegisterOutcome::Registered(registered, link.subscription());
             }
-            Err(_) if limit < node_timeout => return RegisterOutcome::Missing,
+            Err(_) if limit < node_timeout => return RegisterOutcome::TimedOut,
             Err(_) => NodeFailure::NoAnswer { after: limit },
             Ok(Err(failure)) => failure,
         };
@@ -178,12 +179,12 @@ impl<'a> Waiter<'a> {
             queues.nodes.notifications.warn_once(name, detail);
         }
         tracing::debug!(resource = resource.name(), node = %name, turn = %failure, "registered");
-        queues.avoid(node);
+        queues.avoid_as_queue_node(node);
         RegisterOutcome::Lost
     }
 
     /// Waits until a release has notified the head. Cancel safe.
-    async fn notified(&self) {
+    async fn wait_until_notified(&self) {
         while !self.queues.update(|local| self.wait.is_notified(local)) {
             self.woken.notified().await;
         }

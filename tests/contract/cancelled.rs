@@ -57,7 +57,7 @@ async fn a_head_that_is_dropped_leaves_its_call_to_another_process() {
         if settled {
             queued(&cluster, KEY, 2).await;
         }
-        let after = random.up_to(Duration::from_micros(1500));
+        let after = random.duration_up_to(Duration::from_micros(1500));
         let cancel = async {
             // Sleeping would be too coarse.
             let started = now();
@@ -87,7 +87,7 @@ async fn a_waiter_that_comes_as_the_last_one_leaves_is_in_the_queue() {
         queued(&cluster, KEY, 1).await;
         leaves.abort();
         // Sleeping would be too coarse.
-        let pause = random.up_to(Duration::from_micros(60));
+        let pause = random.duration_up_to(Duration::from_micros(60));
         let started = now();
         while started.elapsed() < pause {
             std::hint::spin_loop();

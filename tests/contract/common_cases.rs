@@ -98,7 +98,7 @@ async fn a_dropped_wait_leaves_no_key(world: World) {
     let mutexes = ["a", "b"].map(|name| world.ours(name).retry(eager()));
     let others = ["a", "b"].map(|name| world.theirs(name).retry(eager()));
     for round in 0..60 {
-        let limit = random.up_to(Duration::from_millis(4));
+        let limit = random.duration_up_to(Duration::from_millis(4));
         let mutex = &mutexes[round % 2];
         let other = &others[(round / 2) % 2];
         // Some attempts succeed and are dropped with their guards, some wait for the other client.

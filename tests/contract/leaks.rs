@@ -66,7 +66,7 @@ async fn alone() {
 async fn cycles(redlock: &Redlock, cycles: usize, random: &mut Random) {
     let tasks = (0..TASKS).map(|_| {
         let redlock = redlock.clone();
-        let mut random = Random::new(random.roll());
+        let mut random = Random::new(random.next_u64());
         tokio::spawn(async move {
             for _ in 0..cycles / TASKS {
                 cycle(&redlock, &mut random).await;
@@ -82,7 +82,7 @@ async fn cycle(redlock: &Redlock, random: &mut Random) {
     let name = if random.one_in(2) {
         random.below(SHARED_NAMES)
     } else {
-        SHARED_NAMES + random.roll()
+        SHARED_NAMES + random.next_u64()
     };
     let retry = Retry::exponential(Duration::from_millis(1), Duration::from_millis(2));
     let mutex = redlock
@@ -90,8 +90,8 @@ async fn cycle(redlock: &Redlock, random: &mut Random) {
         .unwrap()
         .retry(retry)
         .keep_alive(!random.one_in(8));
-    let limit = random.up_to(Duration::from_millis(4));
-    let rest = random.up_to(Duration::from_millis(1));
+    let limit = random.duration_up_to(Duration::from_millis(4));
+    let rest = random.duration_up_to(Duration::from_millis(1));
     let way = random.below(6);
     let cycle = async {
         if way == 0 {

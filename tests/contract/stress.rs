@@ -44,7 +44,7 @@ async fn faults_at_random_break_nothing_and_leave_nothing() {
     let stop = Arc::new(AtomicBool::new(false));
     let running = (0..TASKS).map(|id| {
         let client = clients[id % CLIENTS].clone();
-        let random = Random::new(random.roll());
+        let random = Random::new(random.next_u64());
         let worker = Worker {
             id,
             client,
@@ -57,7 +57,7 @@ async fn faults_at_random_break_nothing_and_leave_nothing() {
     let running: Vec<_> = running.collect();
     let faults = {
         let cluster = Arc::clone(&cluster);
-        let random = Random::new(random.roll());
+        let random = Random::new(random.next_u64());
         tokio::task::spawn_blocking(move || break_and_heal(&cluster, random))
     };
     let faults = faults.await.unwrap();
@@ -91,7 +91,9 @@ fn break_and_heal(cluster: &LocalCluster, mut random: Random) -> usize {
     let mut faults = 0;
     while started.elapsed() < RUNS {
         // The pace of the faults, not a wait for a condition.
-        std::thread::sleep(Duration::from_millis(20) + random.up_to(Duration::from_millis(700)));
+        std::thread::sleep(
+            Duration::from_millis(20) + random.duration_up_to(Duration::from_millis(700)),
+        );
         let node = usize::try_from(random.below(NODES as u64)).unwrap();
         let faulty = (0..NODES)
             .filter(|node| cluster.state(*node) != NodeState::Running)
@@ -170,9 +172,9 @@ impl Worker {
     /// Usually long enough that a leak shows; sometimes short enough that the lease ends while it is held.
     fn ttl(&mut self) -> Duration {
         if self.random.one_in(5) {
-            Duration::from_millis(10) + self.random.up_to(Duration::from_millis(400))
+            Duration::from_millis(10) + self.random.duration_up_to(Duration::from_millis(400))
         } else {
-            LONG + self.random.up_to(LONG)
+            LONG + self.random.duration_up_to(LONG)
         }
     }
 
@@ -181,16 +183,22 @@ impl Worker {
             0 => lock.try_lock().await,
             1 => {
                 lock.clone()
-                    .max_wait(self.random.up_to(Duration::from_secs(1)))
+                    .max_wait(self.random.duration_up_to(Duration::from_secs(1)))
                     .lock()
                     .await
             }
-            2 => tokio::time::timeout(self.random.up_to(Duration::from_millis(5)), lock.lock())
-                .await
-                .ok()?,
-            _ => tokio::time::timeout(self.random.up_to(Duration::from_millis(500)), lock.lock())
-                .await
-                .ok()?,
+            2 => tokio::time::timeout(
+                self.random.duration_up_to(Duration::from_millis(5)),
+                lock.lock(),
+            )
+            .await
+            .ok()?,
+            _ => tokio::time::timeout(
+                self.random.duration_up_to(Duration::from_millis(500)),
+                lock.lock(),
+            )
+            .await
+            .ok()?,
         };
         match result {
             Ok(guard) => Some(guard),
@@ -201,11 +209,11 @@ impl Worker {
 
     async fn hold(&mut self, guard: Guard, mut section: Section) {
         for _ in 0..self.random.below(3) {
-            tokio::time::sleep(self.random.up_to(Duration::from_millis(10))).await;
+            tokio::time::sleep(self.random.duration_up_to(Duration::from_millis(10))).await;
             see(&guard, &mut section);
             if self.random.one_in(3) {
                 let ttl = self.ttl();
-                let limit = self.random.up_to(Duration::from_millis(400));
+                let limit = self.random.duration_up_to(Duration::from_millis(400));
                 // Cancelled, failed or lost: the guard knows its deadline.
                 let _ = tokio::time::timeout(limit, guard.extend(ttl)).await;
                 see(&guard, &mut section);
@@ -218,7 +226,7 @@ impl Worker {
             1 => {
                 drop(
                     tokio::time::timeout(
-                        self.random.up_to(Duration::from_millis(3)),
+                        self.random.duration_up_to(Duration::from_millis(3)),
                         guard.release(),
                     )
                     .await,

@@ -81,7 +81,7 @@ impl Change for Break {
     const QUESTION: &'static str = "Break it?";
     const DECLINED: &'static str = "nothing was broken";
 
-    async fn look(&self, client: &Client) -> Result<Vec<Target>, Failure> {
+    async fn read_state(&self, client: &Client) -> Result<Vec<Target>, Failure> {
         // `--slot` always refers to the semaphore, not to the plain lock of the same name, even if
         // no node knows the number of slots any more.
         let last = self.slot.iter().max().map(|last| last.saturating_add(1));
@@ -120,23 +120,27 @@ impl Change for Break {
         Ok(targets)
     }
 
-    fn explain(&self, _: &Client, before: &Vec<Target>) -> Option<String> {
+    fn describe_change(&self, _: &Client, before: &Vec<Target>) -> Option<String> {
         let medium = Medium::of_stderr();
         let mut text = String::new();
         for target in before
             .iter()
             .filter(|target| self.has_keys_to_remove(target))
         {
-            let holder = format!("{}{}", target.prefix(), holders::summary(&target.before));
+            let holder = format!(
+                "{}{}",
+                target.message_prefix(),
+                holders::describe_lock_state(&target.before)
+            );
             text += &format!("{}.\n", medium.fill("", &holder));
-            for other in self.non_holder_keys(target) {
+            for other in self.describe_non_holder_keys(target) {
                 text += &format!("{}\n", medium.fill("  ", &other));
             }
         }
         let mut meant = before
             .iter()
             .filter(|target| self.has_keys_to_remove(target));
-        let meaning = if meant.all(Target::has_ended) {
+        let meaning = if meant.all(Target::has_work_ended) {
             WARNING_AFTER_END
         } else {
             WARNING
@@ -146,12 +150,12 @@ impl Change for Break {
 
     /// Whether the confirmation still covers every target. A holder that arrived after the prompt
     /// keeps the lock. If only such holders are left, the operator is prompted again.
-    fn is_still_meant(&self, shown: &Vec<Target>, now: &Vec<Target>) -> bool {
+    fn is_confirmation_still_valid(&self, shown: &Vec<Target>, now: &Vec<Target>) -> bool {
         let was_shown = |now: &Target| {
-            let present = holders::of(&now.before);
+            let present = holders::current_holders(&now.before);
             let former = shown.iter().filter(|shown| shown.slot == now.slot);
             let former: Vec<_> = former
-                .flat_map(|shown| holders::of(&shown.before))
+                .flat_map(|shown| holders::current_holders(&shown.before))
                 .collect();
             present.is_empty() || present.iter().any(|holder| is_among(holder, &former))
         };
@@ -168,8 +172,8 @@ impl Change for Break {
         // The variants of `BreakOutcome` are ordered from best to worst.
         let mut worst = BreakOutcome::NothingThere;
         for target in &before {
-            let broken = self.break_one(client, target).await?;
-            let prefix = target.prefix();
+            let broken = self.break_target(client, target).await?;
+            let prefix = target.message_prefix();
             nodes.extend(broken.nodes.iter().map(|node| node_outcome(node, &prefix)));
             let sentence = format!("{prefix}{}", broken.conclusion(&target.before, medium));
             text.push(medium.fill("", &sentence));
@@ -182,10 +186,10 @@ impl Change for Break {
         };
         let exit = match worst {
             BreakOutcome::NothingThere | BreakOutcome::Broken => Exit::SUCCESS,
-            BreakOutcome::Readers | BreakOutcome::Permits | BreakOutcome::OtherData => {
+            BreakOutcome::ReadersRemain | BreakOutcome::PermitsRemain | BreakOutcome::OtherData => {
                 Exit::UNCLEAN
             }
-            BreakOutcome::NotKnown => Exit::NO_QUORUM,
+            BreakOutcome::MayStillBeHeld => Exit::NO_QUORUM,
         };
         Ok(Outcome {
             nodes,
@@ -197,7 +201,7 @@ impl Change for Break {
 }
 
 impl Break {
-    async fn break_one(&self, client: &Client, target: &Target) -> Result<BreakResult, Failure> {
+    async fn break_target(&self, client: &Client, target: &Target) -> Result<BreakResult, Failure> {
         let Target { slot, before } = target;
         let redlock = &client.redlock;
         let nodes = if !self.has_keys_to_remove(target) {
@@ -232,8 +236,8 @@ impl Break {
 
     /// Describes the keys whose owners do not hold the lock, one line for each node and owner.
     /// Breaking the lock removes these keys too.
-    fn non_holder_keys(&self, target: &Target) -> Vec<String> {
-        let holders = holders::of(&target.before);
+    fn describe_non_holder_keys(&self, target: &Target) -> Vec<String> {
+        let holders = holders::current_holders(&target.before);
         let mut others = Vec::new();
         for node in target.before.nodes() {
             let owners = match node.content() {
@@ -255,7 +259,7 @@ fn is_among(holder: &Holder, former: &[Holder]) -> bool {
 
 impl Target {
     /// Whether the holder has recorded that its work has ended.
-    fn has_ended(&self) -> bool {
+    fn has_work_ended(&self) -> bool {
         matches!(self.before.state(), LockState::Held(holder) if holder.ended().is_some())
     }
 
@@ -267,7 +271,7 @@ impl Target {
     }
 
     /// The prefix of messages about this target: `slot N: `, or empty for a plain lock.
-    fn prefix(&self) -> String {
+    fn message_prefix(&self) -> String {
         self.slot
             .map(|slot| format!("slot {}: ", slot.number))
             .unwrap_or_default()
@@ -280,13 +284,13 @@ enum BreakOutcome {
     /// The previous holders have lost their quorum.
     Broken,
     /// Readers hold the lock, and were not removed.
-    Readers,
+    ReadersRemain,
     /// A semaphore permit is held, and was not removed.
-    Permits,
+    PermitsRemain,
     /// The key holds application data, and was not removed.
     OtherData,
     /// The lock may still be held, through nodes that did not reply or may have lost their state.
-    NotKnown,
+    MayStillBeHeld,
 }
 
 impl BreakOutcome {
@@ -301,19 +305,19 @@ impl BreakOutcome {
         if broken.is_empty() {
             return match before.state() {
                 LockState::NotHeld => Self::NothingThere,
-                LockState::HeldByReaders(_) => Self::Readers,
-                LockState::Held(_) if slot.is_some() => Self::Permits,
-                LockState::Held(_) | LockState::Unknown | _ => Self::NotKnown,
+                LockState::HeldByReaders(_) => Self::ReadersRemain,
+                LockState::Held(_) if slot.is_some() => Self::PermitsRemain,
+                LockState::Held(_) | LockState::Unknown | _ => Self::MayStillBeHeld,
             };
         }
-        let former = holders::of(before);
-        let present = holders::of(after);
+        let former = holders::current_holders(before);
+        let present = holders::current_holders(after);
         // A new holder may have acquired the lock. The old holder may also still have it, through
         // nodes that did not reply earlier and are back now.
         let is_former =
             |holder: &Holder| before.state() == LockState::Unknown || is_among(holder, &former);
         if after.state() == LockState::Unknown || present.iter().any(is_former) {
-            Self::NotKnown
+            Self::MayStillBeHeld
         } else {
             Self::Broken
         }
@@ -323,10 +327,10 @@ impl BreakOutcome {
         match self {
             Self::NothingThere => "nothing_there",
             Self::Broken => "broken",
-            Self::Readers => "readers",
-            Self::Permits => "permits",
+            Self::ReadersRemain => "readers",
+            Self::PermitsRemain => "permits",
             Self::OtherData => "other_data",
-            Self::NotKnown => "not_known",
+            Self::MayStillBeHeld => "not_known",
         }
     }
 }
@@ -364,29 +368,31 @@ impl BreakResult {
                     format!("nobody holds {key:?} through the removed keys")
                 }
             },
-            BreakOutcome::Readers => format!(
+            BreakOutcome::ReadersRemain => format!(
                 "readers hold {key:?}, and are not removed without --readers; each ends with its TTL"
             ),
-            BreakOutcome::Permits => format!(
+            BreakOutcome::PermitsRemain => format!(
                 "held by {}; --slot takes it away",
-                holders::owners([before])
+                holders::format_owners([before])
             ),
             BreakOutcome::OtherData => format!(
                 "{key:?} is no lock, and was let be: {}",
-                holders::OTHER_DATA
+                holders::OTHER_DATA_ADVICE
             ),
             BreakOutcome::NothingThere => {
                 format!("nobody holds {key:?}; there is nothing to break")
             }
-            BreakOutcome::NotKnown => {
+            BreakOutcome::MayStillBeHeld => {
                 let is_any_silent = self.nodes.iter().any(|node| node.result().is_err())
-                    || holders::failures(&self.after).next().is_some();
+                    || holders::describe_node_failures(&self.after)
+                        .next()
+                        .is_some();
                 let text = if is_any_silent {
                     format!(
                         "somebody may still hold {key:?} through the nodes that did not answer; run this again when they are back"
                     )
                 } else {
-                    holders::summary(&self.after)
+                    holders::describe_lock_state(&self.after)
                 };
                 // If nothing was removed, there are no per-node lines to show the failures.
                 if self.nodes.is_empty() {
@@ -407,7 +413,10 @@ impl BreakResult {
         if silent.is_empty() {
             return String::new();
         }
-        let times: Option<Vec<_>> = holders::of(before).iter().map(Holder::remaining).collect();
+        let times: Option<Vec<_>> = holders::current_holders(before)
+            .iter()
+            .map(Holder::remaining)
+            .collect();
         let time = match times.and_then(|times| times.into_iter().max()) {
             Some(longest) => format!("for another {}", short(longest)),
             None => "for ever".to_owned(),
@@ -421,7 +430,7 @@ impl BreakResult {
     /// Returns a clause that names the new holder, or an empty string if the lock is not held.
     fn new_holder_clause(&self) -> String {
         if holders::is_held(&self.after) {
-            format!("; taken since by {}", holders::owners([&self.after]))
+            format!("; taken since by {}", holders::format_owners([&self.after]))
         } else {
             String::new()
         }

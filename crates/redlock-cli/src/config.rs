@@ -85,7 +85,7 @@ struct ShowArgs {
 
 pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     match args.action {
-        Action::Check(args) => return check(args),
+        Action::Check(args) => return check_settings(args),
         Action::Show(ShowArgs { nodes, format }) => {
             let settings = checked(nodes.builder())?;
             format.print(|| as_json(&settings), |medium| as_text(&settings, medium))?;
@@ -95,7 +95,7 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     Ok(Exit::SUCCESS)
 }
 
-fn check(args: CheckArgs) -> Result<Exit, Failure> {
+fn check_settings(args: CheckArgs) -> Result<Exit, Failure> {
     let CheckArgs { file, nodes, json } = args;
     let result = nodes.with_file(file).builder().settings();
     if json {
@@ -116,7 +116,7 @@ fn check(args: CheckArgs) -> Result<Exit, Failure> {
         "{}\n",
         medium.paragraph("no mistakes", Tone::Good, &message)
     );
-    output::print(&(text + &warnings("", &settings, medium)))?;
+    output::print(&(text + &format_warnings("", &settings, medium)))?;
     Ok(Exit::SUCCESS)
 }
 
@@ -187,7 +187,7 @@ fn as_text(settings: &Settings, medium: Medium) -> String {
         );
     }
     let mut text = match medium {
-        Medium::Terminal { .. } => aligned_rows(&rows, medium),
+        Medium::Terminal { .. } => format_aligned_rows(&rows, medium),
         // Tab-separated, for `cut` and `awk`.
         Medium::Pipe => rows
             .iter()
@@ -198,10 +198,10 @@ fn as_text(settings: &Settings, medium: Medium) -> String {
     for sentence in explain_settings(settings) {
         let _ = writeln!(text, "{}", medium.fill("  ", &sentence));
     }
-    text + &warnings("  ", settings, medium)
+    text + &format_warnings("  ", settings, medium)
 }
 
-fn aligned_rows(rows: &[(&str, String, &SettingOrigin)], medium: Medium) -> String {
+fn format_aligned_rows(rows: &[(&str, String, &SettingOrigin)], medium: Medium) -> String {
     let name_width = rows
         .iter()
         .map(|(name, _, _)| name.len())
@@ -228,7 +228,7 @@ fn aligned_rows(rows: &[(&str, String, &SettingOrigin)], medium: Medium) -> Stri
     text
 }
 
-fn warnings(indent: &str, settings: &Settings, medium: Medium) -> String {
+fn format_warnings(indent: &str, settings: &Settings, medium: Medium) -> String {
     let mut text = String::new();
     for warning in settings.warnings() {
         let message = medium.paragraph("warning", Tone::Doubtful, &warning.to_string());

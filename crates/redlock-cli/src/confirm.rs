@@ -21,7 +21,8 @@ pub(crate) struct ChangeArgs {
 }
 
 /// Printed before a repeated prompt, when the nodes' state changed while the operator was deciding.
-const CHANGED: &str = "\nNothing was done, because this has changed since you were asked:\n";
+const STATE_CHANGED_NOTICE: &str =
+    "\nNothing was done, because this has changed since you were asked:\n";
 
 /// A modification of the nodes that an operator has to confirm.
 pub(crate) trait Change {
@@ -32,15 +33,15 @@ pub(crate) trait Change {
     /// The message that is printed if the operator declines.
     const DECLINED: &'static str;
 
-    async fn look(&self, client: &Client) -> Result<Self::Before, Failure>;
+    async fn read_state(&self, client: &Client) -> Result<Self::Before, Failure>;
 
     /// Returns the explanation that is printed to stderr before the prompt. `None` if there is
     /// nothing to change, in which case there is no prompt.
-    fn explain(&self, client: &Client, before: &Self::Before) -> Option<String>;
+    fn describe_change(&self, client: &Client, before: &Self::Before) -> Option<String>;
 
     /// Whether a confirmation that was given for the state `shown` still applies to the state
     /// `now`.
-    fn is_still_meant(&self, shown: &Self::Before, now: &Self::Before) -> bool;
+    fn is_confirmation_still_valid(&self, shown: &Self::Before, now: &Self::Before) -> bool;
 
     /// Applies the change, if there is any, to each node that replies. The operator has seen
     /// `before`, unless `--yes` was given.
@@ -87,19 +88,19 @@ pub(crate) async fn run<C: Change>(
         redlock: settings.clone().connect().await,
         settings,
     };
-    let mut before = change.look(&client).await?;
+    let mut before = change.read_state(&client).await?;
     let mut notice = "";
-    while !yes && let Some(known) = change.explain(&client, &before) {
+    while !yes && let Some(known) = change.describe_change(&client, &before) {
         if ask(format!("{notice}{known}\n{} [y/N] ", C::QUESTION)).await? == Answer::No {
             report.notice(C::DECLINED);
             return Ok(Exit::UNCLEAN);
         }
         // Read the state again: the prompt may have been open for minutes.
-        let now = change.look(&client).await?;
-        if change.is_still_meant(&before, &now) {
+        let now = change.read_state(&client).await?;
+        if change.is_confirmation_still_valid(&before, &now) {
             break;
         }
-        (before, notice) = (now, CHANGED);
+        (before, notice) = (now, STATE_CHANGED_NOTICE);
     }
     let Outcome {
         nodes,
@@ -108,7 +109,7 @@ pub(crate) async fn run<C: Change>(
         exit,
     } = change.apply(&client, before).await?;
     let as_text = |medium| {
-        let lines: String = nodes.iter().map(|node| node.line(medium)).collect();
+        let lines: String = nodes.iter().map(|node| node.format_line(medium)).collect();
         format!("{lines}{conclusion}\n")
     };
     format.print(|| json, as_text)?;
@@ -128,7 +129,7 @@ pub(crate) fn are_same_servers(shown: &[NodeStatus], now: &[NodeStatus]) -> bool
 }
 
 impl NodeOutcome {
-    fn line(&self, medium: Medium) -> String {
+    fn format_line(&self, medium: Medium) -> String {
         let Self {
             name,
             word,

@@ -28,7 +28,7 @@ enum Code {
     Command,
 }
 
-const ALL: &[&str] = &[];
+const ALL_SUBCOMMANDS: &[&str] = &[];
 
 const TABLE: [Row; 14] = [
     Row {
@@ -56,7 +56,7 @@ const TABLE: [Row; 14] = [
             (&["nodes forget"], "all nodes have forgotten it"),
             (&["nodes wait"], "all nodes vote"),
             (&["serve"], "ended by Ctrl-C, or by HUP, QUIT or TERM"),
-            (ALL, "success"),
+            (ALL_SUBCOMMANDS, "success"),
         ],
     },
     Row {
@@ -128,7 +128,7 @@ const TABLE: [Row; 14] = [
                 &["break", "init", "nodes forget"],
                 "wrong usage, no nodes given, or no terminal to ask on",
             ),
-            (ALL, "wrong usage, or no nodes given"),
+            (ALL_SUBCOMMANDS, "wrong usage, or no nodes given"),
         ],
     },
     Row {
@@ -166,7 +166,7 @@ const TABLE: [Row; 14] = [
     Row {
         code: Code::Of(Exit::INTERNAL),
         summary: "a bug of redlock; please report it",
-        per_subcommand: &[(ALL, "a bug of redlock; please report it")],
+        per_subcommand: &[(ALL_SUBCOMMANDS, "a bug of redlock; please report it")],
     },
     Row {
         code: Code::Of(Exit::SYSTEM),
@@ -180,7 +180,7 @@ const TABLE: [Row; 14] = [
                 &["chaos"],
                 "the operating system refused something, a node cannot be\nused, or there is no redis-server",
             ),
-            (ALL, "the operating system refused something"),
+            (ALL_SUBCOMMANDS, "the operating system refused something"),
         ],
     },
     Row {
@@ -220,7 +220,7 @@ const TABLE: [Row; 14] = [
                 &["elect"],
                 "a setting, key or node URL cannot be used, or other clients\nuse other nodes or another quorum",
             ),
-            (ALL, "a setting, key or node URL cannot be used"),
+            (ALL_SUBCOMMANDS, "a setting, key or node URL cannot be used"),
         ],
     },
     Row {
@@ -241,7 +241,7 @@ const TABLE: [Row; 14] = [
         summary: "ended by signal n",
         per_subcommand: &[
             (&["dev", "serve"], "ended by another signal, n"),
-            (ALL, "ended by signal n"),
+            (ALL_SUBCOMMANDS, "ended by signal n"),
         ],
     },
     Row {
@@ -253,7 +253,7 @@ const TABLE: [Row; 14] = [
 
 /// Adds the exit codes to the help of the tool and of each of its subcommands.
 pub(crate) fn add_to_help(command: Command) -> Command {
-    let all = text(TABLE.iter().map(|row| (&row.code, row.summary)));
+    let all = format_exit_codes(TABLE.iter().map(|row| (&row.code, row.summary)));
     add_to_subcommand_help(command, "").after_help(all)
 }
 
@@ -274,12 +274,12 @@ fn add_to_subcommand_help(command: Command, path: &str) -> Command {
             .get_after_long_help()
             .map(|help| format!("{help}\n\n"))
             .unwrap_or_default();
-        subcommand.after_long_help(help + &text(codes_of(&path)))
+        subcommand.after_long_help(help + &format_exit_codes(codes_of_subcommand(&path)))
     })
 }
 
 /// Returns the exit codes of the subcommand `path`, each with its meaning for that subcommand.
-fn codes_of(path: &str) -> impl Iterator<Item = (&'static Code, &'static str)> {
+fn codes_of_subcommand(path: &str) -> impl Iterator<Item = (&'static Code, &'static str)> {
     TABLE.iter().filter_map(move |row| {
         let fits = |subcommands: &[&str]| subcommands.is_empty() || subcommands.contains(&path);
         let (_, meaning) = row
@@ -290,7 +290,7 @@ fn codes_of(path: &str) -> impl Iterator<Item = (&'static Code, &'static str)> {
     })
 }
 
-fn text<'a>(rows: impl Iterator<Item = (&'a Code, &'a str)>) -> String {
+fn format_exit_codes<'a>(rows: impl Iterator<Item = (&'a Code, &'a str)>) -> String {
     let mut text = String::from("Exit codes:");
     for (code, meaning) in rows {
         let meaning = meaning.replace('\n', &format!("\n{:INDENT$}", ""));

@@ -19,7 +19,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
 ];
 
 /// Replaces clap's alphabetical list of subcommands with the grouped list.
-pub(crate) fn group(command: Command) -> Command {
+pub(crate) fn group_subcommands(command: Command) -> Command {
     let heading = *command.get_styles().get_header();
     let literal = *command.get_styles().get_literal();
     let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();

@@ -9,11 +9,11 @@ use redlock_quorum::{
 };
 use serde_json::{Value, json};
 
-use crate::time_format::{self, local_time};
+use crate::time_format::{self, format_local_time};
 
 /// Explanation and advice for a lock that cannot be acquired because its key has another Redis
 /// type.
-pub(crate) const OTHER_DATA: &str = "the nodes have a key of another type under this name, probably data of an application; \
+pub(crate) const OTHER_DATA_ADVICE: &str = "the nodes have a key of another type under this name, probably data of an application; \
                                      let it be, and give the lock another name in all clients";
 
 /// The inspected state of one resource name: its lock and its semaphore slots.
@@ -78,12 +78,12 @@ impl HoldStatus {
 }
 
 pub(crate) fn is_held(lock: &Inspection) -> bool {
-    !of(lock).is_empty()
+    !current_holders(lock).is_empty()
 }
 
 /// Returns the lock's holders: one exclusive holder, several readers, or none if the lock is free
 /// or its state is unknown.
-pub(crate) fn of(lock: &Inspection) -> Vec<Holder> {
+pub(crate) fn current_holders(lock: &Inspection) -> Vec<Holder> {
     match lock.state() {
         LockState::Held(holder) => vec![holder],
         LockState::HeldByReaders(readers) => readers,
@@ -92,16 +92,16 @@ pub(crate) fn of(lock: &Inspection) -> Vec<Holder> {
 }
 
 /// Returns the OWNER and LEFT cells of a table row. `content` is `None` if it is unknown.
-pub(crate) fn cells(content: Option<KeyContent>) -> [(String, Tone); 2] {
+pub(crate) fn owner_and_remaining_cells(content: Option<KeyContent>) -> [(String, Tone); 2] {
     let (owner, tone, left) = match content {
         Some(KeyContent::Lock(holder)) => (
             holder.owner().to_owned(),
             Tone::Strong,
-            remaining_text(&holder),
+            format_remaining_time(&holder),
         ),
         Some(KeyContent::Readers(readers)) => {
             let longest = readers.iter().max_by_key(|reader| reader.remaining());
-            let left = longest.map_or_else(|| "-".to_owned(), remaining_text);
+            let left = longest.map_or_else(|| "-".to_owned(), format_remaining_time);
             (describe_readers(&readers), Tone::Strong, left)
         }
         Some(KeyContent::Nothing) => ("nobody".to_owned(), Tone::Faint, "-".to_owned()),
@@ -115,7 +115,7 @@ pub(crate) fn cells(content: Option<KeyContent>) -> [(String, Tone); 2] {
     [(owner, tone), plain(&left)]
 }
 
-fn remaining_text(holder: &Holder) -> String {
+fn format_remaining_time(holder: &Holder) -> String {
     holder
         .remaining()
         .map_or_else(|| "for ever".to_owned(), short)
@@ -127,8 +127,8 @@ fn describe_readers(readers: &[Holder]) -> String {
 }
 
 /// Returns the owners of all `locks`, separated by commas.
-pub(crate) fn owners<'a>(locks: impl IntoIterator<Item = &'a Inspection>) -> String {
-    let holders = locks.into_iter().flat_map(of);
+pub(crate) fn format_owners<'a>(locks: impl IntoIterator<Item = &'a Inspection>) -> String {
+    let holders = locks.into_iter().flat_map(current_holders);
     let owners: Vec<_> = holders.map(|holder| holder.owner().to_owned()).collect();
     owners.join(", ")
 }
@@ -141,8 +141,8 @@ pub(crate) fn describe_holder(lock: &Inspection) -> Option<String> {
             let owner = holder.owner();
             let time = match (holder.ended(), holder.remaining()) {
                 (Some(ended), Some(left)) => {
-                    let until = local_time(time_format::now() + left);
-                    let ended = how_ended(ended);
+                    let until = format_local_time(time_format::now() + left);
+                    let ended = describe_work_end(ended);
                     return Some(format!("{ended} on {owner}, and is taken until {until}"));
                 }
                 (None, Some(left)) => format!("for another {} unless it is renewed", short(left)),
@@ -156,31 +156,31 @@ pub(crate) fn describe_holder(lock: &Inspection) -> Option<String> {
 }
 
 /// Placeholder for a waiter without an owner name, which is a client of an earlier version.
-const UNNAMED: &str = "a client without a name";
+const UNNAMED_WAITER: &str = "a client without a name";
 
 /// Lists each waiter's owner and how long it has waited.
 pub(crate) fn describe_waiters(waiters: &[Waiter]) -> String {
     let waiters = waiters.iter().map(|waiter| {
-        let owner = waiter.owner().unwrap_or(UNNAMED);
+        let owner = waiter.owner().unwrap_or(UNNAMED_WAITER);
         format!("{owner} for {}", short(waiter.waited()))
     });
     waiters.collect::<Vec<_>>().join(", ")
 }
 
 /// Describes when and with which exit code a job ended that has left its lock to expire.
-fn how_ended(ended: WorkEnd) -> String {
+fn describe_work_end(ended: WorkEnd) -> String {
     let code = ended.exit_code();
     let code = code.map(|code| format!(" with exit code {code}"));
     format!(
         "ended at {}{}",
-        local_time(ended.at()),
+        format_local_time(ended.at()),
         code.unwrap_or_default()
     )
 }
 
 /// Returns the ENDED cell of a table row.
 pub(crate) fn ended_cell(ended: WorkEnd) -> (String, Tone) {
-    let time = local_time(ended.at());
+    let time = format_local_time(ended.at());
     match ended.exit_code() {
         None | Some(0) => plain(&time),
         Some(code) => (format!("{time}, exit code {code}"), Tone::Bad),
@@ -188,23 +188,26 @@ pub(crate) fn ended_cell(ended: WorkEnd) -> (String, Tone) {
 }
 
 /// Describes the state of a lock in one sentence.
-pub(crate) fn summary(lock: &Inspection) -> String {
+pub(crate) fn describe_lock_state(lock: &Inspection) -> String {
     let key = lock.resource();
     if lock.is_other_data() {
-        return format!("{key:?} is no lock: {OTHER_DATA}");
+        return format!("{key:?} is no lock: {OTHER_DATA_ADVICE}");
     }
     if let Some(description) = describe_holder(lock) {
         return format!("{key:?} {description}");
     }
     if lock.state() != LockState::NotHeld {
-        return format!("it is not known who holds {key:?}: {}", why_unknown(lock));
+        return format!(
+            "it is not known who holds {key:?}: {}",
+            explain_unknown_state(lock)
+        );
     }
     let all = lock.nodes().len();
     let has_key = |node: &&NodeInspection| matches!(node.content(), Some(KeyContent::Lock(_)));
     match lock.nodes().filter(has_key).count() {
         0 => format!(
             "nobody holds {key:?}: {} of {all} nodes say so, {} have to agree",
-            all - failures(lock).count(),
+            all - describe_node_failures(lock).count(),
             lock.quorum()
         ),
         some => format!(
@@ -215,9 +218,9 @@ pub(crate) fn summary(lock: &Inspection) -> String {
 }
 
 /// Explains why the state of the lock is unknown.
-pub(crate) fn why_unknown(lock: &Inspection) -> String {
+pub(crate) fn explain_unknown_state(lock: &Inspection) -> String {
     let all = lock.nodes().len();
-    let answered = all - failures(lock).count();
+    let answered = all - describe_node_failures(lock).count();
     if answered < all {
         return format!(
             "{answered} of {all} nodes answered, {} have to agree",
@@ -229,20 +232,20 @@ pub(crate) fn why_unknown(lock: &Inspection) -> String {
 }
 
 /// Returns `name: reason` for each node that did not reply.
-pub(crate) fn failures(lock: &Inspection) -> impl Iterator<Item = String> {
+pub(crate) fn describe_node_failures(lock: &Inspection) -> impl Iterator<Item = String> {
     lock.nodes()
         .filter_map(|node| Some(format!("{}: {}", node.name(), node.failure()?)))
 }
 
 /// Formats one output line for each node that did not reply.
 pub(crate) fn failure_lines(lock: &Inspection, medium: Medium) -> String {
-    failures(lock)
-        .map(|failure| unknown_line(&failure, medium))
+    describe_node_failures(lock)
+        .map(|failure| format_not_known_line(&failure, medium))
         .collect()
 }
 
 /// Formats a highlighted `not known: ...` line.
-pub(crate) fn unknown_line(what: &str, medium: Medium) -> String {
+pub(crate) fn format_not_known_line(what: &str, medium: Medium) -> String {
     medium.paragraph("not known", Tone::Bad, what) + "\n"
 }
 

@@ -47,30 +47,30 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
-    confirm::run(args.change, Declare, report).await
+    confirm::run(args.change, DeclareNew, report).await
 }
 
-struct Declare;
+struct DeclareNew;
 
-impl Change for Declare {
+impl Change for DeclareNew {
     type Before = Vec<NodeStatus>;
 
     const QUESTION: &'static str = "Are these nodes new?";
     const DECLINED: &'static str = "nothing was declared";
 
-    async fn look(&self, client: &Client) -> Result<Vec<NodeStatus>, Failure> {
+    async fn read_state(&self, client: &Client) -> Result<Vec<NodeStatus>, Failure> {
         // The survey ensures that every node has been contacted.
         client.redlock.survey().await;
         Ok(client.redlock.nodes())
     }
 
-    fn explain(&self, _: &Client, before: &Vec<NodeStatus>) -> Option<String> {
+    fn describe_change(&self, _: &Client, before: &Vec<NodeStatus>) -> Option<String> {
         Some(prompt_text(before))
     }
 
     /// Whether the servers are unchanged. A node that has restarted since the prompt may have lost
     /// locks that were granted in the meantime.
-    fn is_still_meant(&self, shown: &Vec<NodeStatus>, now: &Vec<NodeStatus>) -> bool {
+    fn is_confirmation_still_valid(&self, shown: &Vec<NodeStatus>, now: &Vec<NodeStatus>) -> bool {
         confirm::are_same_servers(shown, now)
     }
 
@@ -82,10 +82,10 @@ impl Change for Declare {
         let needed = settings.quorum();
         let all = settings.nodes();
         Ok(Outcome {
-            nodes: nodes.iter().map(outcome).collect(),
+            nodes: nodes.iter().map(node_outcome).collect(),
             conclusion: format!("{votes} of {all} nodes vote, {needed} have to agree"),
             json: as_json(&nodes, settings, votes),
-            exit: match nodes.iter().all(Node::is_declared) {
+            exit: match nodes.iter().all(NodeDeclaration::is_declared) {
                 _ if votes < needed => Exit::NO_QUORUM,
                 // All nodes vote, so it does not matter whether they accepted the declaration.
                 _ if votes == all => Exit::SUCCESS,
@@ -98,12 +98,12 @@ impl Change for Declare {
 
 /// A node's state after the attempt to declare it new. `failure` is the reason why its vote still
 /// does not count, if there is one.
-struct Node {
+struct NodeDeclaration {
     declared: NodeResult<Declared>,
     failure: Option<NodeFailure>,
 }
 
-impl Node {
+impl NodeDeclaration {
     fn is_declared(&self) -> bool {
         matches!(self.declared.result(), Ok(Declared::Now | Declared::Before))
     }
@@ -114,11 +114,11 @@ impl Node {
 async fn with_current_status(
     declared: Vec<NodeResult<Declared>>,
     settings: &Settings,
-) -> Vec<Node> {
+) -> Vec<NodeDeclaration> {
     let newcomer: Redlock = settings.clone().connect().await;
     newcomer.survey().await;
     let after = newcomer.nodes();
-    let node = |(declared, status): (NodeResult<Declared>, &NodeStatus)| Node {
+    let node = |(declared, status): (NodeResult<Declared>, &NodeStatus)| NodeDeclaration {
         declared,
         failure: status.failure().cloned(),
     };
@@ -191,7 +191,7 @@ fn overridden_quarantines(nodes: &[NodeStatus]) -> BTreeMap<&'static str, Vec<&s
 }
 
 /// Describes the result for one node, with advice.
-fn outcome(node: &Node) -> NodeOutcome {
+fn node_outcome(node: &NodeDeclaration) -> NodeOutcome {
     let vote = match &node.failure {
         None => "; its vote counts".to_owned(),
         Some(NodeFailure::Quarantined {
@@ -243,8 +243,8 @@ fn outcome(node: &Node) -> NodeOutcome {
     }
 }
 
-fn as_json(nodes: &[Node], settings: &Settings, votes: usize) -> Value {
-    let node = |node: &Node| {
+fn as_json(nodes: &[NodeDeclaration], settings: &Settings, votes: usize) -> Value {
+    let node = |node: &NodeDeclaration| {
         let declared = match node.declared.result() {
             Ok(Declared::Now) => "now",
             Ok(Declared::Before) => "before",

@@ -46,7 +46,7 @@ pub(crate) struct Args {
 }
 
 /// The result of inspecting a lock, or the slots of a semaphore.
-struct Inspected {
+struct InspectView {
     found: InspectedResource,
     answer: HoldStatus,
     /// The node states that `--watch` shows below the lock.
@@ -73,27 +73,27 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
         } else {
             HoldStatus::of(found.slots.iter())
         };
-        let nodes = watch.nodes(&redlock, &settings).await;
-        Ok(Inspected {
+        let nodes = watch.survey_if_watching(&redlock, &settings).await;
+        Ok(InspectView {
             found,
             answer,
             nodes,
         })
     };
-    watch.show(format, look).await
+    watch.show_once_or_watch(format, look).await
 }
 
-impl View for Inspected {
+impl View for InspectView {
     fn as_text(&self, medium: Medium) -> String {
         let InspectedResource { lock, slots } = &self.found;
         let (table, summary) = if slots.is_empty() {
-            (node_table(lock), holders::summary(lock))
+            (node_table(lock), holders::describe_lock_state(lock))
         } else {
             let held = slots.iter().filter(|slot| holders::is_held(slot)).count();
             let all = slots.len();
             let unknown = slots.iter().find(|slot| slot.state() == LockState::Unknown);
             let summary = match unknown {
-                Some(slot) if held == 0 => holders::summary(slot),
+                Some(slot) if held == 0 => holders::describe_lock_state(slot),
                 Some(_) | None => {
                     format!("{held} of {all} slots of {:?} are held", lock.resource())
                 }
@@ -144,7 +144,7 @@ impl View for Inspected {
 fn node_table(lock: &Inspection) -> Table {
     let mut table = Table::new(&["NODE", "OWNER", "LEFT", "FENCE"]);
     for node in lock.nodes() {
-        let [owner, left] = holders::cells(node.content());
+        let [owner, left] = holders::owner_and_remaining_cells(node.content());
         let fence = node
             .fence()
             .map_or_else(|| "-".to_owned(), |fence| format!("{fence:.0}"));
@@ -161,7 +161,7 @@ fn slot_table(slots: &[Inspection]) -> Table {
             LockState::NotHeld => Some(KeyContent::Nothing),
             LockState::HeldByReaders(_) | LockState::Unknown | _ => None,
         };
-        let [owner, left] = holders::cells(content);
+        let [owner, left] = holders::owner_and_remaining_cells(content);
         table.row(vec![plain(&number), owner, left]);
     }
     table

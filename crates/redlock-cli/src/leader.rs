@@ -52,7 +52,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     if watch {
         let mut signals = Signals::listen(&ENDING)?;
         return tokio::select! {
-            failure = print_changes(&election, &name, json, report) => failure.map(|()| Exit::SUCCESS),
+            failure = print_leader_changes(&election, &name, json, report) => failure.map(|()| Exit::SUCCESS),
             signal = signals.next() => Ok(Exit::by_signal(signal)),
         };
     }
@@ -71,7 +71,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
 
 /// Prints each change of leader until stdout is closed. An unknown state does not count as a
 /// change, and is reported on stderr.
-async fn print_changes(
+async fn print_leader_changes(
     election: &Election,
     name: &str,
     json: bool,
@@ -104,7 +104,7 @@ fn describe_state(name: &str, state: &LeaderState) -> String {
             let term = leader.term();
             format!(
                 "{value} leads {name:?} in term {term}, since {} ago",
-                short(age(leader))
+                short(time_as_leader(leader))
             )
         }
         LeaderState::Vacant => format!("nobody leads {name:?}"),
@@ -117,7 +117,7 @@ fn describe_state(name: &str, state: &LeaderState) -> String {
 
 /// Returns how long the leader has been in office, or zero if its start time is in the future by
 /// the local clock.
-fn age(leader: &Leader) -> Duration {
+fn time_as_leader(leader: &Leader) -> Duration {
     let now = time_format::now();
     now.duration_since(leader.since()).unwrap_or_default()
 }

@@ -14,13 +14,15 @@ use redlock_quorum::{
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::holders::{self, HoldStatus, InspectedResource, unknown_line, why_unknown};
+use crate::holders::{
+    self, HoldStatus, InspectedResource, explain_unknown_state, format_not_known_line,
+};
 use crate::node_report::SurveyedNode;
-use crate::prometheus::{escaped, write_gauge_header};
+use crate::prometheus::{escape_label_value, write_gauge_header};
 use crate::watch::{self, View, WatchArgs};
 
 /// The maximum number of names that are inspected. Each name costs a request to every node.
-const SHOWN_MAX: usize = 1000;
+const INSPECTED_NAMES_MAX: usize = 1000;
 
 /// The name of a semaphore that is never acquired, used as a probe. If its slot is reported as
 /// unknown instead of free, a lock could be held although no node listed it, so the list may be
@@ -29,10 +31,10 @@ const PROBE_SEMAPHORE: &str = "a name for redlock list alone";
 
 /// The longest remaining TTL for which the quarantine prevents a second holder after nodes restart.
 /// Locks with more time left are marked with `*`.
-const QUARANTINED_MAX: Duration = Duration::from_secs(20);
+const PROTECTED_TTL_MAX: Duration = Duration::from_secs(20);
 
-const HELD_HELP: &str = "How long the lock has been held, while the work under it goes on";
-const CODE_HELP: &str = "The exit code of the job that has left the lock taken";
+const HELD_GAUGE_HELP: &str = "How long the lock has been held, while the work under it goes on";
+const EXIT_CODE_GAUGE_HELP: &str = "The exit code of the job that has left the lock taken";
 
 /// The footnote for the locks that are marked with `*`.
 const LONG_TTL_FOOTNOTE: &str =
@@ -82,7 +84,7 @@ struct Row {
 }
 
 /// The result of a search for locks.
-struct Listed {
+struct LockListing {
     held: Vec<Row>,
     /// Locks that may or may not be held.
     unknown: Vec<Row>,
@@ -106,20 +108,24 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     let settings = checked(nodes.builder().only_looks())?;
     let redlock = settings.clone().connect().await;
     if prometheus {
-        let listed = list(&redlock, &settings, &prefix).await?;
+        let listed = find_locks(&redlock, &settings, &prefix).await?;
         output::print(&listed.as_gauges())?;
         return Ok(listed.exit);
     }
     let look = async || {
-        let mut listed = list(&redlock, &settings, &prefix).await?;
-        listed.nodes = watch.nodes(&redlock, &settings).await;
+        let mut listed = find_locks(&redlock, &settings, &prefix).await?;
+        listed.nodes = watch.survey_if_watching(&redlock, &settings).await;
         Ok(listed)
     };
-    watch.show(format, look).await
+    watch.show_once_or_watch(format, look).await
 }
 
 /// Finds the locks whose names begin with `prefix`.
-async fn list(redlock: &Redlock, settings: &Settings, prefix: &str) -> Result<Listed, Failure> {
+async fn find_locks(
+    redlock: &Redlock,
+    settings: &Settings,
+    prefix: &str,
+) -> Result<LockListing, Failure> {
     let mut names = BTreeSet::new();
     let mut failures = Vec::new();
     for node in redlock.search(prefix).await {
@@ -128,9 +134,9 @@ async fn list(redlock: &Redlock, settings: &Settings, prefix: &str) -> Result<Li
             Err(failure) => failures.push(format!("{}: {failure}", node.name())),
         }
     }
-    let left_out = names.len().saturating_sub(SHOWN_MAX);
+    let left_out = names.len().saturating_sub(INSPECTED_NAMES_MAX);
     let mut looks = JoinSet::new();
-    for name in names.into_iter().take(SHOWN_MAX) {
+    for name in names.into_iter().take(INSPECTED_NAMES_MAX) {
         looks.spawn(inspect_name(redlock.clone(), name));
     }
     let mut rows: Vec<Row> = Vec::new();
@@ -153,15 +159,15 @@ async fn list(redlock: &Redlock, settings: &Settings, prefix: &str) -> Result<Li
     let is_complete = is_searched && (left_out == 0 || answer == HoldStatus::Held);
     // A node may allow this user to search, but not to read a lock.
     if let Some(row) = unknown.first().filter(|_| failures.is_empty()) {
-        failures.extend(holders::failures(&row.lock));
+        failures.extend(holders::describe_node_failures(&row.lock));
     }
     if unseen.state() == LockState::Unknown {
         failures.push(format!(
             "whether there are other locks: {}",
-            why_unknown(&unseen)
+            explain_unknown_state(&unseen)
         ));
     }
-    Ok(Listed {
+    Ok(LockListing {
         held,
         unknown,
         left_out,
@@ -208,27 +214,37 @@ fn has_application_data(node: &NodeInspection) -> bool {
     matches!(node.content(), Some(KeyContent::Lock(holder)) if holder.remaining().is_none())
 }
 
-impl View for Listed {
+impl View for LockListing {
     fn as_text(&self, medium: Medium) -> String {
         let mut header = vec!["LOCK", "OWNER", "HELD FOR", "LEFT", "WAITING"];
-        let mut all = self.held.iter().flat_map(|row| holders::of(&row.lock));
+        let mut all = self
+            .held
+            .iter()
+            .flat_map(|row| holders::current_holders(&row.lock));
         if all.any(|holder| holder.ended().is_some()) {
             header.push("ENDED");
         }
         let mut table = Table::new(&header);
         let mut is_any_long = false;
         for row in &self.held {
-            for holder in holders::of(&row.lock) {
+            for holder in holders::current_holders(&row.lock) {
                 let held = holder.held().map_or_else(|| "-".to_owned(), short);
-                let is_long = holder.remaining() > Some(QUARANTINED_MAX);
+                let is_long = holder.remaining() > Some(PROTECTED_TTL_MAX);
                 let ended = holder.ended().map(holders::ended_cell);
-                let [owner, mut left] = holders::cells(Some(KeyContent::Lock(holder)));
+                let [owner, mut left] =
+                    holders::owner_and_remaining_cells(Some(KeyContent::Lock(holder)));
                 if is_long {
                     left.0 += " *";
                     is_any_long = true;
                 }
                 let waiting = plain(&row.waiting.len());
-                let mut cells = vec![plain(&row.title()), owner, plain(&held), left, waiting];
+                let mut cells = vec![
+                    plain(&row.display_name()),
+                    owner,
+                    plain(&held),
+                    left,
+                    waiting,
+                ];
                 cells.extend(ended);
                 table.row(cells);
             }
@@ -253,8 +269,8 @@ impl View for Listed {
         }
         let mut unknown = self.failures.clone();
         if let Some(row) = self.unknown.first() {
-            let titles: Vec<_> = self.unknown.iter().map(Row::title).collect();
-            let why = why_unknown(&row.lock);
+            let titles: Vec<_> = self.unknown.iter().map(Row::display_name).collect();
+            let why = explain_unknown_state(&row.lock);
             unknown.push(format!("who holds {}: {why}", titles.join(", ")));
         }
         if self.left_out > 0 {
@@ -264,7 +280,7 @@ impl View for Listed {
             ));
         }
         for what in unknown {
-            let _ = write!(text, "\n{}", unknown_line(&what, medium));
+            let _ = write!(text, "\n{}", format_not_known_line(&what, medium));
         }
         text + &watch::node_table(&self.nodes, medium)
     }
@@ -283,17 +299,17 @@ impl View for Listed {
     }
 }
 
-impl Listed {
+impl LockListing {
     /// Formats the held locks as Prometheus gauges: the job's exit code for a lock that was left to
     /// expire, and the time held for any other lock.
     fn as_gauges(&self) -> String {
         let mut held = String::new();
-        write_gauge_header(&mut held, "redlock_lock_held_seconds", HELD_HELP);
+        write_gauge_header(&mut held, "redlock_lock_held_seconds", HELD_GAUGE_HELP);
         let mut codes = String::new();
-        write_gauge_header(&mut codes, "redlock_lock_exit_code", CODE_HELP);
+        write_gauge_header(&mut codes, "redlock_lock_exit_code", EXIT_CODE_GAUGE_HELP);
         for row in &self.held {
-            let lock = escaped(&row.title());
-            let holders = holders::of(&row.lock);
+            let lock = escape_label_value(&row.display_name());
+            let holders = holders::current_holders(&row.lock);
             let ended = holders.iter().find_map(Holder::ended);
             if let Some(code) = ended.and_then(|ended| ended.exit_code()) {
                 let _ = writeln!(codes, "redlock_lock_exit_code{{lock=\"{lock}\"}} {code}");
@@ -312,7 +328,7 @@ impl Listed {
 }
 
 impl Row {
-    fn title(&self) -> String {
+    fn display_name(&self) -> String {
         match self.slot {
             Some(slot) => format!("{} slot {slot}", self.name),
             None => self.name.clone(),

@@ -86,9 +86,9 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let cli = match parse() {
+    let cli = match parse_command_line() {
         Ok(cli) => cli,
-        Err(error) => return usage_errors::report(&error),
+        Err(error) => return usage_errors::report_clap_error(&error),
     };
     let report = cli.report.start();
     let is_load = matches!(
@@ -103,15 +103,15 @@ fn main() -> ExitCode {
     report.conclude(dispatch(cli.command, report), threads)
 }
 
-fn parse() -> Result<Cli, clap::Error> {
-    let mut command = command_line();
+fn parse_command_line() -> Result<Cli, clap::Error> {
+    let mut command = build_clap_command();
     let mut matches = command.try_get_matches_from_mut(env::args_os())?;
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
 /// Builds the clap command, including the grouped subcommand list and the exit codes.
-fn command_line() -> clap::Command {
-    help::group(exit_codes::add_to_help(Cli::command()))
+fn build_clap_command() -> clap::Command {
+    help::group_subcommands(exit_codes::add_to_help(Cli::command()))
 }
 
 async fn dispatch(command: Command, report: Report) -> Result<Exit, Failure> {
@@ -120,7 +120,7 @@ async fn dispatch(command: Command, report: Report) -> Result<Exit, Failure> {
         Command::Break(args) => break_lock::run(args, report).await,
         Command::Chaos(args) => chaos::run(args, report).await,
         Command::ChaosClient(args) => chaos::client::run(args).await,
-        Command::Completions(args) => man::completions(&args, &command_line()),
+        Command::Completions(args) => man::print_completions(&args, &build_clap_command()),
         Command::Config(args) => config::run(args),
         Command::Demo(args) => demo::run(args, report).await,
         Command::Dev(args) => dev::run(args, report).await,
@@ -130,7 +130,7 @@ async fn dispatch(command: Command, report: Report) -> Result<Exit, Failure> {
         Command::Inspect(args) => inspect::run(args).await,
         Command::Leader(args) => leader::run(args, report).await,
         Command::List(args) => list::run(args).await,
-        Command::Man(args) => man::man(args, command_line()),
+        Command::Man(args) => man::output_man_pages(args, build_clap_command()),
         Command::Members(args) => members::run(args).await,
         Command::Nodes(args) => nodes::run(args, report).await,
         Command::Run(args) => run::run(args, report).await,

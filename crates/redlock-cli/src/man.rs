@@ -36,8 +36,11 @@ pub(crate) struct ManArgs {
     directory: Option<PathBuf>,
 }
 
-pub(crate) fn completions(args: &CompletionsArgs, command: &Command) -> Result<Exit, Failure> {
-    let mut command = visible(command);
+pub(crate) fn print_completions(
+    args: &CompletionsArgs,
+    command: &Command,
+) -> Result<Exit, Failure> {
+    let mut command = without_hidden_subcommands(command);
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "redlock", &mut script);
     output::print(&String::from_utf8_lossy(&script))?;
@@ -46,7 +49,7 @@ pub(crate) fn completions(args: &CompletionsArgs, command: &Command) -> Result<E
 
 /// Returns a copy of `command` without its hidden subcommands, which the completion generator would
 /// otherwise include.
-fn visible(command: &Command) -> Command {
+fn without_hidden_subcommands(command: &Command) -> Command {
     let shown = command
         .get_subcommands()
         .filter(|one| !one.is_hide_set())
@@ -57,12 +60,12 @@ fn visible(command: &Command) -> Command {
         .subcommands(shown)
 }
 
-pub(crate) fn man(args: ManArgs, command: Command) -> Result<Exit, Failure> {
+pub(crate) fn output_man_pages(args: ManArgs, command: Command) -> Result<Exit, Failure> {
     let ManArgs {
         subcommand,
         directory,
     } = args;
-    let mut command = without_help(command);
+    let mut command = without_help_subcommands(command);
     if let Some(directory) = directory {
         fs::create_dir_all(&directory).map_err(Failure::refused("make the directory"))?;
         clap_mangen::generate_to(command, directory)
@@ -88,8 +91,8 @@ pub(crate) fn man(args: ManArgs, command: Command) -> Result<Exit, Failure> {
 }
 
 /// Removes the `help` subcommands, which have no pages of their own.
-fn without_help(command: Command) -> Command {
+fn without_help_subcommands(command: Command) -> Command {
     command
         .disable_help_subcommand(true)
-        .mut_subcommands(without_help)
+        .mut_subcommands(without_help_subcommands)
 }

@@ -9,8 +9,10 @@ use redlock_console::{Exit, Failure};
 use redlock_quorum::{ChangeProgress, ListInUse, NodeFailure, NodeStatus, Settings};
 use serde_json::{Value, json};
 
-use crate::node_lists::{self, OtherListClients, PossiblyMovedNodes, display_list, state};
-use crate::node_report::{affects_only_new_clients, are_quorum};
+use crate::node_lists::{
+    self, OtherListClients, PossiblyMovedNodes, format_node_list, list_state_label,
+};
+use crate::node_report::{affects_only_new_clients, form_quorum};
 use crate::run::conflicting_lists::{self, ConflictingList};
 
 const ABOUT: &str = "\
@@ -49,34 +51,37 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     // The survey ensures that every node has been contacted and observed.
     redlock.survey().await;
     let nodes = redlock.nodes();
-    let stage = Stage::of(&nodes, &settings);
-    let others = if matches!(stage, Stage::Hindered { .. } | Stage::Divided { .. }) {
+    let stage = ChangeStage::of(&nodes, &settings);
+    let others = if matches!(
+        stage,
+        ChangeStage::Blocked { .. } | ChangeStage::ConflictingLists { .. }
+    ) {
         OtherListClients::from_client_lists(&redlock.clients().await)
     } else {
         OtherListClients::Named(BTreeSet::new())
     };
     let next = stage.next_step(&nodes, &others);
     let as_text = |medium: Medium| {
-        let table = node_lists::table(&nodes).render(medium);
+        let table = node_lists::node_list_table(&nodes).render(medium);
         let next = medium.paragraph(stage.name(), stage.tone(), &next);
         format!("{table}\n{next}\n")
     };
     format.print(|| as_json(&nodes, &stage, &next, &others), as_text)?;
     Ok(match stage {
-        Stage::Steady | Stage::Done => Exit::SUCCESS,
-        Stage::NoVotes
-        | Stage::Divided { .. }
-        | Stage::Hindered { .. }
-        | Stage::Waiting
-        | Stage::TooEarly
-        | Stage::TooLate => Exit::UNCLEAN,
-        Stage::NoQuorum => Exit::NO_QUORUM,
+        ChangeStage::Steady | ChangeStage::Done => Exit::SUCCESS,
+        ChangeStage::NoVotes
+        | ChangeStage::ConflictingLists { .. }
+        | ChangeStage::Blocked { .. }
+        | ChangeStage::ClosingOldList
+        | ChangeStage::NewListNotActive
+        | ChangeStage::ListRetired => Exit::UNCLEAN,
+        ChangeStage::NoQuorum => Exit::NO_QUORUM,
     })
 }
 
 /// The progress of a membership change, from this client's point of view.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Stage {
+enum ChangeStage {
     /// Too few nodes replied to determine the stage.
     NoQuorum,
     /// This client has a single node list, and a quorum of its nodes vote.
@@ -84,42 +89,42 @@ enum Stage {
     /// This client has a single node list, and too few of its nodes vote.
     NoVotes,
     /// This client has a single node list, and other clients use the conflicting lists in `others`.
-    Divided { others: Vec<ConflictingList> },
+    ConflictingLists { others: Vec<ConflictingList> },
     /// The change is blocked until the clients that use `lists` are restarted with both lists.
-    Hindered { lists: Vec<String> },
+    Blocked { lists: Vec<String> },
     /// The old node list is being closed.
-    Waiting,
+    ClosingOldList,
     /// The change is complete: clients that have only the new list get votes.
     Done,
     /// This client has only the new list, which gets no votes yet.
-    TooEarly,
+    NewListNotActive,
     /// This client has a node list that has been retired.
-    TooLate,
+    ListRetired,
 }
 
-impl Stage {
+impl ChangeStage {
     fn of(nodes: &[NodeStatus], settings: &Settings) -> Self {
         let fails =
             |failure: &NodeFailure| nodes.iter().any(|node| node.failure() == Some(failure));
         if fails(&NodeFailure::NodesNotYetInUse) {
-            return Self::TooEarly;
+            return Self::NewListNotActive;
         }
         if fails(&NodeFailure::NodesGivenUp) {
-            return Self::TooLate;
+            return Self::ListRetired;
         }
-        if !are_quorum(nodes, settings, NodeStatus::is_connected) {
+        if !form_quorum(nodes, settings, NodeStatus::is_connected) {
             return Self::NoQuorum;
         }
         if !settings.changes_nodes() {
             let votes = |node: &NodeStatus| node.failure().is_none_or(affects_only_new_clients);
-            let others = conflicting_lists::in_use(nodes, settings);
+            let others = conflicting_lists::active_conflicting_lists(nodes, settings);
             let is_in_dispute = fails(&NodeFailure::NodesInDispute) && !others.is_empty();
-            return if !are_quorum(nodes, settings, votes) && !is_in_dispute {
+            return if !form_quorum(nodes, settings, votes) && !is_in_dispute {
                 Self::NoVotes
             } else if others.is_empty() {
                 Self::Steady
             } else {
-                Self::Divided { others }
+                Self::ConflictingLists { others }
             };
         }
         let all = || nodes.iter().flat_map(NodeStatus::lists);
@@ -152,9 +157,9 @@ impl Stage {
         let lists: BTreeSet<_> = hindering.map(|list| list.list.clone()).collect();
         let lists = Vec::from_iter(lists);
         if lists.is_empty() {
-            Self::Waiting
+            Self::ClosingOldList
         } else {
-            Self::Hindered { lists }
+            Self::Blocked { lists }
         }
     }
 
@@ -163,24 +168,24 @@ impl Stage {
             Self::NoQuorum => "no quorum",
             Self::Steady => "steady",
             Self::NoVotes => "no votes",
-            Self::Divided { .. } => "divided",
-            Self::Hindered { .. } => "hindered",
-            Self::Waiting => "waiting",
+            Self::ConflictingLists { .. } => "divided",
+            Self::Blocked { .. } => "hindered",
+            Self::ClosingOldList => "waiting",
             Self::Done => "done",
-            Self::TooEarly => "too early",
-            Self::TooLate => "too late",
+            Self::NewListNotActive => "too early",
+            Self::ListRetired => "too late",
         }
     }
 
     fn tone(&self) -> Tone {
         match self {
             Self::Steady | Self::Done => Tone::Good,
-            Self::Hindered { .. } | Self::Waiting => Tone::Doubtful,
+            Self::Blocked { .. } | Self::ClosingOldList => Tone::Doubtful,
             Self::NoQuorum
             | Self::NoVotes
-            | Self::Divided { .. }
-            | Self::TooEarly
-            | Self::TooLate => Tone::Bad,
+            | Self::ConflictingLists { .. }
+            | Self::NewListNotActive
+            | Self::ListRetired => Tone::Bad,
         }
     }
 
@@ -196,9 +201,9 @@ impl Stage {
                          and restart the clients one by one."
                     .to_owned(),
             },
-            Self::Divided { others: lists } => {
+            Self::ConflictingLists { others: lists } => {
                 let conflicts = lists.iter().map(|other| {
-                    format!("Other clients use {}. {}", display_list(&other.list, nodes), other.advice())
+                    format!("Other clients use {}. {}", format_node_list(&other.list, nodes), other.advice())
                 });
                 let conflicts = conflicts.collect::<Vec<_>>().join(" ");
                 if lists.iter().any(|other| other.keeps_ours_out) {
@@ -210,41 +215,46 @@ impl Stage {
                     others.describe()
                 )
             }
-            Self::Hindered { lists } => format!(
+            Self::Blocked { lists } => format!(
                 "Give both lists to the clients that use {} alone, and restart them, or wait until their leases are over. {}",
                 lists
                     .iter()
-                    .map(|list| display_list(list, nodes))
+                    .map(|list| format_node_list(list, nodes))
                     .collect::<Vec<_>>()
                     .join("; or "),
                 others.describe()
             ),
-            Self::Waiting => "Wait for the longest lease and a few seconds, with at least one client of both lists \
+            Self::ClosingOldList => "Wait for the longest lease and a few seconds, with at least one client of both lists \
                               running: the clients close the former list by themselves."
                 .to_owned(),
             Self::Done => "Wait until `redlock list` shows no lock that --hold-at-least has left before now, because clients of \
                            the next list alone may take it again. Then give every client the next list as its nodes, without \
                            next_nodes, and restart the clients one by one. Then the former nodes can be switched off."
                 .to_owned(),
-            Self::TooEarly => "Name both lists, the former as nodes and this one as next_nodes, until this command says \
+            Self::NewListNotActive => "Name both lists, the former as nodes and this one as next_nodes, until this command says \
                                that the next one is enough."
                 .to_owned(),
-            Self::TooLate => "Name the nodes that the other clients use now. To return to this list, change to it: name \
+            Self::ListRetired => "Name the nodes that the other clients use now. To return to this list, change to it: name \
                               theirs as nodes and this one as next_nodes."
                 .to_owned(),
         }
     }
 }
 
-fn as_json(nodes: &[NodeStatus], stage: &Stage, next: &str, others: &OtherListClients) -> Value {
+fn as_json(
+    nodes: &[NodeStatus],
+    stage: &ChangeStage,
+    next: &str,
+    others: &OtherListClients,
+) -> Value {
     let list = |list: &ListInUse| {
         json!({
             "list": list.list,
-            "names": display_list(&list.list, nodes),
+            "names": format_node_list(&list.list, nodes),
             "ours": list.is_ours,
             "begun_s": list.begun.as_secs_f64(),
             "announced_s": list.announced.as_secs_f64(),
-            "state": state(list).0,
+            "state": list_state_label(list).0,
             "hinders": list.hinders_ours,
         })
     };

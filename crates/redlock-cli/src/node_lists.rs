@@ -10,16 +10,16 @@ use redlock_quorum::{ChangeProgress, ListInUse, NodeFailure, NodeResult, NodeSta
 const UNKNOWN_NODE: &str = "one that is none of yours, id";
 
 /// Builds a table with one row for each node list in each node's record.
-pub(crate) fn table(nodes: &[NodeStatus]) -> Table {
+pub(crate) fn node_list_table(nodes: &[NodeStatus]) -> Table {
     let mut table = Table::new(&["NODE", "LIST", "SINCE", "SEEN", "STATE"]);
     for node in nodes {
         for list in node.lists() {
-            let (state, tone) = state(list);
+            let (state, tone) = list_state_label(list);
             table.row(vec![
                 plain(&node.name()),
-                plain(&display_list(&list.list, nodes)),
-                plain(&ago(list.begun)),
-                plain(&ago(list.announced)),
+                plain(&format_node_list(&list.list, nodes)),
+                plain(&format_time_ago(list.begun)),
+                plain(&format_time_ago(list.announced)),
                 (state.to_owned(), tone),
             ]);
         }
@@ -35,11 +35,11 @@ pub(crate) fn table(nodes: &[NodeStatus]) -> Table {
     table
 }
 
-fn ago(duration: Duration) -> String {
+fn format_time_ago(duration: Duration) -> String {
     format!("{} ago", short(duration))
 }
 
-pub(crate) fn state(list: &ListInUse) -> (&'static str, Tone) {
+pub(crate) fn list_state_label(list: &ListInUse) -> (&'static str, Tone) {
     match (list.progress, list.may_hold_locks) {
         (Some(ChangeProgress::Done), _) => ("change done", Tone::Good),
         (Some(ChangeProgress::Closed), _) => ("former list closed", Tone::Doubtful),
@@ -78,7 +78,7 @@ impl PossiblyMovedNodes {
     pub(crate) fn description(&self) -> String {
         format!(
             "it may have moved: clients changed their list {}, and gave up a node",
-            ago(self.ago)
+            format_time_ago(self.ago)
         )
     }
 }
@@ -137,8 +137,8 @@ impl OtherListClients {
     }
 }
 
-pub(crate) fn display_list(list: &str, nodes: &[NodeStatus]) -> String {
-    with_names(list, |id| {
+pub(crate) fn format_node_list(list: &str, nodes: &[NodeStatus]) -> String {
+    format_list_with_names(list, |id| {
         nodes
             .iter()
             .find(|node| node.id() == Some(id))
@@ -149,7 +149,10 @@ pub(crate) fn display_list(list: &str, nodes: &[NodeStatus]) -> String {
 /// Formats a node list for display: `2 of ID ID ID` becomes `2 of 3: NAME, NAME, NAME`, using our
 /// names for the nodes that we know. The two sides of a change, `2 of ... > 2 of ...`, are joined
 /// by `then`.
-pub(crate) fn with_names<'a>(list: &str, name: impl Fn(&str) -> Option<&'a str>) -> String {
+pub(crate) fn format_list_with_names<'a>(
+    list: &str,
+    name: impl Fn(&str) -> Option<&'a str>,
+) -> String {
     let side = |side: &str| {
         let Some((quorum, ids)) = side.split_once(" of ") else {
             return side.to_owned();

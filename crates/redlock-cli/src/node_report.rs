@@ -83,7 +83,7 @@ pub(crate) struct ExpiringCertificate {
 
 /// Whether a node votes, or why it does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum VotingState {
     Votes,
     Quarantined(Duration),
     /// The node replies, but its vote does not count.
@@ -93,9 +93,9 @@ pub(crate) enum State {
     Unreachable,
 }
 
-impl State {
+impl VotingState {
     /// Returns the STATE cell of a table row.
-    pub(crate) fn cell(self) -> (String, Tone) {
+    pub(crate) fn table_cell(self) -> (String, Tone) {
         match self {
             Self::Votes => ("votes".to_owned(), Tone::Good),
             Self::Quarantined(left) => (format!("quarantine {}", short(left)), Tone::Doubtful),
@@ -109,8 +109,8 @@ impl State {
 /// A certificate is overdue for renewal when it has less than this time and less than a fifth of
 /// its lifetime left. Certificates are normally renewed earlier: in the last third of their
 /// lifetime, and weeks ahead if they last for months.
-const RENEWED_BEFORE: Duration = Duration::from_secs(14 * 24 * 3600);
-const RENEWED_BEFORE_PART: u32 = 5;
+const RENEWAL_MARGIN: Duration = Duration::from_secs(14 * 24 * 3600);
+const RENEWAL_MARGIN_DIVISOR: u32 = 5;
 
 impl SurveyedNode {
     /// Creates an entry that uses `first` as the baseline for the clock rate.
@@ -122,7 +122,7 @@ impl SurveyedNode {
     }
 
     /// Adds the results of a survey. The node's status is that of the latest survey.
-    pub(crate) fn add(&mut self, survey: &NodeSurvey, node_timeout: Duration) {
+    pub(crate) fn add_survey(&mut self, survey: &NodeSurvey, node_timeout: Duration) {
         let status = survey.status();
         status.name().clone_into(&mut self.name);
         self.id = status.id().map(str::to_owned);
@@ -138,7 +138,7 @@ impl SurveyedNode {
         let now = now();
         let certificates = status.certificates().iter();
         self.expiring = certificates
-            .filter_map(|certificate| ExpiringCertificate::of(certificate, now))
+            .filter_map(|certificate| ExpiringCertificate::if_overdue(certificate, now))
             .min_by_key(|expiring| expiring.left);
         if survey.failure().is_some() {
             return;
@@ -171,27 +171,27 @@ impl SurveyedNode {
         measured.clients = survey.connected_clients().unwrap_or_default();
     }
 
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> VotingState {
         match &self.failure {
             None => match self.pace {
-                VoteTimeliness::InTime | VoteTimeliness::LateAtTimes => State::Votes,
-                VoteTimeliness::TooLate => State::Late,
+                VoteTimeliness::InTime | VoteTimeliness::LateAtTimes => VotingState::Votes,
+                VoteTimeliness::TooLate => VotingState::Late,
             },
-            Some(NodeFailure::Quarantined { left, .. }) => State::Quarantined(*left),
-            Some(failure) if failure.cause() == Some(FailureCause::TooSlow) => State::Late,
+            Some(NodeFailure::Quarantined { left, .. }) => VotingState::Quarantined(*left),
+            Some(failure) if failure.cause() == Some(FailureCause::TooSlow) => VotingState::Late,
             Some(
                 NodeFailure::Connecting
                 | NodeFailure::Unreachable { .. }
                 | NodeFailure::Sentinel { .. }
                 | NodeFailure::NoAnswer { .. }
                 | NodeFailure::ConnectionLost { .. },
-            ) => State::Unreachable,
-            Some(_) => State::Refused,
+            ) => VotingState::Unreachable,
+            Some(_) => VotingState::Refused,
         }
     }
 
-    pub(crate) fn votes(&self) -> bool {
-        self.state() == State::Votes
+    pub(crate) fn is_voting(&self) -> bool {
+        self.state() == VotingState::Votes
     }
 
     /// Returns the addresses that the node's name resolves to on this machine, because the name may
@@ -236,7 +236,7 @@ impl SurveyedNode {
     }
 
     /// Describes whether the node persists every write, for a table cell.
-    pub(crate) fn durability(&self) -> Option<String> {
+    pub(crate) fn describe_durability(&self) -> Option<String> {
         let facts = self.facts.as_ref()?;
         let description = match (self.persistence()?, facts.append_fsync()) {
             (Persistence::Durable, _) => "yes",
@@ -254,7 +254,7 @@ impl SurveyedNode {
     }
 
     /// Returns all vote latency samples. Empty if the node never replied.
-    pub(crate) fn vote_times(&self) -> &[Duration] {
+    pub(crate) fn vote_latency_samples(&self) -> &[Duration] {
         self.measured
             .as_ref()
             .map_or(&[], |measured| &measured.votes)
@@ -262,29 +262,33 @@ impl SurveyedNode {
 
     /// Returns the given percentile of the vote latency, or `None` if the node never replied.
     pub(crate) fn vote_latency(&self, percent: usize) -> Option<Duration> {
-        percentile(self.vote_times().iter().copied(), percent)
+        percentile(self.vote_latency_samples().iter().copied(), percent)
     }
 
     /// Returns the median round-trip time.
-    pub(crate) fn round_trip(&self) -> Option<Duration> {
+    pub(crate) fn median_round_trip(&self) -> Option<Duration> {
         percentile(self.measured.as_ref()?.round_trips.iter().copied(), 50)
     }
 }
 
 /// Adds each node's survey to its entry in `nodes`, and creates missing entries.
-pub(crate) fn add(nodes: &mut Vec<SurveyedNode>, surveys: &[NodeSurvey], node_timeout: Duration) {
+pub(crate) fn add_surveys(
+    nodes: &mut Vec<SurveyedNode>,
+    surveys: &[NodeSurvey],
+    node_timeout: Duration,
+) {
     nodes.resize_with(surveys.len(), SurveyedNode::default);
     for (node, survey) in nodes.iter_mut().zip(surveys) {
-        node.add(survey, node_timeout);
+        node.add_survey(survey, node_timeout);
     }
 }
 
 impl ExpiringCertificate {
-    fn of(certificate: &Certificate, now: SystemTime) -> Option<Self> {
+    fn if_overdue(certificate: &Certificate, now: SystemTime) -> Option<Self> {
         let valid = &certificate.valid;
         let lasts = valid.end.duration_since(valid.start).unwrap_or_default();
         let left = valid.end.duration_since(now).unwrap_or_default();
-        let is_soon = left < RENEWED_BEFORE.min(lasts / RENEWED_BEFORE_PART);
+        let is_soon = left < RENEWAL_MARGIN.min(lasts / RENEWAL_MARGIN_DIVISOR);
         is_soon.then_some(Self {
             is_ours: certificate.is_ours,
             left,
@@ -315,7 +319,11 @@ pub(crate) fn affects_only_new_clients(failure: &NodeFailure) -> bool {
 }
 
 /// Whether the nodes for which `counts` returns true form a quorum.
-pub(crate) fn are_quorum<T>(nodes: &[T], settings: &Settings, counts: impl Fn(&T) -> bool) -> bool {
+pub(crate) fn form_quorum<T>(
+    nodes: &[T],
+    settings: &Settings,
+    counts: impl Fn(&T) -> bool,
+) -> bool {
     let counted = nodes.iter().enumerate().filter(|(_, node)| counts(node));
     settings.is_quorum(counted.map(|(number, _)| number))
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use crate::confirm::{self, Change, ChangeArgs, Client, NodeOutcome, Outcome};
-use crate::node_lists::{self, OtherListClients, display_list};
+use crate::node_lists::{self, OtherListClients, format_node_list};
 use crate::run::conflicting_lists::{self, ConflictingList};
 
 const ABOUT: &str = "\
@@ -28,7 +28,7 @@ list is there, nothing is forgotten. A client that is cut off or paused, and use
 seen. If such a client is left, or a lock is held on the replaced server, two clients can hold one lock at the same time.";
 
 /// The longest interval at which a running client announces its node list.
-const ANNOUNCED_EVERY: Duration = Duration::from_secs(4);
+const ANNOUNCE_INTERVAL_MAX: Duration = Duration::from_secs(4);
 /// How often to check whether a conflicting node list is still being announced.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -71,7 +71,7 @@ impl Change for Forget {
     const QUESTION: &'static str = "Forget what clients have announced?";
     const DECLINED: &'static str = "nothing was forgotten";
 
-    async fn look(&self, client: &Client) -> Result<Announcements, Failure> {
+    async fn read_state(&self, client: &Client) -> Result<Announcements, Failure> {
         // The survey ensures that every node has been contacted.
         client.redlock.survey().await;
         // A client that has just exited still appears active, so wait for its announcement to age.
@@ -80,11 +80,11 @@ impl Change for Forget {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(ANNOUNCED_EVERY * 2, are_gone).await.is_err() {
+        if timeout(ANNOUNCE_INTERVAL_MAX * 2, are_gone).await.is_err() {
             let nodes = client.redlock.nodes();
             if let Some(other) = active_conflicting_list(&nodes, &client.settings) {
                 return Err(Failure::OthersThere {
-                    list: display_list(&other.list, &nodes),
+                    list: format_node_list(&other.list, &nodes),
                     advice: other.advice(),
                     clients: OtherListClients::from_client_lists(&client.redlock.clients().await)
                         .describe(),
@@ -97,11 +97,11 @@ impl Change for Forget {
         })
     }
 
-    fn explain(&self, client: &Client, before: &Announcements) -> Option<String> {
+    fn describe_change(&self, client: &Client, before: &Announcements) -> Option<String> {
         Some(prompt_text(before, client.settings.max_ttl()))
     }
 
-    fn is_still_meant(&self, shown: &Announcements, now: &Announcements) -> bool {
+    fn is_confirmation_still_valid(&self, shown: &Announcements, now: &Announcements) -> bool {
         let is_new = |(shown, now): (&NodeStatus, &NodeStatus)| {
             matches!(now.other_clients(), OtherClients::Different(_))
                 && now.other_clients() != shown.other_clients()
@@ -116,7 +116,7 @@ impl Change for Forget {
         let results = client.redlock.dangerous_forget_clients().await;
         let forgotten = results.iter().filter(|node| node.result().is_ok()).count();
         Ok(Outcome {
-            nodes: results.iter().map(outcome).collect(),
+            nodes: results.iter().map(node_outcome).collect(),
             conclusion: format!(
                 "{forgotten} of {} nodes have forgotten it",
                 settings.nodes()
@@ -135,9 +135,9 @@ impl Change for Forget {
 fn active_conflicting_list(nodes: &[NodeStatus], settings: &Settings) -> Option<ConflictingList> {
     let is_there = |other: &ConflictingList| {
         let mut lists = nodes.iter().flat_map(NodeStatus::lists);
-        lists.any(|list| list.list == other.list && list.announced <= ANNOUNCED_EVERY)
+        lists.any(|list| list.list == other.list && list.announced <= ANNOUNCE_INTERVAL_MAX)
     };
-    conflicting_lists::in_use(nodes, settings)
+    conflicting_lists::active_conflicting_lists(nodes, settings)
         .into_iter()
         .find(is_there)
 }
@@ -149,7 +149,7 @@ fn prompt_text(before: &Announcements, ours: Duration) -> String {
         longest_max_ttl: longest,
     } = before;
     let medium = Medium::of_stderr();
-    let mut text = node_lists::table(nodes).render(medium);
+    let mut text = node_lists::node_list_table(nodes).render(medium);
     if *longest > ours {
         let _ = writeln!(
             text,
@@ -162,7 +162,7 @@ fn prompt_text(before: &Announcements, ours: Duration) -> String {
     text
 }
 
-fn outcome(node: &NodeResult<()>) -> NodeOutcome {
+fn node_outcome(node: &NodeResult<()>) -> NodeOutcome {
     let (word, tone, details) = match node.result() {
         Ok(()) => ("forgotten", Tone::Good, String::new()),
         Err(failure) => (

@@ -14,7 +14,7 @@ const CLEAR: &str = "\r\u{1b}[K";
 
 /// Shows a progress bar until `duration` has elapsed. `done` supplies the status text after the
 /// bar. Cancel safe.
-pub(crate) async fn show_for(duration: Duration, report: Report, done: impl Fn() -> String) {
+pub(crate) async fn show_bar_for(duration: Duration, report: Report, done: impl Fn() -> String) {
     let is_shown = report == Report::Speaking && io::stderr().is_terminal();
     let bar = is_shown.then(|| Bar);
     let began = clock::now();
@@ -25,7 +25,7 @@ pub(crate) async fn show_for(duration: Duration, report: Report, done: impl Fn()
         .filter(|left| !left.is_zero())
     {
         if let Some(bar) = &bar {
-            bar.draw(&line(clock::since(began), duration, &done()));
+            bar.draw(&format_bar_line(clock::since(began), duration, &done()));
         }
         tokio::select! {
             _ = frames.tick() => {}
@@ -55,7 +55,7 @@ impl Drop for Bar {
     }
 }
 
-fn line(elapsed: Duration, duration: Duration, done: &str) -> String {
+fn format_bar_line(elapsed: Duration, duration: Duration, done: &str) -> String {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,

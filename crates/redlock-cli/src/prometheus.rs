@@ -8,7 +8,7 @@ pub(crate) fn write_gauge_header(text: &mut String, name: &str, help: &str) {
 }
 
 /// Escapes a label value.
-pub(crate) fn escaped(label: &str) -> String {
+pub(crate) fn escape_label_value(label: &str) -> String {
     label
         .replace('\\', r"\\")
         .replace('"', "\\\"")

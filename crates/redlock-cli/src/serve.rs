@@ -47,7 +47,7 @@ pub(crate) struct Args {
     nodes: NodeArgs,
     /// Address and port. A port alone is that of `localhost`, by IPv4 and IPv6; `:PORT` is that of all
     /// addresses. Those that other machines reach need a password.
-    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:6379", value_parser = address)]
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:6379", value_parser = parse_listen_address)]
     listen: SocketAddr,
     /// The longest time for which a client may take a lock, and the time of a lock for which it gives none.
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = duration)]
@@ -66,12 +66,12 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
     /// Where Prometheus reads metrics.
-    #[arg(long, value_name = "ADDRESS:PORT", value_parser = address)]
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_listen_address)]
     metrics: Option<SocketAddr>,
 }
 
 pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
-    let mut options = options(&args)?;
+    let mut options = server_options(&args)?;
     let Args {
         nodes,
         listen,
@@ -79,7 +79,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         metrics,
         ..
     } = args;
-    // Each request brings its own TTL, but the default `ttl` must still not exceed `max_ttl`.
+    // Each request brings its own TTL, but the default `ttl` must still not exceed `judge_max_ttl`.
     let flag = |ttl: Duration| format!("{}ms", ttl.as_millis());
     let builder = nodes.builder().flag("--max-ttl", "max_ttl", &flag(max_ttl));
     // No client of this server can read a fencing token.
@@ -139,7 +139,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     };
     left.extend(left_by_other);
     if !left.is_empty() {
-        let names = names(&left);
+        let names = format_lock_names(&left);
         report.notice(format_args!(
             "too few nodes answer. Waits for them for up to {SHUTDOWN_TIMEOUT:?}, to release locks that nobody has: {names}"
         ));
@@ -162,7 +162,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     Ok(Exit::SUCCESS)
 }
 
-fn names(names: &BTreeSet<String>) -> String {
+fn format_lock_names(names: &BTreeSet<String>) -> String {
     let shown = names
         .iter()
         .take(NAMES_SHOWN)
@@ -175,7 +175,7 @@ fn names(names: &BTreeSet<String>) -> String {
 }
 
 /// Parses a listen address: `IP:PORT`, `localhost:PORT`, `:PORT` or `PORT`.
-fn address(text: &str) -> Result<SocketAddr, String> {
+fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
     let (host, port) = text.rsplit_once(':').unwrap_or(("localhost", text));
     let ip = match host {
         "localhost" => Some(Ipv4Addr::LOCALHOST),
@@ -189,7 +189,7 @@ fn address(text: &str) -> Result<SocketAddr, String> {
     address.ok_or_else(|| "must be like 127.0.0.1:6390, localhost:6390, :6390 or 6390".to_owned())
 }
 
-fn options(args: &Args) -> Result<Options, Failure> {
+fn server_options(args: &Args) -> Result<Options, Failure> {
     if !args.listen.ip().is_loopback() && args.password_file.is_none() && !args.without_password {
         return Err(Failure::Usage(
             "--listen names an address that other machines reach: give --password-file FILE, or --without-password if \
@@ -198,7 +198,11 @@ fn options(args: &Args) -> Result<Options, Failure> {
     }
     let mut options = Options::default();
     options.max_ttl = args.max_ttl;
-    options.password = args.password_file.as_deref().map(password).transpose()?;
+    options.password = args
+        .password_file
+        .as_deref()
+        .map(read_password)
+        .transpose()?;
     if let (Some(cert), Some(key)) = (&args.tls_cert, &args.tls_key) {
         options.tls = Some(
             Tls::from_files(cert, key).map_err(Failure::refused("use --tls-cert and --tls-key"))?,
@@ -208,7 +212,7 @@ fn options(args: &Args) -> Result<Options, Failure> {
 }
 
 /// Reads the password from the first line of `file`.
-fn password(file: &Path) -> Result<String, Failure> {
+fn read_password(file: &Path) -> Result<String, Failure> {
     let text = fs::read_to_string(file).map_err(Failure::refused("read --password-file"))?;
     let password = text.lines().next().unwrap_or_default();
     if password.is_empty() {

@@ -7,13 +7,13 @@ use jiff::{Timestamp, Zoned};
 
 /// Formats a time as `02:04`, or as `2026-12-23 02:04` if it is not today. Uses the local time
 /// zone, as cron does.
-pub(crate) fn local_time(moment: SystemTime) -> String {
+pub(crate) fn format_local_time(moment: SystemTime) -> String {
     format_in_zone(moment, now(), &TimeZone::system())
 }
 
 /// Formats a local time with seconds, as `02:04:11`.
-pub(crate) fn local_time_with_seconds(moment: SystemTime) -> String {
-    let moment = local(moment, &TimeZone::system());
+pub(crate) fn format_local_time_with_seconds(moment: SystemTime) -> String {
+    let moment = to_zoned(moment, &TimeZone::system());
     moment.strftime("%H:%M:%S").to_string()
 }
 
@@ -33,13 +33,13 @@ pub(crate) fn unix_ms(moment: SystemTime) -> u64 {
 }
 
 fn format_in_zone(moment: SystemTime, now: SystemTime, zone: &TimeZone) -> String {
-    let moment = local(moment, zone);
-    let is_today = moment.date() == local(now, zone).date();
+    let moment = to_zoned(moment, zone);
+    let is_today = moment.date() == to_zoned(now, zone).date();
     let format = if is_today { "%H:%M" } else { "%Y-%m-%d %H:%M" };
     moment.strftime(format).to_string()
 }
 
-fn local(moment: SystemTime, zone: &TimeZone) -> Zoned {
+fn to_zoned(moment: SystemTime, zone: &TimeZone) -> Zoned {
     let moment = Timestamp::try_from(moment).unwrap_or_default();
     moment.to_zoned(zone.clone())
 }

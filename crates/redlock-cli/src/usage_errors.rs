@@ -13,14 +13,14 @@ use crate::Cli;
 
 /// Prints clap's message and returns the exit code: 0 for help and version, and 64 instead of
 /// clap's 2 for a usage error.
-pub(crate) fn report(error: &clap::Error) -> ExitCode {
+pub(crate) fn report_clap_error(error: &clap::Error) -> ExitCode {
     let exit = if error.use_stderr() {
         Exit::USAGE
     } else {
         Exit::SUCCESS
     };
     let arguments: Vec<OsString> = env::args_os().skip(1).collect();
-    match without_passwords(error, &arguments) {
+    match masked_error_message(error, &arguments) {
         Some(text) => {
             stderr::say(text.into_bytes());
             stderr::flush();
@@ -40,7 +40,7 @@ pub(crate) fn report(error: &clap::Error) -> ExitCode {
 
 /// Returns clap's message with passwords masked, because it quotes the invalid argument. `None` if
 /// the message contains no password.
-fn without_passwords(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
+fn masked_error_message(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
     let text = error.to_string();
     let arguments = arguments.iter().map(|argument| argument.to_string_lossy());
     let masked = arguments.fold(text.clone(), |text, argument| {
@@ -84,10 +84,14 @@ fn suggest_missing_dashes(error: &clap::Error, arguments: Vec<OsString>) -> Opti
         [line] if line.contains(' ') => "sh -c ",
         _ => "",
     };
-    Some(format!("{} -- {shell}{}", quoted(before), quoted(command)))
+    Some(format!(
+        "{} -- {shell}{}",
+        quote_words(before),
+        quote_words(command)
+    ))
 }
 
-fn quoted(words: &[String]) -> String {
+fn quote_words(words: &[String]) -> String {
     words
         .iter()
         .map(|word| quote(&mask_passwords(word)))

@@ -17,7 +17,7 @@ use crate::node_report::{self, SurveyedNode};
 use crate::time_format;
 
 /// The pause between refreshes: long enough to read a screen, and to survey distant nodes.
-const PERIOD: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, clap::Args)]
 pub(crate) struct WatchArgs {
@@ -34,7 +34,7 @@ pub(crate) trait View {
 }
 
 impl WatchArgs {
-    pub(crate) async fn show<V: View>(
+    pub(crate) async fn show_once_or_watch<V: View>(
         self,
         format: Format,
         read_view: impl AsyncFn() -> Result<V, Failure>,
@@ -52,10 +52,14 @@ impl WatchArgs {
     }
 
     /// Surveys the nodes for the status table below the locks. Returns no nodes without `--watch`.
-    pub(crate) async fn nodes(self, redlock: &Redlock, settings: &Settings) -> Vec<SurveyedNode> {
+    pub(crate) async fn survey_if_watching(
+        self,
+        redlock: &Redlock,
+        settings: &Settings,
+    ) -> Vec<SurveyedNode> {
         let mut nodes = Vec::new();
         if self.watch {
-            node_report::add(&mut nodes, &redlock.survey().await, settings.node_timeout());
+            node_report::add_surveys(&mut nodes, &redlock.survey().await, settings.node_timeout());
         }
         nodes
     }
@@ -71,8 +75,8 @@ pub(crate) fn node_table(nodes: &[SurveyedNode], medium: Medium) -> String {
         let write = node.measured.as_ref().and_then(|measured| measured.write);
         table.row(vec![
             output::plain(&node.name),
-            node.state().cell(),
-            known(node.round_trip().map(short)),
+            node.state().table_cell(),
+            known(node.median_round_trip().map(short)),
             known(write.map(short)),
         ]);
     }
@@ -92,38 +96,41 @@ async fn refresh_loop<V: View>(
             (false, Medium::Pipe) => format!("{}\n", view.as_text(Medium::Pipe)),
             (false, medium @ Medium::Terminal { width, .. }) => {
                 let rows = tcgetwinsize(io::stdout()).map_or(0, |size| usize::from(size.ws_row));
-                let text = format!("{}\n{}", heading(), view.as_text(medium));
+                let text = format!("{}\n{}", refresh_heading(), view.as_text(medium));
                 // Scroll the terminal's previous content into its scrollback.
                 let space = if is_first {
                     "\n".repeat(rows)
                 } else {
                     String::new()
                 };
-                space + &screen(&text, width, rows)
+                space + &render_screen(&text, width, rows)
             }
         };
         is_first = false;
         if !output::print_on(&text)? {
             return Ok(view.exit());
         }
-        sleep(PERIOD).await;
+        sleep(REFRESH_INTERVAL).await;
     }
 }
 
-fn heading() -> String {
-    let time = time_format::local_time_with_seconds(time_format::now());
-    format!("{time}, every {}; Ctrl-C ends it\n", setting(PERIOD))
+fn refresh_heading() -> String {
+    let time = time_format::format_local_time_with_seconds(time_format::now());
+    format!(
+        "{time}, every {}; Ctrl-C ends it\n",
+        setting(REFRESH_INTERVAL)
+    )
 }
 
 /// The height that is assumed if the terminal does not report one.
-const ROWS: usize = 24;
+const DEFAULT_ROWS: usize = 24;
 
 /// Returns the output that draws `text` over the previous screen without flicker. If the text does
 /// not fit, its middle is omitted, because a table starts with the important rows and the verdict
 /// comes last.
-fn screen(text: &str, width: usize, rows: usize) -> String {
+fn render_screen(text: &str, width: usize, rows: usize) -> String {
     // The last row is reserved for the cursor.
-    let room = if rows == 0 { ROWS } else { rows } - 1;
+    let room = if rows == 0 { DEFAULT_ROWS } else { rows } - 1;
     let height = |line: &str| visible_width(line).div_ceil(width).max(1);
     let lines: Vec<&str> = text.lines().collect();
     let mut first = lines_that_fit(lines.iter().map(|line| height(line)), room);
@@ -137,20 +144,20 @@ fn screen(text: &str, width: usize, rows: usize) -> String {
     let left_out = lines.len() - first - last;
     let mut screen = "\u{1b}[H".to_owned();
     for line in &lines[..first] {
-        screen += &overwrite_line(line, width);
+        screen += &with_erase_to_row_end(line, width);
     }
     if left_out > 0 {
         let _ = writeln!(screen, "... {left_out} lines ...\u{1b}[K");
     }
     for line in &lines[lines.len() - last..] {
-        screen += &overwrite_line(line, width);
+        screen += &with_erase_to_row_end(line, width);
     }
     screen + "\u{1b}[J"
 }
 
 /// Returns `line` followed by the sequence that erases the rest of its row. A line that fills its
 /// row gets no such sequence: the cursor stays on the last character, which xterm would erase.
-fn overwrite_line(line: &str, width: usize) -> String {
+fn with_erase_to_row_end(line: &str, width: usize) -> String {
     if !line.is_empty() && visible_width(line).is_multiple_of(width) {
         format!("{line}\n")
     } else {

@@ -26,13 +26,13 @@ pub enum Failure {
     #[error("{0}")]
     Usage(&'static str),
     /// A setting, key or URL is invalid. Holds at least one error.
-    #[error("{}", settings_text(.0))]
+    #[error("{}", format_settings_errors(.0))]
     Settings(Vec<SettingsError>),
     /// The settings are invalid, and one of the errors is a `--ttl` above `max_ttl`.
-    #[error("{}; --max-ttl or --set max_ttl=... raises the bound, which should be the same for all clients", settings_text(.0))]
+    #[error("{}; --max-ttl or --set max_ttl=... raises the bound, which should be the same for all clients", format_settings_errors(.0))]
     TtlTooLong(Vec<SettingsError>),
     /// The lock was not acquired.
-    #[error("{}", lock_text(.0))]
+    #[error("{}", format_lock_error(.0))]
     Lock(#[from] LockError),
     /// Another owner holds the lock.
     #[error("{text}")]
@@ -68,7 +68,7 @@ pub enum Failure {
         exit: Exit,
     },
     /// Other clients use these nodes together with other nodes, or with another quorum.
-    #[error("{}", other_lists_text(.nodes, .clients))]
+    #[error("{}", format_other_lists_error(.nodes, .clients))]
     OtherLists {
         /// The names of the nodes that have recorded such clients.
         nodes: Vec<String>,
@@ -99,7 +99,7 @@ pub enum Failure {
         clients: String,
     },
     /// The lock was lost while the command ran. The command has ended.
-    #[error("{}", lost_text(key, *command, loss.as_deref()))]
+    #[error("{}", format_lock_lost(key, *command, loss.as_deref()))]
     LockLost {
         /// The lock's name.
         key: String,
@@ -207,7 +207,7 @@ fn are_nodes_missing(mistakes: &[SettingsError]) -> bool {
     matches!(mistakes, [SettingsError::NoNodes])
 }
 
-fn settings_text(mistakes: &[SettingsError]) -> String {
+fn format_settings_errors(mistakes: &[SettingsError]) -> String {
     if are_nodes_missing(mistakes) {
         return NO_NODES.to_owned();
     }
@@ -238,7 +238,7 @@ fn lock_error_exit(error: &LockError) -> Exit {
     }
 }
 
-fn lock_text(error: &LockError) -> String {
+fn format_lock_error(error: &LockError) -> String {
     let waited = if let LockError::Timeout { max_wait, .. } = error {
         format!(" after waiting {}", setting(*max_wait))
     } else {
@@ -337,7 +337,7 @@ fn not_found_hint(program: &OsStr, error: &io::Error) -> String {
 /// The maximum length of a script's `#!` line that the kernel reads.
 const FIRST_LINE_MAX: u64 = 256;
 
-fn other_lists_text(nodes: &[String], clients: &str) -> String {
+fn format_other_lists_error(nodes: &[String], clients: &str) -> String {
     let mut text =
         "other clients use these nodes together with other ones, or with another quorum, so their locks and \
                     ours may not exclude each other:"
@@ -351,7 +351,7 @@ fn other_lists_text(nodes: &[String], clients: &str) -> String {
             give each service its own database number, as in redis://host/1. --allow-other-lists runs the command all the same."
 }
 
-fn lost_text(key: &str, command: ExitStatus, loss: Option<&Loss>) -> String {
+fn format_lock_lost(key: &str, command: ExitStatus, loss: Option<&Loss>) -> String {
     if let Some(Loss::MaxHold { max_hold, .. }) = loss {
         return format!(
             "the lock on {key:?} was held for {}, the longest that max_hold allows, and the command was ended; check what it \

@@ -87,7 +87,7 @@ impl Medium {
             return Self::Pipe;
         }
         Self::Terminal {
-            width: width(terminal::size().map_or(0, |(columns, _)| columns)),
+            width: width_or_default(terminal::size().map_or(0, |(columns, _)| columns)),
             colours: Colours::of_environment(),
         }
     }
@@ -159,7 +159,7 @@ impl Medium {
 
 /// Returns the terminal's width, or a default if it reports 0. A terminal whose size was never set
 /// does that, as under `script` or `docker run -t` without a client.
-fn width(columns: u16) -> usize {
+fn width_or_default(columns: u16) -> usize {
     if columns == 0 {
         WIDTH
     } else {
@@ -257,16 +257,18 @@ impl Table {
     /// with the first column repeated.
     pub fn render(&self, medium: Medium) -> String {
         let Medium::Terminal { width, .. } = medium else {
-            return self.as_lines();
+            return self.as_tab_separated();
         };
         let widths: Vec<usize> = (0..self.header.len())
-            .map(|column| self.width(column))
+            .map(|column| self.column_width(column))
             .collect();
-        let blocks = blocks(&widths, width);
+        let blocks = split_into_blocks(&widths, width);
         // Use as few blocks as possible, and balance their widths.
-        let narrowest =
-            (1..width).find(|narrower| self::blocks(&widths, *narrower).len() == blocks.len());
-        let blocks = narrowest.map_or(blocks, |narrower| self::blocks(&widths, narrower));
+        let narrowest = (1..width)
+            .find(|narrower| self::split_into_blocks(&widths, *narrower).len() == blocks.len());
+        let blocks = narrowest.map_or(blocks, |narrower| {
+            self::split_into_blocks(&widths, narrower)
+        });
         let mut text = String::new();
         for (i, columns) in blocks.iter().enumerate() {
             if i > 0 {
@@ -298,7 +300,7 @@ impl Table {
         }
     }
 
-    fn width(&self, column: usize) -> usize {
+    fn column_width(&self, column: usize) -> usize {
         let cells = self.rows.iter().filter_map(|row| row.get(column));
         cells
             .map(|(cell, _)| cell.as_str())
@@ -309,7 +311,7 @@ impl Table {
     }
 
     /// Renders the table as tab-separated lines, for `cut` and `awk`.
-    fn as_lines(&self) -> String {
+    fn as_tab_separated(&self) -> String {
         let mut text = self.header.join("\t") + "\n";
         for row in &self.rows {
             let cells: Vec<_> = row
@@ -324,7 +326,7 @@ impl Table {
 
 /// Splits the columns into blocks that fit into `width`, and returns the column indices of each
 /// block. Every block begins with the first column.
-fn blocks(widths: &[usize], width: usize) -> Vec<Vec<usize>> {
+fn split_into_blocks(widths: &[usize], width: usize) -> Vec<Vec<usize>> {
     let first = widths.first().copied().unwrap_or(0);
     let mut blocks = vec![vec![0]];
     let mut used = first;

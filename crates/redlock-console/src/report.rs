@@ -20,20 +20,20 @@ use crate::stderr::{self, Stderr};
 use crate::{Exit, Failure};
 
 /// Heading in `--help`, so that these options do not mix with each subcommand's own.
-const OUTPUT: &str = "Output";
+const HELP_HEADING: &str = "Output";
 
 /// The log filter without `--verbose`: the events that a waiting user should see anyway.
-const NOTICES: &str =
+const DEFAULT_LOG_FILTER: &str =
     "redlock_quorum::lease::wait=warn,redlock_quorum::config=warn,redlock_serve=info";
 
 /// How much to print.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct ReportArgs {
     /// Say nothing on stderr; the exit code tells.
-    #[arg(short, long, global = true, help_heading = OUTPUT, conflicts_with = "verbose")]
+    #[arg(short, long, global = true, help_heading = HELP_HEADING, conflicts_with = "verbose")]
     quiet: bool,
     /// Log to stderr what the connections and attempts do; -vv for every detail.
-    #[arg(short, long, global = true, help_heading = OUTPUT, action = ArgAction::Count)]
+    #[arg(short, long, global = true, help_heading = HELP_HEADING, action = ArgAction::Count)]
     verbose: u8,
 }
 
@@ -63,8 +63,12 @@ impl ReportArgs {
         let level = match verbose {
             0 if quiet => return Report::Quiet,
             0 => {
-                let notices = tracing_subscriber::fmt().with_env_filter(EnvFilter::new(NOTICES));
-                notices.with_writer(|| Stderr).event_format(Notice).init();
+                let notices =
+                    tracing_subscriber::fmt().with_env_filter(EnvFilter::new(DEFAULT_LOG_FILTER));
+                notices
+                    .with_writer(|| Stderr)
+                    .event_format(NoticeFormatter)
+                    .init();
                 return Report::Speaking;
             }
             1 => "redlock_quorum=debug,redlock=debug",
@@ -88,7 +92,7 @@ impl Report {
         command: impl Future<Output = Result<Exit, Failure>>,
         threads: Threads,
     ) -> ExitCode {
-        let exit = match catch_unwind(AssertUnwindSafe(|| in_runtime(command, threads))) {
+        let exit = match catch_unwind(AssertUnwindSafe(|| run_in_new_runtime(command, threads))) {
             Ok(Ok(exit)) => exit,
             Ok(Err(failure)) if failure.is_silent() => failure.exit(),
             Ok(Err(failure)) => {
@@ -111,13 +115,13 @@ impl Report {
         match self {
             Self::Quiet => {}
             Self::Speaking => {
-                stderr::say(format!("{}\n", as_notice(&text.to_string())).into_bytes());
+                stderr::say(format!("{}\n", format_notice(&text.to_string())).into_bytes());
             }
         }
     }
 }
 
-fn in_runtime(
+fn run_in_new_runtime(
     command: impl Future<Output = Result<Exit, Failure>>,
     threads: Threads,
 ) -> Result<Exit, Failure> {
@@ -138,14 +142,14 @@ fn in_runtime(
     result
 }
 
-fn as_notice(text: &str) -> String {
+fn format_notice(text: &str) -> String {
     Medium::of_stderr().lines("redlock: ", text)
 }
 
 /// Formats a log event as a bare message, like one of the tool's own notices.
-struct Notice;
+struct NoticeFormatter;
 
-impl<S, N> FormatEvent<S, N> for Notice
+impl<S, N> FormatEvent<S, N> for NoticeFormatter
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -156,15 +160,15 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let mut message = Message(String::new());
+        let mut message = MessageVisitor(String::new());
         event.record(&mut message);
-        writeln!(writer, "{}", as_notice(&message.0))
+        writeln!(writer, "{}", format_notice(&message.0))
     }
 }
 
-struct Message(String);
+struct MessageVisitor(String);
 
-impl Visit for Message {
+impl Visit for MessageVisitor {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         if field.name() == "message" {
             self.0 = format!("{value:?}");

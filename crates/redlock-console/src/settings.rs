@@ -17,10 +17,10 @@ const FILE_VARIABLE: &str = "REDLOCK_CONFIG";
 /// Builds the closing section of a subcommand's help: its `examples`, followed by the sources of
 /// settings.
 pub fn after_help(examples: &str) -> String {
-    format!("{examples}\n\n{ENVIRONMENT}")
+    format!("{examples}\n\n{ENVIRONMENT_HELP}")
 }
 
-const ENVIRONMENT: &str = "\
+const ENVIRONMENT_HELP: &str = "\
 Settings, the later ones winning: the file, the environment, --node and --set, the other options.
 
 Environment:
@@ -50,7 +50,7 @@ pub struct NodeArgs {
 
 /// The upper bound of duration options. No lock lasts longer, and larger values could overflow
 /// clock arithmetic.
-const LONGEST: Duration = Duration::from_secs(366 * 24 * 3600);
+const DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// Parses a duration option that is not one of the library's settings.
 ///
@@ -58,7 +58,11 @@ const LONGEST: Duration = Duration::from_secs(366 * 24 * 3600);
 ///
 /// Fails if the text is not a duration, or exceeds 366 days.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    duration_of(text, Duration::ZERO..=LONGEST, "must be at most 366 days")
+    duration_of(
+        text,
+        Duration::ZERO..=DURATION_MAX,
+        "must be at most 366 days",
+    )
 }
 
 /// Parses a duration that must lie within `bounds`.

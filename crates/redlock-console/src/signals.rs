@@ -29,7 +29,7 @@ pub const ALL: &[Signal] = &[
 ];
 
 /// Whether the subcommand has installed its own signal handlers.
-static IS_HEARD: AtomicBool = AtomicBool::new(false);
+static HAS_OWN_HANDLERS: AtomicBool = AtomicBool::new(false);
 
 /// A stream of the signals received since [`listen`](Signals::listen). These signals have handlers,
 /// so their default action does not end the process.
@@ -43,14 +43,16 @@ impl Signals {
     /// that were blocked at startup are unblocked: the parent blocked them for one of its own
     /// threads, and the command must receive them too.
     pub fn listen(wanted: &[Signal]) -> Result<Self, Failure> {
-        IS_HEARD.store(true, Ordering::Relaxed);
-        Self::open(wanted)
+        HAS_OWN_HANDLERS.store(true, Ordering::Relaxed);
+        Self::install_handlers(wanted)
     }
 
-    fn open(wanted: &[Signal]) -> Result<Self, Failure> {
+    fn install_handlers(wanted: &[Signal]) -> Result<Self, Failure> {
         unblock(wanted);
         let ignored = ignored_signals();
-        let heard = wanted.iter().filter(|signal| ignored & bit(**signal) == 0);
+        let heard = wanted
+            .iter()
+            .filter(|signal| ignored & signal_mask_bit(**signal) == 0);
         let listen = |signal: &Signal| {
             Ok((
                 *signal,
@@ -97,10 +99,10 @@ pub(crate) async fn pid1_termination_signal() -> Result<Signal, Failure> {
     if std::process::id() != 1 {
         return pending().await;
     }
-    let mut signals = Signals::open(&ENDING)?;
+    let mut signals = Signals::install_handlers(&ENDING)?;
     loop {
         let signal = signals.next().await;
-        if !IS_HEARD.load(Ordering::Relaxed) {
+        if !HAS_OWN_HANDLERS.load(Ordering::Relaxed) {
             return Ok(signal);
         }
     }
@@ -115,7 +117,7 @@ pub fn unblock(signals: &[Signal]) {
     let _ = known.collect::<SigSet>().thread_unblock();
 }
 
-fn bit(signal: Signal) -> u64 {
+fn signal_mask_bit(signal: Signal) -> u64 {
     1 << (signal.as_raw() - 1)
 }
 
@@ -123,10 +125,10 @@ fn bit(signal: Signal) -> u64 {
 /// signal counts as ignored.
 fn ignored_signals() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    parse_ignored(&status)
+    parse_ignored_mask(&status)
 }
 
-fn parse_ignored(status: &str) -> u64 {
+fn parse_ignored_mask(status: &str) -> u64 {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
         .unwrap_or(0)

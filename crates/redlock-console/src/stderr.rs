@@ -10,19 +10,19 @@ use std::thread;
 use std::time::Duration;
 
 /// The capacity of the writer thread's queue. Further messages are dropped.
-const WAITING_MAX: usize = 1024;
+const QUEUE_CAPACITY: usize = 1024;
 /// How long an exiting process waits for a slow reader. It may wait this long twice: for space in
 /// the queue, and for the queue to be written.
-const FLUSH_LIMIT: Duration = Duration::from_millis(250);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
 const FLUSH_PAUSE: Duration = Duration::from_millis(5);
 const FLUSH_TRIES: u32 = 50;
 
-static TEXTS: OnceLock<SyncSender<Text>> = OnceLock::new();
+static WRITER_QUEUE: OnceLock<SyncSender<WriterMessage>> = OnceLock::new();
 /// Whether logging is enabled. The mutex is held while a line is queued, so that no line is queued
 /// after [`end_log`] has returned.
-static LOG: Mutex<bool> = Mutex::new(true);
+static IS_LOG_ENABLED: Mutex<bool> = Mutex::new(true);
 
-enum Text {
+enum WriterMessage {
     Bytes(Vec<u8>),
     /// A marker that is acknowledged once everything before it has been written.
     Flush(SyncSender<()>),
@@ -34,7 +34,10 @@ pub struct Stderr;
 
 impl Write for Stderr {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if *LOG.lock().unwrap_or_else(PoisonError::into_inner) {
+        if *IS_LOG_ENABLED
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+        {
             say(bytes.to_vec());
         }
         Ok(bytes.len())
@@ -47,51 +50,56 @@ impl Write for Stderr {
 
 /// Queues a message for stderr, and returns immediately.
 pub fn say(bytes: Vec<u8>) {
-    match writer_queue().try_send(Text::Bytes(bytes)) {
+    match writer_queue().try_send(WriterMessage::Bytes(bytes)) {
         // If the queue is full, the message is dropped.
-        Ok(()) | Err(TrySendError::Full(_) | TrySendError::Disconnected(Text::Flush(_))) => {}
+        Ok(())
+        | Err(TrySendError::Full(_) | TrySendError::Disconnected(WriterMessage::Flush(_))) => {}
         // The writer thread could not be started. Write directly: reporting a failure is worth the
         // risk of blocking.
-        Err(TrySendError::Disconnected(Text::Bytes(bytes))) => drop(io::stderr().write_all(&bytes)),
+        Err(TrySendError::Disconnected(WriterMessage::Bytes(bytes))) => {
+            drop(io::stderr().write_all(&bytes))
+        }
     }
 }
 
 /// Discards all further log lines. The client's tasks log until the process exits, and the final
 /// error message should come last.
 pub fn end_log() {
-    *LOG.lock().unwrap_or_else(PoisonError::into_inner) = false;
+    *IS_LOG_ENABLED
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner) = false;
 }
 
 /// Waits until everything has been written, for at most half a second.
 pub fn flush() {
     let (sender, receiver) = sync_channel(1);
     for _ in 0..FLUSH_TRIES {
-        match writer_queue().try_send(Text::Flush(sender.clone())) {
+        match writer_queue().try_send(WriterMessage::Flush(sender.clone())) {
             Ok(()) => break,
             Err(TrySendError::Full(_)) => thread::sleep(FLUSH_PAUSE),
             Err(TrySendError::Disconnected(_)) => return,
         }
     }
-    let _ = receiver.recv_timeout(FLUSH_LIMIT);
+    let _ = receiver.recv_timeout(FLUSH_TIMEOUT);
 }
 
-fn writer_queue() -> &'static SyncSender<Text> {
-    TEXTS.get_or_init(|| {
-        let (sender, receiver) = sync_channel(WAITING_MAX);
+fn writer_queue() -> &'static SyncSender<WriterMessage> {
+    WRITER_QUEUE.get_or_init(|| {
+        let (sender, receiver) = sync_channel(QUEUE_CAPACITY);
         // If the thread cannot be started, the receiver is dropped.
         let _ = thread::Builder::new()
             .name("stderr".to_owned())
-            .spawn(move || write(&receiver));
+            .spawn(move || run_writer(&receiver));
         sender
     })
 }
 
-fn write(texts: &Receiver<Text>) {
+fn run_writer(texts: &Receiver<WriterMessage>) {
     let mut stderr = io::stderr();
     for text in texts {
         match text {
-            Text::Bytes(bytes) => drop(stderr.write_all(&bytes)),
-            Text::Flush(done) => drop(done.send(())),
+            WriterMessage::Bytes(bytes) => drop(stderr.write_all(&bytes)),
+            WriterMessage::Flush(done) => drop(done.send(())),
         }
     }
 }

@@ -58,14 +58,14 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     ));
     tokio::select! {
         _ = signals.next() => {}
-        () = report_deaths(&cluster, report) => {}
+        () = report_server_exits(&cluster, report) => {}
     }
     drop(cluster);
     Ok(Exit::SUCCESS)
 }
 
 /// Reports each server that exits unexpectedly, once. Never returns.
-async fn report_deaths(cluster: &LocalCluster, report: Report) {
+async fn report_server_exits(cluster: &LocalCluster, report: Report) {
     let mut running: Vec<usize> = (0..cluster.len()).collect();
     let mut looks = interval(CHECK_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);

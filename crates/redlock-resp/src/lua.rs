@@ -58,25 +58,25 @@ pub fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
 ///
 /// Lua is out of memory.
 pub fn from_lua(value: &Value) -> mlua::Result<Reply> {
-    from_value(value, DEPTH_MAX)
+    reply_from_value(value, DEPTH_MAX)
 }
 
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "Redis answers nil for all else"
 )]
-fn from_value(value: &Value, depth: usize) -> mlua::Result<Reply> {
+fn reply_from_value(value: &Value, depth: usize) -> mlua::Result<Reply> {
     Ok(match value {
         Value::Boolean(true) => Reply::Int(1),
         Value::Integer(number) => Reply::Int(*number),
         Value::Number(number) => Reply::Int(*number as i64),
         Value::String(text) => Reply::Bulk(text.as_bytes().to_vec()),
-        Value::Table(table) if depth > 0 => from_table(table, depth - 1)?,
+        Value::Table(table) if depth > 0 => reply_from_table(table, depth - 1)?,
         _ => Reply::Nil,
     })
 }
 
-fn from_table(table: &Table, depth: usize) -> mlua::Result<Reply> {
+fn reply_from_table(table: &Table, depth: usize) -> mlua::Result<Reply> {
     if let Value::String(text) = table.raw_get("err")? {
         return Ok(Reply::Error(text.to_string_lossy()));
     }
@@ -84,6 +84,6 @@ fn from_table(table: &Table, depth: usize) -> mlua::Result<Reply> {
         return Ok(Reply::Status(text.to_string_lossy()));
     }
     let items = table.sequence_values::<Value>();
-    let replies = items.map(|item| from_value(&item?, depth));
+    let replies = items.map(|item| reply_from_value(&item?, depth));
     replies.collect::<mlua::Result<_>>().map(Reply::Array)
 }

@@ -171,7 +171,7 @@ fn write_string(kind: char, bytes: &[u8], out: &mut Vec<u8>) {
 fn read(from: &mut impl BufRead, depth: usize) -> io::Result<Reply> {
     let depth = depth
         .checked_sub(1)
-        .ok_or_else(|| invalid("lists are nested too deep"))?;
+        .ok_or_else(|| invalid_data_error("lists are nested too deep"))?;
     let line = read_line(from)?;
     let mut characters = line.chars();
     let kind = characters.next();
@@ -201,7 +201,9 @@ fn read(from: &mut impl BufRead, depth: usize) -> io::Result<Reply> {
             let pairs = std::iter::from_fn(|| items.next().zip(items.next()));
             Ok(Reply::Map(pairs.collect()))
         }
-        Some(_) | None => Err(invalid("the answer is not in the Redis protocol")),
+        Some(_) | None => Err(invalid_data_error(
+            "the answer is not in the Redis protocol",
+        )),
     }
 }
 
@@ -210,7 +212,9 @@ fn read_line(from: &mut impl BufRead) -> io::Result<String> {
     from.take(BYTES_MAX).read_until(b'\n', &mut line)?;
     match line.strip_suffix(b"\r\n") {
         Some(line) => Ok(String::from_utf8_lossy(line).into_owned()),
-        None if line.ends_with(b"\n") => Err(invalid("a line ends without a carriage return")),
+        None if line.ends_with(b"\n") => {
+            Err(invalid_data_error("a line ends without a carriage return"))
+        }
         None => Err(io::ErrorKind::UnexpectedEof.into()),
     }
 }
@@ -235,14 +239,14 @@ fn parse_length(text: &str) -> io::Result<Option<u64>> {
     let length = length.filter(|length| *length <= BYTES_MAX);
     length
         .map(Some)
-        .ok_or_else(|| invalid("a length is negative or too large"))
+        .ok_or_else(|| invalid_data_error("a length is negative or too large"))
 }
 
 fn parse_int(text: &str) -> io::Result<i64> {
-    number(text.as_bytes()).ok_or_else(|| invalid("a number is unreadable"))
+    number(text.as_bytes()).ok_or_else(|| invalid_data_error("a number is unreadable"))
 }
 
-fn invalid(reason: &'static str) -> io::Error {
+fn invalid_data_error(reason: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 

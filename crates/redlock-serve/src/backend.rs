@@ -14,7 +14,8 @@ use crate::log_limit::warn_rate_limited;
 use crate::refusal::Refusal;
 use crate::stale_delete::{LastLock, LastLocks, LockUser};
 use crate::transaction::{
-    Change, HeldLock, LockDraft, Owner, SetCondition, SetOptions, refuse_overwrite, split_command,
+    Change, HeldLock, LockDraft, LockIdentity, SetCondition, SetOptions, refuse_overwrite,
+    split_command,
 };
 use crate::unconfirmed::UnconfirmedReleases;
 use redlock_resp::{Reply, Request};
@@ -29,7 +30,7 @@ const MIN_TTL: Duration = Duration::from_millis(10);
 
 /// The bytes that are percent-encoded when a value is stored, in addition to non-ASCII bytes. `%`
 /// is included so that different values never have the same encoding.
-const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+const PERCENT_ENCODED_BYTES: &AsciiSet = &CONTROLS.add(b'%');
 
 /// The lock backend that all connections share: the quorum client, and the server's own state about
 /// locks.
@@ -41,17 +42,17 @@ pub(crate) struct LockBackend {
     max_ttl: Duration,
     /// Timeout for an operation on the nodes.
     timeout: Duration,
-    last: LastLocks,
-    turns: Arc<AttemptQueues>,
+    last_locks: LastLocks,
+    attempt_queues: Arc<AttemptQueues>,
     pub(crate) unconfirmed: UnconfirmedReleases,
 }
 
 /// A handle to one lock, for the duration of one command.
-pub(crate) struct Lock {
+pub(crate) struct LockHandle {
     client: Client,
     name: String,
     lock: TokenLock,
-    turn: QueueTicket,
+    ticket: QueueTicket,
 }
 
 impl LockBackend {
@@ -60,65 +61,67 @@ impl LockBackend {
             redlock,
             max_ttl,
             timeout,
-            last: LastLocks::default(),
-            turns: Arc::default(),
+            last_locks: LastLocks::default(),
+            attempt_queues: Arc::default(),
             unconfirmed: UnconfirmedReleases::default(),
         }
     }
 }
 
-impl Lock {
+impl LockHandle {
     /// Creates the handle through which a command of `client` acts on the lock `name`.
     ///
     /// # Errors
     ///
     /// `name` is not a valid lock name.
     pub(crate) fn new(client: &Client, name: &[u8]) -> Result<Self, Refusal> {
-        let name = std::str::from_utf8(name)
-            .map_err(|_| Refusal::Lock("the name of a lock must be UTF-8 here".to_owned()))?;
-        let locks = &client.server.locks;
+        let name = std::str::from_utf8(name).map_err(|_| {
+            Refusal::UnsupportedOnQuorum("the name of a lock must be UTF-8 here".to_owned())
+        })?;
+        let locks = &client.server.backend;
         let lock = locks.redlock.token_lock(name);
         Ok(Self {
             client: client.clone(),
             name: name.to_owned(),
-            lock: lock.map_err(|error| Refusal::Lock(error.to_string()))?,
-            turn: locks.turns.join(name, now()),
+            lock: lock.map_err(|error| Refusal::UnsupportedOnQuorum(error.to_string()))?,
+            ticket: locks.attempt_queues.join(name, now()),
         })
     }
 
-    fn locks(&self) -> &LockBackend {
-        &self.client.server.locks
+    fn backend(&self) -> &LockBackend {
+        &self.client.server.backend
     }
 
     /// Returns the last lock of this name that the connection acquired or read.
-    fn last(&self) -> Option<LastLock> {
-        let user = LockUser::Connection(self.client.connection);
-        self.locks().last.get(user, &self.name)
+    fn connection_last_lock(&self) -> Option<LastLock> {
+        let user = LockUser::Connection(self.client.connection_id);
+        self.backend().last_locks.get(user, &self.name)
     }
 
-    fn put_last(&self, lock: LastLock) {
-        let user = LockUser::Connection(self.client.connection);
-        self.locks().last.put(user, &self.name, lock);
+    fn set_connection_last_lock(&self, lock: LastLock) {
+        let user = LockUser::Connection(self.client.connection_id);
+        self.backend().last_locks.put(user, &self.name, lock);
     }
 
-    fn forget_last(&self) {
-        let user = LockUser::Connection(self.client.connection);
-        self.locks().last.forget(user, &self.name);
+    fn forget_connection_last_lock(&self) {
+        let user = LockUser::Connection(self.client.connection_id);
+        self.backend().last_locks.forget(user, &self.name);
     }
 
     /// Whether a client on this connection's host acquired the lock with `token` through this
     /// server.
     fn was_acquired_by_this_host(&self, token: &str) -> bool {
-        self.last_of_host().is_some_and(|last| last.token == token)
+        self.host_last_lock()
+            .is_some_and(|last| last.token == token)
     }
 
-    fn last_of_host(&self) -> Option<LastLock> {
+    fn host_last_lock(&self) -> Option<LastLock> {
         let user = LockUser::Host(self.client.host);
-        self.locks().last.get(user, &self.name)
+        self.backend().last_locks.get(user, &self.name)
     }
 
-    fn draft<'a>(&'a self, found: Option<&'a HeldLock>) -> LockDraft<'a> {
-        LockDraft::new(self.name.as_bytes(), found, self.locks().max_ttl)
+    fn new_draft<'a>(&'a self, found: Option<&'a HeldLock>) -> LockDraft<'a> {
+        LockDraft::new(self.name.as_bytes(), found, self.backend().max_ttl)
     }
 
     /// Runs a single command outside a script or transaction. A command that deletes the lock or
@@ -128,36 +131,40 @@ impl Lock {
     /// # Errors
     ///
     /// As [`run_transaction`](Self::run_transaction).
-    pub(crate) async fn run(&self, request: &Request) -> Result<Reply, Refusal> {
+    pub(crate) async fn run_command(&self, request: &Request) -> Result<Reply, Refusal> {
         let (command, arguments) = split_command(request);
-        let max_ttl = self.locks().max_ttl;
+        let max_ttl = self.backend().max_ttl;
         // A guess at the lock's state, which is tried before the state is read.
         let mut guess = None;
         // The reply if the command turns out to be meant for an earlier lock.
         let mut stale_reply = None;
         match command {
             "GET" | "MGET" | "GETRANGE" => {
-                let found = self.read().await?;
-                self.remember(found.as_ref());
-                return self.draft(found.as_ref()).call(request);
+                let found = self.read_holder().await?;
+                self.remember_as_last_lock(found.as_ref());
+                return self.new_draft(found.as_ref()).run_command(request);
             }
             "SET" if arguments.len() > 1 => {
                 let options = SetOptions::parse(&arguments[2..])?;
                 match options.only_if {
                     None => return Err(refuse_overwrite()),
-                    Some(SetCondition::Present) => stale_reply = Some(Reply::Nil),
+                    Some(SetCondition::Held) => stale_reply = Some(Reply::Nil),
                     Some(SetCondition::Free) => {
                         let ttl = options.ttl.unwrap_or(max_ttl);
-                        let is_taken = self.take(&arguments[1], ttl, self.turn.arrived_at).await?;
+                        let is_taken = self
+                            .try_acquire(&arguments[1], ttl, self.ticket.arrived_at)
+                            .await?;
                         return Ok(if is_taken { Reply::ok() } else { Reply::Nil });
                     }
-                    Some(SetCondition::Is(value)) => guess = Some(HeldLock::with_value(&value)),
+                    Some(SetCondition::ValueEquals(value)) => {
+                        guess = Some(HeldLock::with_value(&value))
+                    }
                 }
             }
             "MSET" | "SETEX" | "PSETEX" if arguments.len() > 1 => return Err(refuse_overwrite()),
             "SETNX" | "MSETNX" if arguments.len() == 2 => {
                 let is_taken = self
-                    .take(&arguments[1], max_ttl, self.turn.arrived_at)
+                    .try_acquire(&arguments[1], max_ttl, self.ticket.arrived_at)
                     .await?;
                 return Ok(Reply::Int(is_taken.into()));
             }
@@ -170,15 +177,20 @@ impl Lock {
             _ => {}
         }
         if let Some(stale_reply) = stale_reply
-            && let Some(LastLock { token, until }) = self.last()
+            && let Some(LastLock {
+                token,
+                expires_at: until,
+            }) = self.connection_last_lock()
         {
             let left = until.saturating_duration_since(now());
             let is_delete = matches!(command, "DEL" | "UNLINK");
             if left.is_zero() {
-                let found = self.read().await?;
+                let found = self.read_holder().await?;
                 let is_own = |held: &HeldLock| match &held.owner {
-                    Owner::Token(found) => *found == token || self.was_acquired_by_this_host(found),
-                    Owner::ByValue | Owner::Other => false,
+                    LockIdentity::Token(found) => {
+                        *found == token || self.was_acquired_by_this_host(found)
+                    }
+                    LockIdentity::ByValue | LockIdentity::Foreign => false,
                 };
                 let own = found.as_ref().filter(|held| is_own(held));
                 if found.is_some() && own.is_none() {
@@ -191,21 +203,21 @@ impl Lock {
                 }
                 // Try once, and only on the lock that was read: a new holder may acquire it after
                 // the read.
-                let changed = self.try_transaction(own, now(), |draft| draft.call(request));
+                let changed = self.try_transaction(own, now(), |draft| draft.run_command(request));
                 let changed = changed.await?;
                 if is_delete {
-                    self.forget_last();
+                    self.forget_connection_last_lock();
                 }
                 return Ok(changed.unwrap_or(stale_reply));
             }
             // Other connections may have extended the lock, so its remaining TTL is unknown.
             guess = Some(if is_delete {
-                held_by(&token, Some(left))
+                held_lock_from_token(&token, Some(left))
             } else {
                 HeldLock::with_value(&value_from_token(&token))
             });
         }
-        self.run_transaction(&[guess], |draft| draft.call(request))
+        self.run_transaction(&[guess], |draft| draft.run_command(request))
             .await
     }
 
@@ -214,11 +226,11 @@ impl Lock {
     /// # Errors
     ///
     /// The reason why the command would be refused.
-    pub(crate) fn check(&self, request: &Request) -> Result<(), Refusal> {
-        let mut draft = self.draft(None);
-        draft.call(request)?;
+    pub(crate) fn validate_command(&self, request: &Request) -> Result<(), Refusal> {
+        let mut draft = self.new_draft(None);
+        draft.run_command(request)?;
         match draft.into_change()? {
-            Change::Take { ttl, .. } | Change::SetTtl(ttl) => self.validate_ttl(ttl).map(drop),
+            Change::Acquire { ttl, .. } | Change::SetTtl(ttl) => self.validate_ttl(ttl).map(drop),
             Change::Nothing | Change::Delete => Ok(()),
         }
     }
@@ -237,13 +249,13 @@ impl Lock {
         run: impl Fn(&mut LockDraft<'_>) -> Result<Reply, Refusal>,
     ) -> Result<Reply, Refusal> {
         for found in guesses {
-            let mut draft = self.draft(found.as_ref());
+            let mut draft = self.new_draft(found.as_ref());
             let reply = run(&mut draft);
             if !draft.depends_on_ttl()
                 && let (Ok(reply), Ok(change)) = (reply, draft.into_change())
                 && change != Change::Nothing
                 && self
-                    .apply_change(change, found.as_ref(), self.turn.arrived_at)
+                    .apply_change(change, found.as_ref(), self.ticket.arrived_at)
                     .await?
             {
                 return Ok(reply);
@@ -251,7 +263,7 @@ impl Lock {
         }
         for _ in 0..TRIES_MAX {
             let started_at = now();
-            let found = self.read().await?;
+            let found = self.read_holder().await?;
             if let Some(reply) = self
                 .try_transaction(found.as_ref(), started_at, &run)
                 .await?
@@ -272,7 +284,7 @@ impl Lock {
         started_at: Instant,
         run: impl Fn(&mut LockDraft<'_>) -> Result<Reply, Refusal>,
     ) -> Result<Option<Reply>, Refusal> {
-        let mut draft = self.draft(found);
+        let mut draft = self.new_draft(found);
         let reply = run(&mut draft);
         let change = draft.into_change()?;
         let reply = reply?;
@@ -292,23 +304,23 @@ impl Lock {
         watched: Option<&Option<HeldLock>>,
     ) -> Result<Reply, Refusal> {
         let run = |draft: &mut LockDraft<'_>| {
-            let replies = requests.iter().map(|request| draft.call(request));
+            let replies = requests.iter().map(|request| draft.run_command(request));
             replies.collect::<Result<_, _>>().map(Reply::Array)
         };
         let Some(watched) = watched else {
             return self.run_transaction(&[None], run).await;
         };
         let watched = watched.as_ref();
-        let mut draft = self.draft(watched);
+        let mut draft = self.new_draft(watched);
         let reply = run(&mut draft);
         let change = draft.into_change()?;
         let is_same = if change == Change::Nothing {
             // Compare only the owner and the value, because the TTL may have changed.
-            let found = self.read().await?;
+            let found = self.read_holder().await?;
             let identity = |held: &HeldLock| (held.owner.clone(), held.value.clone());
             found.as_ref().map(identity) == watched.map(identity)
         } else {
-            self.apply_change(change, watched, self.turn.arrived_at)
+            self.apply_change(change, watched, self.ticket.arrived_at)
                 .await?
         };
         if is_same { reply } else { Ok(Reply::NilArray) }
@@ -325,7 +337,7 @@ impl Lock {
     ) -> Result<bool, Refusal> {
         match (change, found) {
             (Change::Nothing, _) => Ok(true),
-            (Change::Take { value, ttl }, _) => self.take(&value, ttl, since).await,
+            (Change::Acquire { value, ttl }, _) => self.try_acquire(&value, ttl, since).await,
             (Change::SetTtl(ttl), Some(held)) => self.extend(held, ttl).await,
             (Change::Delete, Some(held)) => self.release(held).await,
             (Change::SetTtl(_) | Change::Delete, None) => Ok(false),
@@ -337,20 +349,20 @@ impl Lock {
         let lock = &self.lock;
         let extending = async {
             match &held.owner {
-                Owner::Token(token) if held.remaining.is_some_and(|left| ttl < left) => {
+                LockIdentity::Token(token) if held.remaining.is_some_and(|left| ttl < left) => {
                     lock.shorten(token, ttl).await.map(|()| true)
                 }
-                Owner::Token(token) => lock.extend(token, ttl).await.map(|()| true),
-                Owner::ByValue => {
+                LockIdentity::Token(token) => lock.extend(token, ttl).await.map(|()| true),
+                LockIdentity::ByValue => {
                     let value = encode_value(&held.value);
                     lock.extend_of_value(&value, ttl).await.map(|()| true)
                 }
-                Owner::Other => Ok(false),
+                LockIdentity::Foreign => Ok(false),
             }
         };
         match self.with_timeout(extending).await? {
             Ok(is_ours) => {
-                self.handle_extended(held, ttl);
+                self.update_last_lock_expiry(held, ttl);
                 Ok(is_ours)
             }
             Err(ExtendError::Lost { .. }) => Ok(false),
@@ -358,29 +370,33 @@ impl Lock {
                 "too few nodes answered to extend {:?} ({votes})",
                 self.name
             ))),
-            Err(error) => Err(Refusal::Lock(error.to_string())),
+            Err(error) => Err(Refusal::UnsupportedOnQuorum(error.to_string())),
         }
     }
 
     /// Updates the expiry of the connection's last lock, if that is the lock that was extended. A
     /// `DEL` then counts as stale only after the new `ttl`.
-    fn handle_extended(&self, held: &HeldLock, ttl: Duration) {
-        if let Some(LastLock { token, .. }) = self.last()
+    fn update_last_lock_expiry(&self, held: &HeldLock, ttl: Duration) {
+        if let Some(LastLock { token, .. }) = self.connection_last_lock()
             && value_from_token(&token) == held.value
         {
             let until = now() + ttl;
-            self.put_last(LastLock { token, until });
+            self.set_connection_last_lock(LastLock {
+                token,
+                expires_at: until,
+            });
         }
     }
 
     async fn release(&self, held: &HeldLock) -> Result<bool, Refusal> {
-        if held.owner == Owner::Other {
+        if held.owner == LockIdentity::Foreign {
             return Ok(false);
         }
         // Read the host's last lock before the release. After the release, another thread on that
         // host may acquire the lock and replace the entry.
-        let host_last_lock = self.last_of_host();
-        let releasing = release(self.lock.clone(), held.clone(), self.last());
+        let host_last_lock = self.host_last_lock();
+        let releasing =
+            release_by_token_or_value(self.lock.clone(), held.clone(), self.connection_last_lock());
         let mut releasing = Box::pin(releasing);
         let released = match self.with_timeout(&mut releasing).await {
             Ok(released) => released.map_err(|error| Refusal::Outage(error.to_string())),
@@ -390,28 +406,31 @@ impl Lock {
                 Err(outage)
             }
         };
-        let released = released.inspect_err(|_| self.locks().unconfirmed.add(&self.name, now()))?;
-        self.locks().unconfirmed.handle_quorum_reply(now());
+        let released =
+            released.inspect_err(|_| self.backend().unconfirmed.add(&self.name, now()))?;
+        self.backend().unconfirmed.handle_quorum_reply(now());
         let is_released = released == Released::InTime;
         if is_released {
-            self.turn.attempts.handle_released(now());
-            self.forget_last();
+            self.ticket.queue.record_release(now());
+            self.forget_connection_last_lock();
             if let Some(ended) = host_last_lock {
                 let host = LockUser::Host(self.client.host);
-                self.locks().last.forget_ended(host, &self.name, &ended);
+                self.backend()
+                    .last_locks
+                    .forget_if_unchanged(host, &self.name, &ended);
             }
         }
         Ok(is_released)
     }
 
     /// Whether the connection has acquired or read the lock, and has not released it since.
-    pub(crate) fn is_remembered(&self) -> bool {
-        self.last().is_some()
+    pub(crate) fn has_connection_last_lock(&self) -> bool {
+        self.connection_last_lock().is_some()
     }
 
     /// Awaits an operation on the nodes, and turns a timeout into an outage error.
     async fn with_timeout<T>(&self, operation: impl Future<Output = T>) -> Result<T, Refusal> {
-        let timeout = self.locks().timeout;
+        let timeout = self.backend().timeout;
         let answer = tokio::time::timeout(timeout, operation).await;
         answer.map_err(|_| {
             Refusal::Outage(format!(
@@ -424,31 +443,43 @@ impl Lock {
     /// Tries to acquire the lock, and returns whether that succeeded. Returns `false` without
     /// contacting the nodes if another attempt found the lock held after `since`, and no client of
     /// this server has released the lock after that attempt.
-    async fn take(&self, value: &[u8], ttl: Duration, since: Instant) -> Result<bool, Refusal> {
+    async fn try_acquire(
+        &self,
+        value: &[u8],
+        ttl: Duration,
+        since: Instant,
+    ) -> Result<bool, Refusal> {
         let ttl = self.validate_ttl(ttl)?;
-        let attempts = &self.turn.attempts;
-        let mut last_outcome = attempts.last.lock().await;
+        let attempts = &self.ticket.queue;
+        let mut last_outcome = attempts.last_outcome.lock().await;
         if let Some(outcome) = &*last_outcome
             && since <= outcome.at
             && !attempts.is_released_since(outcome.at)
         {
-            return outcome.is_held.clone().map(|()| false);
+            return outcome.held_or_outage.clone().map(|()| false);
         }
         let started_at = now();
         let value = encode_value(value);
         let taken = self.with_timeout(self.lock.take(&value, ttl)).await;
-        let found = |at, is_held| Some(AttemptOutcome { at, is_held });
+        let found = |at, is_held| {
+            Some(AttemptOutcome {
+                at,
+                held_or_outage: is_held,
+            })
+        };
         let outage = match taken {
             Ok(Ok(acquired)) => {
                 let now = now();
                 let lock = LastLock {
                     token: acquired.token,
-                    until: now + ttl,
+                    expires_at: now + ttl,
                 };
                 let host = LockUser::Host(self.client.host);
-                self.locks().last.put(host, &self.name, lock.clone());
-                self.put_last(lock);
-                self.locks().unconfirmed.handle_quorum_reply(now);
+                self.backend()
+                    .last_locks
+                    .put(host, &self.name, lock.clone());
+                self.set_connection_last_lock(lock);
+                self.backend().unconfirmed.handle_quorum_reply(now);
                 *last_outcome = found(now, Ok(()));
                 return Ok(true);
             }
@@ -459,12 +490,12 @@ impl Lock {
             Ok(Err(error @ (LockError::NoQuorum { .. } | LockError::TooLate { .. }))) => {
                 Refusal::Outage(error.to_string())
             }
-            Ok(Err(error)) => return Err(Refusal::Lock(error.to_string())),
+            Ok(Err(error)) => return Err(Refusal::UnsupportedOnQuorum(error.to_string())),
             Err(outage) => outage,
         };
         *last_outcome = found(now(), Err(outage.clone()));
         // A hung node may still set the key.
-        self.locks().unconfirmed.add(&self.name, now());
+        self.backend().unconfirmed.add(&self.name, now());
         Err(outage)
     }
 
@@ -473,12 +504,12 @@ impl Lock {
     /// # Errors
     ///
     /// The result depends on nodes that do not reply.
-    pub(crate) async fn read(&self) -> Result<Option<HeldLock>, Refusal> {
+    pub(crate) async fn read_holder(&self) -> Result<Option<HeldLock>, Refusal> {
         match self.with_timeout(self.lock.holder()).await? {
             LockState::NotHeld => Ok(None),
-            LockState::Held(holder) => Ok(Some(self.held_from_holder(&holder))),
+            LockState::Held(holder) => Ok(Some(self.held_lock_from_holder(&holder))),
             LockState::HeldByReaders(readers) => {
-                Ok(readers.first().map(|one| self.held_from_holder(one)))
+                Ok(readers.first().map(|one| self.held_lock_from_holder(one)))
             }
             LockState::Unknown | _ => Err(Refusal::Outage(format!(
                 "who holds {:?} depends on nodes that do not answer: `redlock doctor` says what is wrong",
@@ -487,42 +518,42 @@ impl Lock {
         }
     }
 
-    fn held_from_holder(&self, holder: &Holder) -> HeldLock {
+    fn held_lock_from_holder(&self, holder: &Holder) -> HeldLock {
         let left = self.lock.left_of(holder);
         let stored = holder.token().unwrap_or(holder.owner());
         if holder.value().is_some() {
-            return held_by(stored, left);
+            return held_lock_from_token(stored, left);
         }
         HeldLock {
             // The value includes the token's random part, so no client of this server mistakes the
             // lock for its own.
             value: stored.as_bytes().to_vec(),
             remaining: left,
-            owner: Owner::Other,
+            owner: LockIdentity::Foreign,
         }
     }
 
     /// Stores a lock that was just read as the connection's last lock, if its token is known.
-    fn remember(&self, found: Option<&HeldLock>) {
+    fn remember_as_last_lock(&self, found: Option<&HeldLock>) {
         if let Some(held) = found
-            && let Owner::Token(token) = &held.owner
+            && let LockIdentity::Token(token) = &held.owner
         {
             let lock = LastLock {
                 token: token.clone(),
-                until: now() + held.remaining.unwrap_or_default(),
+                expires_at: now() + held.remaining.unwrap_or_default(),
             };
-            self.put_last(lock);
+            self.set_connection_last_lock(lock);
         }
     }
 
     /// Validates a requested TTL against the maximum, and raises it to the minimum if it is
     /// shorter.
     fn validate_ttl(&self, ttl: Duration) -> Result<Duration, Refusal> {
-        let max_ttl = self.locks().max_ttl;
+        let max_ttl = self.backend().max_ttl;
         if ttl <= max_ttl {
             return Ok(ttl.max(MIN_TTL));
         }
-        Err(Refusal::Lock(format!(
+        Err(Refusal::UnsupportedOnQuorum(format!(
             "a lock lasts for at most {max_ttl:?} here, and {ttl:?} were asked for: ask for less and extend it, or see \
              --max-ttl of `redlock serve`"
         )))
@@ -532,12 +563,12 @@ impl Lock {
 /// Releases a lock. Uses the token if `held` contains it, or if the connection's last lock has the
 /// same value. Otherwise releases the lock by its value. A release by token is a single command,
 /// which is retried until every node has replied. A release by value needs a second command.
-async fn release(
+async fn release_by_token_or_value(
     lock: TokenLock,
     held: HeldLock,
     last: Option<LastLock>,
 ) -> Result<Released, ReleaseError> {
-    if let Owner::Token(token) = &held.owner {
+    if let LockIdentity::Token(token) = &held.owner {
         return lock.release(token).await;
     }
     if let Some(LastLock { token, .. }) = last
@@ -550,16 +581,16 @@ async fn release(
 }
 
 /// Returns the state of a lock that was acquired through `redlock serve` with this token.
-fn held_by(token: &str, left: Option<Duration>) -> HeldLock {
+fn held_lock_from_token(token: &str, left: Option<Duration>) -> HeldLock {
     HeldLock {
         value: value_from_token(token),
         remaining: left,
-        owner: Owner::Token(token.to_owned()),
+        owner: LockIdentity::Token(token.to_owned()),
     }
 }
 
 fn encode_value(value: &[u8]) -> String {
-    percent_encode(value, ESCAPED).to_string()
+    percent_encode(value, PERCENT_ENCODED_BYTES).to_string()
 }
 
 /// Extracts from a token the value that the client sent when it acquired the lock.

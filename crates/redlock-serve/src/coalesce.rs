@@ -18,22 +18,23 @@ pub(crate) struct AttemptQueues(Mutex<HashMap<String, Arc<AttemptQueue>>>);
 #[derive(Debug, Default)]
 pub(crate) struct AttemptQueue {
     /// The outcome of the latest attempt. An attempt holds this mutex while it runs.
-    pub(crate) last: tokio::sync::Mutex<Option<AttemptOutcome>>,
+    pub(crate) last_outcome: tokio::sync::Mutex<Option<AttemptOutcome>>,
     /// When a client of this server last released the lock.
     released: Mutex<Option<Instant>>,
 }
 
 impl AttemptQueue {
-    pub(crate) fn handle_released(&self, now: Instant) {
-        *self.released() = Some(now);
+    pub(crate) fn record_release(&self, now: Instant) {
+        *self.lock_release_time() = Some(now);
     }
 
     /// Whether the lock was released after `at`, which makes an outcome from that time obsolete.
     pub(crate) fn is_released_since(&self, at: Instant) -> bool {
-        self.released().is_some_and(|released| at < released)
+        self.lock_release_time()
+            .is_some_and(|released| at < released)
     }
 
-    fn released(&self) -> MutexGuard<'_, Option<Instant>> {
+    fn lock_release_time(&self) -> MutexGuard<'_, Option<Instant>> {
         self.released.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -44,15 +45,15 @@ pub(crate) struct AttemptOutcome {
     pub(crate) at: Instant,
     /// `Ok` if the lock was held at that time, by this attempt or by another holder. An error if
     /// too few nodes replied.
-    pub(crate) is_held: Result<(), Refusal>,
+    pub(crate) held_or_outage: Result<(), Refusal>,
 }
 
 /// One command's reference to the attempt queue of its lock, with the command's arrival time.
 #[derive(Debug)]
 pub(crate) struct QueueTicket {
-    turns: Arc<AttemptQueues>,
+    all_queues: Arc<AttemptQueues>,
     name: String,
-    pub(crate) attempts: Arc<AttemptQueue>,
+    pub(crate) queue: Arc<AttemptQueue>,
     pub(crate) arrived_at: Instant,
 }
 
@@ -60,9 +61,9 @@ impl AttemptQueues {
     pub(crate) fn join(self: &Arc<Self>, name: &str, now: Instant) -> QueueTicket {
         let attempts = Arc::clone(self.lock().entry(name.to_owned()).or_default());
         QueueTicket {
-            turns: Arc::clone(self),
+            all_queues: Arc::clone(self),
             name: name.to_owned(),
-            attempts,
+            queue: attempts,
             arrived_at: now,
         }
     }
@@ -74,9 +75,9 @@ impl AttemptQueues {
 
 impl Drop for QueueTicket {
     fn drop(&mut self) {
-        let mut names = self.turns.lock();
+        let mut names = self.all_queues.lock();
         // Remove the queue if only this ticket and the map still refer to it.
-        if Arc::strong_count(&self.attempts) == 2 {
+        if Arc::strong_count(&self.queue) == 2 {
             names.remove(&self.name);
         }
     }

@@ -4,12 +4,12 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::backend::Lock;
+use crate::backend::LockHandle;
 use crate::refusal::Refusal;
 use crate::transaction::{
     HeldLock, LockDraft, lock_names, parse_integer, split_command, upper_keyword,
 };
-use crate::{Shared, lua};
+use crate::{ServerState, lua};
 use redlock_resp::{Reply, Request};
 
 /// A script argument is tried as the lock's current value only if it has at most this many bytes.
@@ -23,28 +23,31 @@ const NAMES_MAX: usize = 1024;
 /// The sender of lock commands: one client connection, with a handle to the server's shared state.
 #[derive(Clone)]
 pub(crate) struct Client {
-    pub(crate) server: Arc<Shared>,
+    pub(crate) server: Arc<ServerState>,
     /// The connection's serial number.
-    pub(crate) connection: u64,
+    pub(crate) connection_id: u64,
     pub(crate) host: IpAddr,
 }
 
 impl Client {
-    pub(crate) fn lock(&self, name: &[u8]) -> Result<Lock, Refusal> {
-        Lock::new(self, name)
+    pub(crate) fn lock_handle(&self, name: &[u8]) -> Result<LockHandle, Refusal> {
+        LockHandle::new(self, name)
     }
 
     /// Returns a handle for each lock that a command names. The handles record the current time as
     /// the command's arrival time.
-    pub(crate) fn locks(&self, request: &Request) -> Result<Vec<Lock>, Refusal> {
+    pub(crate) fn lock_handles(&self, request: &Request) -> Result<Vec<LockHandle>, Refusal> {
         let names = lock_names(request);
         if names.len() > NAMES_MAX {
-            return Err(Refusal::Lock(format!(
+            return Err(Refusal::UnsupportedOnQuorum(format!(
                 "a command names at most {NAMES_MAX} locks here, and this one {}",
                 names.len()
             )));
         }
-        names.into_iter().map(|name| self.lock(name)).collect()
+        names
+            .into_iter()
+            .map(|name| self.lock_handle(name))
+            .collect()
     }
 
     /// Runs a command on the locks that it names.
@@ -52,15 +55,19 @@ impl Client {
     /// # Errors
     ///
     /// The command is not supported, or too few nodes replied to determine the lock's state.
-    pub(crate) async fn run(&self, request: &Request, locks: &[Lock]) -> Result<Reply, Refusal> {
+    pub(crate) async fn run_lock_command(
+        &self,
+        request: &Request,
+        locks: &[LockHandle],
+    ) -> Result<Reply, Refusal> {
         let (command, arguments) = split_command(request);
         match (command, locks) {
-            ("EVAL" | "EVALSHA", _) => self.evaluate(command, arguments, locks).await,
+            ("EVAL" | "EVALSHA", _) => self.eval_script(command, arguments, locks).await,
             ("DEL" | "UNLINK" | "EXISTS" | "MGET", [_, _, ..]) => {
                 let mut replies = Vec::new();
                 for (lock, name) in locks.iter().zip(arguments) {
                     let one = vec![request[0].clone(), name.clone()];
-                    replies.push(lock.run(&one).await?);
+                    replies.push(lock.run_command(&one).await?);
                 }
                 if command == "MGET" {
                     let values = replies.iter().flat_map(Reply::items);
@@ -69,36 +76,36 @@ impl Client {
                 let done = replies.iter().filter(|reply| **reply == Reply::Int(1));
                 Ok(Reply::count(done.count()))
             }
-            (_, [lock]) => lock.run(request).await,
+            (_, [lock]) => lock.run_command(request).await,
             // The command names no lock, or several. An empty draft produces the matching error.
-            _ => LockDraft::new(b"", None, std::time::Duration::ZERO).call(request),
+            _ => LockDraft::new(b"", None, std::time::Duration::ZERO).run_command(request),
         }
     }
 
-    async fn evaluate(
+    async fn eval_script(
         &self,
         command: &str,
         arguments: &[Vec<u8>],
-        locks: &[Lock],
+        locks: &[LockHandle],
     ) -> Result<Reply, Refusal> {
         let [script, count, rest @ ..] = arguments else {
             return Err(Refusal::wrong_arity(command));
         };
         let count = usize::try_from(parse_integer(count)?)
-            .map_err(|_| Refusal::redis("ERR Number of keys can't be negative"))?;
+            .map_err(|_| Refusal::redis_error("ERR Number of keys can't be negative"))?;
         let (keys, arguments) = rest.split_at_checked(count).ok_or_else(|| {
-            Refusal::redis("ERR Number of keys can't be greater than number of args")
+            Refusal::redis_error("ERR Number of keys can't be greater than number of args")
         })?;
         let scripts = &self.server.scripts;
         let text = if command == "EVAL" {
             scripts.load(script);
             script.as_slice().into()
         } else {
-            scripts
-                .find(script)
-                .ok_or_else(|| Refusal::redis("NOSCRIPT No matching script. Please use EVAL."))?
+            scripts.find(script).ok_or_else(|| {
+                Refusal::redis_error("NOSCRIPT No matching script. Please use EVAL.")
+            })?
         };
-        let run = |draft: &mut LockDraft<'_>| lua::run(&text, keys, arguments, draft);
+        let run = |draft: &mut LockDraft<'_>| lua::run_script(&text, keys, arguments, draft);
         let Some(lock) = locks.first() else {
             // A script without keys touches no lock, but may still compute a result.
             let mut draft = LockDraft::new(b"", None, std::time::Duration::ZERO);
@@ -114,7 +121,7 @@ impl Client {
         let mut guesses: Vec<_> = values
             .map(|value| Some(HeldLock::with_value(value)))
             .collect();
-        let free_guess_index = if lock.is_remembered() {
+        let free_guess_index = if lock.has_connection_last_lock() {
             guesses.len()
         } else {
             0
@@ -124,7 +131,7 @@ impl Client {
     }
 
     /// Handles `SCRIPT LOAD`, `SCRIPT EXISTS` and `SCRIPT FLUSH`.
-    pub(crate) fn manage_scripts(&self, arguments: &[Vec<u8>]) -> Result<Reply, Refusal> {
+    pub(crate) fn handle_script_command(&self, arguments: &[Vec<u8>]) -> Result<Reply, Refusal> {
         let scripts = &self.server.scripts;
         let Some((subcommand, texts)) = arguments.split_first() else {
             return Err(Refusal::wrong_arity("SCRIPT"));

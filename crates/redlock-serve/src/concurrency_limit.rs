@@ -24,7 +24,7 @@ impl Default for ConcurrencyLimiter {
 }
 
 impl ConcurrencyLimiter {
-    pub(crate) async fn run<T>(&self, command: impl Future<Output = T>) -> T {
+    pub(crate) async fn run_with_permit<T>(&self, command: impl Future<Output = T>) -> T {
         let permit = self.0.acquire().await;
         let mut command = pin!(command);
         if let Ok(answer) = tokio::time::timeout(SLOW_AFTER, &mut command).await {

@@ -67,7 +67,7 @@ async fn run_session(
     let mut is_input_closed = false;
     let mut auth_timeout = pin!(tokio::time::sleep(HANDSHAKE_TIMEOUT));
     loop {
-        begin_requests(&mut session, &mut input, &mut running);
+        start_buffered_requests(&mut session, &mut input, &mut running);
         is_input_closed |= session.is_closing;
         if is_input_closed && running.replies.is_empty() && output.is_empty() && is_flushed {
             break;
@@ -84,7 +84,7 @@ async fn run_session(
                     output.extend(reply);
                 }
             }
-            sent = send(&mut writer, &output), if !output.is_empty() || !is_flushed => match sent {
+            sent = write_or_flush(&mut writer, &output), if !output.is_empty() || !is_flushed => match sent {
                 Ok(sent) => {
                     is_flushed = output.is_empty();
                     output.drain(..sent);
@@ -113,7 +113,10 @@ async fn run_session(
 
 /// Writes a prefix of `output`, and returns the number of bytes written. If `output` is empty,
 /// flushes the writer instead, so that TLS keeps nothing buffered. Cancel safe.
-async fn send(writer: &mut (impl AsyncWrite + Unpin), output: &[u8]) -> io::Result<usize> {
+async fn write_or_flush(
+    writer: &mut (impl AsyncWrite + Unpin),
+    output: &[u8],
+) -> io::Result<usize> {
     if output.is_empty() {
         return writer.flush().await.map(|()| 0);
     }
@@ -125,13 +128,17 @@ async fn send(writer: &mut (impl AsyncWrite + Unpin), output: &[u8]) -> io::Resu
 
 /// Starts the complete requests in `input`, up to the connection's limit, and removes them from the
 /// buffer.
-fn begin_requests(session: &mut Session, input: &mut Vec<u8>, running: &mut RunningCommands) {
+fn start_buffered_requests(
+    session: &mut Session,
+    input: &mut Vec<u8>,
+    running: &mut RunningCommands,
+) {
     let mut rest = &input[..];
     while !session.is_closing && running.replies.len() < RUNNING_MAX {
         match next_request(&mut rest) {
             Ok(Some(request)) if request.is_empty() => {}
             Ok(Some(request)) => {
-                let begun = session.begin(request);
+                let begun = session.start_command(request);
                 running.push(session.protocol, begun);
             }
             Ok(None) => break,
@@ -139,7 +146,7 @@ fn begin_requests(session: &mut Session, input: &mut Vec<u8>, running: &mut Runn
                 let line = format_args!("closed {}: {error}", session.address);
                 warn_rate_limited("protocol", line);
                 let reply = Reply::Error(format!("ERR Protocol error: {error}"));
-                running.push(session.protocol, StartedCommand::done(reply));
+                running.push(session.protocol, StartedCommand::with_ready_reply(reply));
                 session.is_closing = true;
             }
         }
@@ -160,7 +167,10 @@ struct RunningCommands {
 
 impl RunningCommands {
     fn push(&mut self, protocol: Protocol, begun: StartedCommand) {
-        let StartedCommand { mut names, reply } = begun;
+        let StartedCommand {
+            lock_names: mut names,
+            reply,
+        } = begun;
         names.sort_unstable();
         names.dedup();
         if self.last_by_lock.len() > 2 * RUNNING_MAX {

@@ -8,7 +8,7 @@ use crate::transaction::{parse_integer, upper_keyword};
 use redlock_resp::{Protocol, Reply};
 
 /// The Redis version that this server reports, and whose commands clients may expect.
-const VERSION: &str = "7.2.0";
+const REPORTED_REDIS_VERSION: &str = "7.2.0";
 
 /// The channels that clients may subscribe to. StackExchange.Redis listens on the first for
 /// configuration changes, and clients with key tracking listen on the second for invalidations.
@@ -23,7 +23,7 @@ pub(crate) fn handle_command(
 ) -> Option<Result<Reply, Refusal>> {
     Some(match (command, arguments) {
         // In RESP2, a subscribed client gets the reply in the form of a message.
-        ("PING", _) if session.channels > 0 && session.protocol == Protocol::Resp2 => {
+        ("PING", _) if session.subscription_count > 0 && session.protocol == Protocol::Resp2 => {
             Ok(Reply::Array(vec![
                 Reply::text("pong"),
                 Reply::Bulk(arguments.first().cloned().unwrap_or_default()),
@@ -35,7 +35,7 @@ pub(crate) fn handle_command(
         ("AUTH", [user, password]) => {
             authenticate(session, Some(user), password).map(|()| Reply::ok())
         }
-        ("HELLO", _) => hello(session, arguments),
+        ("HELLO", _) => handle_hello(session, arguments),
         ("SELECT", [database]) => {
             session.has_wrong_database = database != b"0";
             if session.has_wrong_database {
@@ -45,7 +45,7 @@ pub(crate) fn handle_command(
             }
         }
         ("CLIENT", [subcommand, rest @ ..]) => match (&*upper_keyword(subcommand), rest) {
-            ("ID", []) => Ok(Reply::Int(session.client.connection.cast_signed())),
+            ("ID", []) => Ok(Reply::Int(session.client.connection_id.cast_signed())),
             ("GETNAME", []) if session.name.is_empty() => Ok(Reply::Nil),
             ("GETNAME", []) => Ok(Reply::Bulk(session.name.clone())),
             ("SETNAME", [name]) => {
@@ -64,8 +64,8 @@ pub(crate) fn handle_command(
             }
             (other, _) => Err(Refusal::unknown_subcommand(command, other)),
         },
-        ("SCRIPT", _) => session.client.manage_scripts(arguments),
-        ("INFO", _) => Ok(Reply::text(&info())),
+        ("SCRIPT", _) => session.client.handle_script_command(arguments),
+        ("INFO", _) => Ok(Reply::text(&info_text())),
         ("CONFIG", [subcommand, names @ ..]) if upper_keyword(subcommand) == "GET" => {
             Ok(config_get(names))
         }
@@ -77,7 +77,7 @@ pub(crate) fn handle_command(
             Reply::Int(0),
             Reply::Array(Vec::new()),
         ])),
-        ("CLUSTER", _) => Err(Refusal::redis(
+        ("CLUSTER", _) => Err(Refusal::redis_error(
             "ERR This instance has cluster support disabled",
         )),
         // A client that waits for a message about a lock would wait forever.
@@ -93,12 +93,12 @@ pub(crate) fn handle_command(
         ("BLPOP" | "BRPOP", _) => Err(refuse_blocking_wait()),
         ("SUBSCRIBE" | "UNSUBSCRIBE" | "PSUBSCRIBE" | "PUNSUBSCRIBE", [channel]) => {
             let change = if command.contains("UNSUB") { -1 } else { 1 };
-            session.channels = (session.channels + change).max(0);
+            session.subscription_count = (session.subscription_count + change).max(0);
             let kind = Reply::text(&command.to_lowercase());
             Ok(Reply::Push(vec![
                 kind,
                 Reply::Bulk(channel.clone()),
-                Reply::Int(session.channels),
+                Reply::Int(session.subscription_count),
             ]))
         }
         ("RESET", []) => {
@@ -115,7 +115,9 @@ pub(crate) fn handle_command(
 
 /// The refusal of a command that waits for a notification. Clients of this server must poll.
 fn refuse_blocking_wait() -> Refusal {
-    Refusal::Lock("nobody is notified here: ask for the lock again and again".to_owned())
+    Refusal::UnsupportedOnQuorum(
+        "nobody is notified here: ask for the lock again and again".to_owned(),
+    )
 }
 
 /// Checks a client's password. If the server has no password, the user `default` may send any.
@@ -128,7 +130,7 @@ fn authenticate(
     let Some(expected) = expected else {
         return match user {
             Some(b"default") => Ok(()),
-            Some(_) => Err(wrong_password()),
+            Some(_) => Err(wrong_password_error()),
             None => Err(Refusal::Redis(
                 "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
                  configuration is correct?"
@@ -147,26 +149,26 @@ fn authenticate(
     }
     let line = format_args!("refused {}: wrong password", session.address);
     warn_rate_limited("wrong password", line);
-    Err(wrong_password())
+    Err(wrong_password_error())
 }
 
-fn wrong_password() -> Refusal {
-    Refusal::redis("WRONGPASS invalid username-password pair or user is disabled.")
+fn wrong_password_error() -> Refusal {
+    Refusal::redis_error("WRONGPASS invalid username-password pair or user is disabled.")
 }
 
 fn select_error(database: &[u8]) -> Refusal {
     parse_integer(database).err().unwrap_or_else(|| {
-        Refusal::redis("ERR DB index is out of range: this address has database 0 alone")
+        Refusal::redis_error("ERR DB index is out of range: this address has database 0 alone")
     })
 }
 
-fn hello(session: &mut Session, arguments: &[Vec<u8>]) -> Result<Reply, Refusal> {
+fn handle_hello(session: &mut Session, arguments: &[Vec<u8>]) -> Result<Reply, Refusal> {
     let protocol = match arguments.first().map(Vec::as_slice) {
         None => session.protocol,
         Some(b"2") => Protocol::Resp2,
         Some(b"3") => Protocol::Resp3,
         Some(_) => {
-            return Err(Refusal::redis("NOPROTO unsupported protocol version"));
+            return Err(Refusal::redis_error("NOPROTO unsupported protocol version"));
         }
     };
     let mut options = arguments.get(1..).unwrap_or_default();
@@ -180,7 +182,7 @@ fn hello(session: &mut Session, arguments: &[Vec<u8>]) -> Result<Reply, Refusal>
                 session.name.clone_from(name);
                 rest
             }
-            (other, _) => return Err(Refusal::syntax(&format!("{other} in HELLO"))),
+            (other, _) => return Err(Refusal::syntax_error(&format!("{other} in HELLO"))),
         };
     }
     if !session.is_authenticated {
@@ -193,9 +195,9 @@ fn hello(session: &mut Session, arguments: &[Vec<u8>]) -> Result<Reply, Refusal>
     let version = if protocol == Protocol::Resp3 { 3 } else { 2 };
     let fields = [
         ("server", Reply::text("redis")),
-        ("version", Reply::text(VERSION)),
+        ("version", Reply::text(REPORTED_REDIS_VERSION)),
         ("proto", Reply::Int(version)),
-        ("id", Reply::Int(session.client.connection.cast_signed())),
+        ("id", Reply::Int(session.client.connection_id.cast_signed())),
         ("mode", Reply::text("standalone")),
         ("role", Reply::text("master")),
         ("modules", Reply::Array(Vec::new())),
@@ -204,9 +206,9 @@ fn hello(session: &mut Session, arguments: &[Vec<u8>]) -> Result<Reply, Refusal>
     Ok(Reply::Map(named.into()))
 }
 
-fn info() -> String {
+fn info_text() -> String {
     format!(
-        "# Server\r\nredis_version:{VERSION}\r\nredis_mode:standalone\r\nredlock_version:{}\r\n\r\n\
+        "# Server\r\nredis_version:{REPORTED_REDIS_VERSION}\r\nredis_mode:standalone\r\nredlock_version:{}\r\n\r\n\
          # Persistence\r\nloading:0\r\n\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n",
         env!("CARGO_PKG_VERSION")
     )

@@ -15,7 +15,7 @@ use redlock_resp::{Reply, lua as values};
 
 /// The maximum number of instructions in one run of a script: a hundred times what a lock script
 /// needs.
-const STEPS_MAX: u32 = 10_000;
+const INSTRUCTIONS_MAX: u32 = 10_000;
 /// The memory limit of a script, including the interpreter's own memory. This limit also keeps any
 /// single instruction from taking long.
 const MEMORY_MAX: usize = 1024 * 1024;
@@ -61,7 +61,7 @@ struct CompiledScript {
 /// # Errors
 ///
 /// The script does not compile, or fails at run time.
-pub(crate) fn run(
+pub(crate) fn run_script(
     script: &[u8],
     keys: &[Vec<u8>],
     arguments: &[Vec<u8>],
@@ -87,7 +87,7 @@ pub(crate) fn run(
         let first = text.lines().next().unwrap_or_default();
         // The error must not begin with `ERR`: the script may be valid on a single Redis, which
         // offers more functions.
-        Refusal::Lock(format!("Error running script: {first}"))
+        Refusal::UnsupportedOnQuorum(format!("Error running script: {first}"))
     })
 }
 
@@ -127,29 +127,35 @@ impl CompiledScript {
         }
         let stop = |_: &Lua, _: &mlua::Debug<'_>| -> mlua::Result<VmState> {
             Err(Error::runtime(format!(
-                "it took more than {STEPS_MAX} steps"
+                "it took more than {INSTRUCTIONS_MAX} steps"
             )))
         };
         // The instruction count starts here.
-        lua.set_hook(HookTriggers::new().every_nth_instruction(STEPS_MAX), stop)?;
+        lua.set_hook(
+            HookTriggers::new().every_nth_instruction(INSTRUCTIONS_MAX),
+            stop,
+        )?;
         let draft = RefCell::new(draft);
         let command = |words: MultiValue| {
             let mut request = values::arguments(words).ok_or_else(|| {
-                Refusal::redis("ERR Lua redis lib command arguments must be strings or integers")
+                Refusal::redis_error(
+                    "ERR Lua redis lib command arguments must be strings or integers",
+                )
             })?;
             if let Some(command) = request.first_mut() {
                 command.make_ascii_uppercase();
             }
-            draft.borrow_mut().call_from_script(&request)
+            draft.borrow_mut().run_script_command(&request)
         };
         lua.scope(|scope| {
             let call = |lua: &Lua, words| match command(words) {
                 Ok(reply) => values::to_lua(lua, &reply),
-                Err(refusal) => Err(Error::runtime(refusal.text())),
+                Err(refusal) => Err(Error::runtime(refusal.error_text())),
             };
             redis.raw_set("call", scope.create_function(call)?)?;
             let pcall = |lua: &Lua, words| {
-                let reply = command(words).unwrap_or_else(|refusal| Reply::Error(refusal.text()));
+                let reply =
+                    command(words).unwrap_or_else(|refusal| Reply::Error(refusal.error_text()));
                 values::to_lua(lua, &reply)
             };
             redis.raw_set("pcall", scope.create_function(pcall)?)?;

@@ -12,10 +12,10 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::refusal::Refusal;
 use redlock_resp::Reply;
 
-const COMMANDS: &str = "redlock_serve_commands_total";
-const SECONDS: &str = "redlock_serve_command_seconds";
-const CONNECTIONS: &str = "redlock_serve_connections";
-const REFUSED: &str = "redlock_serve_refused_total";
+const COMMANDS_METRIC: &str = "redlock_serve_commands_total";
+const LATENCY_METRIC: &str = "redlock_serve_command_seconds";
+const CONNECTIONS_METRIC: &str = "redlock_serve_connections";
+const REFUSALS_METRIC: &str = "redlock_serve_refused_total";
 
 const BUCKETS: [f64; 12] = [
     0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
@@ -23,7 +23,7 @@ const BUCKETS: [f64; 12] = [
 
 /// Interval of the recorder's upkeep, which aggregates samples even if the metrics are never
 /// scraped.
-const UPKEEP: Duration = Duration::from_secs(5);
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for one HTTP request for the metrics page.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -41,11 +41,11 @@ impl Page {
         let builder = PrometheusBuilder::new()
             .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &BUCKETS)?;
         let page = Self(builder.install_recorder()?);
-        describe_counter!(COMMANDS, "Commands about locks, by outcome");
-        describe_histogram!(SECONDS, "How long such a command takes, by outcome");
-        describe_gauge!(CONNECTIONS, "Connections of clients");
+        describe_counter!(COMMANDS_METRIC, "Commands about locks, by outcome");
+        describe_histogram!(LATENCY_METRIC, "How long such a command takes, by outcome");
+        describe_gauge!(CONNECTIONS_METRIC, "Connections of clients");
         describe_counter!(
-            REFUSED,
+            REFUSALS_METRIC,
             "Commands that were answered with an error, by kind"
         );
         Ok(page)
@@ -53,7 +53,7 @@ impl Page {
 
     /// Serves the metrics page in response to every HTTP request, whatever its path.
     pub async fn serve(self, listener: TcpListener) -> Infallible {
-        let mut upkeep = tokio::time::interval(UPKEEP);
+        let mut upkeep = tokio::time::interval(UPKEEP_INTERVAL);
         loop {
             tokio::select! {
                 _ = upkeep.tick() => self.0.run_upkeep(),
@@ -82,15 +82,15 @@ async fn serve_scrape(mut stream: TcpStream, page: String) -> std::io::Result<()
 
 /// Counts a new client connection. All servers in one process share the gauge.
 pub(crate) fn record_connect() {
-    gauge!(CONNECTIONS).increment(1);
+    gauge!(CONNECTIONS_METRIC).increment(1);
 }
 
 pub(crate) fn record_disconnect() {
-    gauge!(CONNECTIONS).decrement(1);
+    gauge!(CONNECTIONS_METRIC).decrement(1);
 }
 
 pub(crate) fn record_refusal(kind: &'static str) {
-    counter!(REFUSED, "kind" => kind).increment(1);
+    counter!(REFUSALS_METRIC, "kind" => kind).increment(1);
 }
 
 /// Records the outcome and the latency of a lock command.
@@ -102,6 +102,6 @@ pub(crate) fn record_command(command: &str, began: Instant, answer: &Result<Repl
         Ok(Reply::Nil | Reply::NilArray | Reply::Int(0)) => "no",
         Ok(_) => "yes",
     };
-    counter!(COMMANDS, "command" => command.clone(), "outcome" => outcome).increment(1);
-    histogram!(SECONDS, "command" => command, "outcome" => outcome).record(began.elapsed());
+    counter!(COMMANDS_METRIC, "command" => command.clone(), "outcome" => outcome).increment(1);
+    histogram!(LATENCY_METRIC, "command" => command, "outcome" => outcome).record(began.elapsed());
 }

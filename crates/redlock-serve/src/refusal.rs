@@ -17,13 +17,13 @@ pub(crate) enum Refusal {
     NotServed(String),
     /// A lock command that a single Redis would execute, but that is impossible or unsafe on a
     /// quorum of nodes.
-    Lock(String),
+    UnsupportedOnQuorum(String),
     /// Too few nodes replied.
     Outage(String),
 }
 
 impl Refusal {
-    pub(crate) fn redis(text: &str) -> Self {
+    pub(crate) fn redis_error(text: &str) -> Self {
         Self::Redis(text.to_owned())
     }
 
@@ -42,7 +42,7 @@ impl Refusal {
 
     /// The refusal of invalid arguments. Clients match the words "syntax error", and fall back to a
     /// script.
-    pub(crate) fn syntax(what: &str) -> Self {
+    pub(crate) fn syntax_error(what: &str) -> Self {
         Self::Redis(format!("ERR syntax error: {what}"))
     }
 
@@ -53,10 +53,10 @@ impl Refusal {
         ))
     }
 
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn error_text(&self) -> String {
         match self {
             Self::Redis(text) => text.clone(),
-            Self::NotServed(text) | Self::Lock(text) => format!("REFUSED {text}"),
+            Self::NotServed(text) | Self::UnsupportedOnQuorum(text) => format!("REFUSED {text}"),
             Self::Outage(text) => format!("UNAVAILABLE {text}"),
         }
     }
@@ -65,25 +65,28 @@ impl Refusal {
     /// For any other error, phpredis would throw an exception and stay in transaction mode. In that
     /// mode it returns an object for every command, which programs mistake for success.
     pub(crate) fn for_queued_command(&self) -> Self {
-        Self::Redis(format!("ERR not in a transaction: {}", self.text()))
+        Self::Redis(format!("ERR not in a transaction: {}", self.error_text()))
     }
 
     /// The error text for a refused `EXEC`. Clients treat any array as success, even an array of
     /// errors, and some recognize only `EXECABORT`.
     pub(crate) fn exec_abort_text(&self) -> String {
-        format!("EXECABORT Transaction discarded: {}", self.text())
+        format!("EXECABORT Transaction discarded: {}", self.error_text())
     }
 
     /// Counts the refusal, and logs it.
-    pub(crate) fn report(&self, command: &str) {
+    pub(crate) fn count_and_log(&self, command: &str) {
         let kind = match self {
             Self::Redis(_) => "mistake",
             Self::NotServed(_) => "not served",
-            Self::Lock(_) => "lock",
+            Self::UnsupportedOnQuorum(_) => "lock",
             Self::Outage(_) => "no quorum",
         };
         metrics::record_refusal(kind);
-        warn_rate_limited(kind, format_args!("refused {command}: {}", self.text()));
+        warn_rate_limited(
+            kind,
+            format_args!("refused {command}: {}", self.error_text()),
+        );
     }
 }
 

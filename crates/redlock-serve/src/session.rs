@@ -31,11 +31,11 @@ pub(crate) struct Session {
     /// and carry on, so their lock commands are refused.
     pub(crate) has_wrong_database: bool,
     /// The number of channels to which the client has subscribed.
-    pub(crate) channels: i64,
+    pub(crate) subscription_count: i64,
     /// Whether the server takes no further requests from this connection, for example after `QUIT`.
     pub(crate) is_closing: bool,
     transaction: Option<Transaction>,
-    watched: Vec<Watched>,
+    watched: Vec<WatchedLock>,
 }
 
 /// The commands queued between `MULTI` and `EXEC`.
@@ -47,16 +47,16 @@ struct Transaction {
 
 /// A lock named in `WATCH`, with the state that `WATCH` read.
 #[derive(Clone)]
-struct Watched {
+struct WatchedLock {
     name: Vec<u8>,
-    found: Arc<OnceLock<Option<HeldLock>>>,
+    observed: Arc<OnceLock<Option<HeldLock>>>,
 }
 
 /// A command that has been started, with its future reply.
 pub(crate) struct StartedCommand {
     /// The names of the locks that the command acts on. Commands of one connection on the same lock
     /// run sequentially.
-    pub(crate) names: Vec<Vec<u8>>,
+    pub(crate) lock_names: Vec<Vec<u8>>,
     pub(crate) reply: BoxFuture<'static, Reply>,
 }
 
@@ -69,7 +69,7 @@ impl Session {
             protocol: Protocol::Resp2,
             name: Vec::new(),
             has_wrong_database: false,
-            channels: 0,
+            subscription_count: 0,
             is_closing: false,
             transaction: None,
             watched: Vec::new(),
@@ -86,64 +86,66 @@ impl Session {
 
     /// Starts a command. Changes to the session's state take effect immediately; work on the nodes
     /// happens in the returned future.
-    pub(crate) fn begin(&mut self, mut request: Request) -> StartedCommand {
+    pub(crate) fn start_command(&mut self, mut request: Request) -> StartedCommand {
         if let Some(command) = request.first_mut() {
             command.make_ascii_uppercase();
         }
         let command = split_command(&request).0.to_owned();
         self.dispatch(request).unwrap_or_else(|refusal| {
-            refusal.report(&command);
-            StartedCommand::done(Reply::Error(refusal.text()))
+            refusal.count_and_log(&command);
+            StartedCommand::with_ready_reply(Reply::Error(refusal.error_text()))
         })
     }
 
     fn dispatch(&mut self, request: Request) -> Result<StartedCommand, Refusal> {
         let (command, arguments) = split_command(&request);
         if !self.is_authenticated && !matches!(command, "AUTH" | "HELLO" | "QUIT" | "RESET") {
-            return Err(Refusal::redis("NOAUTH Authentication required."));
+            return Err(Refusal::redis_error("NOAUTH Authentication required."));
         }
         match (command, &mut self.transaction) {
             ("EXEC", transaction) => {
                 let transaction = transaction.take();
                 let watched = std::mem::take(&mut self.watched);
-                return self.execute(transaction, watched);
+                return self.start_exec(transaction, watched);
             }
             ("DISCARD", transaction) => {
                 if transaction.take().is_none() {
-                    return Err(Refusal::redis("ERR DISCARD without MULTI"));
+                    return Err(Refusal::redis_error("ERR DISCARD without MULTI"));
                 }
                 self.watched.clear();
-                return Ok(StartedCommand::done(Reply::ok()));
+                return Ok(StartedCommand::with_ready_reply(Reply::ok()));
             }
             ("MULTI", Some(_)) => {
-                return Err(Refusal::redis("ERR MULTI calls can not be nested"));
+                return Err(Refusal::redis_error("ERR MULTI calls can not be nested"));
             }
             ("WATCH", Some(_)) => {
-                return Err(Refusal::redis("ERR WATCH inside MULTI is not allowed"));
+                return Err(Refusal::redis_error(
+                    "ERR WATCH inside MULTI is not allowed",
+                ));
             }
             ("QUIT" | "RESET", _) => {}
             (_, Some(transaction)) => {
                 let queued = transaction.queue(request, &self.watched, &self.client);
-                return queued.map(StartedCommand::done);
+                return queued.map(StartedCommand::with_ready_reply);
             }
             ("MULTI", none) if !self.has_wrong_database => {
                 *none = Some(Transaction::default());
-                return Ok(StartedCommand::done(Reply::ok()));
+                return Ok(StartedCommand::with_ready_reply(Reply::ok()));
             }
             ("WATCH", None) if !arguments.is_empty() && !self.has_wrong_database => {
-                return self.watch(&request);
+                return self.start_watch(&request);
             }
             ("UNWATCH", None) => {
                 self.watched.clear();
-                return Ok(StartedCommand::done(Reply::ok()));
+                return Ok(StartedCommand::with_ready_reply(Reply::ok()));
             }
             (_, None) => {}
         }
         if let Some(answer) = handshake::handle_command(self, command, arguments) {
-            return answer.map(StartedCommand::done);
+            return answer.map(StartedCommand::with_ready_reply);
         }
         if self.has_wrong_database {
-            return Err(Refusal::Lock(
+            return Err(Refusal::UnsupportedOnQuorum(
                 "this connection has asked for another database, and this address has database 0 alone".to_owned(),
             ));
         }
@@ -151,49 +153,49 @@ impl Session {
             .into_iter()
             .map(<[u8]>::to_vec)
             .collect();
-        let locks = self.client.locks(&request)?;
+        let locks = self.client.lock_handles(&request)?;
         let client = self.client.clone();
         let began = now();
         let reply = async move {
             let (command, _) = split_command(&request);
-            let answer = client.run(&request, &locks).await;
+            let answer = client.run_lock_command(&request, &locks).await;
             if !locks.is_empty() {
                 metrics::record_command(command, began, &answer);
             }
             answer.unwrap_or_else(|refusal| {
-                refusal.report(command);
-                Reply::Error(refusal.text())
+                refusal.count_and_log(command);
+                Reply::Error(refusal.error_text())
             })
         };
         Ok(self.start_lock_command(names, reply))
     }
 
-    fn watch(&mut self, request: &Request) -> Result<StartedCommand, Refusal> {
+    fn start_watch(&mut self, request: &Request) -> Result<StartedCommand, Refusal> {
         let names = request[1..].to_vec();
         if self.watched.len() + names.len() > WATCHED_MAX {
-            return Err(Refusal::Lock(format!(
+            return Err(Refusal::UnsupportedOnQuorum(format!(
                 "a connection watches at most {WATCHED_MAX} locks here"
             )));
         }
-        let locks = self.client.locks(request)?;
+        let locks = self.client.lock_handles(request)?;
         let mut cells = Vec::new();
         for name in &names {
             let found = Arc::<OnceLock<_>>::default();
             cells.push(Arc::clone(&found));
-            self.watched.push(Watched {
+            self.watched.push(WatchedLock {
                 name: name.clone(),
-                found,
+                observed: found,
             });
         }
         let reply = async move {
             for (lock, cell) in locks.iter().zip(cells) {
-                match lock.read().await {
+                match lock.read_holder().await {
                     Ok(found) => {
                         let _ = cell.set(found);
                     }
                     Err(refusal) => {
-                        refusal.report("WATCH");
-                        return Reply::Error(refusal.text());
+                        refusal.count_and_log("WATCH");
+                        return Reply::Error(refusal.error_text());
                     }
                 }
             }
@@ -202,30 +204,30 @@ impl Session {
         Ok(self.start_lock_command(names, reply))
     }
 
-    fn execute(
+    fn start_exec(
         &self,
         transaction: Option<Transaction>,
-        watched: Vec<Watched>,
+        watched: Vec<WatchedLock>,
     ) -> Result<StartedCommand, Refusal> {
         let Some(transaction) = transaction else {
-            return Err(Refusal::redis("ERR EXEC without MULTI"));
+            return Err(Refusal::redis_error("ERR EXEC without MULTI"));
         };
         let Transaction {
             requests,
             is_refused,
         } = transaction;
         if is_refused {
-            return Err(Refusal::redis(
+            return Err(Refusal::redis_error(
                 "EXECABORT Transaction discarded because of previous errors.",
             ));
         }
         let Some(name) = requests.first().and_then(|request| request.get(1)).cloned() else {
-            return Ok(StartedCommand::done(Reply::Array(Vec::new())));
+            return Ok(StartedCommand::with_ready_reply(Reply::Array(Vec::new())));
         };
-        let lock = self.client.lock(&name)?;
+        let lock = self.client.lock_handle(&name)?;
         let began = now();
         let reply = async move {
-            let answer = match watched.first().map(|watched| watched.found.get()) {
+            let answer = match watched.first().map(|watched| watched.observed.get()) {
                 Some(None) => Err(Refusal::Outage(
                     "too few nodes had answered to watch the lock".to_owned(),
                 )),
@@ -233,7 +235,7 @@ impl Session {
             };
             metrics::record_command("EXEC", began, &answer);
             answer.unwrap_or_else(|refusal| {
-                refusal.report("EXEC");
+                refusal.count_and_log("EXEC");
                 Reply::Error(refusal.exec_abort_text())
             })
         };
@@ -246,18 +248,18 @@ impl Session {
         reply: impl Future<Output = Reply> + Send + 'static,
     ) -> StartedCommand {
         let server = Arc::clone(&self.client.server);
-        let reply = async move { server.limiter.run(reply).await };
+        let reply = async move { server.limiter.run_with_permit(reply).await };
         StartedCommand {
-            names,
+            lock_names: names,
             reply: reply.boxed(),
         }
     }
 }
 
 impl StartedCommand {
-    pub(crate) fn done(reply: Reply) -> Self {
+    pub(crate) fn with_ready_reply(reply: Reply) -> Self {
         Self {
-            names: Vec::new(),
+            lock_names: Vec::new(),
             reply: futures::future::ready(reply).boxed(),
         }
     }
@@ -269,10 +271,10 @@ impl Transaction {
     fn queue(
         &mut self,
         request: Request,
-        watched: &[Watched],
+        watched: &[WatchedLock],
         client: &Client,
     ) -> Result<Reply, Refusal> {
-        if let Err(refusal) = self.check(&request, watched, client) {
+        if let Err(refusal) = self.validate_command(&request, watched, client) {
             self.is_refused = true;
             return Err(refusal.for_queued_command());
         }
@@ -280,14 +282,14 @@ impl Transaction {
         Ok(Reply::Status("QUEUED".into()))
     }
 
-    fn check(
+    fn validate_command(
         &self,
         request: &Request,
-        watched: &[Watched],
+        watched: &[WatchedLock],
         client: &Client,
     ) -> Result<(), Refusal> {
         if self.requests.len() == QUEUED_MAX {
-            return Err(Refusal::Lock(format!(
+            return Err(Refusal::UnsupportedOnQuorum(format!(
                 "a transaction has at most {QUEUED_MAX} commands here"
             )));
         }
@@ -295,7 +297,7 @@ impl Transaction {
         let name = match lock_names(request)[..] {
             [name] if !command.starts_with("EVAL") => name,
             _ => {
-                return Err(Refusal::Lock(format!(
+                return Err(Refusal::UnsupportedOnQuorum(format!(
                     "'{command}' is not served in a transaction, which has one lock here"
                 )));
             }
@@ -303,10 +305,10 @@ impl Transaction {
         let queued = self.requests.iter().map(|request| &request[1]);
         let mut others = queued.chain(watched.iter().map(|watched| &watched.name));
         if others.any(|other| other != name) {
-            return Err(Refusal::Lock(
+            return Err(Refusal::UnsupportedOnQuorum(
                 "a transaction has one lock here, which alone may be watched".to_owned(),
             ));
         }
-        client.lock(name)?.check(request)
+        client.lock_handle(name)?.validate_command(request)
     }
 }

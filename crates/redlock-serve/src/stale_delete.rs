@@ -24,7 +24,7 @@ const GENERATION_SIZE: usize = 50_000;
 pub(crate) struct LastLock {
     pub(crate) token: String,
     /// When the lock expires, unless it is released earlier.
-    pub(crate) until: Instant,
+    pub(crate) expires_at: Instant,
 }
 
 /// The connection or host for which a last lock is remembered.
@@ -72,7 +72,7 @@ impl LastLocks {
     }
 
     /// Removes the entry of a lock that has ended, unless a later lock has replaced that entry.
-    pub(crate) fn forget_ended(&self, user: LockUser, name: &str, ended: &LastLock) {
+    pub(crate) fn forget_if_unchanged(&self, user: LockUser, name: &str, ended: &LastLock) {
         let Generations { young, old } = &mut *self.lock();
         let key = (user, name.to_owned());
         for locks in [young, old] {

@@ -16,14 +16,14 @@ pub(crate) struct HeldLock {
     /// The remaining time that the holder may rely on; `None` for a key without expiry, or in a
     /// guess.
     pub(crate) remaining: Option<Duration>,
-    pub(crate) owner: Owner,
+    pub(crate) owner: LockIdentity,
 }
 
 /// How the nodes identify the lock that is to be changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Owner {
+pub(crate) enum LockIdentity {
     /// The lock was not acquired through `redlock serve`. Clients of this server cannot change it.
-    Other,
+    Foreign,
     Token(String),
     /// The lock is identified by the value with which it was acquired, whatever its token.
     ByValue,
@@ -35,12 +35,12 @@ impl HeldLock {
         Self {
             value: value.to_vec(),
             remaining: None,
-            owner: Owner::ByValue,
+            owner: LockIdentity::ByValue,
         }
     }
 
-    fn is_ours(&self) -> bool {
-        self.owner != Owner::Other
+    fn is_acquired_through_serve(&self) -> bool {
+        self.owner != LockIdentity::Foreign
     }
 }
 
@@ -49,7 +49,7 @@ impl HeldLock {
 pub(crate) enum Change {
     Nothing,
     /// Acquire the lock, which was free.
-    Take {
+    Acquire {
         value: Vec<u8>,
         ttl: Duration,
     },
@@ -62,15 +62,15 @@ pub(crate) enum Change {
 #[derive(Debug)]
 pub(crate) struct LockDraft<'a> {
     name: &'a [u8],
-    found: Option<&'a HeldLock>,
+    initial_state: Option<&'a HeldLock>,
     /// The TTL of a lock for which the client specifies none.
     max_ttl: Duration,
     change: Change,
     /// Whether the result of a command depended on the lock's remaining TTL.
     depends_on_ttl: bool,
     /// Whether a command tried to delete the lock.
-    is_released: bool,
-    signals: WakeupCommands,
+    is_delete_requested: bool,
+    wakeups: WakeupCommands,
     /// The first refusal of a command. It aborts the whole transaction, even if a script catches
     /// the error.
     refusal: Option<Refusal>,
@@ -80,12 +80,12 @@ impl<'a> LockDraft<'a> {
     pub(crate) fn new(name: &'a [u8], found: Option<&'a HeldLock>, max_ttl: Duration) -> Self {
         Self {
             name,
-            found,
+            initial_state: found,
             max_ttl,
             change: Change::Nothing,
             depends_on_ttl: false,
-            is_released: false,
-            signals: WakeupCommands::default(),
+            is_delete_requested: false,
+            wakeups: WakeupCommands::default(),
             refusal: None,
         }
     }
@@ -99,12 +99,12 @@ impl<'a> LockDraft<'a> {
         if let Some(refusal) = self.refusal {
             return Err(refusal);
         }
-        if let Some(request) = self.signals.command_on_other_key() {
+        if let Some(request) = self.wakeups.command_on_other_key() {
             let (command, arguments) = split_command(request);
             return Err(refuse_second_lock(command, &arguments[0]));
         }
-        match &self.signals.first {
-            Some(request) if !self.is_released => {
+        match &self.wakeups.first {
+            Some(request) if !self.is_delete_requested => {
                 Err(Refusal::unknown_command(split_command(request).0))
             }
             Some(_) | None => Ok(self.change),
@@ -121,7 +121,7 @@ impl<'a> LockDraft<'a> {
     /// # Errors
     ///
     /// The command cannot be executed on a quorum. This aborts the whole transaction.
-    pub(crate) fn call(&mut self, request: &[Vec<u8>]) -> Result<Reply, Refusal> {
+    pub(crate) fn run_command(&mut self, request: &[Vec<u8>]) -> Result<Reply, Refusal> {
         let reply = self.dispatch(request);
         if let Err(refusal) = &reply {
             self.refusal.get_or_insert(refusal.clone());
@@ -131,10 +131,10 @@ impl<'a> LockDraft<'a> {
 
     /// Runs one command of a script. Works like [`run_command`](Self::run_command), but also
     /// accepts the commands with which a release script wakes waiters.
-    pub(crate) fn call_from_script(&mut self, request: &[Vec<u8>]) -> Result<Reply, Refusal> {
-        match self.signals.intercept(request, self.name) {
+    pub(crate) fn run_script_command(&mut self, request: &[Vec<u8>]) -> Result<Reply, Refusal> {
+        match self.wakeups.intercept(request, self.name) {
             Some(reply) => Ok(reply),
-            None => self.call(request),
+            None => self.run_command(request),
         }
     }
 
@@ -146,36 +146,38 @@ impl<'a> LockDraft<'a> {
         // Every supported command needs at least the name of a lock.
         let (command, rest) = match arguments {
             [_, rest @ ..] => (command, rest),
-            [] if COMMANDS.contains(&command) => return Err(Refusal::wrong_arity(command)),
+            [] if LOCK_COMMANDS.contains(&command) => return Err(Refusal::wrong_arity(command)),
             [] => return Err(Refusal::unknown_command(command)),
         };
         match (command, rest) {
-            ("GET", []) => Ok(self.value()),
-            ("MGET", []) => Ok(Reply::Array(vec![self.value()])),
+            ("GET", []) => Ok(self.value_reply()),
+            ("MGET", []) => Ok(Reply::Array(vec![self.value_reply()])),
             ("GETRANGE", [start, end]) => {
-                let value = self.held().map_or(Vec::new(), |held| held.value);
+                let value = self.current_state().map_or(Vec::new(), |held| held.value);
                 Ok(Reply::Bulk(substring(
                     &value,
                     parse_integer(start)?,
                     parse_integer(end)?,
                 )))
             }
-            ("EXISTS", []) => Ok(Reply::Int(self.held().is_some().into())),
+            ("EXISTS", []) => Ok(Reply::Int(self.current_state().is_some().into())),
             ("TTL", []) => Ok(self.ttl_reply(|left| (left.as_millis() + 500) / 1000)),
             ("PTTL", []) => Ok(self.ttl_reply(|left| left.as_millis())),
             ("DEL" | "UNLINK" | "DELEX", []) => Ok(self.delete()),
-            ("DELIFEQ", [value]) => Ok(self.delete_if(value)),
+            ("DELIFEQ", [value]) => Ok(self.delete_if_value_equals(value)),
             ("DELEX", [condition, value]) if upper_keyword(condition) == "IFEQ" => {
-                Ok(self.delete_if(value))
+                Ok(self.delete_if_value_equals(value))
             }
-            ("DELEX", _) => Err(Refusal::syntax("'DELEX' has IFEQ alone here")),
+            ("DELEX", _) => Err(Refusal::syntax_error("'DELEX' has IFEQ alone here")),
             ("EXPIRE", [time, conditions @ ..]) => self.expire("EX", time, conditions),
             ("PEXPIRE", [time, conditions @ ..]) => self.expire("PX", time, conditions),
             ("EXPIREAT", [time, conditions @ ..]) => self.expire("EXAT", time, conditions),
             ("PEXPIREAT", [time, conditions @ ..]) => self.expire("PXAT", time, conditions),
             // Every lock expires on this server, so `PERSIST` sets the longest TTL.
             ("PERSIST", []) => {
-                let is_ours = self.held().is_some_and(|held| held.is_ours());
+                let is_ours = self
+                    .current_state()
+                    .is_some_and(|held| held.is_acquired_through_serve());
                 if is_ours {
                     self.set_ttl(self.max_ttl);
                 }
@@ -193,20 +195,20 @@ impl<'a> LockDraft<'a> {
                 let reply = self.set(value, &options)?;
                 Ok(Reply::Int((reply == Reply::ok()).into()))
             }
-            _ if COMMANDS.contains(&command) => Err(Refusal::wrong_arity(command)),
+            _ if LOCK_COMMANDS.contains(&command) => Err(Refusal::wrong_arity(command)),
             _ => Err(Refusal::unknown_command(command)),
         }
     }
 
     /// The state of the lock after the commands so far; `None` if it is free.
-    fn held(&self) -> Option<HeldLock> {
+    fn current_state(&self) -> Option<HeldLock> {
         match &self.change {
-            Change::Nothing => self.found.cloned(),
-            Change::Take { value, ttl } => Some(HeldLock {
+            Change::Nothing => self.initial_state.cloned(),
+            Change::Acquire { value, ttl } => Some(HeldLock {
                 remaining: Some(*ttl),
                 ..HeldLock::with_value(value)
             }),
-            Change::SetTtl(ttl) => self.found.map(|held| HeldLock {
+            Change::SetTtl(ttl) => self.initial_state.map(|held| HeldLock {
                 remaining: Some(*ttl),
                 ..held.clone()
             }),
@@ -214,14 +216,14 @@ impl<'a> LockDraft<'a> {
         }
     }
 
-    fn value(&self) -> Reply {
-        self.held()
+    fn value_reply(&self) -> Reply {
+        self.current_state()
             .map_or(Reply::Nil, |held| Reply::Bulk(held.value))
     }
 
     fn ttl_reply(&mut self, unit: impl Fn(Duration) -> u128) -> Reply {
         self.depends_on_ttl = true;
-        Reply::Int(match self.held() {
+        Reply::Int(match self.current_state() {
             None => -2,
             Some(HeldLock {
                 remaining: None, ..
@@ -234,19 +236,21 @@ impl<'a> LockDraft<'a> {
     }
 
     fn delete(&mut self) -> Reply {
-        self.is_released = true;
-        let is_ours = self.held().is_some_and(|held| held.is_ours());
+        self.is_delete_requested = true;
+        let is_ours = self
+            .current_state()
+            .is_some_and(|held| held.is_acquired_through_serve());
         if is_ours {
             self.change = match self.change {
-                Change::Take { .. } => Change::Nothing,
+                Change::Acquire { .. } => Change::Nothing,
                 Change::Nothing | Change::SetTtl(_) | Change::Delete => Change::Delete,
             };
         }
         Reply::Int(is_ours.into())
     }
 
-    fn delete_if(&mut self, value: &[u8]) -> Reply {
-        if self.held().is_some_and(|held| held.value == value) {
+    fn delete_if_value_equals(&mut self, value: &[u8]) -> Reply {
+        if self.current_state().is_some_and(|held| held.value == value) {
             self.delete()
         } else {
             Reply::Int(0)
@@ -268,7 +272,9 @@ impl<'a> LockDraft<'a> {
         if ttl.is_zero() {
             return Ok(self.delete());
         }
-        let is_ours = self.held().is_some_and(|held| held.is_ours());
+        let is_ours = self
+            .current_state()
+            .is_some_and(|held| held.is_acquired_through_serve());
         if is_ours {
             self.set_ttl(ttl);
         }
@@ -278,24 +284,24 @@ impl<'a> LockDraft<'a> {
     /// Whether a condition of `EXPIRE` (`XX`, `GT`, `LT`) allows the lock to get this TTL.
     fn is_expire_condition_met(&mut self, condition: &str, ttl: Duration) -> Result<bool, Refusal> {
         self.depends_on_ttl = true;
-        let left = self.held().and_then(|held| held.remaining);
+        let left = self.current_state().and_then(|held| held.remaining);
         match condition {
             // Every lock has a TTL.
             "XX" => Ok(true),
             "GT" => Ok(left.is_some_and(|left| left < ttl)),
             "LT" => Ok(left.is_none_or(|left| ttl < left)),
-            "NX" => Err(Refusal::Lock(
+            "NX" => Err(Refusal::UnsupportedOnQuorum(
                 "'EXPIRE' with NX is for keys without a time, and each lock has one here"
                     .to_owned(),
             )),
-            other => Err(Refusal::syntax(&format!("'EXPIRE' with {other}"))),
+            other => Err(Refusal::syntax_error(&format!("'EXPIRE' with {other}"))),
         }
     }
 
     /// Sets the TTL of the lock, which must be held.
     fn set_ttl(&mut self, time: Duration) {
         match &mut self.change {
-            Change::Take { ttl, .. } => *ttl = time,
+            Change::Acquire { ttl, .. } => *ttl = time,
             change @ (Change::Nothing | Change::SetTtl(_) | Change::Delete) => {
                 *change = Change::SetTtl(time);
             }
@@ -309,40 +315,42 @@ impl<'a> LockDraft<'a> {
 
     fn set(&mut self, value: &[u8], options: &SetOptions) -> Result<Reply, Refusal> {
         let ttl = options.ttl.unwrap_or(self.max_ttl);
-        let held = self.held();
+        let held = self.current_state();
         let is_met = match &options.only_if {
             None => true,
             Some(SetCondition::Free) => held.is_none(),
-            Some(SetCondition::Present) => held.as_ref().is_some_and(HeldLock::is_ours),
-            Some(SetCondition::Is(expected)) => {
+            Some(SetCondition::Held) => held
+                .as_ref()
+                .is_some_and(HeldLock::is_acquired_through_serve),
+            Some(SetCondition::ValueEquals(expected)) => {
                 held.as_ref().is_some_and(|held| held.value == *expected)
             }
         };
         match held {
             _ if !is_met => return Ok(Reply::Nil),
             None if self.change == Change::Delete => {
-                return Err(Refusal::Lock(
+                return Err(Refusal::UnsupportedOnQuorum(
                     "a script or transaction cannot release a lock and take it again here"
                         .to_owned(),
                 ));
             }
             None => {
-                self.change = Change::Take {
+                self.change = Change::Acquire {
                     value: value.to_vec(),
                     ttl,
                 };
             }
             Some(held) if options.keeps_ttl => {
                 if held.value != value {
-                    return Err(Refusal::Lock(
+                    return Err(Refusal::UnsupportedOnQuorum(
                         "a lock keeps the value with which it was taken".to_owned(),
                     ));
                 }
             }
             // Only the TTL changes. The lock keeps the value with which it was acquired.
             Some(held)
-                if held.is_ours()
-                    && (held.value == value || options.only_if == Some(SetCondition::Present)) =>
+                if held.is_acquired_through_serve()
+                    && (held.value == value || options.only_if == Some(SetCondition::Held)) =>
             {
                 self.set_ttl(ttl);
             }
@@ -354,7 +362,7 @@ impl<'a> LockDraft<'a> {
 
 fn refuse_second_lock(command: &str, name: &[u8]) -> Refusal {
     let name = String::from_utf8_lossy(name);
-    Refusal::Lock(format!(
+    Refusal::UnsupportedOnQuorum(format!(
         "'{command}' names {name:?}: a command, script or transaction has one lock here, which a script names as KEYS[1]"
     ))
 }
@@ -374,13 +382,15 @@ pub(crate) enum SetCondition {
     /// `NX`: only if the lock is free.
     Free,
     /// `XX`: only if the lock is held. A holder uses this to set the TTL.
-    Present,
+    Held,
     /// `IFEQ`: only if the lock has this value.
-    Is(Vec<u8>),
+    ValueEquals(Vec<u8>),
 }
 
 pub(crate) fn refuse_overwrite() -> Refusal {
-    Refusal::Lock("'SET' without NX would take the lock from its holder: add NX".to_owned())
+    Refusal::UnsupportedOnQuorum(
+        "'SET' without NX would take the lock from its holder: add NX".to_owned(),
+    )
 }
 
 impl SetOptions {
@@ -396,20 +406,22 @@ impl SetOptions {
             let option = upper_keyword(option);
             let only_if = match &*option {
                 "NX" => SetCondition::Free,
-                "XX" => SetCondition::Present,
+                "XX" => SetCondition::Held,
                 "IFEQ" => {
                     let value = rest
                         .next()
-                        .ok_or_else(|| Refusal::syntax("IFEQ lacks its value"))?;
-                    SetCondition::Is(value.clone())
+                        .ok_or_else(|| Refusal::syntax_error("IFEQ lacks its value"))?;
+                    SetCondition::ValueEquals(value.clone())
                 }
                 "EX" | "PX" | "EXAT" | "PXAT" if parsed.ttl.is_none() && !parsed.keeps_ttl => {
                     let time = rest
                         .next()
-                        .ok_or_else(|| Refusal::syntax("the time is missing"))?;
+                        .ok_or_else(|| Refusal::syntax_error("the time is missing"))?;
                     let ttl = parse_ttl(&option, time)?;
                     if ttl.is_zero() {
-                        return Err(Refusal::redis("ERR invalid expire time in 'set' command"));
+                        return Err(Refusal::redis_error(
+                            "ERR invalid expire time in 'set' command",
+                        ));
                     }
                     parsed.ttl = Some(ttl);
                     continue;
@@ -420,11 +432,19 @@ impl SetOptions {
                 }
                 // The error must not begin with `ERR`: phpredis would return `false`, which for
                 // `SET` with `GET` means that the lock was free.
-                "GET" => return Err(Refusal::Lock("'SET' with GET is not served".to_owned())),
-                other => return Err(Refusal::syntax(&format!("'SET' with {other} is no lock"))),
+                "GET" => {
+                    return Err(Refusal::UnsupportedOnQuorum(
+                        "'SET' with GET is not served".to_owned(),
+                    ));
+                }
+                other => {
+                    return Err(Refusal::syntax_error(&format!(
+                        "'SET' with {other} is no lock"
+                    )));
+                }
             };
             if parsed.only_if.replace(only_if).is_some() {
-                return Err(Refusal::syntax("'SET' has two conditions"));
+                return Err(Refusal::syntax_error("'SET' has two conditions"));
             }
         }
         Ok(parsed)
@@ -433,7 +453,7 @@ impl SetOptions {
 
 /// The supported lock commands. The first argument is the lock's name, except for `EVAL` and
 /// `EVALSHA`.
-const COMMANDS: [&str; 24] = [
+const LOCK_COMMANDS: [&str; 24] = [
     "GET",
     "MGET",
     "GETRANGE",
@@ -472,7 +492,7 @@ pub(crate) fn lock_names(request: &[Vec<u8>]) -> Vec<&[u8]> {
             let count = parse_integer(count).unwrap_or(0);
             &rest[..usize::try_from(count).unwrap_or(0).min(rest.len())]
         }
-        (command, [name, ..]) if COMMANDS.contains(&command) => std::slice::from_ref(name),
+        (command, [name, ..]) if LOCK_COMMANDS.contains(&command) => std::slice::from_ref(name),
         _ => &[],
     };
     names.iter().map(Vec::as_slice).collect()
@@ -503,7 +523,7 @@ fn truncate_keyword(word: &[u8]) -> &[u8] {
 
 pub(crate) fn parse_integer(text: &[u8]) -> Result<i64, Refusal> {
     redlock_resp::number(text)
-        .ok_or_else(|| Refusal::redis("ERR value is not an integer or out of range"))
+        .ok_or_else(|| Refusal::redis_error("ERR value is not an integer or out of range"))
 }
 
 /// Returns a substring as `GETRANGE` does: both ends are inclusive, and negative indexes count from
@@ -530,8 +550,8 @@ fn parse_ttl(unit: &str, text: &[u8]) -> Result<Duration, Refusal> {
     Ok(match unit {
         "EX" => Duration::from_secs(number),
         "PX" => Duration::from_millis(number),
-        "EXAT" => until_unix_time(Duration::from_secs(number)),
-        _ => until_unix_time(Duration::from_millis(number)),
+        "EXAT" => duration_until_unix_time(Duration::from_secs(number)),
+        _ => duration_until_unix_time(Duration::from_millis(number)),
     })
 }
 
@@ -539,7 +559,7 @@ fn parse_ttl(unit: &str, text: &[u8]) -> Result<Duration, Refusal> {
     clippy::disallowed_methods,
     reason = "the client has given a time of day"
 )]
-fn until_unix_time(until: Duration) -> Duration {
+fn duration_until_unix_time(until: Duration) -> Duration {
     let now = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap_or_default();

@@ -10,10 +10,10 @@ use redlock_resp::{Reply, Request};
 pub(crate) struct WakeupCommands {
     /// The script's first wake-up command.
     pub(crate) first: Option<Request>,
-    lists: Vec<Vec<u8>>,
+    wakeup_lists: Vec<Vec<u8>>,
     /// Commands that delete or expire a key other than the lock. That key may be a wake-up list, or
     /// another lock.
-    others: Vec<Request>,
+    commands_on_other_keys: Vec<Request>,
 }
 
 impl WakeupCommands {
@@ -24,12 +24,12 @@ impl WakeupCommands {
         let reply = match (command, arguments) {
             ("PUBLISH", [_, _]) => Reply::Int(0),
             ("LPUSH", [list, value]) if value == b"1" => {
-                self.lists.push(list.clone());
+                self.wakeup_lists.push(list.clone());
                 Reply::Int(1)
             }
             ("LTRIM", [_, _, _]) => Reply::ok(),
             ("DEL", [key]) | ("EXPIRE" | "PEXPIRE", [key, _]) if key != lock => {
-                self.others.push(request.to_vec());
+                self.commands_on_other_keys.push(request.to_vec());
                 return Some(Reply::Int(1));
             }
             _ => return None,
@@ -41,7 +41,7 @@ impl WakeupCommands {
     /// Returns the first recorded command whose key is not a wake-up list, and so may be another
     /// lock.
     pub(crate) fn command_on_other_key(&self) -> Option<&Request> {
-        let is_other = |request: &&Request| !self.lists.contains(&request[1]);
-        self.others.iter().find(is_other)
+        let is_other = |request: &&Request| !self.wakeup_lists.contains(&request[1]);
+        self.commands_on_other_keys.iter().find(is_other)
     }
 }

@@ -37,7 +37,7 @@ impl Connection {
     }
 
     /// Buffers `bytes`, and returns the requests that are now complete.
-    pub(crate) fn receive(&mut self, bytes: &[u8]) -> Vec<Request> {
+    pub(crate) fn receive_requests(&mut self, bytes: &[u8]) -> Vec<Request> {
         self.input.extend_from_slice(bytes);
         let mut requests = Vec::new();
         let mut taken = 0;
@@ -56,11 +56,11 @@ impl Connection {
     }
 
     /// Queues a push message to be sent after the reply to the current command.
-    pub(crate) fn defer(&mut self, message: Reply) {
+    pub(crate) fn push_after_reply(&mut self, message: Reply) {
         self.deferred.push(message);
     }
 
-    pub(crate) fn send_deferred(&mut self) {
+    pub(crate) fn send_deferred_pushes(&mut self) {
         for message in std::mem::take(&mut self.deferred) {
             self.send(&message);
         }

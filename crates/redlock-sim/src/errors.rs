@@ -1,7 +1,7 @@
 //! The error replies of Redis. The library classifies errors by their codes, and some by their
 //! first words.
 
-use crate::commands::Sender;
+use crate::commands::CommandSource;
 use redlock_resp::Reply;
 
 pub(crate) const WRONG_TYPE: &str =
@@ -11,22 +11,22 @@ pub(crate) const NOT_A_FLOAT: &str = "ERR value is not a valid float";
 pub(crate) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 pub(crate) const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 
-pub(crate) fn error(text: impl Into<String>) -> Reply {
+pub(crate) fn error_reply(text: impl Into<String>) -> Reply {
     Reply::Error(text.into())
 }
 
 /// Returns the error for a feature that the simulation lacks. It is distinct from every real error,
 /// so the two cannot be confused.
 pub(crate) fn not_simulated(what: &str) -> Reply {
-    error(format!("ERR not simulated: {what}"))
+    error_reply(format!("ERR not simulated: {what}"))
 }
 
-pub(crate) fn no_permission(command: &str, sender: Sender) -> Reply {
+pub(crate) fn no_permission(command: &str, sender: CommandSource) -> Reply {
     let code = match sender {
-        Sender::Client => "NOPERM",
-        Sender::Script { .. } => "ERR ACL failure in script:",
+        CommandSource::Client => "NOPERM",
+        CommandSource::Script { .. } => "ERR ACL failure in script:",
     };
-    error(format!(
+    error_reply(format!(
         "{code} No permissions to run the '{command}' command"
     ))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::keyspace::{DbKey, Entry, Keyspace, Snapshot, Value};
 use crate::server::Server;
 use crate::settings::{Persistence, Settings};
-use crate::state::{Process, Replication, State, digest};
+use crate::state::{Process, Replication, State, sha1_hex};
 use crate::time::WallTime;
 
 /// The data that a server has after a restart.
@@ -25,32 +25,32 @@ pub enum Data {
 }
 
 /// The period whose changes [`Data::LostLastSecond`] discards.
-const SECOND: Duration = Duration::from_secs(1);
+const UNSYNCED_PERIOD: Duration = Duration::from_secs(1);
 
 impl Server {
     /// Kills the server process, which loses its connections, its cached scripts and all
     /// unpersisted data.
     pub fn crash(&mut self, now: WallTime) {
         self.state.connections.clear();
-        self.crashed = Some(now);
+        self.crashed_at = Some(now);
     }
 
     /// Starts a new server process with a new run id. Kills the current process first if it is
     /// running.
     pub fn restart(&mut self, now: WallTime, data: Data) {
-        if self.crashed.is_none() {
+        if self.crashed_at.is_none() {
             self.crash(now);
         }
-        let crashed = self.crashed.take().unwrap_or(now);
+        let crashed = self.crashed_at.take().unwrap_or(now);
         let state = &mut self.state;
         let is_persistent = state.settings.persistence != Persistence::None;
         match data {
             Data::Kept if is_persistent => {}
             Data::LostLastSecond if is_persistent => {
-                state.keyspace.undo_after(crashed.before(SECOND));
+                state.keyspace.undo_after(crashed.before(UNSYNCED_PERIOD));
             }
             Data::Kept | Data::LostLastSecond | Data::Wiped => state.keyspace = Keyspace::default(),
-            Data::Saved(snapshot) => state.keyspace.load(snapshot),
+            Data::Saved(snapshot) => state.keyspace.load_snapshot(snapshot),
         }
         let number = state.process.number + 1;
         state.process = Process::new(&state.name, number, now);
@@ -59,13 +59,13 @@ impl Server {
             is_replica,
             ..Replication::new(&state.name, number)
         };
-        state.is_full = false;
+        state.is_memory_full = false;
     }
 
     /// Whether the server process is running.
     #[must_use]
     pub fn is_up(&self) -> bool {
-        self.crashed.is_none()
+        self.crashed_at.is_none()
     }
 
     /// Returns the `run_id` of the server's most recent process.
@@ -92,7 +92,8 @@ impl Server {
         } = &mut self.state;
         replication.replicas += 1;
         if !std::mem::replace(&mut replication.has_backlog, true) {
-            replication.id = digest(format!("{own} backlog of run {}", process.number).as_bytes());
+            replication.id =
+                sha1_hex(format!("{own} backlog of run {}", process.number).as_bytes());
             replication.was_replica = false;
         }
         let mut replica = Self::new(name, self.state.settings.clone(), now);
@@ -131,7 +132,7 @@ impl Server {
             "{name} promoted from {} in run {}",
             replication.id, process.number
         );
-        replication.id = digest(history.as_bytes());
+        replication.id = sha1_hex(history.as_bytes());
         replication.was_replica = true;
         replication.is_replica = false;
     }
@@ -143,14 +144,14 @@ impl Server {
 
     /// Sets whether memory is full. While it is, commands that need more memory are refused.
     pub fn set_full(&mut self, is_full: bool) {
-        self.state.is_full = is_full;
+        self.state.is_memory_full = is_full;
     }
 
     /// Evicts a key if it exists, and counts the eviction.
     pub fn evict(&mut self, db: usize, key: &[u8], now: WallTime) {
         let db_key = DbKey::new(db, key);
         let evict = |entry: &mut Option<Entry>| entry.take().is_some();
-        if self.state.keyspace.change(&db_key, now, evict) {
+        if self.state.keyspace.modify_entry(&db_key, now, evict) {
             self.state.process.evicted_keys += 1;
         }
     }
@@ -173,7 +174,7 @@ impl Server {
         let entry = self.state.keyspace.get(&DbKey::new(db, key), now)?;
         match &entry.value {
             Value::Text(text) => Some(text.clone()),
-            Value::Hash(_) | Value::Sorted(_) => None,
+            Value::Hash(_) | Value::SortedSet(_) => None,
         }
     }
 
@@ -182,7 +183,7 @@ impl Server {
     pub fn members_alive(&mut self, db: usize, key: &[u8], now: WallTime) -> Vec<Vec<u8>> {
         let entry = self.state.keyspace.get(&DbKey::new(db, key), now);
         match entry.map(|entry| &entry.value) {
-            Some(Value::Sorted(set)) => {
+            Some(Value::SortedSet(set)) => {
                 let members = set.iter().filter(|(_, score)| *score > now.millis() as f64);
                 members.map(|(member, _)| member).collect()
             }

@@ -33,20 +33,20 @@ pub(crate) type Fields = BTreeMap<Arc<[u8]>, Arc<[u8]>>;
 pub(crate) enum Value {
     Text(Vec<u8>),
     Hash(Fields),
-    Sorted(SortedSet),
+    SortedSet(SortedSet),
 }
 
 /// All keys of a server, with a journal of the recent changes. Keys expire lazily, on access.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keyspace {
     entries: BTreeMap<DbKey, Entry>,
-    journal: VecDeque<Change>,
+    journal: VecDeque<JournalEntry>,
 }
 
 #[derive(Clone, Debug)]
-struct Change {
+struct JournalEntry {
     at: WallTime,
-    place: DbKey,
+    db_key: DbKey,
     before: Option<Entry>,
 }
 
@@ -78,7 +78,7 @@ impl Value {
         match self {
             Self::Text(_) => false,
             Self::Hash(fields) => fields.is_empty(),
-            Self::Sorted(set) => set.is_empty(),
+            Self::SortedSet(set) => set.is_empty(),
         }
     }
 }
@@ -87,22 +87,22 @@ impl Keyspace {
     pub(crate) fn get(&mut self, place: &DbKey, now: WallTime) -> Option<&Entry> {
         if self.entries.get(place)?.is_expired(now) {
             let before = self.entries.remove(place);
-            self.record(place, before, now);
+            self.append_to_journal(place, before, now);
         }
         self.entries.get(place)
     }
 
     /// Lets `change` create, modify or remove an entry. A hash or sorted set that ends up empty is
     /// removed.
-    pub(crate) fn change<T>(
+    pub(crate) fn modify_entry<T>(
         &mut self,
         place: &DbKey,
         now: WallTime,
         change: impl FnOnce(&mut Option<Entry>) -> T,
     ) -> T {
         self.get(place, now);
-        if !self.is_recorded(place, now) {
-            self.record(place, self.entries.get(place).cloned(), now);
+        if !self.is_in_journal(place, now) {
+            self.append_to_journal(place, self.entries.get(place).cloned(), now);
         }
         let mut entry = self.entries.remove(place);
         let answer = change(&mut entry);
@@ -125,7 +125,11 @@ impl Keyspace {
     /// Undoes the changes that were made after `limit`, newest first.
     pub(crate) fn undo_after(&mut self, limit: WallTime) {
         while self.journal.back().is_some_and(|change| change.at > limit)
-            && let Some(Change { place, before, .. }) = self.journal.pop_back()
+            && let Some(JournalEntry {
+                db_key: place,
+                before,
+                ..
+            }) = self.journal.pop_back()
         {
             match before {
                 Some(entry) => self.entries.insert(place, entry),
@@ -138,7 +142,7 @@ impl Keyspace {
         Snapshot(self.entries.clone())
     }
 
-    pub(crate) fn load(&mut self, Snapshot(entries): Snapshot) {
+    pub(crate) fn load_snapshot(&mut self, Snapshot(entries): Snapshot) {
         *self = Self {
             entries,
             journal: VecDeque::new(),
@@ -147,15 +151,15 @@ impl Keyspace {
 
     /// Whether the journal already has the key's value from before `now`. This avoids one journal
     /// entry per field when a script updates a hash.
-    fn is_recorded(&self, place: &DbKey, now: WallTime) -> bool {
+    fn is_in_journal(&self, place: &DbKey, now: WallTime) -> bool {
         self.journal
             .iter()
             .rev()
             .take_while(|change| change.at == now)
-            .any(|change| change.place == *place)
+            .any(|change| change.db_key == *place)
     }
 
-    fn record(&mut self, place: &DbKey, before: Option<Entry>, at: WallTime) {
+    fn append_to_journal(&mut self, place: &DbKey, before: Option<Entry>, at: WallTime) {
         while self
             .journal
             .front()
@@ -163,9 +167,9 @@ impl Keyspace {
         {
             self.journal.pop_front();
         }
-        self.journal.push_back(Change {
+        self.journal.push_back(JournalEntry {
             at,
-            place: place.clone(),
+            db_key: place.clone(),
             before,
         });
     }

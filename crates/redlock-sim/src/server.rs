@@ -1,9 +1,9 @@
 //! The simulated [`Server`], and its interface for connections and bytes.
 
-use crate::commands::{self, Sender};
+use crate::commands::{self, CommandSource};
 use crate::connection::{Connection, ConnectionId};
 use crate::settings::Settings;
-use crate::state::{Call, State};
+use crate::state::{CommandCall, State};
 use crate::time::WallTime;
 
 /// A simulated standalone server: a state machine over the bytes of its connections.
@@ -26,7 +26,7 @@ use crate::time::WallTime;
 pub struct Server {
     pub(crate) state: State,
     /// The time of the crash, while the server is down.
-    pub(crate) crashed: Option<WallTime>,
+    pub(crate) crashed_at: Option<WallTime>,
 }
 
 impl Server {
@@ -35,17 +35,17 @@ impl Server {
     pub fn new(name: &str, settings: Settings, now: WallTime) -> Self {
         Self {
             state: State::new(name, settings, now),
-            crashed: None,
+            crashed_at: None,
         }
     }
 
     /// Accepts a connection; `None` while the server is down.
     pub fn connect(&mut self, _now: WallTime) -> Option<ConnectionId> {
-        if self.crashed.is_some() {
+        if self.crashed_at.is_some() {
             return None;
         }
-        self.state.connections_ever += 1;
-        let id = ConnectionId(self.state.connections_ever);
+        self.state.connections_accepted += 1;
+        let id = ConnectionId(self.state.connections_accepted);
         self.state.connections.insert(id, Connection::new());
         Some(id)
     }
@@ -56,16 +56,16 @@ impl Server {
         let Some(connection) = self.state.connections.get_mut(&id) else {
             return;
         };
-        for arguments in connection.receive(bytes) {
-            let call = Call {
+        for arguments in connection.receive_requests(bytes) {
+            let call = CommandCall {
                 caller: id,
                 arguments: &arguments,
                 now,
             };
-            let reply = commands::run(&mut self.state, &call, Sender::Client);
+            let reply = commands::run_command(&mut self.state, &call, CommandSource::Client);
             let connection = self.state.connection(id);
             connection.send(&reply);
-            connection.send_deferred();
+            connection.send_deferred_pushes();
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::scripts::Native;
-use crate::state::digest;
+use crate::state::sha1_hex;
 use crate::version::Version;
 
 /// When a write reaches the disk.
@@ -40,7 +40,7 @@ pub struct Settings {
 impl Settings {
     /// Registers `script` to run whenever a client calls the Lua script `text`.
     pub fn stand_in(&mut self, text: &str, script: Native) {
-        self.scripts.insert(digest(text.as_bytes()), script);
+        self.scripts.insert(sha1_hex(text.as_bytes()), script);
     }
 }
 

@@ -12,7 +12,7 @@ pub(crate) struct SortedSet {
 
 /// A range of scores.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Range {
+pub(crate) struct ScoreRange {
     min: Bound,
     max: Bound,
 }
@@ -81,12 +81,15 @@ impl SortedSet {
         members.map(|(Score(score), member)| (member.clone(), *score))
     }
 
-    pub(crate) fn within(&self, range: Range) -> impl Iterator<Item = (Vec<u8>, f64)> {
+    pub(crate) fn members_in_range(
+        &self,
+        range: ScoreRange,
+    ) -> impl Iterator<Item = (Vec<u8>, f64)> {
         self.iter().filter(move |(_, score)| range.contains(*score))
     }
 }
 
-impl Range {
+impl ScoreRange {
     pub(crate) fn parse(min: &[u8], max: &[u8]) -> Option<Self> {
         let min = Bound::parse(min)?;
         let max = Bound::parse(max)?;

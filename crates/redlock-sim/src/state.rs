@@ -17,10 +17,10 @@ pub(crate) struct State {
     pub(crate) settings: Settings,
     pub(crate) keyspace: Keyspace,
     pub(crate) connections: BTreeMap<ConnectionId, Connection>,
-    pub(crate) connections_ever: u64,
+    pub(crate) connections_accepted: u64,
     pub(crate) process: Process,
     pub(crate) replication: Replication,
-    pub(crate) is_full: bool,
+    pub(crate) is_memory_full: bool,
 }
 
 /// The state of one server process, which a restart resets.
@@ -48,7 +48,7 @@ pub(crate) struct Replication {
 
 /// One command invocation. The first argument is the command's name.
 #[derive(Clone, Copy)]
-pub(crate) struct Call<'a> {
+pub(crate) struct CommandCall<'a> {
     pub(crate) caller: ConnectionId,
     pub(crate) arguments: &'a [Vec<u8>],
     pub(crate) now: WallTime,
@@ -61,10 +61,10 @@ impl State {
             settings,
             keyspace: Keyspace::default(),
             connections: BTreeMap::new(),
-            connections_ever: 0,
+            connections_accepted: 0,
             process: Process::new(name, 1, now),
             replication: Replication::new(name, 1),
-            is_full: false,
+            is_memory_full: false,
         }
     }
 
@@ -75,7 +75,7 @@ impl State {
     }
 
     /// Whether the ACL denies `command` to the caller's user.
-    pub(crate) fn forbids(&self, caller: ConnectionId, command: &str) -> bool {
+    pub(crate) fn is_denied_by_acl(&self, caller: ConnectionId, command: &str) -> bool {
         let name = self
             .connections
             .get(&caller)
@@ -85,7 +85,11 @@ impl State {
     }
 
     /// Returns the value of the key that argument `index` names.
-    pub(crate) fn value(&mut self, call: &Call<'_>, index: usize) -> Option<&Value> {
+    pub(crate) fn value_of_key_argument(
+        &mut self,
+        call: &CommandCall<'_>,
+        index: usize,
+    ) -> Option<&Value> {
         let db_key = call.db_key(self, index);
         let entry = self.keyspace.get(&db_key, call.now);
         entry.map(|entry| &entry.value)
@@ -102,8 +106,8 @@ impl State {
             receivers += 1;
             let parts = [b"message".as_slice(), channel, message];
             let push = Reply::Push(parts.map(|part| Reply::Bulk(part.to_vec())).into());
-            if *id == from && version.is_since_7_2() {
-                connection.defer(push);
+            if *id == from && version.is_at_least_7_2() {
+                connection.push_after_reply(push);
             } else {
                 connection.send(&push);
             }
@@ -116,7 +120,7 @@ impl Process {
     pub(crate) fn new(name: &str, number: u64, started: WallTime) -> Self {
         Self {
             number,
-            run_id: digest(format!("{name} run {number}").as_bytes()),
+            run_id: sha1_hex(format!("{name} run {number}").as_bytes()),
             started,
             evicted_keys: 0,
             scripts: BTreeMap::new(),
@@ -128,7 +132,7 @@ impl Replication {
     pub(crate) fn new(name: &str, number: u64) -> Self {
         Self {
             is_replica: false,
-            id: digest(format!("{name} replication {number}").as_bytes()),
+            id: sha1_hex(format!("{name} replication {number}").as_bytes()),
             was_replica: false,
             replicas: 0,
             has_backlog: false,
@@ -136,7 +140,7 @@ impl Replication {
     }
 }
 
-impl Call<'_> {
+impl CommandCall<'_> {
     pub(crate) fn argument(&self, index: usize) -> &[u8] {
         self.arguments.get(index).map_or(&[], Vec::as_slice)
     }
@@ -157,6 +161,6 @@ impl Call<'_> {
 
 /// Returns the SHA-1 as forty hex digits. Used for script hashes, and for ids that look random but
 /// are deterministic.
-pub(crate) fn digest(bytes: &[u8]) -> String {
+pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
     Sha1::from(bytes).digest().to_string()
 }

@@ -37,7 +37,7 @@ impl Version {
 
     /// Whether the server behaves like Redis 7.2 or later, where a client that publishes to itself
     /// receives the reply before the message.
-    pub(crate) fn is_since_7_2(self) -> bool {
+    pub(crate) fn is_at_least_7_2(self) -> bool {
         match self {
             Self::Redis6 | Self::Redis7 => false,
             Self::Redis8 | Self::Redis86 | Self::Valkey8 => true,

@@ -9,42 +9,45 @@ use super::error::ClusterError;
 
 /// The environment variable that names the server executable. It takes precedence over the search
 /// on `PATH`.
-const VARIABLE: &str = "REDIS_SERVER";
+const SERVER_ENV_VAR: &str = "REDIS_SERVER";
 
 /// The executables that are searched for on `PATH`, in this order.
-const NAMES: [&str; 2] = ["redis-server", "valkey-server"];
+const SERVER_EXECUTABLES: [&str; 2] = ["redis-server", "valkey-server"];
 
 /// Finds the server executable: `REDIS_SERVER` if it is set, and otherwise `redis-server` or else
 /// `valkey-server` on `PATH`.
-pub(super) fn find() -> Result<PathBuf, ClusterError> {
+pub(super) fn find_default_server() -> Result<PathBuf, ClusterError> {
     let path = env::var_os("PATH").unwrap_or_default();
-    let wanted = env::var_os(VARIABLE).filter(|value| !value.is_empty());
+    let wanted = env::var_os(SERVER_ENV_VAR).filter(|value| !value.is_empty());
     if let Some(wanted) = wanted {
-        let found = resolve(Path::new(&wanted), &path);
+        let found = resolve_executable(Path::new(&wanted), &path);
         let wanted = wanted.display();
-        return found
-            .ok_or_else(|| not_found(format!("{VARIABLE} names {wanted}, which is no program")));
+        return found.ok_or_else(|| {
+            not_found(format!(
+                "{SERVER_ENV_VAR} names {wanted}, which is no program"
+            ))
+        });
     }
-    let mut found = NAMES
+    let mut found = SERVER_EXECUTABLES
         .iter()
-        .filter_map(|name| resolve(Path::new(name), &path));
+        .filter_map(|name| resolve_executable(Path::new(name), &path));
     found.next().ok_or_else(|| {
-        let names = NAMES.join(" nor ");
+        let names = SERVER_EXECUTABLES.join(" nor ");
         not_found(format!(
-            "{VARIABLE} is not set, and neither {names} is on the PATH"
+            "{SERVER_ENV_VAR} is not set, and neither {names} is on the PATH"
         ))
     })
 }
 
 /// Finds the executable that the caller specified, as a path or as a name on `PATH`.
-pub(super) fn find_named(program: &Path) -> Result<PathBuf, ClusterError> {
-    resolve(program, &env::var_os("PATH").unwrap_or_default())
+pub(super) fn find_named_server(program: &Path) -> Result<PathBuf, ClusterError> {
+    resolve_executable(program, &env::var_os("PATH").unwrap_or_default())
         .ok_or_else(|| not_found(format!("{} is no program", program.display())))
 }
 
 /// Resolves an executable to its absolute path, which is needed because servers start in another
 /// directory.
-fn resolve(program: &Path, path: &OsStr) -> Option<PathBuf> {
+fn resolve_executable(program: &Path, path: &OsStr) -> Option<PathBuf> {
     let candidates: Vec<PathBuf> = if program.components().count() > 1 {
         vec![program.to_path_buf()]
     } else {
@@ -54,11 +57,11 @@ fn resolve(program: &Path, path: &OsStr) -> Option<PathBuf> {
     };
     let found = candidates
         .into_iter()
-        .find(|candidate| is_program(candidate))?;
+        .find(|candidate| is_executable(candidate))?;
     std::path::absolute(found).ok()
 }
 
-fn is_program(candidate: &Path) -> bool {
+fn is_executable(candidate: &Path) -> bool {
     candidate
         .metadata()
         .is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)

@@ -7,16 +7,16 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::binary;
-use super::cleanup::Reaper;
+use super::cleanup::CleanupProcess;
 use super::clock;
 use super::cluster::{LocalCluster, MAX_NODES};
 use super::cluster_mode::ClusterMode;
 use super::error::{ClusterError, system_error};
 use super::port::ExtraPorts;
-use super::server::{Durability, Setup};
+use super::server::{Durability, ServerSettings};
 
 /// The default number of nodes: the smallest cluster that tolerates the failure of a node.
-const NODES: usize = 3;
+const DEFAULT_NODE_COUNT: usize = 3;
 
 /// Default timeout of a command: far longer than a server needs, but short enough for tests with a
 /// paused node.
@@ -52,7 +52,7 @@ pub struct LocalClusterBuilder {
 impl LocalClusterBuilder {
     pub(super) fn new() -> Self {
         Self {
-            nodes: NODES,
+            nodes: DEFAULT_NODE_COUNT,
             ports: Vec::new(),
             durability: Durability::default(),
             directives: Vec::new(),
@@ -154,47 +154,47 @@ impl LocalClusterBuilder {
         // If `nodes` was called after `ports`, its count wins.
         self.ports.truncate(count);
         let binary = match &self.server {
-            Some(program) => binary::find_named(program)?,
-            None => binary::find()?,
+            Some(program) => binary::find_named_server(program)?,
+            None => binary::find_default_server()?,
         };
         let mut directives = self.directives.iter();
         let password = directives.rfind(|(key, _)| key.eq_ignore_ascii_case("requirepass"));
         let password = password.map(|(_, value)| value.trim_matches('"').to_owned());
-        let directives = self.configuration()?;
-        let directory = temporary_directory(count)?;
-        let reaper = Reaper::start(directory.path())?;
+        let directives = self.common_redis_conf()?;
+        let directory = create_cluster_directory(count)?;
+        let reaper = CleanupProcess::start(directory.path())?;
         let mut clock_library = None;
         if self.have_clocks {
-            clock_library = Some(clock::compile(directory.path())?);
+            clock_library = Some(clock::compile_clock_library(directory.path())?);
         }
         let further = if self.mode.is_some() {
             ExtraPorts::Bus
         } else {
             ExtraPorts::None
         };
-        let setup = Setup {
+        let setup = ServerSettings {
             binary,
             has_tls: self.tls.is_some(),
-            chosen: self.ports,
-            further,
+            chosen_ports: self.ports,
+            extra_ports: further,
             directives,
             password,
-            reaper,
+            cleanup: reaper,
             clock_library,
         };
         let cluster = LocalCluster::launch(count, directory, setup, self.command_timeout)?;
-        cluster.check_clocks()?;
+        cluster.check_clock_library_loaded()?;
         if let Some(mode) = self.mode {
-            mode.form(&cluster)?;
+            mode.form_redis_cluster(&cluster)?;
         }
         if self.are_declared {
-            cluster.declare()?;
+            cluster.declare_nodes_new()?;
         }
         Ok(cluster)
     }
 
     /// Builds the lines of redis.conf that are common to all nodes.
-    fn configuration(&self) -> Result<String, ClusterError> {
+    fn common_redis_conf(&self) -> Result<String, ClusterError> {
         let mut lines = String::from(
             "bind 127.0.0.1\ndaemonize no\ndir data\nlogfile \"\"\nsave \"\"\nmaxmemory-policy noeviction\n",
         );
@@ -203,9 +203,9 @@ impl LocalClusterBuilder {
             Durability::Volatile => "appendonly no\n",
         };
         if let Some(files) = &self.tls {
-            let certificate = quoted(&files.certificate);
-            let key = quoted(&files.key);
-            let ca = quoted(&files.ca);
+            let certificate = quoted_absolute_path(&files.certificate);
+            let key = quoted_absolute_path(&files.key);
+            let ca = quoted_absolute_path(&files.ca);
             lines += &format!(
                 "tls-cert-file {certificate}\ntls-key-file {key}\ntls-ca-cert-file {ca}\n"
             );
@@ -233,14 +233,14 @@ pub struct TlsFiles {
     pub ca: PathBuf,
 }
 
-fn quoted(path: &Path) -> String {
+fn quoted_absolute_path(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
     format!("{:?}", path.display().to_string())
 }
 
 /// Creates the cluster's directory: in `/dev/shm` if that is writable and has enough space, and
 /// otherwise in the system's temporary directory.
-fn temporary_directory(nodes: usize) -> Result<TempDir, ClusterError> {
+fn create_cluster_directory(nodes: usize) -> Result<TempDir, ClusterError> {
     let mut options = tempfile::Builder::new();
     options.prefix("redlock-cluster-");
     let free_bytes = rustix::fs::statvfs(SHM_DIRECTORY)

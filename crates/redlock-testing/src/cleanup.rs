@@ -34,12 +34,12 @@ rm -rf -- "$1" || { sleep 1; rm -rf -- "$1"; }
 /// interrupted, the shell outlives it, kills the servers and removes their directory. In all other
 /// cases, the cluster's `Drop` does that.
 #[derive(Debug)]
-pub(super) struct Reaper {
+pub(super) struct CleanupProcess {
     shell: Child,
     pipe: Mutex<Option<ChildStdin>>,
 }
 
-impl Reaper {
+impl CleanupProcess {
     pub(super) fn start(directory: &Path) -> Result<Self, ClusterError> {
         let mut shell = Command::new("/bin/sh")
             .args(["-c", SCRIPT, "redlock-reaper"])
@@ -56,7 +56,7 @@ impl Reaper {
     }
 
     /// Notifies the shell that a process group has `started` or `ended`.
-    pub(super) fn notify(&self, event: &str, group: u32) {
+    pub(super) fn report_process_group(&self, event: &str, group: u32) {
         let mut pipe = self.pipe.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(pipe) = pipe.as_mut() {
             // Ignore errors: a test must not fail because the reaper has exited, and `Drop` still
@@ -66,7 +66,7 @@ impl Reaper {
     }
 }
 
-impl Drop for Reaper {
+impl Drop for CleanupProcess {
     /// Closes the pipe and waits for the shell, which at most removes an empty directory.
     fn drop(&mut self) {
         *self.pipe.lock().unwrap_or_else(PoisonError::into_inner) = None;

@@ -8,12 +8,12 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::builder::LocalClusterBuilder;
-use super::clock::{Clock, is_loaded, not_adjustable};
+use super::clock::{Clock, is_library_loaded, not_adjustable_error};
 use super::error::ClusterError;
-use super::nemesis::{ClockStep, MemoryLimits};
+use super::nemesis::{ClockStep, SavedMemoryLimits};
 use super::port::ExtraPorts;
 use super::resp::{self, Reply};
-use super::server::{Data, NodeState, Server, Setup, address};
+use super::server::{Data, NodeState, Server, ServerSettings, localhost_address};
 
 /// The maximum number of nodes in a cluster. Each node is a process of about 10 MB, so a larger
 /// cluster would test the machine rather than the lock.
@@ -35,10 +35,10 @@ const INTERNAL_PREFIX: &str = "redlock-quorum:";
 const SLOT_PREFIX: &str = "redlock-quorum:slot:";
 
 /// Key of the node's record; see the library's script `write_record.lua`.
-const RECORD: &str = "redlock-quorum:node";
+const RECORD_KEY: &str = "redlock-quorum:node";
 
 /// The hash tag with which all keys on a Redis Cluster begin.
-const TAG: &str = "{redlock-quorum}";
+const HASH_TAG: &str = "{redlock-quorum}";
 
 /// Real `redis-server` (or `valkey-server`) processes on ports of 127.0.0.1. Each is an independent
 /// master with its own files in one temporary directory, which is memory-backed if there is enough
@@ -72,11 +72,11 @@ pub struct LocalCluster {
     ports: Vec<u16>,
     control_ports: Vec<u16>,
     command_timeout: Duration,
-    pub(super) memory: MemoryLimits,
+    pub(super) memory: SavedMemoryLimits,
     // Field order matters: the directory is dropped after the processes, and before `setup`, which
     // owns the cleanup process. The cleanup process then finds nothing left to do.
     directory: TempDir,
-    setup: Setup,
+    setup: ServerSettings,
 }
 
 impl LocalCluster {
@@ -97,14 +97,14 @@ impl LocalCluster {
     pub(super) fn launch(
         nodes: usize,
         directory: TempDir,
-        setup: Setup,
+        setup: ServerSettings,
         command_timeout: Duration,
     ) -> Result<Self, ClusterError> {
         let mut cluster = Self {
             nodes: Vec::new(),
             ports: Vec::new(),
             control_ports: Vec::new(),
-            memory: MemoryLimits::default(),
+            memory: SavedMemoryLimits::default(),
             directory,
             setup,
             command_timeout,
@@ -113,11 +113,11 @@ impl LocalCluster {
         // servers that already run.
         for node in 0..nodes {
             let mut server = Server::new(node, cluster.directory.path(), &cluster.setup)?;
-            server.launch(&cluster.setup)?;
+            server.spawn_process(&cluster.setup)?;
             cluster.nodes.push(Mutex::new(server));
         }
         for node in 0..nodes {
-            let mut server = cluster.server(node);
+            let mut server = cluster.lock_server(node);
             server.wait_until_ready(&cluster.setup, PORT_RETRIES)?;
             let port = server.port();
             let control = server.control_port();
@@ -129,11 +129,11 @@ impl LocalCluster {
     }
 
     /// Declares every node new. A node whose directives forbid writes stays undeclared.
-    pub(super) fn declare(&self) -> Result<(), ClusterError> {
-        let record = match self.setup.further {
-            ExtraPorts::None => RECORD.to_owned(),
+    pub(super) fn declare_nodes_new(&self) -> Result<(), ClusterError> {
+        let record = match self.setup.extra_ports {
+            ExtraPorts::None => RECORD_KEY.to_owned(),
             // Only the master that owns the slot accepts this key.
-            ExtraPorts::Bus => format!("{TAG}{RECORD}"),
+            ExtraPorts::Bus => format!("{HASH_TAG}{RECORD_KEY}"),
         };
         for node in 0..self.len() {
             self.command(node, &["HSET", &record, "declared", "1"])?;
@@ -170,7 +170,7 @@ impl LocalCluster {
 
     /// The process id of a node; `None` when the node is stopped.
     pub fn pid(&self, node: usize) -> Option<u32> {
-        let mut server = self.server(node);
+        let mut server = self.lock_server(node);
         match server.state(&self.setup) {
             NodeState::Running | NodeState::Paused => server.pid(),
             NodeState::Stopped => None,
@@ -185,7 +185,7 @@ impl LocalCluster {
 
     /// The state of a node's process. A process that exited by itself is [`NodeState::Stopped`].
     pub fn state(&self, node: usize) -> NodeState {
-        self.server(node).state(&self.setup)
+        self.lock_server(node).state(&self.setup)
     }
 
     /// Kills a running or paused node (SIGKILL), and waits until its process is gone. Its
@@ -195,7 +195,7 @@ impl LocalCluster {
     ///
     /// [`ClusterError::System`].
     pub fn kill(&self, node: usize) -> Result<(), ClusterError> {
-        self.server(node).kill(&self.setup)
+        self.lock_server(node).kill(&self.setup)
     }
 
     /// Restarts a node on the same port, and waits until it responds. A running or paused node is
@@ -205,13 +205,13 @@ impl LocalCluster {
     ///
     /// [`ClusterError::StartFailed`], [`ClusterError::System`]; after an error the node is stopped.
     pub fn restart(&self, node: usize, data: Data) -> Result<(), ClusterError> {
-        let mut server = self.server(node);
+        let mut server = self.lock_server(node);
         server.kill(&self.setup)?;
         match data {
             Data::Kept => {}
-            Data::Lost => server.lose_data()?,
+            Data::Lost => server.wipe_data()?,
         }
-        server.launch(&self.setup)?;
+        server.spawn_process(&self.setup)?;
         // No other port is tried, because the port is part of the node's URL.
         server.wait_until_ready(&self.setup, 0)
     }
@@ -224,7 +224,7 @@ impl LocalCluster {
     ///
     /// [`ClusterError::WrongState`] when the node is stopped; [`ClusterError::System`].
     pub fn pause(&self, node: usize) -> Result<(), ClusterError> {
-        self.server(node).pause(&self.setup)
+        self.lock_server(node).pause(&self.setup)
     }
 
     /// Resumes a paused node (SIGCONT). Does nothing when the node runs.
@@ -233,7 +233,7 @@ impl LocalCluster {
     ///
     /// [`ClusterError::WrongState`] when the node is stopped; [`ClusterError::System`].
     pub fn resume(&self, node: usize) -> Result<(), ClusterError> {
-        self.server(node).resume(&self.setup)
+        self.lock_server(node).resume(&self.setup)
     }
 
     /// Steps a node's wall clock. The clocks of the other nodes and of the machine are unaffected.
@@ -264,24 +264,26 @@ impl LocalCluster {
     ) -> Result<(), ClusterError> {
         if !self.has_adjustable_clocks() {
             let reason = "this cluster was started without adjustable clocks";
-            return Err(not_adjustable(reason));
+            return Err(not_adjustable_error(reason));
         }
-        change(self.server(node).clock())?;
+        change(self.lock_server(node).clock())?;
         std::thread::sleep(CLOCK_SETTLE_TIME);
         Ok(())
     }
 
     /// Checks that the servers have loaded the clock library. A statically linked server silently
     /// ignores the preload.
-    pub(super) fn check_clocks(&self) -> Result<(), ClusterError> {
+    pub(super) fn check_clock_library_loaded(&self) -> Result<(), ClusterError> {
         let Some(library) = &self.setup.clock_library else {
             return Ok(());
         };
         let mut servers = (0..self.len()).filter_map(|node| self.pid(node));
-        if servers.all(|pid| is_loaded(library, pid)) {
+        if servers.all(|pid| is_library_loaded(library, pid)) {
             Ok(())
         } else {
-            Err(not_adjustable("this server loads no library before it"))
+            Err(not_adjustable_error(
+                "this server loads no library before it",
+            ))
         }
     }
 
@@ -298,7 +300,7 @@ impl LocalCluster {
     /// [`ClusterError::NoAnswer`] after the timeout (5 s unless the builder sets another),
     /// [`ClusterError::Unreachable`] when the node is stopped, [`ClusterError::BadReply`].
     pub fn command(&self, node: usize, arguments: &[&str]) -> Result<Reply, ClusterError> {
-        let address = address(self.control_ports[node]);
+        let address = localhost_address(self.control_ports[node]);
         let login = self.setup.password.as_deref();
         resp::call_node(
             node,
@@ -332,7 +334,7 @@ impl LocalCluster {
         let mut keys: Vec<String> = keys
             .iter()
             .filter_map(Reply::text)
-            .map(|key| key.strip_prefix(TAG).unwrap_or(key))
+            .map(|key| key.strip_prefix(HASH_TAG).unwrap_or(key))
             .filter(|key| !key.starts_with(INTERNAL_PREFIX) || key.starts_with(SLOT_PREFIX))
             .map(str::to_owned)
             .collect();
@@ -342,7 +344,7 @@ impl LocalCluster {
 
     /// Locks the mutex of a node's server. Poisoning is ignored: each change sets a single value,
     /// so a panic cannot leave the state inconsistent.
-    fn server(&self, node: usize) -> MutexGuard<'_, Server> {
+    fn lock_server(&self, node: usize) -> MutexGuard<'_, Server> {
         self.nodes[node]
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

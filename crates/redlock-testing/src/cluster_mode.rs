@@ -6,15 +6,15 @@ use std::time::Duration;
 use super::cluster::LocalCluster;
 use super::error::ClusterError;
 use super::resp::Reply;
-use super::server::address;
-use super::wait::poll;
+use super::server::localhost_address;
+use super::wait::poll_with_timeout;
 
 /// The number of hash slots in a Redis Cluster.
 const SLOTS: usize = 16_384;
 
 /// Timeout for the members to discover each other, and for replicas to sync with their masters.
 /// This usually takes 2 to 5 s.
-const FORM_LIMIT: Duration = Duration::from_secs(60);
+const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Interval between two polls of a member.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,7 +35,7 @@ pub enum ClusterMode {
 
 impl ClusterMode {
     /// Assigns the slots and replicas, and waits until the servers accept writes.
-    pub(super) fn form(self, cluster: &LocalCluster) -> Result<(), ClusterError> {
+    pub(super) fn form_redis_cluster(self, cluster: &LocalCluster) -> Result<(), ClusterError> {
         let nodes = cluster.len();
         match self {
             Self::Alone => {
@@ -54,7 +54,7 @@ impl ClusterMode {
                     cluster.command(master, &["CLUSTER", "SET-CONFIG-EPOCH", &epoch])?;
                 }
                 for node in 1..nodes {
-                    let member = address(cluster.port(node));
+                    let member = localhost_address(cluster.port(node));
                     let host = member.ip().to_string();
                     let port = member.port().to_string();
                     cluster.command(0, &["CLUSTER", "MEET", &host, &port])?;
@@ -109,7 +109,7 @@ fn poll_until_reply(
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<(), ClusterError> {
     let mut last = String::new();
-    let wanted = poll(FORM_LIMIT, || {
+    let wanted = poll_with_timeout(FORMATION_TIMEOUT, || {
         let reply = cluster.command(node, command)?;
         last = if let Reply::Error(text) = reply {
             text
@@ -126,6 +126,6 @@ fn poll_until_reply(
     wanted.ok_or(ClusterError::NotFormed {
         node,
         answer: last,
-        limit: FORM_LIMIT,
+        limit: FORMATION_TIMEOUT,
     })
 }

@@ -9,14 +9,14 @@ use super::error::ClusterError;
 /// First port of the range that clusters use. The range lies below Linux's ephemeral ports (from
 /// 32768), so that neither a client's connection nor a `bind` to port 0 takes the port of a server
 /// that is down.
-const FIRST: u16 = 20_000;
-const LAST: u16 = 31_999;
+const FIRST_PORT: u16 = 20_000;
+const LAST_PORT: u16 = 31_999;
 
 /// Offset from a Redis Cluster member's client port to its cluster bus port.
 const BUS_PORT_OFFSET: u16 = 10_000;
 /// The highest client port of a Redis Cluster member, chosen so that its bus port is also below
 /// 32768.
-const LAST_OF_MEMBER: u16 = 22_767;
+const LAST_CLUSTER_MEMBER_PORT: u16 = 22_767;
 
 /// Distance between the first ports that two processes try, so that concurrent tests rarely
 /// collide.
@@ -61,19 +61,22 @@ impl ReservedPort {
     /// # Errors
     ///
     /// [`ClusterError::NoFreePort`] when every port of the range was tried.
-    pub(super) fn take(extra_ports: ExtraPorts) -> Result<Self, ClusterError> {
+    pub(super) fn reserve_any(extra_ports: ExtraPorts) -> Result<Self, ClusterError> {
         let last = match extra_ports {
-            ExtraPorts::None => LAST,
-            ExtraPorts::Bus => LAST_OF_MEMBER,
+            ExtraPorts::None => LAST_PORT,
+            ExtraPorts::Bus => LAST_CLUSTER_MEMBER_PORT,
         };
-        let span = u32::from(last - FIRST) + 1;
+        let span = u32::from(last - FIRST_PORT) + 1;
         let start = process::id().wrapping_mul(PROCESS_STRIDE);
         (0..span)
             .find_map(|_| {
                 let offset = start.wrapping_add(PORTS_TRIED.fetch_add(1, Ordering::Relaxed)) % span;
-                Self::try_take(FIRST + u16::try_from(offset).ok()?, extra_ports)
+                Self::try_reserve(FIRST_PORT + u16::try_from(offset).ok()?, extra_ports)
             })
-            .ok_or(ClusterError::NoFreePort { first: FIRST, last })
+            .ok_or(ClusterError::NoFreePort {
+                first: FIRST_PORT,
+                last,
+            })
     }
 
     /// Reserves a port that the caller has chosen.
@@ -81,14 +84,14 @@ impl ReservedPort {
     /// # Errors
     ///
     /// [`ClusterError::NoFreePort`] if the port is taken, or is not a valid port for a server.
-    pub(super) fn take_chosen(port: u16, extra_ports: ExtraPorts) -> Result<Self, ClusterError> {
-        Self::try_take(port, extra_ports).ok_or(ClusterError::NoFreePort {
+    pub(super) fn reserve_chosen(port: u16, extra_ports: ExtraPorts) -> Result<Self, ClusterError> {
+        Self::try_reserve(port, extra_ports).ok_or(ClusterError::NoFreePort {
             first: port,
             last: port,
         })
     }
 
-    fn try_take(port: u16, extra_ports: ExtraPorts) -> Option<Self> {
+    fn try_reserve(port: u16, extra_ports: ExtraPorts) -> Option<Self> {
         if port == 0 {
             return None;
         }

@@ -73,7 +73,7 @@ pub(super) fn call_node(
     limit: Duration,
 ) -> Result<Reply, ClusterError> {
     let port = address.port();
-    call(address, login, arguments, limit).map_err(|source| {
+    connect_and_call(address, login, arguments, limit).map_err(|source| {
         if source.kind() == io::ErrorKind::TimedOut {
             ClusterError::NoAnswer { node, port, limit }
         } else if source.kind() == io::ErrorKind::InvalidData {
@@ -91,7 +91,7 @@ pub(super) fn call_node(
 ///
 /// `TimedOut` after `limit`; `InvalidData` if the reply is malformed or exceeds a limit; otherwise
 /// the connection's error.
-pub(super) fn call(
+pub(super) fn connect_and_call(
     address: SocketAddr,
     login: &[&str],
     arguments: &[&str],
@@ -101,12 +101,16 @@ pub(super) fn call(
     let stream = TcpStream::connect_timeout(&address, limit)?;
     stream.set_nodelay(true)?;
     if !login.is_empty() {
-        exchange(&stream, &[&["AUTH"], login].concat(), deadline)?;
+        send_and_read_reply(&stream, &[&["AUTH"], login].concat(), deadline)?;
     }
-    exchange(&stream, arguments, deadline)
+    send_and_read_reply(&stream, arguments, deadline)
 }
 
-fn exchange(mut stream: &TcpStream, arguments: &[&str], deadline: Instant) -> io::Result<Reply> {
+fn send_and_read_reply(
+    mut stream: &TcpStream,
+    arguments: &[&str],
+    deadline: Instant,
+) -> io::Result<Reply> {
     let left = deadline.saturating_duration_since(now());
     if left.is_zero() {
         return Err(io::ErrorKind::TimedOut.into());
@@ -114,13 +118,17 @@ fn exchange(mut stream: &TcpStream, arguments: &[&str], deadline: Instant) -> io
     stream.set_write_timeout(Some(left))?;
     stream.set_read_timeout(Some(left))?;
     let request = redlock_resp::encode(arguments);
-    stream.write_all(&request).map_err(timed_out)?;
+    stream
+        .write_all(&request)
+        .map_err(map_would_block_to_timeout)?;
     let reply = redlock_resp::Reply::read(&mut BufReader::new(stream));
-    reply.map(Reply::from_wire).map_err(timed_out)
+    reply
+        .map(Reply::from_wire)
+        .map_err(map_would_block_to_timeout)
 }
 
 /// Turns `WouldBlock` into `TimedOut`, because Unix reports a socket timeout as `WouldBlock`.
-fn timed_out(error: io::Error) -> io::Error {
+fn map_would_block_to_timeout(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::WouldBlock {
         io::ErrorKind::TimedOut.into()
     } else {

@@ -11,23 +11,23 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
-use super::cleanup::Reaper;
+use super::cleanup::CleanupProcess;
 use super::clock::Clock;
 use super::error::{ClusterError, system_error};
 use super::port::{ExtraPorts, ReservedPort};
 use super::resp::{self, Reply};
-use super::wait::poll;
+use super::wait::poll_with_timeout;
 
 /// Timeout for a server's startup. A server needs about 20 ms, but more on a busy machine or with a
 /// large AOF.
-const START_LIMIT: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Timeout of one readiness check of a starting server. The check is repeated until
 /// [`START_TIMEOUT`].
 const READY_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Timeout for SIGSTOP to take effect, which happens when the process returns from a system call.
-const STOP_LIMIT: Duration = Duration::from_secs(5);
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How many lines from the end of a server's log are quoted in an error, to show the cause.
 const LOG_TAIL_LINES: usize = 20;
@@ -80,17 +80,17 @@ impl fmt::Display for NodeState {
 
 /// The settings that all servers of a cluster share.
 #[derive(Debug)]
-pub(super) struct Setup {
+pub(super) struct ServerSettings {
     pub(super) binary: PathBuf,
     /// Whether each server has a TLS port, plus a plain port for the cluster's own commands.
     pub(super) has_tls: bool,
     /// The ports that the caller chose for the first nodes. The remaining nodes take any free port.
-    pub(super) chosen: Vec<u16>,
-    pub(super) further: ExtraPorts,
+    pub(super) chosen_ports: Vec<u16>,
+    pub(super) extra_ports: ExtraPorts,
     /// The lines of redis.conf, except for the ports.
     pub(super) directives: String,
     pub(super) password: Option<String>,
-    pub(super) reaper: Reaper,
+    pub(super) cleanup: CleanupProcess,
     /// The preloaded library that gives each server its own clock; `None` if the servers use the
     /// machine's clock.
     pub(super) clock_library: Option<PathBuf>,
@@ -111,19 +111,23 @@ pub(super) struct Server {
 
 impl Server {
     /// Reserves the server's ports and creates its directories, without starting the process.
-    pub(super) fn new(node: usize, cluster: &Path, setup: &Setup) -> Result<Self, ClusterError> {
+    pub(super) fn new(
+        node: usize,
+        cluster: &Path,
+        setup: &ServerSettings,
+    ) -> Result<Self, ClusterError> {
         let directory = cluster.join(format!("node-{node}"));
-        create(&directory)?;
-        create(&directory.join(DATA))?;
+        create_directory(&directory)?;
+        create_directory(&directory.join(DATA))?;
         let clock = Clock::new(&directory)?;
-        let further = setup.further;
-        let port = match setup.chosen.get(node) {
-            Some(port) => ReservedPort::take_chosen(*port, further)?,
-            None => ReservedPort::take(further)?,
+        let further = setup.extra_ports;
+        let port = match setup.chosen_ports.get(node) {
+            Some(port) => ReservedPort::reserve_chosen(*port, further)?,
+            None => ReservedPort::reserve_any(further)?,
         };
         let mut control = None;
         if setup.has_tls {
-            control = Some(ReservedPort::take(further)?);
+            control = Some(ReservedPort::reserve_any(further)?);
         }
         Ok(Self {
             node,
@@ -147,12 +151,12 @@ impl Server {
             .map_or(self.port(), ReservedPort::number)
     }
 
-    pub(super) fn state(&mut self, setup: &Setup) -> NodeState {
+    pub(super) fn state(&mut self, setup: &ServerSettings) -> NodeState {
         let Some(child) = &mut self.process else {
             return NodeState::Stopped;
         };
         if let Ok(Some(_)) = child.try_wait() {
-            setup.reaper.notify("ended", child.id());
+            setup.cleanup.report_process_group("ended", child.id());
             self.process = None;
             return NodeState::Stopped;
         }
@@ -169,7 +173,7 @@ impl Server {
 
     /// Spawns the process without waiting for it. The caller must call
     /// [`wait_until_ready`](Self::wait_until_ready) next.
-    pub(super) fn launch(&mut self, setup: &Setup) -> Result<(), ClusterError> {
+    pub(super) fn spawn_process(&mut self, setup: &ServerSettings) -> Result<(), ClusterError> {
         let configuration = self.directory.join(CONFIGURATION);
         let mut ports = format!("port {}\n", self.control_port());
         if setup.has_tls {
@@ -197,7 +201,7 @@ impl Server {
             .process_group(0)
             .spawn()
             .map_err(system_error("run", &setup.binary))?;
-        setup.reaper.notify("started", child.id());
+        setup.cleanup.report_process_group("started", child.id());
         self.process = Some(child);
         self.is_paused = false;
         Ok(())
@@ -207,23 +211,23 @@ impl Server {
     /// restarts the server on another port, up to `port_retries` times.
     pub(super) fn wait_until_ready(
         &mut self,
-        setup: &Setup,
+        setup: &ServerSettings,
         port_retries: u32,
     ) -> Result<(), ClusterError> {
-        let failure = match poll(START_LIMIT, || self.check_startup(setup))? {
-            Some(StartOutcome::Answered) => return Ok(()),
-            Some(StartOutcome::Ended(status)) => format!("it ended with {status}"),
-            None => format!("it did not answer within {START_LIMIT:?}"),
+        let failure = match poll_with_timeout(START_TIMEOUT, || self.check_startup(setup))? {
+            Some(StartOutcome::Ready) => return Ok(()),
+            Some(StartOutcome::Exited(status)) => format!("it ended with {status}"),
+            None => format!("it did not answer within {START_TIMEOUT:?}"),
         };
         self.kill(setup)?;
         let log = self.log_tail();
-        let is_chosen = self.node < setup.chosen.len();
+        let is_chosen = self.node < setup.chosen_ports.len();
         if port_retries > 0 && !is_chosen && log.contains("Address already in use") {
-            self.port = ReservedPort::take(setup.further)?;
+            self.port = ReservedPort::reserve_any(setup.extra_ports)?;
             if setup.has_tls {
-                self.control = Some(ReservedPort::take(setup.further)?);
+                self.control = Some(ReservedPort::reserve_any(setup.extra_ports)?);
             }
-            self.launch(setup)?;
+            self.spawn_process(setup)?;
             return self.wait_until_ready(setup, port_retries - 1);
         }
         Err(ClusterError::StartFailed {
@@ -239,7 +243,7 @@ impl Server {
     }
 
     /// Sends SIGKILL and waits for the process to exit. Does nothing if the server is stopped.
-    pub(super) fn kill(&mut self, setup: &Setup) -> Result<(), ClusterError> {
+    pub(super) fn kill(&mut self, setup: &ServerSettings) -> Result<(), ClusterError> {
         let Some(mut child) = self.process.take() else {
             return Ok(());
         };
@@ -249,12 +253,12 @@ impl Server {
         child
             .wait()
             .map_err(system_error("await the end of", &setup.binary))?;
-        setup.reaper.notify("ended", child.id());
+        setup.cleanup.report_process_group("ended", child.id());
         Ok(())
     }
 
     /// Sends SIGSTOP, and returns when it has taken effect.
-    pub(super) fn pause(&mut self, setup: &Setup) -> Result<(), ClusterError> {
+    pub(super) fn pause(&mut self, setup: &ServerSettings) -> Result<(), ClusterError> {
         if self.state(setup) == NodeState::Paused {
             return Ok(());
         }
@@ -264,7 +268,7 @@ impl Server {
     }
 
     /// Sends SIGCONT.
-    pub(super) fn resume(&mut self, setup: &Setup) -> Result<(), ClusterError> {
+    pub(super) fn resume(&mut self, setup: &ServerSettings) -> Result<(), ClusterError> {
         if self.state(setup) == NodeState::Running {
             return Ok(());
         }
@@ -276,25 +280,28 @@ impl Server {
     }
 
     /// Removes all data of a stopped server.
-    pub(super) fn lose_data(&self) -> Result<(), ClusterError> {
+    pub(super) fn wipe_data(&self) -> Result<(), ClusterError> {
         let data = self.directory.join(DATA);
         fs::remove_dir_all(&data).map_err(system_error("remove", &data))?;
-        create(&data)
+        create_directory(&data)
     }
 
     /// Checks once whether a starting server is ready or has exited. Returns `None` if it is not
     /// ready yet, for example while it loads its data.
-    fn check_startup(&mut self, setup: &Setup) -> Result<Option<StartOutcome>, ClusterError> {
+    fn check_startup(
+        &mut self,
+        setup: &ServerSettings,
+    ) -> Result<Option<StartOutcome>, ClusterError> {
         let pid = self.require_pid("waited for")?.as_raw_nonzero().get();
         let ended = self.process.as_mut().map(Child::try_wait).transpose();
         let ended = ended.map_err(system_error("look at", &setup.binary))?;
         if let Some(status) = ended.flatten() {
-            return Ok(Some(StartOutcome::Ended(status)));
+            return Ok(Some(StartOutcome::Exited(status)));
         }
         let ask = |command: &[&str]| {
             let login = setup.password.as_deref();
-            let address = address(self.control_port());
-            resp::call(address, login.as_slice(), command, READY_CHECK_TIMEOUT)
+            let address = localhost_address(self.control_port());
+            resp::connect_and_call(address, login.as_slice(), command, READY_CHECK_TIMEOUT)
         };
         let loaded = match ask(&["PING"]) {
             Ok(Reply::Error(text)) => !text.starts_with("LOADING"),
@@ -302,7 +309,7 @@ impl Server {
         };
         let answered =
             loaded && ask(&["INFO", "server"]).is_ok_and(|info| is_from_process(pid, &info));
-        Ok(answered.then_some(StartOutcome::Answered))
+        Ok(answered.then_some(StartOutcome::Ready))
     }
 
     /// Opens the log file, and returns one handle for the server's stdout and one for its stderr.
@@ -332,11 +339,11 @@ impl Server {
 
 /// The outcome of a server's startup.
 enum StartOutcome {
-    Answered,
-    Ended(ExitStatus),
+    Ready,
+    Exited(ExitStatus),
 }
 
-pub(super) fn address(port: u16) -> SocketAddr {
+pub(super) fn localhost_address(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
@@ -355,13 +362,13 @@ fn is_from_process(pid: i32, info: &Reply) -> bool {
 fn suspend_process(pid: Pid) -> io::Result<()> {
     kill_process_group(pid, Signal::STOP)?;
     let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
-    match poll(STOP_LIMIT, || waitid(WaitId::Pid(pid), options))? {
+    match poll_with_timeout(PAUSE_TIMEOUT, || waitid(WaitId::Pid(pid), options))? {
         Some(_) => Ok(()),
         None => Err(io::ErrorKind::TimedOut.into()),
     }
 }
 
-fn create(directory: &Path) -> Result<(), ClusterError> {
+fn create_directory(directory: &Path) -> Result<(), ClusterError> {
     fs::create_dir(directory).map_err(system_error("create", directory))
 }
 

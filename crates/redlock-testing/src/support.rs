@@ -11,7 +11,7 @@ use super::wait::now;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Timeout of [`eventually_blocking`]. Long enough to outlast a temporary freeze of the machine.
-const LIMIT: Duration = Duration::from_secs(60);
+const BLOCKING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polls a condition until it holds.
 ///
@@ -46,7 +46,7 @@ pub fn eventually(
 pub fn eventually_blocking(what: &str, mut holds: impl FnMut() -> bool) {
     let began = now();
     while !holds() {
-        assert!(began.elapsed() < LIMIT, "still not so: {what}");
+        assert!(began.elapsed() < BLOCKING_TIMEOUT, "still not so: {what}");
         thread::sleep(POLL_INTERVAL);
     }
 }
@@ -63,7 +63,7 @@ impl Random {
     }
 
     /// Returns the next random `u64`.
-    pub fn roll(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -73,7 +73,7 @@ impl Random {
 
     /// Returns a random number in `0..bound`. `bound` must be positive.
     pub fn below(&mut self, bound: u64) -> u64 {
-        let scaled = u128::from(self.roll()) * u128::from(bound);
+        let scaled = u128::from(self.next_u64()) * u128::from(bound);
         u64::try_from(scaled >> 64).unwrap_or(0)
     }
 
@@ -88,13 +88,13 @@ impl Random {
     }
 
     /// Returns a random number in `low..high`.
-    pub fn between(&mut self, low: f64, high: f64) -> f64 {
-        let share = (self.roll() >> 11) as f64 / (1u64 << 53) as f64;
+    pub fn f64_between(&mut self, low: f64, high: f64) -> f64 {
+        let share = (self.next_u64() >> 11) as f64 / (1u64 << 53) as f64;
         low + (high - low) * share
     }
 
     /// Returns a random duration from zero to `longest` inclusive, in whole microseconds.
-    pub fn up_to(&mut self, longest: Duration) -> Duration {
+    pub fn duration_up_to(&mut self, longest: Duration) -> Duration {
         let longest = u64::try_from(longest.as_micros()).unwrap_or(u64::MAX - 1);
         Duration::from_micros(self.below(longest + 1))
     }

@@ -10,7 +10,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Calls `check`, at least once, until it returns a value or an error. Returns `None` once `limit`
 /// has passed.
-pub(super) fn poll<T, E>(
+pub(super) fn poll_with_timeout<T, E>(
     limit: Duration,
     mut check: impl FnMut() -> Result<Option<T>, E>,
 ) -> Result<Option<T>, E> {

@@ -4,13 +4,13 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use super::super::*;
-use super::{PREFIX, parse};
+use super::{VARIABLE_PREFIX, apply_toml};
 
 const NODES: &str = "nodes = [\"redis://a\", \"redis://b\", \"redis://c\"]\n";
 
 fn toml(text: impl AsRef<str>) -> RedlockBuilder {
     let mut builder = RedlockBuilder::new();
-    parse(&mut builder, "r.toml", Path::new(""), text.as_ref());
+    apply_toml(&mut builder, "r.toml", Path::new(""), text.as_ref());
     builder
 }
 
@@ -22,7 +22,7 @@ fn toml_of(text: &str) -> RedlockBuilder {
 impl RedlockBuilder {
     /// Reads variables, each given as `NAME=value`.
     fn of_environment<const N: usize>(self, variables: [&str; N]) -> Self {
-        self.with_prefix(PREFIX, variables)
+        self.with_prefix(VARIABLE_PREFIX, variables)
     }
 
     fn with_prefix<const N: usize>(self, prefix: &str, variables: [&str; N]) -> Self {
@@ -219,7 +219,7 @@ fn a_node_on_both_lists_is_one_node() {
     let same = toml_of(&format!("next_{NODES}next_quorum = 3"));
     assert_eq!(same.settings().unwrap().quorum(), 3);
     let none = toml_of("next_nodes = []").settings().unwrap();
-    assert!(none.quorum.next().is_none());
+    assert!(none.quorum.next_list().is_none());
 }
 
 #[test]

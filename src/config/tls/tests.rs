@@ -36,7 +36,7 @@ fn a_certificate_of_version_1_is_not_blamed_on_its_key() {
         key_file: key,
         ..TlsOptions::default()
     };
-    let refused = TlsClients::default().files(&options, &TlsOptions::default());
+    let refused = TlsClientCache::default().shared_files(&options, &TlsOptions::default());
     let Err(SettingsError::File {
         setting, problem, ..
     }) = refused.map(drop)
@@ -50,11 +50,11 @@ fn a_certificate_of_version_1_is_not_blamed_on_its_key() {
 #[test]
 fn the_programs_own_provider_is_used() {
     // All tests of this process then share it.
-    CryptoProvider::clone(&provider())
+    CryptoProvider::clone(&crypto_provider())
         .install_default()
         .unwrap();
     assert!(Arc::ptr_eq(
-        &provider(),
+        &crypto_provider(),
         CryptoProvider::get_default().unwrap()
     ));
 }

@@ -5,7 +5,7 @@ const DASHBOARD: &str = include_str!("../../../docs/grafana-dashboard.json");
 
 #[test]
 fn every_metric_is_documented() {
-    for (name, kind, text) in METRICS.into_iter().chain([HEALED]) {
+    for (name, kind, text) in METRICS.into_iter().chain([DEPRECATED_HEALED_METRIC]) {
         let row = DOCUMENT
             .lines()
             .find(|line| line.contains(&format!("`{name}`")))
@@ -31,8 +31,8 @@ fn the_dashboard_shows_metrics_that_exist_and_no_others() {
             continue;
         }
         let known = METRICS.iter().any(|(name, kind, _)| match kind {
-            Kind::Counter | Kind::Gauge => word == *name,
-            Kind::Histogram => ["_bucket", "_sum", "_count"]
+            MetricKind::Counter | MetricKind::Gauge => word == *name,
+            MetricKind::Histogram => ["_bucket", "_sum", "_count"]
                 .iter()
                 .any(|end| word == format!("{name}{end}")),
         });

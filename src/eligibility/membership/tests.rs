@@ -3,7 +3,7 @@
 use super::*;
 use crate::eligibility::{AnnouncedSettings, ClockGuard};
 use crate::protocol::{ClockReading, Drift, Observation, Quorum, QuorumSize, RestartGuard};
-use crate::types::{Eviction, NewNodes, Ttl, micros};
+use crate::types::{Eviction, NewNodeAssumption, Ttl, saturating_micros};
 
 /// A client that has not met its three nodes.
 pub(in crate::eligibility) fn client_of_three(max_ttl: Ttl, now: Moment) -> EligibilityTracker {
@@ -15,7 +15,7 @@ fn client_of(names: &[&str], max_ttl: Ttl, now: Moment) -> EligibilityTracker {
     let terms = AnnouncedSettings {
         retention: 0,
         is_read_only: false,
-        new_nodes: NewNodes::Free,
+        new_nodes: NewNodeAssumption::HoldNoLocks,
     };
     let guard = RestartGuard {
         guarding: GuardMode::On,
@@ -37,7 +37,7 @@ fn observe(tracker: &EligibilityTracker, node: usize, id: &str) {
 /// Returns a reading at which both our clock and the node's clock show `seconds`.
 fn reading_at(seconds: u64) -> ClockReading {
     let elapsed = Duration::from_secs(seconds);
-    ClockReading::at(Moment::default() + elapsed, micros(elapsed))
+    ClockReading::at(Moment::default() + elapsed, saturating_micros(elapsed))
 }
 
 fn observe_at(tracker: &EligibilityTracker, node: usize, id: &str, seconds: u64) {
@@ -48,7 +48,7 @@ fn observe_at(tracker: &EligibilityTracker, node: usize, id: &str, seconds: u64)
     let observation = Observation {
         now: reading.clock,
         new_id: id.to_owned(),
-        ..tracker.announcement(NodeId(node), old, reading, Duration::MAX)
+        ..tracker.prepare_observation(NodeId(node), old, reading, Duration::MAX)
     };
     let seen = NodeView::new(
         NodeRecord::after_observation(old, &observation),
@@ -85,12 +85,12 @@ fn a_list_without_the_node_is_that_of_its_former_id() {
         let reading = ClockReading::at(Moment::default(), 0);
         let known = NodeView::new(record, reading, "2 of a b c");
         let used = MembershipUsage {
-            first: 0,
-            last: 0,
-            is_left: false,
+            first_announced: 0,
+            last_announced: 0,
+            was_left_by_client: false,
             progress: ChangeProgress::Begun,
         };
-        list_in_use(&list.into(), used, &"2 of a b c".into(), &known).misses_ours
+        describe_membership(&list.into(), used, &"2 of a b c".into(), &known).misses_ours
     };
     assert!(misses("2 of a x y"), "a client with other nodes");
     assert!(!misses("2 of x y z"));
@@ -112,7 +112,7 @@ fn a_subset_that_reaches_a_restarted_node_first_is_excluded() {
         let view = NodeView::new((*record).clone(), reading, Membership::default());
         mistaken.handle_observed(NodeId(0), view, &Observation::default());
         let uptime = Duration::from_secs(uptime);
-        let observation = mistaken.announcement(NodeId(0), Some(&record), reading, uptime);
+        let observation = mistaken.prepare_observation(NodeId(0), Some(&record), reading, uptime);
         observation.is_excluded
     };
     assert!(is_excluded(1));
@@ -123,7 +123,7 @@ fn a_subset_that_reaches_a_restarted_node_first_is_excluded() {
 #[test]
 fn a_single_node_that_lost_its_data_learns_the_age_of_the_list() {
     let mut client = client_of(&["a"], Ttl::from_millis(20_000), Moment::default());
-    client.settings.new_nodes = NewNodes::Unknown;
+    client.settings.new_nodes = NewNodeAssumption::Unknown;
     for seconds in (0..=100).step_by(2) {
         observe_at(&client, 0, if seconds < 98 { "a" } else { "x" }, seconds);
     }

@@ -33,9 +33,9 @@ async fn a_short_standstill_costs_no_lock_and_delays_others_by_its_length() {
     let guard = redlock.lock("job").await.unwrap();
     // Nothing reaches the client meanwhile, because the nodes stand still, too.
     (0..3).for_each(|node| cluster.pause(node).unwrap());
-    clock.stop();
+    clock.pause();
     tokio::time::sleep(PAUSE).await;
-    clock.go_on();
+    clock.resume();
     let attempts = join_all((0..40).map(|i| redlock.lock(format!("other-{i}"))));
     let resumed = async { (0..3).for_each(|node| cluster.resume(node).unwrap()) };
     let (locked, ()) = join(attempts, resumed).await;

@@ -87,7 +87,7 @@ fn the_slot_that_most_nodes_have_free_is_tried_next() {
     let quorum = Quorum::new(5, QuorumSize::Majority).unwrap();
     let best = |nodes: &[&[usize]], start| {
         let free: Vec<_> = nodes.iter().map(|free| keys(free)).collect();
-        best_slot(&free, quorum, 4, start)
+        best_free_slot(&free, quorum, 4, start)
     };
     assert_eq!(best(&[&[1, 2], &[2, 3], &[2]], 0), Some(2));
     assert_eq!(best(&[&[], &[], &[]], 0), None, "all are taken");

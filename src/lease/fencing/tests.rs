@@ -15,7 +15,7 @@ use crate::error::LockError;
 use crate::testing::support::eventually;
 use crate::testing::{ClockStep, ClusterMode, Data, InProcessCluster, LocalCluster, NodeState};
 use crate::types::Env as _;
-use crate::verification::support::{WrongClock, calls, run};
+use crate::verification::support::{WrongClock, command_counts, run_command};
 use crate::{Fencing, Redlock, RedlockBuilder, Retry};
 
 /// In microseconds.
@@ -36,7 +36,7 @@ async fn connect(cluster: &LocalCluster, ahead: i64) -> Redlock {
 }
 
 async fn connect_by(builder: RedlockBuilder, ahead: i64) -> Redlock {
-    let clock = Arc::new(WrongClock::ahead(ahead));
+    let clock = Arc::new(WrongClock::with_wall_offset_secs(ahead));
     builder.connect_with(clock).await.unwrap()
 }
 
@@ -49,7 +49,7 @@ async fn lock_once(redlock: &Redlock) -> u64 {
 
 /// The highest token of a lock on a node.
 fn score(cluster: &LocalCluster, node: usize, lock: &str) -> Option<String> {
-    let score = run(
+    let score = run_command(
         cluster,
         node,
         format!("ZSCORE redlock-quorum:fences {lock}"),
@@ -58,7 +58,7 @@ fn score(cluster: &LocalCluster, node: usize, lock: &str) -> Option<String> {
 }
 
 fn set_score(cluster: &LocalCluster, node: usize, lock: &str, score: u64) {
-    run(
+    run_command(
         cluster,
         node,
         format!("ZADD redlock-quorum:fences {score} {lock}"),
@@ -69,7 +69,7 @@ fn set_score(cluster: &LocalCluster, node: usize, lock: &str, score: u64) {
 fn set_scores(cluster: &LocalCluster, node: usize, name: &str, score: u64) {
     let members = (0..100).map(|i| format!(" {score} {name}-{i}"));
     let members: String = members.collect();
-    run(
+    run_command(
         cluster,
         node,
         format!("ZADD redlock-quorum:fences{members}"),
@@ -152,7 +152,7 @@ async fn tokens_are_unique_and_grow_in_real_time_whatever_the_clocks_say() {
                 // As if the lease had expired on one node, or on all, while its holder continues.
                 let nodes = if i % 3 == 0 { 0..3 } else { 1..2 };
                 for node in nodes {
-                    run(cluster, node, "DEL fenced");
+                    run_command(cluster, node, "DEL fenced");
                 }
             }
             guard.release().await.unwrap();
@@ -176,7 +176,7 @@ async fn a_clock_that_lags_costs_one_round_trip_once() {
         last = token;
     }
     // Each of the six locks reads the floor. Once the score and the floor are read for another token, which is raised.
-    let reads = calls(&cluster, 0)["zscore"];
+    let reads = command_counts(&cluster, 0)["zscore"];
     assert!(reads <= 6 + 3, "{reads} reads on one node");
     assert!(last < first + SECOND, "no faster than they must");
 }
@@ -212,7 +212,7 @@ async fn the_nodes_are_asked_again_before_our_clock_is_refused() {
     let clock = WrongClock::default();
     let builder = builder(&cluster);
     let redlock = builder.connect_with(Arc::new(clock.clone())).await.unwrap();
-    clock.jump(Duration::from_secs(61));
+    clock.jump_forward(Duration::from_secs(61));
     assert!(lock_once(&redlock).await > 0);
 }
 
@@ -225,7 +225,7 @@ async fn a_removed_score_is_gone_for_a_client_that_has_met_it() {
     let redlock = connect(&cluster, 0).await;
     assert!(lock_once(&redlock).await > POISON);
     for node in 0..3 {
-        run(&cluster, node, "ZREM redlock-quorum:fences once");
+        run_command(&cluster, node, "ZREM redlock-quorum:fences once");
     }
     let token = lock_once(&redlock).await;
     assert!(token < SystemEnv.wall_micros() + SECOND, "{token}");
@@ -256,7 +256,7 @@ async fn a_floor_that_cannot_be_exceeded_is_named_as_well() {
     let repair = format!("ZREM redlock-quorum:fences {FLOOR}`");
     assert!(error.to_string().contains(&repair), "{error}");
     for node in 0..2 {
-        run(
+        run_command(
             &cluster,
             node,
             format!("ZREM redlock-quorum:fences {FLOOR}"),
@@ -274,14 +274,14 @@ async fn the_repair_that_an_error_names_works_on_a_redis_cluster() {
     let redlock = connect(&cluster, 0).await;
     for member in ["once", "{redlock-quorum}redlock-quorum:floor"] {
         let fences = "{redlock-quorum}redlock-quorum:fences";
-        run(
+        run_command(
             &cluster,
             0,
             format!("ZADD {fences} 4503599627370496 {member}"),
         );
         let error = redlock.lock("once").await.unwrap_err().to_string();
         let repair = error.split('`').nth(1).unwrap();
-        assert_eq!(run(&cluster, 0, repair).int(), Some(1), "{error}");
+        assert_eq!(run_command(&cluster, 0, repair).int(), Some(1), "{error}");
     }
     lock_once(&redlock).await;
 }
@@ -294,7 +294,7 @@ async fn a_client_that_has_met_a_floor_exceeds_it_at_once() {
     (0..3).for_each(|node| set_score(&cluster, node, "redlock-quorum:floor", floor));
     let redlock = connect(&cluster, 0).await;
     assert!(lock_once(&redlock).await > floor);
-    let reads = || calls(&cluster, 0)["zscore"];
+    let reads = || command_counts(&cluster, 0)["zscore"];
     let before = reads();
     let other = redlock.lock("other").await.unwrap();
     assert!(other.fencing_token().get() > floor);
@@ -423,7 +423,7 @@ async fn a_removed_token_is_exceeded_after_all_clocks_have_gone_back() {
         step(ClockStep::Backward(Duration::from_secs(2 * HOUR)));
         if !has_floor {
             (0..3).for_each(|node| {
-                run(
+                run_command(
                     &cluster,
                     node,
                     "ZREM redlock-quorum:fences redlock-quorum:floor",
@@ -464,7 +464,7 @@ async fn the_hash_table_of_removed_names_is_freed() {
     let cluster = LocalCluster::start(1).unwrap();
     cluster.command(0, &["EVAL", FILL, "1", FENCES]).unwrap();
     let _redlock = connect(&cluster, 0).await;
-    let bytes = || run(&cluster, 0, format!("MEMORY USAGE {FENCES}")).int();
+    let bytes = || run_command(&cluster, 0, format!("MEMORY USAGE {FENCES}")).int();
     let is_freed = || bytes().unwrap() < 100_000;
     eventually(Duration::from_secs(90), "it has shrunk", is_freed).await;
 }

@@ -4,12 +4,12 @@ use shuttle::thread;
 
 use super::*;
 use crate::lease::shared::shuttle_tests::{NODE, hold, watch};
-use crate::protocol::End;
+use crate::protocol::EndReason;
 use crate::verification::planted::Fault;
 use crate::verification::shuttle_harness::{explore, finds_planted, with_client};
 
 /// The answer to a command that was sent at this time comes as the lease expires, while the holder looks.
-fn expire_beside(answer: fn(Arc<HeldLease>, Moment)) {
+fn expire_beside(answer: fn(Arc<SharedLease>, Moment)) {
     with_client(|coordinator, clock| {
         let lease = hold(&coordinator).unwrap();
         let ttl = lease.ttl.as_duration();
@@ -22,26 +22,26 @@ fn expire_beside(answer: fn(Arc<HeldLease>, Moment)) {
         ] {
             thread.join().unwrap();
         }
-        lease.end(End::Released);
+        lease.end(EndReason::Released);
     });
 }
 
-fn renewed(lease: Arc<HeldLease>, sent_at: Moment) {
-    let batch = Batch {
+fn renewed(lease: Arc<SharedLease>, sent_at: Moment) {
+    let batch = RenewalBatch {
         leases: vec![lease],
         is_shared: false,
     };
-    let request = Request {
+    let request = SentRenewal {
         node: NODE,
         sent_at,
-        counts: true,
+        counts_as_vote: true,
     };
     batch.handle_reply(request, Ok(vec![KeyReply::Yes]));
 }
 
 /// The node has said that it lacks the key, and sets it again.
-fn restored(lease: Arc<HeldLease>, sent_at: Moment) {
-    lease.update(|hold, now| hold.handle_restored(NODE, sent_at, Vote::Granted, now));
+fn restored(lease: Arc<SharedLease>, sent_at: Moment) {
+    lease.update_state(|hold, now| hold.handle_restored(NODE, sent_at, Vote::Granted, now));
 }
 
 /// The bug: an answer that waited for the lock of the lease was handled with the time from before. A lease
@@ -64,7 +64,7 @@ fn a_lease_that_is_restored_too_late_stays_over() {
 }
 
 /// A lease is renewed while others do something with it, and is not lost by that.
-fn renew_beside<const N: usize>(others: [fn(&Arc<HeldLease>); N]) {
+fn renew_beside<const N: usize>(others: [fn(&Arc<SharedLease>); N]) {
     with_client(|coordinator, clock| {
         let lease = hold(&coordinator).unwrap();
         let others = others.map(|other| {
@@ -76,8 +76,8 @@ fn renew_beside<const N: usize>(others: [fn(&Arc<HeldLease>); N]) {
         for other in others {
             other.join().unwrap();
         }
-        lease.end(End::Released);
-        let stats = coordinator.nodes.counts.stats(std::iter::empty());
+        lease.end(EndReason::Released);
+        let stats = coordinator.nodes.counters.stats(std::iter::empty());
         assert_eq!((stats.released, stats.lost.expired), (1, 0));
     });
 }
@@ -91,7 +91,7 @@ fn a_lease_that_is_renewed_beside_a_look_goes_on() {
             |lease| assert!(lease.loss().is_none() && !lease.cancellation_token().is_cancelled()),
             |lease| {
                 let now = lease.coordinator.nodes.now();
-                lease.check(NodeSet::EMPTY, now);
+                lease.check_and_plan_renewal(NodeSet::EMPTY, now);
             },
         ]);
     });
@@ -103,12 +103,12 @@ fn a_lease_that_keeper_and_watch_renew_goes_on() {
     explore(|| {
         renew_beside([
             |lease| {
-                lease.renew_again(NodeSet::first(1));
+                lease.nodes_to_renew_on_takeover(NodeSet::first_n(1));
                 renewed(Arc::clone(lease), lease.coordinator.nodes.now());
             },
             |lease| {
                 let now = lease.coordinator.nodes.now();
-                lease.check(NodeSet::first(1), now);
+                lease.check_and_plan_renewal(NodeSet::first_n(1), now);
             },
         ]);
     });
@@ -116,5 +116,5 @@ fn a_lease_that_keeper_and_watch_renew_goes_on() {
 
 #[test]
 fn a_lease_that_is_renewed_beside_its_release_is_not_lost() {
-    explore(|| renew_beside([|lease| lease.end(End::Released)]));
+    explore(|| renew_beside([|lease| lease.end(EndReason::Released)]));
 }

@@ -6,7 +6,7 @@ use crate::lease::shared::tests::{unconnected, won};
 fn one_key_that_is_not_ours_is_a_no_for_its_lock_alone() {
     let mut answers = [KeyReply::Yes; 6];
     answers[3] = KeyReply::No;
-    let votes = votes_of([1, 2, 2, 1].into_iter(), &answers);
+    let votes = votes_per_lease([1, 2, 2, 1].into_iter(), &answers);
     assert_eq!(
         votes,
         [Vote::Granted, Vote::Granted, Vote::Denied, Vote::Granted]
@@ -25,7 +25,7 @@ fn a_downgrade_while_renewals_are_written_concerns_no_other_lock() {
         let claim = SharedLease::claim(lease);
         if claim.name() == "written" {
             let _ = leases[0].downgraded.set(Claim::Shared {
-                key: claim.first().clone(),
+                key: claim.first_resource().clone(),
             });
         }
         claim
@@ -34,7 +34,7 @@ fn a_downgrade_while_renewals_are_written_concerns_no_other_lock() {
     for_each_batch(
         &leases,
         claim_before_the_downgrade,
-        |Batch { leases, is_shared }, _| {
+        |RenewalBatch { leases, is_shared }, _| {
             renewed.extend(
                 leases
                     .iter()

@@ -4,7 +4,7 @@ use shuttle::{future, thread};
 
 use super::*;
 use crate::lease::Coordinator;
-use crate::lease::schedule::IDLE;
+use crate::lease::schedule::EXIT_DELAY;
 use crate::lease::shared::shuttle_tests::hold;
 use crate::verification::shuttle_harness::{explore, finds, with_client};
 
@@ -15,7 +15,7 @@ fn a_lease_that_is_taken_as_the_task_ends_is_kept_all_the_same() {
         with_client(|coordinator, clock| {
             hold(&coordinator).unwrap().end(EndReason::Released);
             let time = Arc::clone(&clock);
-            let idle = thread::spawn(move || (0..3).for_each(|_| time.advance(IDLE)));
+            let idle = thread::spawn(move || (0..3).for_each(|_| time.advance(EXIT_DELAY)));
             let lease = hold(&coordinator).unwrap();
             idle.join().unwrap();
             let token = lease.cancellation_token();
@@ -24,7 +24,7 @@ fn a_lease_that_is_taken_as_the_task_ends_is_kept_all_the_same() {
             assert_eq!(
                 coordinator
                     .nodes
-                    .counts
+                    .counters
                     .stats(std::iter::empty())
                     .lost
                     .expired,
@@ -39,14 +39,22 @@ fn shut_down_beside_a_check(close: fn(&Coordinator)) {
     with_client(|coordinator, clock| {
         let lease = hold(&coordinator).unwrap();
         // The first check of the lease is due.
-        let time = thread::spawn(move || clock.advance(IDLE));
+        let time = thread::spawn(move || clock.advance(EXIT_DELAY));
         let late = Arc::clone(&coordinator);
         let late = thread::spawn(move || hold(&late));
         close(&coordinator);
-        assert_eq!(lease.deadline(), None, "a lease outlives the shutdown");
+        assert_eq!(
+            lease.now_and_deadline(),
+            None,
+            "a lease outlives the shutdown"
+        );
         time.join().unwrap();
         match late.join().unwrap() {
-            Ok(lease) => assert_eq!(lease.deadline(), None, "a lease outlives the shutdown"),
+            Ok(lease) => assert_eq!(
+                lease.now_and_deadline(),
+                None,
+                "a lease outlives the shutdown"
+            ),
             Err(error) => assert_eq!(error, LockError::ShutDown),
         }
     });
@@ -54,7 +62,7 @@ fn shut_down_beside_a_check(close: fn(&Coordinator)) {
 
 #[test]
 fn no_lease_outlives_the_shutdown() {
-    explore(|| shut_down_beside_a_check(Coordinator::lose_all));
+    explore(|| shut_down_beside_a_check(Coordinator::end_all_leases));
 }
 
 /// The search can fail: it finds a shutdown that does not wait for leases under check.

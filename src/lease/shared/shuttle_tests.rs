@@ -11,20 +11,22 @@ use crate::verification::shuttle_harness::{explore, with_client};
 pub(in crate::lease) const NODE: NodeId = NodeId(0);
 
 /// A lock that the only node has granted, and that is kept.
-pub(in crate::lease) fn hold(coordinator: &Arc<Coordinator>) -> Result<Arc<HeldLease>, LockError> {
+pub(in crate::lease) fn hold(
+    coordinator: &Arc<Coordinator>,
+) -> Result<Arc<SharedLease>, LockError> {
     let lease = tests::won(coordinator, "job");
-    let keep = Keep {
-        alive: true,
+    let keep = HoldOptions {
+        keep_alive: true,
         max_hold: None,
     };
-    crate::lease::renewer::keep(&lease, keep).map(|()| lease)
+    crate::lease::renewer::register_lease(&lease, keep).map(|()| lease)
 }
 
 /// Watches the lease as its holder does: a lease that was over is never valid again.
-pub(in crate::lease) fn watch(lease: &Arc<HeldLease>) -> thread::JoinHandle<()> {
+pub(in crate::lease) fn watch(lease: &Arc<SharedLease>) -> thread::JoinHandle<()> {
     let lease = Arc::clone(lease);
     thread::spawn(move || {
-        let valid = [(); 3].map(|()| lease.deadline().is_some());
+        let valid = [(); 3].map(|()| lease.now_and_deadline().is_some());
         let is_over_for_good = valid.is_sorted_by(|before, after| before >= after);
         assert!(is_over_for_good, "a lease is valid again: {valid:?}");
     })
@@ -48,8 +50,8 @@ fn a_lease_ends_once_and_all_who_watch_learn_of_it() {
                 thread.join().unwrap();
             }
             future::block_on(token.cancelled());
-            assert_eq!(lease.deadline(), None);
-            let stats = coordinator.nodes.counts.stats(std::iter::empty());
+            assert_eq!(lease.now_and_deadline(), None);
+            let stats = coordinator.nodes.counters.stats(std::iter::empty());
             assert_eq!(stats.leases_held, 0);
             assert_eq!(stats.released + stats.lost.expired, 1, "{stats:?}");
         });

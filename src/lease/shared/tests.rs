@@ -11,7 +11,7 @@ pub(in crate::lease) fn unconnected(env: impl Env + 'static) -> (Runtime, Arc<Co
     let settings = RedlockBuilder::new().nodes(["redis://127.0.0.1:1"]);
     let _entered = home.enter();
     let coordinator = Coordinator::start(
-        settings.validate().unwrap(),
+        settings.settings_or_first_error().unwrap(),
         Arc::new(env),
         &NetworkWithoutWatchdog,
     );
@@ -22,16 +22,16 @@ pub(in crate::lease) fn unconnected(env: impl Env + 'static) -> (Runtime, Arc<Co
 pub(in crate::lease) fn won(coordinator: &Arc<Coordinator>, name: &str) -> Arc<SharedLease> {
     let nodes = &coordinator.nodes;
     let claim = Claim::Exclusive {
-        key: nodes.settings.resource(name).unwrap(),
+        key: nodes.settings.parse_resource(name).unwrap(),
     };
     let ttl = nodes.settings.ttl.as_duration();
     let terms = nodes.settings.lease_terms(ttl, None).unwrap();
     let token = Token::new("me", nodes.env.random());
-    let lease = SharedLease::new(coordinator, &claim, token, terms, Fence::Off);
-    let mut state = lease.lock();
+    let lease = SharedLease::new(coordinator, &claim, token, terms, FenceProposal::Off);
+    let mut state = lease.lock_state();
     let hold = &mut state.state;
     hold.handle_queued(NodeId(0), Epoch::FIRST);
-    hold.handle_acquired(NodeId(0), Vote::Granted, Raise::Off, nodes.now());
+    hold.handle_acquire_reply(NodeId(0), Vote::Granted, RaiseOutcome::NoToken, nodes.now());
     assert_eq!(hold.next_step(nodes.now()), AttemptStep::Held);
     drop(state);
     lease

@@ -107,7 +107,7 @@ async fn attempts_that_are_in_each_others_way_are_repeated() {
     // No quorum has the key.
     let collide = |key: &str, lasts: &[&str]| {
         for (node, owner) in [(0, "host-1"), (1, "host-2")] {
-            cluster.command(node, &[&["SET", key, owner], lasts].concat());
+            cluster.execute_on_node(node, &[&["SET", key, owner], lasts].concat());
         }
     };
     collide("redlock-quorum:slot:0:exports", &["PX", "20"]);

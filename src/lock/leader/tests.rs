@@ -1,13 +1,13 @@
 use super::*;
 use crate::protocol::{Quorum, QuorumSize};
-use crate::types::{Token, leader_label};
+use crate::types::{Token, format_leader_label};
 
 #[test]
 fn a_quorum_of_one_token_names_the_leader() {
     let value = |label: &str, random| LockValue::new(Token::new(label, random).as_bytes());
     let (a, b) = (
-        value(&leader_label(7, 1500, "a"), 1),
-        value(&leader_label(8, 1500, "a"), 2),
+        value(&format_leader_label(7, 1500, "a"), 1),
+        value(&format_leader_label(8, 1500, "a"), 2),
     );
     let mutex = value("host:12", 3);
     let quorum = Quorum::new(5, QuorumSize::Majority).unwrap();
@@ -77,7 +77,7 @@ fn a_lower_term_is_news_when_it_is_read_twice() {
             since,
         })
     };
-    let mut readings = Readings {
+    let mut readings = PollHistory {
         last: None,
         reported: None,
         term: FencingToken::new(0),
@@ -101,7 +101,7 @@ fn a_lower_term_is_news_when_it_is_read_twice() {
 /// one of them held.
 #[test]
 fn a_quorum_of_either_list_leads() {
-    let value = LockValue::new(Token::new(&leader_label(7, 0, "a"), 1).as_bytes());
+    let value = LockValue::new(Token::new(&format_leader_label(7, 0, "a"), 1).as_bytes());
     let nodes = |nodes: [usize; 3]| nodes.map(NodeId).into_iter().collect();
     let quorum = Quorum::of(nodes([0, 1, 2]), QuorumSize::Majority).unwrap();
     let quorum = quorum

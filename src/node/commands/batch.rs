@@ -21,16 +21,16 @@ use std::vec;
 
 use redis::{RedisError, ServerErrorKind, Value};
 
-use super::command::{CompareAndDelete, EncodedCall, Replies, SetKeys};
-use super::fencing::{FENCES, GC_STEP_SIZE, make_skip_list, read_floor, score};
+use super::command::{CompareAndDelete, EncodedAcquire, EncodedCall, Replies};
+use super::fencing::{FENCES, GC_STEP_SIZE, force_skip_list_encoding, parse_score, read_floor};
 use super::script_call::{ScriptCall, push_call};
-use super::scripts::{Lua, UncachedScripts};
+use super::scripts::{LuaScript, UncachedScripts};
 use crate::error::NodeFailure;
 use crate::node::connection::{
-    Argument, Pipeline, ReplyShape, check_reply, malformed, mismatched_reply, push_command_header,
-    wall_micros,
+    Argument, Pipeline, ReplyShape, check_reply, malformed_reply_error, mismatched_reply_error,
+    parse_wall_micros, push_command_header,
 };
-use crate::protocol::{ClockReading, Raise};
+use crate::protocol::{ClockReading, RaiseOutcome};
 use crate::types::{Moment, internal_key};
 
 /// Maximum number of keys that one command sets or releases. Such a command blocks the server for
@@ -64,12 +64,12 @@ pub(crate) struct Batcher {
     /// call's slot and its number of keys.
     calls: VecDeque<(usize, usize)>,
     /// The releases and acquires of the current batch, each with its slot.
-    removes: Vec<(usize, Arc<ScriptCall>)>,
-    sets: Vec<(usize, Arc<SetKeys>)>,
+    releases: Vec<(usize, Arc<ScriptCall>)>,
+    acquires: Vec<(usize, Arc<EncodedAcquire>)>,
     /// The total number of keys in `removes` and `sets`.
     keys: usize,
     /// The number of fencing tokens sent since the last garbage collection step.
-    fenced: u64,
+    fences_since_gc: u64,
     /// Whether the server was made to store the fencing tokens in a skip list. This happens once,
     /// when the first garbage collection step is due.
     has_skip_list: bool,
@@ -95,7 +95,7 @@ enum CommandKind {
     Plain,
     /// A native compare-and-delete command.
     Deletion,
-    Script(&'static Lua),
+    Script(&'static LuaScript),
     /// `ZADD` with this number of fencing tokens.
     Fences(i64),
     /// The read of the node's floor. Holds the lowest fencing token of the batch.
@@ -133,54 +133,54 @@ impl Batcher {
         self.bytes.clear();
         self.sent = now;
         for (slot, packed) in calls {
-            self.add(slot, packed);
+            self.add_call(slot, packed);
         }
-        self.flush();
-        while self.fenced >= GC_STEP_SIZE / 2 {
-            self.fenced -= GC_STEP_SIZE / 2;
+        self.encode_current_batch();
+        while self.fences_since_gc >= GC_STEP_SIZE / 2 {
+            self.fences_since_gc -= GC_STEP_SIZE / 2;
             if !std::mem::replace(&mut self.has_skip_list, true) {
-                self.add_plain(&make_skip_list(), None);
+                self.add_plain(&force_skip_list_encoding(), None);
             }
             if let Some(step) = step() {
-                let by = self.uncached.next_call(step.script(1));
+                let by = self.uncached.args_for_next_call(step.script_for_batch(1));
                 push_call(&mut self.bytes, [&step].into_iter(), by);
                 // No caller awaits this reply.
-                self.expect(CommandKind::Plain, ReplyShape::Number(0, i64::MAX), []);
+                self.expect_reply(CommandKind::Plain, ReplyShape::Number(0, i64::MAX), []);
             }
         }
     }
 
-    fn add(&mut self, slot: usize, encoded: EncodedCall) {
+    fn add_call(&mut self, slot: usize, encoded: EncodedCall) {
         match encoded {
             EncodedCall::Plain(plain) => {
-                self.flush();
+                self.encode_current_batch();
                 self.add_plain(&plain, Some((slot, 0)));
             }
             EncodedCall::Script(part) => {
-                self.flush();
-                self.call([(slot, &*part)].into_iter());
+                self.encode_current_batch();
+                self.append_script_call([(slot, &*part)].into_iter());
             }
             EncodedCall::Delete { claim, part } => {
                 // A batch writes its releases before its acquires. If the batch contains the `SET`
                 // of this release's claim, the release has to go into the next batch. A hash
                 // collision with another claim only splits the batch.
-                if self.sets.iter().any(|(_, set)| set.hash == claim) {
-                    self.flush();
+                if self.acquires.iter().any(|(_, set)| set.hash == claim) {
+                    self.encode_current_batch();
                 }
                 let Some(([key, owner], (name, condition))) =
                     part.key_and_owner().zip(self.delete.encoded_parts())
                 else {
                     self.reserve_keys(part.key_count());
-                    return self.removes.push((slot, part));
+                    return self.releases.push((slot, part));
                 };
                 for word in [name, key, condition, owner] {
                     self.bytes.extend_from_slice(word);
                 }
-                self.expect(CommandKind::Deletion, ReplyShape::Number(0, 1), [(slot, 1)]);
+                self.expect_reply(CommandKind::Deletion, ReplyShape::Number(0, 1), [(slot, 1)]);
             }
             EncodedCall::Set(set) => {
                 self.reserve_keys(set.script.as_ref().map_or(1, ScriptCall::key_count));
-                self.sets.push((slot, set));
+                self.acquires.push((slot, set));
             }
         }
     }
@@ -188,35 +188,35 @@ impl Batcher {
     fn add_plain(&mut self, plain: &Pipeline, call: Option<(usize, usize)>) {
         self.bytes.extend_from_slice(&plain.bytes);
         for answer in &plain.shapes {
-            self.expect(CommandKind::Plain, *answer, call);
+            self.expect_reply(CommandKind::Plain, *answer, call);
         }
     }
 
     /// Counts `keys` more keys in the current batch, after flushing it if they would not fit.
     fn reserve_keys(&mut self, keys: usize) {
         if self.keys + keys > BATCH_MAX {
-            self.flush();
+            self.encode_current_batch();
         }
         self.keys += keys;
     }
 
-    fn flush(&mut self) {
-        let mut removes = std::mem::take(&mut self.removes);
-        let mut sets = std::mem::take(&mut self.sets);
-        self.call_all(&mut removes, |part| Some(part));
+    fn encode_current_batch(&mut self) {
+        let mut removes = std::mem::take(&mut self.releases);
+        let mut sets = std::mem::take(&mut self.acquires);
+        self.append_batched_scripts(&mut removes, |part| Some(part));
         for (slot, set) in sets.iter().filter(|(_, set)| set.set_end > 0) {
-            self.bytes.extend_from_slice(set.command());
-            self.expect(CommandKind::Plain, ReplyShape::OkayOrNil, [(*slot, 1)]);
+            self.bytes.extend_from_slice(set.encoded_set());
+            self.expect_reply(CommandKind::Plain, ReplyShape::OkayOrNil, [(*slot, 1)]);
         }
-        self.call_all(&mut sets, |set| set.script.as_ref());
+        self.append_batched_scripts(&mut sets, |set| set.script.as_ref());
         // Threads may queue tokens out of order. Sort them, or a reader's token would be refused
         // after another reader's higher token.
         sets.sort_unstable_by_key(|(_, set)| set.fence);
-        self.raise_fences(&sets);
+        self.append_fence_raises(&sets);
         if sets.iter().any(|(_, set)| set.reads_clock) {
             self.bytes.extend_from_slice(b"*1\r\n$4\r\nTIME\r\n");
             let clocked = sets.iter().filter(|(_, set)| set.reads_clock);
-            self.expect(
+            self.expect_reply(
                 CommandKind::Clock(self.sent),
                 ReplyShape::Time,
                 clocked.map(|(slot, _)| (*slot, 0)),
@@ -225,24 +225,25 @@ impl Batcher {
         // Reuse the allocations.
         removes.clear();
         sets.clear();
-        self.removes = removes;
-        self.sets = sets;
+        self.releases = removes;
+        self.acquires = sets;
         self.keys = 0;
     }
 
     /// Appends the commands that raise the fencing tokens of `sets` and read the floor that the
     /// tokens must exceed.
-    fn raise_fences(&mut self, sets: &[(usize, Arc<SetKeys>)]) {
+    fn append_fence_raises(&mut self, sets: &[(usize, Arc<EncodedAcquire>)]) {
         for sets in sets.chunks(batch_size(self.fences_unbatched)) {
-            let tokens: usize = fenced(sets).map(|(_, set)| set.fenced).sum();
+            let tokens: usize = acquires_with_fence(sets).map(|(_, set)| set.fenced).sum();
             if tokens > 0 {
                 push_command_header(&mut self.bytes, 4 + 2 * tokens);
                 self.bytes.extend_from_slice(&self.zadd);
-                fenced(sets).for_each(|(_, set)| self.bytes.extend_from_slice(set.scores()));
-                self.fenced += tokens as u64;
+                acquires_with_fence(sets)
+                    .for_each(|(_, set)| self.bytes.extend_from_slice(set.encoded_scores()));
+                self.fences_since_gc += tokens as u64;
                 let tokens = i64::try_from(tokens).unwrap_or(i64::MAX);
-                let calls = fenced(sets).map(|(slot, _)| (*slot, 0));
-                self.expect(
+                let calls = acquires_with_fence(sets).map(|(slot, _)| (*slot, 0));
+                self.expect_reply(
                     CommandKind::Fences(tokens),
                     ReplyShape::Number(0, tokens),
                     calls,
@@ -250,16 +251,16 @@ impl Batcher {
             }
         }
         self.fences_unbatched = self.fences_unbatched.saturating_sub(sets.len());
-        if let Some(lowest) = fenced(sets).map(|(_, set)| set.fence).min() {
+        if let Some(lowest) = acquires_with_fence(sets).map(|(_, set)| set.fence).min() {
             self.bytes.extend_from_slice(&self.floor);
-            let calls = fenced(sets).map(|(slot, _)| (*slot, 0));
-            self.expect(CommandKind::Floor(lowest), ReplyShape::Score, calls);
+            let calls = acquires_with_fence(sets).map(|(slot, _)| (*slot, 0));
+            self.expect_reply(CommandKind::Floor(lowest), ReplyShape::Score, calls);
         }
     }
 
     /// Appends as few script invocations as possible for `calls`. Entries for which `part` returns
     /// `None` are skipped.
-    fn call_all<T>(
+    fn append_batched_scripts<T>(
         &mut self,
         calls: &mut [(usize, Arc<T>)],
         part: impl Fn(&T) -> Option<&ScriptCall>,
@@ -273,7 +274,7 @@ impl Batcher {
             part(one).map(ScriptCall::batch_key) == part(other).map(ScriptCall::batch_key)
         }) {
             for calls in alike.chunks(batch_size(self.scripts_unbatched)) {
-                self.call(
+                self.append_script_call(
                     calls
                         .iter()
                         .filter_map(|(slot, call)| Some((*slot, part(call)?))),
@@ -284,19 +285,22 @@ impl Batcher {
 
     /// Appends one script invocation for all `parts`, if there are any. They must have the same
     /// batching key.
-    fn call<'a>(&mut self, parts: impl Iterator<Item = (usize, &'a ScriptCall)> + Clone) {
+    fn append_script_call<'a>(
+        &mut self,
+        parts: impl Iterator<Item = (usize, &'a ScriptCall)> + Clone,
+    ) {
         let Some((_, first)) = parts.clone().next() else {
             return;
         };
         let callers = parts.clone().count();
-        let script = first.script(callers);
-        let by = self.uncached.next_call(script);
+        let script = first.script_for_batch(callers);
+        let by = self.uncached.args_for_next_call(script);
         push_call(&mut self.bytes, parts.clone().map(|(_, part)| part), by);
         let answer = script.reply_shape(
             callers,
             parts.clone().map(|(_, part)| part.key_count()).sum(),
         );
-        self.expect(
+        self.expect_reply(
             CommandKind::Script(script),
             answer,
             parts.map(|(slot, part)| (slot, part.key_count())),
@@ -304,7 +308,7 @@ impl Batcher {
         self.scripts_unbatched = self.scripts_unbatched.saturating_sub(callers);
     }
 
-    fn expect(
+    fn expect_reply(
         &mut self,
         kind: CommandKind,
         shape: ReplyShape,
@@ -320,7 +324,7 @@ impl Batcher {
     }
 
     /// Whether the outstanding reply at index `behind` is a reply to `TIME`.
-    pub(crate) fn awaits_time(&self, behind: usize) -> bool {
+    pub(crate) fn is_time_reply_at(&self, behind: usize) -> bool {
         let awaited = self.awaited.get(behind);
         awaited.is_some_and(|awaited| matches!(awaited.kind, CommandKind::Clock(_)))
     }
@@ -331,17 +335,17 @@ impl Batcher {
     ///
     /// A reply does not match its command, or there are more replies than commands. The other
     /// replies may then belong to different commands too.
-    pub(crate) fn check(&self, replies: &[Value]) -> Result<(), RedisError> {
+    pub(crate) fn check_reply_shapes(&self, replies: &[Value]) -> Result<(), RedisError> {
         if replies.len() > self.awaited.len() {
-            return Err(malformed("a reply to no command"));
+            return Err(malformed_reply_error("a reply to no command"));
         }
         let mut expected = replies.iter().zip(&self.awaited);
-        let wrong = expected.find(|(reply, awaited)| !awaited.shape.fits(reply));
-        wrong.map_or(Ok(()), |(reply, _)| Err(mismatched_reply(reply)))
+        let wrong = expected.find(|(reply, awaited)| !awaited.shape.accepts(reply));
+        wrong.map_or(Ok(()), |(reply, _)| Err(mismatched_reply_error(reply)))
     }
 
     /// Returns the readings of the node's clock that are among `replies`.
-    pub(crate) fn readings(
+    pub(crate) fn clock_readings(
         &self,
         replies: &[Value],
         received: Moment,
@@ -353,7 +357,7 @@ impl Batcher {
                 let CommandKind::Clock(sent) = awaited.kind else {
                     return None;
                 };
-                reading(reply, sent, received).ok()
+                parse_clock_reading(reply, sent, received).ok()
             })
     }
 
@@ -373,14 +377,16 @@ impl Batcher {
                 // The user may lack the permission, or the key may have another type. Fall back to
                 // the script, which distinguishes the two.
                 self.delete = CompareAndDelete::Script;
-                BatchReply::Missing
+                BatchReply::NotRun
             }
             CommandKind::Script(script) => self.split_script_reply(reply, script, shape, calls),
             CommandKind::Fences(tokens) => {
                 BatchReply::Raised(self.parse_raise(&reply, tokens, calls))
             }
             CommandKind::Floor(lowest) => BatchReply::Raised(compare_with_floor(lowest, &reply)),
-            CommandKind::Clock(sent) => BatchReply::Clock(reading(&reply, sent, received)),
+            CommandKind::Clock(sent) => {
+                BatchReply::Clock(parse_clock_reading(&reply, sent, received))
+            }
         };
         (answers, self.calls.drain(..calls))
     }
@@ -392,27 +398,27 @@ impl Batcher {
         reply: &Value,
         tokens: i64,
         calls: usize,
-    ) -> Result<Raise, NodeFailure> {
+    ) -> Result<RaiseOutcome, NodeFailure> {
         if *check_reply(reply)? == Value::Int(tokens) {
-            return Ok(Raise::Raised);
+            return Ok(RaiseOutcome::Raised);
         }
         if calls > 1 {
             self.fences_unbatched = UNBATCHED_CALLS;
         }
-        Ok(Raise::Stale)
+        Ok(RaiseOutcome::Stale)
     }
 
     fn split_script_reply(
         &mut self,
         reply: Value,
-        script: &'static Lua,
+        script: &'static LuaScript,
         shape: ReplyShape,
         calls: usize,
     ) -> BatchReply {
         match (reply, shape) {
             (Value::ServerError(error), _) if error.kind() == Some(ServerErrorKind::NoScript) => {
-                self.uncached.handle_missing(script);
-                BatchReply::Missing
+                self.uncached.mark_uncached(script);
+                BatchReply::NotRun
             }
             (Value::Array(each), ReplyShape::OneOrEach(_)) => BatchReply::Each(each.into_iter()),
             (reply, _) if calls == 1 => BatchReply::One(reply),
@@ -420,7 +426,7 @@ impl Batcher {
             (Value::BulkString(digits), _) => BatchReply::Digits(digits.into_iter()),
             _ => {
                 self.scripts_unbatched = UNBATCHED_CALLS;
-                BatchReply::Missing
+                BatchReply::NotRun
             }
         }
     }
@@ -434,9 +440,9 @@ pub(crate) enum BatchReply {
     /// One digit for each key.
     Digits(vec::IntoIter<u8>),
     /// The command did not run for any of the calls.
-    Missing,
+    NotRun,
     /// The outcome of raising the fencing tokens, or of comparing them with the floor.
-    Raised(Result<Raise, NodeFailure>),
+    Raised(Result<RaiseOutcome, NodeFailure>),
     Clock(Result<ClockReading, NodeFailure>),
 }
 
@@ -451,20 +457,26 @@ impl BatchReply {
                 .into_iter()
                 .for_each(|answer| replies.push(answer)),
             Self::Digits(digits) => replies.push(Value::BulkString(digits.take(keys).collect())),
-            Self::Missing => replies.needs_retry = true,
-            Self::Raised(Ok(Raise::Raised)) if replies.raised.is_some() => {}
+            Self::NotRun => replies.needs_retry = true,
+            Self::Raised(Ok(RaiseOutcome::Raised)) if replies.raised.is_some() => {}
             Self::Raised(raised) => replies.raised = Some(raised.clone()),
             Self::Clock(clock) => replies.clock = Some(clock.clone()),
         }
     }
 }
 
-fn fenced(sets: &[(usize, Arc<SetKeys>)]) -> impl Iterator<Item = &(usize, Arc<SetKeys>)> {
+fn acquires_with_fence(
+    sets: &[(usize, Arc<EncodedAcquire>)],
+) -> impl Iterator<Item = &(usize, Arc<EncodedAcquire>)> {
     sets.iter().filter(|(_, set)| set.fenced > 0)
 }
 
-fn reading(time: &Value, sent: Moment, received: Moment) -> Result<ClockReading, NodeFailure> {
-    let clock = wall_micros(time)?;
+fn parse_clock_reading(
+    time: &Value,
+    sent: Moment,
+    received: Moment,
+) -> Result<ClockReading, NodeFailure> {
+    let clock = parse_wall_micros(time)?;
     Ok(ClockReading {
         sent,
         received,
@@ -473,13 +485,13 @@ fn reading(time: &Value, sent: Moment, received: Moment) -> Result<ClockReading,
 }
 
 /// Compares a fencing token with the node's floor. The token is stale unless it is higher.
-fn compare_with_floor(token: u64, floor: &Value) -> Result<Raise, NodeFailure> {
+fn compare_with_floor(token: u64, floor: &Value) -> Result<RaiseOutcome, NodeFailure> {
     #[expect(clippy::cast_precision_loss, reason = "no token is above 2^52")]
-    let is_above = token as f64 > score(floor)?;
+    let is_above = token as f64 > parse_score(floor)?;
     Ok(if is_above {
-        Raise::Raised
+        RaiseOutcome::Raised
     } else {
-        Raise::Stale
+        RaiseOutcome::Stale
     })
 }
 

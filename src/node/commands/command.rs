@@ -12,9 +12,10 @@ use super::script_call::{ScriptCall, push_call};
 use super::scripts::UncachedScripts;
 use crate::error::NodeFailure;
 use crate::node::connection::{
-    Argument as _, Pipeline, ReplyShape, Request, check_reply, closed, failure, parse,
+    Argument as _, Pipeline, ReplyShape, Request, check_reply, closed_connection_error, failure,
+    parse,
 };
-use crate::protocol::{ClockReading, Raise};
+use crate::protocol::{ClockReading, RaiseOutcome};
 use crate::types::{Claim, FencingToken, internal_key};
 
 /// An encoded command that can be sent to every node, and the function that parses its replies.
@@ -50,7 +51,7 @@ pub(crate) enum EncodedCall {
     Plain(Arc<Pipeline>),
     /// A script call that is never batched.
     Script(Arc<ScriptCall>),
-    Set(Arc<SetKeys>),
+    Set(Arc<EncodedAcquire>),
     /// The release of a claim's keys, which may notify waiters.
     Delete {
         /// The [`claim_hash`] of the claim.
@@ -96,7 +97,7 @@ impl EncodedCall {
     /// Appends a release to `out` as an unbatched script call. Does nothing for other calls.
     pub(crate) fn write_unbatched(&self, out: &mut Vec<u8>, uncached: &mut UncachedScripts) {
         if let Self::Delete { part, .. } = self {
-            let by = uncached.next_call(part.script(1));
+            let by = uncached.args_for_next_call(part.script_for_batch(1));
             push_call(out, [&**part].into_iter(), by);
         }
     }
@@ -137,7 +138,7 @@ pub(crate) struct Replies {
     /// The replies after the first, for a pipeline.
     others: Vec<Value>,
     /// Whether all fencing tokens were raised. An unknown outcome counts as stale.
-    pub(crate) raised: Option<Result<Raise, NodeFailure>>,
+    pub(crate) raised: Option<Result<RaiseOutcome, NodeFailure>>,
     pub(crate) clock: Option<Result<ClockReading, NodeFailure>>,
     /// Whether the call needs a retry: the node did not have the script cached, or refused the
     /// batch because of another call.
@@ -154,23 +155,23 @@ impl Replies {
 
     /// Borrows the first reply. Fails if it is an error reply, if the script did not run, or if the
     /// connection closed before the reply.
-    pub(crate) fn peek(&self) -> Result<&Value, NodeFailure> {
+    pub(crate) fn peek_checked(&self) -> Result<&Value, NodeFailure> {
         match &self.first {
             Some(reply) => check_reply(reply),
             None if self.needs_retry => Err(failure::unexpected("it does not run a script")),
-            None => Err(failure::of_command(closed())),
+            None => Err(failure::from_command_error(closed_connection_error())),
         }
     }
 
     /// Takes the first reply, which may be an error reply.
     pub(crate) fn take_first(&mut self) -> RedisResult<Value> {
-        self.first.take().ok_or_else(closed)
+        self.first.take().ok_or_else(closed_connection_error)
     }
 
     /// Like [`peek_checked`](Self::peek_checked), but takes the reply.
     pub(crate) fn take_checked(&mut self) -> Result<Value, NodeFailure> {
-        self.peek()?;
-        self.take_first().map_err(failure::of_command)
+        self.peek_checked()?;
+        self.take_first().map_err(failure::from_command_error)
     }
 
     /// Takes the first reply and converts it to `R`. `command` names the command in the failure
@@ -180,7 +181,7 @@ impl Replies {
     }
 
     /// Returns the replies to all commands of a pipeline.
-    pub(crate) fn all(self) -> Vec<Value> {
+    pub(crate) fn into_values(self) -> Vec<Value> {
         self.first.into_iter().chain(self.others).collect()
     }
 }
@@ -188,7 +189,7 @@ impl Replies {
 /// The encoded pieces of an acquire: setting a claim's keys, raising its fencing tokens, and
 /// reading the node's clock. Each piece is optional.
 #[derive(Default)]
-pub(crate) struct SetKeys {
+pub(crate) struct EncodedAcquire {
     pub(crate) hash: u64,
     /// The `SET` command, followed by the arguments for `ZADD`: a score and a member for each
     /// resource.
@@ -206,9 +207,9 @@ pub(crate) struct SetKeys {
     pub(crate) is_retryable: bool,
 }
 
-impl SetKeys {
+impl EncodedAcquire {
     /// Adds the `ZADD` arguments that raise the score of each of the claim's resources to `fence`.
-    pub(crate) fn raise(&mut self, claim: &Claim, fence: FencingToken) {
+    pub(crate) fn add_fence(&mut self, claim: &Claim, fence: FencingToken) {
         let resources = claim.resources();
         self.encoded.reserve(
             resources
@@ -225,18 +226,18 @@ impl SetKeys {
     }
 
     /// Returns the encoded `SET`, which is empty if a script sets the keys.
-    pub(crate) fn command(&self) -> &[u8] {
+    pub(crate) fn encoded_set(&self) -> &[u8] {
         &self.encoded[..self.set_end]
     }
 
-    pub(crate) fn scores(&self) -> &[u8] {
+    pub(crate) fn encoded_scores(&self) -> &[u8] {
         &self.encoded[self.set_end..]
     }
 }
 
 /// Returns a cheap hash of a claim, from the length and the last bytes of its first key, where most
 /// keys differ. Collisions are possible.
-pub(crate) fn hash(claim: &Claim) -> u64 {
+pub(crate) fn claim_hash(claim: &Claim) -> u64 {
     let key = claim.keys()[0].key().as_bytes();
     key.iter()
         .rev()

@@ -8,7 +8,7 @@ use redis::Value;
 
 use super::command::Command;
 use crate::error::NodeFailure;
-use crate::node::connection::{self, Pipeline, ReplyShape, Request, read_time, wall_micros};
+use crate::node::connection::{self, Pipeline, ReplyShape, Request, parse_wall_micros, read_time};
 use crate::types::{Claim, Resource, internal_key};
 
 /// The internal key of the sorted set in which a node stores each lock's highest fencing token. The
@@ -40,7 +40,8 @@ pub(crate) fn read_fence(claim: &Claim) -> Command<Score> {
     // Read the floor last, because garbage collection may just have moved a score into it.
     pipeline.push(&read_floor());
     Command::new(pipeline, |replies| {
-        let scores: Result<Vec<f64>, NodeFailure> = replies.all().iter().map(score).collect();
+        let scores: Result<Vec<f64>, NodeFailure> =
+            replies.into_values().iter().map(parse_score).collect();
         let mut scores = scores?;
         let mut highest = Score {
             score: scores.pop().unwrap_or_default(),
@@ -75,7 +76,7 @@ pub(crate) fn read_floor() -> Request {
 ///
 /// Redis stores up to 128 members of up to 64 bytes in a flat list, which each `ZADD` scans twice.
 /// With 64 names, that is a fifth of what a lock and its release cost Redis 7.0.
-pub(super) fn make_skip_list() -> Pipeline {
+pub(super) fn force_skip_list_encoding() -> Pipeline {
     let fences = internal_key(FENCES);
     let long = internal_key(&"-".repeat(64));
     let add = Request::new("ZADD", ReplyShape::Number(0, 1))
@@ -88,7 +89,7 @@ pub(super) fn make_skip_list() -> Pipeline {
 }
 
 /// Parses the reply to `ZSCORE`. A missing score is 0.
-pub(crate) fn score(reply: &Value) -> Result<f64, NodeFailure> {
+pub(crate) fn parse_score(reply: &Value) -> Result<f64, NodeFailure> {
     let score: Option<f64> = connection::parse("ZSCORE", reply)?;
     Ok(score.unwrap_or(0.0))
 }
@@ -96,7 +97,7 @@ pub(crate) fn score(reply: &Value) -> Result<f64, NodeFailure> {
 /// Reads the node's wall clock, in microseconds since 1970.
 pub(crate) fn read_clock() -> Command<u64> {
     Command::new(&read_time(), |mut replies| {
-        wall_micros(&replies.take_checked()?)
+        parse_wall_micros(&replies.take_checked()?)
     })
 }
 

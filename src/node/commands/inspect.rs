@@ -1,4 +1,4 @@
-//! The commands for inspecting locks and surveying nodes. All but `try_write` are read-only.
+//! The commands for inspecting locks and surveying nodes. All but `test_write` are read-only.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use redis::{RedisError, Value};
 
 use super::command::{Command, Replies};
-use super::fencing::{FENCES, read_score, score};
+use super::fencing::{FENCES, parse_score, read_score};
 use super::wait_queue::queue_key;
 use crate::error::NodeFailure;
 use crate::node::connection::{
-    self, Info, Pipeline, ReplyShape, Request, failure, read_time, wall_micros,
+    self, Info, Pipeline, ReplyShape, Request, failure, parse_wall_micros, read_time,
 };
 use crate::node::transport::CLIENT_NAME_PREFIX;
 use crate::types::{Channel, Claim, LockValue, Resource, internal_key};
@@ -66,7 +66,7 @@ pub(crate) enum FoundKey {
 /// Builds a command that reads only a lock's holder. Cheaper than [`inspect_key`], for frequent
 /// polling.
 pub(crate) fn inspect_holder(resource: &Resource) -> Command<KeySnapshot> {
-    Command::new(key_and_readers(resource), snapshot)
+    Command::new(read_key_and_readers(resource), parse_snapshot)
 }
 
 /// Builds a command that reads the full snapshot of a claim's first key, including the claim's
@@ -75,12 +75,12 @@ pub(crate) fn inspect_key(claim: &Claim) -> Command<KeySnapshot> {
     let resource = &claim.keys()[0];
     let semaphore = match claim.as_slot() {
         Some(slot) => slot.semaphore.clone(),
-        None => resource.semaphore(0..0),
+        None => resource.to_semaphore(0..0),
     };
-    let mut pipeline = key_and_readers(resource);
+    let mut pipeline = read_key_and_readers(resource);
     pipeline
         .push(&read_score(resource))
-        .push(&get(semaphore.key()));
+        .push(&get_request(semaphore.key()));
     for waited_for in [resource, &semaphore] {
         // Skip clients that have been notified, which have a negative score.
         let waiters = Request::new("ZRANGEBYSCORE", ReplyShape::List)
@@ -95,10 +95,10 @@ pub(crate) fn inspect_key(claim: &Claim) -> Command<KeySnapshot> {
                 .arg(WAITERS_MAX),
         );
     }
-    Command::new(pipeline, snapshot)
+    Command::new(pipeline, parse_snapshot)
 }
 
-fn key_and_readers(resource: &Resource) -> Pipeline {
+fn read_key_and_readers(resource: &Resource) -> Pipeline {
     let key = resource.key();
     let last = Request::new("ZREVRANGE", ReplyShape::List)
         .arg(key)
@@ -107,21 +107,21 @@ fn key_and_readers(resource: &Resource) -> Pipeline {
         .arg("WITHSCORES");
     let mut pipeline = Pipeline::default();
     pipeline
-        .push(&get(key))
+        .push(&get_request(key))
         .push(&Request::new("PTTL", ReplyShape::Number(-2, i64::MAX)).arg(key));
     pipeline.push(&last).push(&read_time());
     pipeline
 }
 
-fn get(key: &str) -> Request {
+fn get_request(key: &str) -> Request {
     Request::new("GET", ReplyShape::TextOrNil).arg(key)
 }
 
 /// The number of replies in a full snapshot. Replies that were not requested are padded with nil.
 const SNAPSHOT_REPLIES: usize = 8;
 
-fn snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
-    let mut replies = replies.all();
+fn parse_snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
+    let mut replies = replies.into_values();
     replies.resize(SNAPSHOT_REPLIES.max(replies.len()), Value::Nil);
     let [
         value,
@@ -136,21 +136,21 @@ fn snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
         let commands = "GET, PTTL, ZREVRANGE, TIME, ZSCORE, GET, ZRANGEBYSCORE and ZRANGEBYSCORE";
         failure::unexpected_reply(commands, &Value::Array(replies))
     })?;
-    let mut key = plain_key(value)?;
+    let mut key = parse_plain_key(value)?;
     let ttl_ms = u64::try_from(connection::parse::<i64>("PTTL", &ttl)?).ok();
-    let clock = wall_micros(&time)?;
+    let clock = parse_wall_micros(&time)?;
     if key == FoundKey::Other && ttl_ms.is_some() {
-        let readers = readers_of(readers.extract_error(), clock)?;
+        let readers = parse_readers(readers.extract_error(), clock)?;
         if !readers.is_empty() {
             key = FoundKey::Readers(readers);
         }
     }
     let waiters = [waiting, waiting_for_slots];
-    let waiters = waiters.iter().flat_map(|queue| waiters_of(queue, clock));
+    let waiters = waiters.iter().flat_map(|queue| parse_waiters(queue, clock));
     Ok(KeySnapshot {
         key,
         ttl_ms,
-        score: score(&fence)?,
+        score: parse_score(&fence)?,
         permits: connection::parse("GET", &permits).ok(),
         waiters: waiters.collect(),
         clock_ms: clock / 1000,
@@ -159,26 +159,26 @@ fn snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
 }
 
 /// Parses the reply to `GET`.
-fn plain_key(reply: Value) -> Result<FoundKey, NodeFailure> {
+fn parse_plain_key(reply: Value) -> Result<FoundKey, NodeFailure> {
     match reply.extract_error() {
         Ok(Value::Nil) => Ok(FoundKey::Absent),
         Ok(Value::BulkString(value)) => Ok(FoundKey::Plain(LockValue::new(&value))),
         Ok(other) => Err(failure::unexpected_reply("GET", &other)),
         Err(error) if error.code() == Some("WRONGTYPE") => Ok(FoundKey::Other),
-        Err(error) => Err(failure::of_command(error)),
+        Err(error) => Err(failure::from_command_error(error)),
     }
 }
 
 /// Parses the readers from a reply to `ZREVRANGE`. Skips expired readers, and members that are
 /// application data.
-fn readers_of(
+fn parse_readers(
     reply: Result<Value, RedisError>,
     now_micros: u64,
 ) -> Result<Vec<(LockValue, Duration)>, NodeFailure> {
     let readers: Vec<(Vec<u8>, f64)> = match reply {
         Ok(reply) => redis::from_redis_value_ref(&reply).unwrap_or_default(),
         Err(error) if error.code() == Some("WRONGTYPE") => Vec::new(),
-        Err(error) => return Err(failure::of_command(error)),
+        Err(error) => return Err(failure::from_command_error(error)),
     };
     let now = Duration::from_micros(now_micros);
     let readers = readers.into_iter().filter_map(|(token, until_ms)| {
@@ -192,7 +192,7 @@ fn readers_of(
 
 /// Parses the waiting clients from a reply to `ZRANGEBYSCORE`. Returns none if the user may not
 /// read the queue.
-fn waiters_of(reply: &Value, now_micros: u64) -> Vec<QueuedClient> {
+fn parse_waiters(reply: &Value, now_micros: u64) -> Vec<QueuedClient> {
     let waiters: Vec<(String, f64)> = connection::parse("ZRANGEBYSCORE", reply).unwrap_or_default();
     let waiters = waiters.into_iter().map(|(channel, ticket)| {
         let since = Duration::try_from_secs_f64(ticket / 1e6).unwrap_or_default();
@@ -234,7 +234,7 @@ pub(crate) fn scan_keys(part: &str, cursor: u64) -> Command<(u64, Vec<Vec<u8>>)>
 /// Builds a test write, which sets a short-lived internal key as a lock would. A node that persists
 /// every write replies only once the write is on disk. With `has_tokens`, the permission to write
 /// fencing tokens is tested too.
-pub(crate) fn try_write(has_tokens: bool) -> Command<()> {
+pub(crate) fn test_write(has_tokens: bool) -> Command<()> {
     let mut pipeline = Pipeline::default();
     pipeline.push(
         &Request::new("SET", ReplyShape::Okay)
@@ -249,9 +249,9 @@ pub(crate) fn try_write(has_tokens: bool) -> Command<()> {
         pipeline.push(&zadd.arg("XX").arg(0).arg(""));
     }
     Command::new(pipeline, |replies| {
-        let mut replies = replies.all().into_iter();
+        let mut replies = replies.into_values().into_iter();
         let tried = replies.try_for_each(|reply| reply.extract_error().map(drop));
-        tried.map_err(failure::of_command)
+        tried.map_err(failure::from_command_error)
     })
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redis::Value;
 
-use super::command::{Command, EncodedCall, Replies, SetKeys, hash};
+use super::command::{Command, EncodedAcquire, EncodedCall, Replies, claim_hash};
 use super::script_call::ScriptCall;
 use super::scripts::{
     ACQUIRE_MANY, ACQUIRE_SHARED, ACQUIRE_SLOT, EXTEND, EXTEND_SHARED, LEAVE_TAKEN, OF_VALUE,
@@ -14,9 +14,10 @@ use super::scripts::{
 use super::wait_queue::{intent_key, queue_key};
 use crate::error::NodeFailure;
 use crate::node::connection::{Argument, failure};
-use crate::protocol::{ClockReading, Raise};
+use crate::protocol::{ClockReading, RaiseOutcome};
 use crate::types::{
-    Claim, FencingToken, KEYS_MAX, KeySet, LockValue, ReaderPrecedence, Token, Ttl, millis,
+    Claim, FencingToken, KEYS_MAX, KeySet, LockValue, ReaderPrecedence, Token, Ttl,
+    saturating_millis,
 };
 
 /// Builds the command that acquires a claim on one node.
@@ -36,27 +37,32 @@ pub(crate) fn acquire(
     fence: Option<FencingToken>,
     reads_clock: bool,
 ) -> Command<AcquireReply> {
-    let mut set = SetKeys {
-        hash: hash(claim),
+    let mut set = EncodedAcquire {
+        hash: claim_hash(claim),
         reads_clock,
         is_retryable: match precedence {
             // An attempt's call may be retried. The attempt drops the call before it queues its
             // releases, so a retry cannot run after them.
-            ReaderPrecedence::New | ReaderPrecedence::Due => true,
+            ReaderPrecedence::New | ReaderPrecedence::InTurn => true,
             // A restore must not be retried. The renewer keeps awaiting the restore after the lease
             // has ended, so a retry could set the keys after their release.
             ReaderPrecedence::Restore => false,
         },
-        ..SetKeys::default()
+        ..EncodedAcquire::default()
     };
     if let Claim::Exclusive { key } = claim {
         set.encoded = encode_set(key.key(), token.as_bytes(), ttl);
         set.set_end = set.encoded.len();
     } else {
-        set.script = Some(set_by_script(claim, precedence, token.as_bytes(), ttl));
+        set.script = Some(acquire_script_call(
+            claim,
+            precedence,
+            token.as_bytes(),
+            ttl,
+        ));
     }
     if let Some(fence) = fence {
-        set.raise(claim, fence);
+        set.add_fence(claim, fence);
     }
     Command::new(EncodedCall::Set(Arc::new(set)), parse_acquire)
 }
@@ -72,7 +78,7 @@ fn encode_set(key: &str, token: &[u8], ttl: Ttl) -> Vec<u8> {
     encoded
 }
 
-fn set_by_script(
+fn acquire_script_call(
     claim: &Claim,
     precedence: ReaderPrecedence,
     token: &[u8],
@@ -84,27 +90,27 @@ fn set_by_script(
     let ttl = ttl.as_millis();
     match claim {
         Claim::Exclusive { .. } | Claim::Many { .. } => ScriptCall::new(&ACQUIRE_MANY, bytes)
-            .keys_of(keys)
+            .resource_keys(keys)
             .common_arg(ttl)
             .common_arg(keys.len() as u64)
             .arg(token),
         Claim::Shared { key } => {
             let precedence = match precedence {
                 ReaderPrecedence::New => "",
-                ReaderPrecedence::Due => "due",
+                ReaderPrecedence::InTurn => "due",
                 ReaderPrecedence::Restore => "back",
             };
             ScriptCall::new(&ACQUIRE_SHARED, bytes + key.key().len())
-                .keys_of(keys)
+                .resource_keys(keys)
                 .common_arg(ttl)
                 .common_arg(precedence)
                 .arg(token)
                 .arg(&intent_key(key))
         }
         Claim::Slot(slot) => ScriptCall::new(&ACQUIRE_SLOT, bytes + slot.semaphore.key().len())
-            .keys_of([&slot.semaphore, &slot.key])
+            .resource_keys([&slot.semaphore, &slot.key])
             .common_arg(ttl)
-            .common_arg(slot.semaphore.slots().len() as u64)
+            .common_arg(slot.semaphore.slot_keys().len() as u64)
             .arg(token),
     }
 }
@@ -113,14 +119,14 @@ fn set_by_script(
 /// `Yes` if all scores were lower, and `No` if any was equal or higher, or if the outcome is
 /// unknown.
 pub(crate) fn raise_fence(claim: &Claim, fence: FencingToken) -> Command<KeyReply> {
-    let mut set = SetKeys {
-        hash: hash(claim),
-        ..SetKeys::default()
+    let mut set = EncodedAcquire {
+        hash: claim_hash(claim),
+        ..EncodedAcquire::default()
     };
-    set.raise(claim, fence);
+    set.add_fence(claim, fence);
     Command::new(EncodedCall::Set(Arc::new(set)), |replies| {
-        Ok(KeyReply::of(
-            replies.raised.transpose()? == Some(Raise::Raised),
+        Ok(KeyReply::from_bool(
+            replies.raised.transpose()? == Some(RaiseOutcome::Raised),
         ))
     })
 }
@@ -128,16 +134,16 @@ pub(crate) fn raise_fence(claim: &Claim, fence: FencingToken) -> Command<KeyRepl
 /// A node's reply to an acquire, and its clock right afterwards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AcquireReply {
-    pub(crate) acquired: Acquired,
+    pub(crate) acquired: AcquireOutcome,
     /// The clock reading; `None` if none was requested.
     pub(crate) clock: Option<Result<ClockReading, NodeFailure>>,
 }
 
 /// Whether a node granted or denied an acquire.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Acquired {
+pub(crate) enum AcquireOutcome {
     /// All keys are now set to our token. Holds the outcome of raising the fencing token.
-    Granted(Raise),
+    Granted(RaiseOutcome),
     Denied(Denial),
 }
 
@@ -158,13 +164,13 @@ pub(crate) enum KeyReply {
 }
 
 impl KeyReply {
-    fn of(is_yes: bool) -> Self {
+    fn from_bool(is_yes: bool) -> Self {
         if is_yes { Self::Yes } else { Self::No }
     }
 
     /// Combines the replies for a lock's keys: `Yes` if there is at least one, and all are `Yes`.
-    pub(crate) fn all(keys: &[Self]) -> Self {
-        Self::of(!keys.is_empty() && !keys.contains(&Self::No))
+    pub(crate) fn combine(keys: &[Self]) -> Self {
+        Self::from_bool(!keys.is_empty() && !keys.contains(&Self::No))
     }
 }
 
@@ -185,7 +191,7 @@ fn parse_acquire(mut replies: Replies) -> Result<AcquireReply, NodeFailure> {
     let denial = match replies.take_checked()? {
         Value::Okay | Value::Int(1) => None,
         Value::Nil | Value::Int(0) => Some(Denial::Taken(Box::default())),
-        Value::Array(taken) => Some(Denial::Taken(taken_keys(taken)?)),
+        Value::Array(taken) => Some(Denial::Taken(parse_taken_keys(taken)?)),
         Value::BulkString(digits) if digits.len() <= KEYS_MAX => {
             let slots = 0..digits.len();
             Some(Denial::SlotTaken {
@@ -194,8 +200,8 @@ fn parse_acquire(mut replies: Replies) -> Result<AcquireReply, NodeFailure> {
         }
         other => return Err(failure::unexpected_reply("EVAL", &other)),
     };
-    let fence = replies.raised.unwrap_or(Ok(Raise::Off))?;
-    let acquired = denial.map_or(Acquired::Granted(fence), Acquired::Denied);
+    let fence = replies.raised.unwrap_or(Ok(RaiseOutcome::NoToken))?;
+    let acquired = denial.map_or(AcquireOutcome::Granted(fence), AcquireOutcome::Denied);
     Ok(AcquireReply {
         acquired,
         clock: replies.clock,
@@ -204,16 +210,16 @@ fn parse_acquire(mut replies: Replies) -> Result<AcquireReply, NodeFailure> {
 
 /// Parses a non-empty list of keys that belong to other owners, given as pairs of position and
 /// value.
-fn taken_keys(reply: Vec<Value>) -> Result<Box<[TakenKey]>, NodeFailure> {
+fn parse_taken_keys(reply: Vec<Value>) -> Result<Box<[TakenKey]>, NodeFailure> {
     let (pairs, rest) = reply.as_chunks::<2>();
-    let taken: Option<Box<[_]>> = pairs.iter().map(taken_key).collect();
+    let taken: Option<Box<[_]>> = pairs.iter().map(parse_taken_key).collect();
     match taken {
         Some(taken) if !taken.is_empty() && rest.is_empty() => Ok(taken),
         Some(_) | None => Err(failure::unexpected_reply("EVAL", &Value::Array(reply))),
     }
 }
 
-fn taken_key([position, value]: &[Value; 2]) -> Option<TakenKey> {
+fn parse_taken_key([position, value]: &[Value; 2]) -> Option<TakenKey> {
     let (Value::Int(position), Value::BulkString(value)) = (position, value) else {
         return None;
     };
@@ -226,17 +232,17 @@ fn taken_key([position, value]: &[Value; 2]) -> Option<TakenKey> {
 /// Builds the command that extends the TTL of a claim's keys. The reply is `Yes` if all keys are
 /// ours and now live for at least `ttl`, and `No` if any key is not ours.
 pub(crate) fn extend(claim: &Claim, token: &Token, ttl: Ttl) -> Command<KeyReply> {
-    Command::new(extension(&[(claim, token, ttl)]), parse_extend)
+    Command::new(extend_script_call(&[(claim, token, ttl)]), parse_extend)
 }
 
 /// Like [`extend`], but sets the TTL to exactly `ttl`, even if that shortens it.
 pub(crate) fn extend_exactly(claim: &Claim, token: &Token, ttl: Ttl) -> Command<KeyReply> {
-    leave_taken(claim, token, token, ttl)
+    leave_to_expire(claim, token, token, ttl)
 }
 
 /// Like [`extend_exactly`], but for a lease that has ended. Also replaces the keys' value with
 /// `new_value`.
-pub(crate) fn leave_taken(
+pub(crate) fn leave_to_expire(
     claim: &Claim,
     token: &Token,
     new_value: &Token,
@@ -245,18 +251,18 @@ pub(crate) fn leave_taken(
     let slot = claim.as_slot();
     let keys = claim.keys().iter().chain(slot.map(|slot| &slot.semaphore));
     let mut part = ScriptCall::new(&LEAVE_TAKEN, 256)
-        .keys_of(keys)
+        .resource_keys(keys)
         .arg(ttl.as_millis())
         .arg(token.as_bytes())
         .arg(new_value.as_bytes());
     if let Some(slot) = slot {
-        part = part.arg(slot.semaphore.slots().len() as u64);
+        part = part.arg(slot.semaphore.slot_keys().len() as u64);
     }
     Command::new(part, parse_extend)
 }
 
 /// Builds the script call that extends `locks`. Either all of them or none must be read locks.
-fn extension(locks: &[(&Claim, &Token, Ttl)]) -> ScriptCall {
+fn extend_script_call(locks: &[(&Claim, &Token, Ttl)]) -> ScriptCall {
     let script = if locks.iter().any(|(claim, ..)| claim.is_shared()) {
         &EXTEND_SHARED
     } else {
@@ -269,7 +275,7 @@ fn extension(locks: &[(&Claim, &Token, Ttl)]) -> ScriptCall {
         .filter_map(|(claim, _, ttl)| Some((&claim.as_slot()?.semaphore, ttl)));
     let keys = locks.clone().flat_map(|(claim, ..)| claim.keys());
     let keys = keys.chain(semaphores.clone().map(|(of, _)| of));
-    let mut part = ScriptCall::new(script, 160 * locks.len()).keys_of(keys);
+    let mut part = ScriptCall::new(script, 160 * locks.len()).resource_keys(keys);
     for (claim, token, ttl) in locks {
         for _ in claim.keys() {
             part = part.arg(token.as_bytes()).arg(ttl.as_millis());
@@ -277,7 +283,7 @@ fn extension(locks: &[(&Claim, &Token, Ttl)]) -> ScriptCall {
     }
     for (semaphore, ttl) in semaphores {
         part = part
-            .arg(semaphore.slots().len() as u64)
+            .arg(semaphore.slot_keys().len() as u64)
             .arg(&format!("+{}", ttl.as_millis()));
     }
     part
@@ -285,18 +291,20 @@ fn extension(locks: &[(&Claim, &Token, Ttl)]) -> ScriptCall {
 
 fn parse_extend(replies: Replies) -> Result<KeyReply, NodeFailure> {
     let answers = parse_extend_many(replies)?;
-    Ok(KeyReply::all(&answers))
+    Ok(KeyReply::combine(&answers))
 }
 
 /// Like [`extend`], but for several locks, of which either all or none must be read locks. The
 /// reply has one entry for each key, in order.
 pub(crate) fn extend_many(locks: &[(&Claim, &Token, Ttl)]) -> Command<Vec<KeyReply>> {
-    Command::new(extension(locks), parse_extend_many)
+    Command::new(extend_script_call(locks), parse_extend_many)
 }
 
 fn parse_extend_many(replies: Replies) -> Result<Vec<KeyReply>, NodeFailure> {
     let digits: Vec<u8> = replies.parse("EVALSHA")?;
-    let answers = digits.iter().map(|digit| KeyReply::of(*digit == b'1'));
+    let answers = digits
+        .iter()
+        .map(|digit| KeyReply::from_bool(*digit == b'1'));
     Ok(answers.collect())
 }
 
@@ -316,8 +324,8 @@ pub(crate) fn delete_key(
     let keys = claim.keys();
     let lengths = keys.iter().map(|key| key.key().len() + owner.len() + 32);
     let mut part = ScriptCall::new(script, 32 + lengths.sum::<usize>())
-        .keys_of(keys)
-        .common_arg(millis(grace));
+        .resource_keys(keys)
+        .common_arg(saturating_millis(grace));
     for (i, resource) in claim.resources().iter().enumerate() {
         part = part.arg(owner);
         if let Claim::Exclusive { .. } | Claim::Slot(_) = claim {
@@ -327,7 +335,7 @@ pub(crate) fn delete_key(
         part = part.arg(&queue.unwrap_or_default());
     }
     let delete = EncodedCall::Delete {
-        claim: hash(claim),
+        claim: claim_hash(claim),
         part: Arc::new(part),
     };
     Command::new(delete, |replies| parse_delete(&replies))
@@ -343,7 +351,7 @@ pub(crate) struct DeleteReply {
 }
 
 pub(crate) fn parse_delete(replies: &Replies) -> Result<DeleteReply, NodeFailure> {
-    let reply = replies.peek()?;
+    let reply = replies.peek_checked()?;
     if let Value::Int(bits) = reply {
         return Ok(combine_delete_bits([*bits].into_iter()));
     }
@@ -388,12 +396,12 @@ pub(crate) fn delete_by_value(claim: &Claim, token: &Token) -> Command<Option<To
 pub(crate) fn extend_by_value(claim: &Claim, token: &Token, ttl: Ttl) -> Command<KeyReply> {
     Command::new(by_value_call(claim, token, ttl.as_millis()), |replies| {
         let token: String = replies.parse("EVALSHA")?;
-        Ok(KeyReply::of(!token.is_empty()))
+        Ok(KeyReply::from_bool(!token.is_empty()))
     })
 }
 
 fn by_value_call(claim: &Claim, token: &Token, ttl_ms: u64) -> ScriptCall {
-    let key = claim.first().key();
+    let key = claim.first_resource().key();
     ScriptCall::new(&OF_VALUE, 64 + key.len() + token.as_bytes().len())
         .key(key)
         .common_arg(ttl_ms)

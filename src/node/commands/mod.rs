@@ -11,6 +11,6 @@ pub(super) mod scripts;
 pub(super) mod wait_queue;
 
 /// The internal key of the node's record.
-pub(super) const RECORD: &str = "node";
+pub(super) const RECORD_KEY: &str = "node";
 /// An internal key that never exists.
 pub(super) const ABSENT_KEY: &str = "none";

@@ -1,14 +1,14 @@
 //! Script calls that can be batched. Invoking a script costs a server more than running it for one
 //! more caller, so several callers can share one invocation.
 
-use super::scripts::Lua;
+use super::scripts::LuaScript;
 use crate::node::connection::{Argument, push_command_header};
 use crate::types::Resource;
 
 /// One caller's keys and arguments for a script. Some scripts serve all calls of one write in a
 /// single invocation.
 pub(crate) struct ScriptCall {
-    script: &'static Lua,
+    script: &'static LuaScript,
     /// The encoded arguments of all sections.
     encoded: Vec<u8>,
     /// For each section, the number of arguments and the end offset in `encoded`.
@@ -29,7 +29,7 @@ enum Section {
 /// caller's first argument. With `takes_rest`, it also receives the common and the remaining
 /// arguments.
 struct SingleCallScript {
-    script: &'static Lua,
+    script: &'static LuaScript,
     /// The end offset of the caller's first argument, within the `Own` section.
     first_end: usize,
     takes_rest: bool,
@@ -38,7 +38,7 @@ struct SingleCallScript {
 impl ScriptCall {
     /// Creates a call of `script` without arguments. `bytes` is the estimated size of the encoded
     /// arguments.
-    pub(crate) fn new(script: &'static Lua, bytes: usize) -> Self {
+    pub(crate) fn new(script: &'static LuaScript, bytes: usize) -> Self {
         Self {
             script,
             encoded: Vec::with_capacity(bytes),
@@ -51,7 +51,7 @@ impl ScriptCall {
         self.push(Section::Keys, key)
     }
 
-    pub(crate) fn keys_of<'a>(self, keys: impl IntoIterator<Item = &'a Resource>) -> Self {
+    pub(crate) fn resource_keys<'a>(self, keys: impl IntoIterator<Item = &'a Resource>) -> Self {
         keys.into_iter().fold(self, |part, key| part.key(key.key()))
     }
 
@@ -79,19 +79,19 @@ impl ScriptCall {
     /// have exactly one key and one argument of its own.
     pub(crate) fn with_single_call_script(
         mut self,
-        script: &'static Lua,
+        script: &'static LuaScript,
         takes_rest: bool,
     ) -> Self {
         self.single_call = Some(SingleCallScript {
             script,
-            first_end: self.encoded(Section::Own).len(),
+            first_end: self.encoded_section(Section::Own).len(),
             takes_rest,
         });
         self
     }
 
     /// Returns the script to run for a batch of `callers` calls.
-    pub(crate) fn script(&self, callers: usize) -> &'static Lua {
+    pub(crate) fn script_for_batch(&self, callers: usize) -> &'static LuaScript {
         match &self.single_call {
             Some(alone) if callers == 1 => alone.script,
             Some(_) | None => self.script,
@@ -99,7 +99,7 @@ impl ScriptCall {
     }
 
     pub(crate) fn key_count(&self) -> usize {
-        self.args(Section::Keys)
+        self.arg_count(Section::Keys)
     }
 
     /// Returns the encoded key and owner token, if a native compare-and-delete can replace this
@@ -110,17 +110,17 @@ impl ScriptCall {
             .as_ref()
             .filter(|alone| !alone.takes_rest)?;
         Some([
-            self.encoded(Section::Keys),
-            &self.encoded(Section::Own)[..alone.first_end],
+            self.encoded_section(Section::Keys),
+            &self.encoded_section(Section::Own)[..alone.first_end],
         ])
     }
 
-    fn args(&self, section: Section) -> usize {
+    fn arg_count(&self, section: Section) -> usize {
         self.sections[section as usize].0
     }
 
     /// The encoded arguments of a section.
-    fn encoded(&self, section: Section) -> &[u8] {
+    fn encoded_section(&self, section: Section) -> &[u8] {
         let [(_, keys), (_, common), (_, own)] = self.sections;
         &self.encoded[match section {
             Section::Keys => 0..keys,
@@ -132,7 +132,7 @@ impl ScriptCall {
     /// Returns the batching key. Calls with the same script and common arguments can go into one
     /// `EVALSHA`.
     pub(crate) fn batch_key(&self) -> (&str, &[u8]) {
-        (self.script.hash(), self.encoded(Section::Common))
+        (self.script.hash(), self.encoded_section(Section::Common))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -155,9 +155,9 @@ pub(crate) fn push_call<'a>(
         .as_ref()
         .filter(|_| parts.clone().nth(1).is_none());
     let keys: usize = parts.clone().map(ScriptCall::key_count).sum();
-    let own = parts.clone().map(|part| part.args(Section::Own));
+    let own = parts.clone().map(|part| part.arg_count(Section::Own));
     let rest = match alone {
-        None => first.args(Section::Common) + own.sum::<usize>(),
+        None => first.arg_count(Section::Common) + own.sum::<usize>(),
         Some(alone) if alone.takes_rest => 3,
         Some(_) => 1,
     };
@@ -166,17 +166,19 @@ pub(crate) fn push_call<'a>(
     (keys as u64).encode(out);
     parts
         .clone()
-        .for_each(|part| out.extend_from_slice(part.encoded(Section::Keys)));
+        .for_each(|part| out.extend_from_slice(part.encoded_section(Section::Keys)));
     if let Some(alone) = alone {
-        let (own, rest) = first.encoded(Section::Own).split_at(alone.first_end);
+        let (own, rest) = first
+            .encoded_section(Section::Own)
+            .split_at(alone.first_end);
         out.extend_from_slice(own);
         if alone.takes_rest {
-            [first.encoded(Section::Common), rest]
+            [first.encoded_section(Section::Common), rest]
                 .iter()
                 .for_each(|part| out.extend_from_slice(part));
         }
         return;
     }
-    out.extend_from_slice(first.encoded(Section::Common));
-    parts.for_each(|part| out.extend_from_slice(part.encoded(Section::Own)));
+    out.extend_from_slice(first.encoded_section(Section::Common));
+    parts.for_each(|part| out.extend_from_slice(part.encoded_section(Section::Own)));
 }

@@ -9,14 +9,14 @@ use redis::Script;
 use crate::node::connection::{Pipeline, ReplyShape, Request};
 
 /// A Lua script, with its hash and the shape of its reply.
-pub(crate) struct Lua {
+pub(crate) struct LuaScript {
     text: String,
     hash: String,
     /// Computes the expected reply shape for a batch with this many callers and keys.
     reply_shape: fn(callers: usize, keys: usize) -> ReplyShape,
 }
 
-impl Lua {
+impl LuaScript {
     /// Creates a script, stripping its comment lines. They are more than half of the text, which is
     /// sent once on each connection.
     fn new(text: &str, shape_of: fn(usize, usize) -> ReplyShape) -> Self {
@@ -40,13 +40,13 @@ impl Lua {
     }
 
     /// Returns the command name and first argument that call the script by its hash.
-    pub(crate) fn by_hash(&self) -> [&str; 2] {
+    pub(crate) fn evalsha_args(&self) -> [&str; 2] {
         ["EVALSHA", self.hash()]
     }
 
     /// Returns the command name and first argument that call the script by its text, for a node
     /// that may lack it. `EVAL` also puts the script into the cache.
-    pub(crate) fn by_text(&self) -> [&str; 2] {
+    pub(crate) fn eval_args(&self) -> [&str; 2] {
         ["EVAL", self.text()]
     }
 
@@ -80,17 +80,17 @@ impl UncachedScripts {
 
     /// Returns the command name and first argument for the next call of `script`, and assumes from
     /// then on that the script is cached.
-    pub(crate) fn next_call(&mut self, script: &'static Lua) -> [&'static str; 2] {
+    pub(crate) fn args_for_next_call(&mut self, script: &'static LuaScript) -> [&'static str; 2] {
         if self.0.remove(script.hash()) {
-            script.by_text()
+            script.eval_args()
         } else {
-            script.by_hash()
+            script.evalsha_args()
         }
     }
 
     /// Marks `script` as uncached after a `NOSCRIPT` reply: the server's cache was flushed, or has
     /// evicted the script.
-    pub(crate) fn handle_missing(&mut self, script: &'static Lua) {
+    pub(crate) fn mark_uncached(&mut self, script: &'static LuaScript) {
         self.0.insert(script.hash());
     }
 }
@@ -98,7 +98,7 @@ impl UncachedScripts {
 /// Loads the script that writes the record, even if this client has had nothing to write. With
 /// [`PERMISSIONS`], the server then has two scripts in its cache. That count tells the restart
 /// guard that the server has been used as a node.
-pub(crate) fn mark_as_used() -> Pipeline {
+pub(crate) fn mark_server_as_used() -> Pipeline {
     let load = Request::new("SCRIPT", ReplyShape::Text).arg("LOAD");
     let mut pipeline = Pipeline::default();
     pipeline.push(&load.arg(WRITE_RECORD.text()));
@@ -117,12 +117,12 @@ pub(crate) fn register_stand_ins(settings: &mut redlock_sim::Settings) {
 /// its text, and its reply shape as a function of the numbers of callers and keys.
 macro_rules! scripts {
     ($($script:ident = $($file:literal)+ => $answer:expr;)+) => {
-        $(pub(crate) static $script: LazyLock<Lua> = LazyLock::new(|| {
-            Lua::new(concat!($(include_str!(concat!("scripts/", $file, ".lua"))),+), $answer)
+        $(pub(crate) static $script: LazyLock<LuaScript> = LazyLock::new(|| {
+            LuaScript::new(concat!($(include_str!(concat!("scripts/", $file, ".lua"))),+), $answer)
         });)+
 
         /// All scripts that are called by hash, with their names.
-        static ALL: &[(&str, &LazyLock<Lua>)] = &[$((stringify!($script), &$script)),+];
+        static ALL: &[(&str, &LazyLock<LuaScript>)] = &[$((stringify!($script), &$script)),+];
     };
 }
 
@@ -149,15 +149,15 @@ scripts! {
 
 /// The script that checks the user's permissions. It is always sent as text, which also tests the
 /// permission for `EVAL`.
-pub(crate) static PERMISSIONS: LazyLock<Lua> = LazyLock::new(|| {
-    Lua::new(include_str!("scripts/permissions.lua"), |_, _| {
+pub(crate) static PERMISSIONS: LazyLock<LuaScript> = LazyLock::new(|| {
+    LuaScript::new(include_str!("scripts/permissions.lua"), |_, _| {
         ReplyShape::Text
     })
 });
 
 /// Whether this is the hash or the text of a script that acquires locks.
 #[cfg(test)]
-pub(crate) fn is_acquire(script: &str) -> bool {
+pub(crate) fn is_acquire_script(script: &str) -> bool {
     [&ACQUIRE_MANY, &ACQUIRE_SHARED, &ACQUIRE_SLOT]
         .iter()
         .any(|lua| lua.hash() == script || lua.text() == script)

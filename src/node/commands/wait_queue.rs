@@ -7,22 +7,22 @@ use redis::Value;
 
 use super::command::{Command, Replies};
 use super::script_call::ScriptCall;
-use super::scripts::{INTEND, LEAVE, Lua, REGISTER};
+use super::scripts::{INTEND, LEAVE, LuaScript, REGISTER};
 use crate::error::NodeFailure;
 use crate::node::connection::{ReplyShape, Request, failure};
 use crate::protocol::{QUEUE_TTL, SLOW_QUEUE_TTL, SLOW_RANK};
 use crate::types::{
     AccessMode, Channel, INTERNAL_PREFIX, LockValue, NotifyTarget, QueueReply, RegisterReply,
-    Resource, Subscription, Ticket, Token, millis, parse_slot_key,
+    Resource, Subscription, Ticket, Token, parse_slot_key, saturating_millis,
 };
 
 /// Starts a script call whose keys are the lock, its queue and, for a semaphore, its slots.
-fn lock_call(script: &'static Lua, resource: &Resource) -> ScriptCall {
+fn queue_script_call(script: &'static LuaScript, resource: &Resource) -> ScriptCall {
     let part = ScriptCall::new(script, 256)
         .key(resource.key())
         .key(&queue_key(resource));
     resource
-        .slots()
+        .slot_keys()
         .iter()
         .fold(part, |part, slot| part.key(&**slot))
 }
@@ -42,7 +42,7 @@ pub(crate) fn register(
         NotifyTarget::Next => "eager",
         NotifyTarget::Nobody => "patient",
     };
-    let part = lock_call(&REGISTER, resource)
+    let part = queue_script_call(&REGISTER, resource)
         .arg(channel.as_str())
         .arg(ticket.map_or("", Ticket::as_str));
     let intent = match for_whom {
@@ -55,11 +55,11 @@ pub(crate) fn register(
     };
     let part = part
         .arg(notifies)
-        .arg(millis(grace))
+        .arg(saturating_millis(grace))
         .arg(&intent)
-        .arg(millis(QUEUE_TTL))
+        .arg(saturating_millis(QUEUE_TTL))
         .arg(SLOW_RANK)
-        .arg(millis(SLOW_QUEUE_TTL))
+        .arg(saturating_millis(SLOW_QUEUE_TTL))
         .arg(subscribed);
     Command::new(part, parse_register)
 }
@@ -81,7 +81,7 @@ fn parse_register(mut replies: Replies) -> Result<RegisterReply, NodeFailure> {
         // A key that is not a lock (`readers == 2`) blocks the lock, but has no holder value.
         let is_held = !holder.is_empty() || *readers == 2;
         return Ok(RegisterReply {
-            reply: queue_reply(*wait, *ahead),
+            reply: decode_queue_reply(*wait, *ahead),
             ticket: Ticket::new(ticket),
             slot: slot.map(|(slot, _)| slot),
             rank: usize::try_from(*ahead).ok(),
@@ -92,7 +92,7 @@ fn parse_register(mut replies: Replies) -> Result<RegisterReply, NodeFailure> {
     Err(failure::unexpected_reply("EVALSHA", &reply))
 }
 
-fn queue_reply(wait: i64, ahead: i64) -> QueueReply {
+fn decode_queue_reply(wait: i64, ahead: i64) -> QueueReply {
     match u64::try_from(wait) {
         Ok(0) => QueueReply::OurTurn,
         Ok(wait) if ahead < 0 => QueueReply::OtherNotified(Duration::from_millis(wait)),
@@ -103,7 +103,7 @@ fn queue_reply(wait: i64, ahead: i64) -> QueueReply {
 }
 
 /// Removes this client from the queue of a lock, and notifies the next waiter if the lock is free.
-pub(crate) fn leave(
+pub(crate) fn leave_queue(
     resource: &Resource,
     for_whom: AccessMode,
     channel: &Channel,
@@ -144,9 +144,9 @@ fn dequeue_and_notify(
         AccessMode::Exclusive => "",
         AccessMode::Shared => "reads",
     };
-    let part = lock_call(&LEAVE, resource)
+    let part = queue_script_call(&LEAVE, resource)
         .arg(channel)
-        .arg(millis(grace))
+        .arg(saturating_millis(grace))
         .arg(reads);
     // The reply is ignored: either a waiter was notified, or there was no need to.
     Command::new(
@@ -176,7 +176,7 @@ pub(crate) fn set_intent(key: &Resource, wait: &Token, lasts: Option<Duration>) 
     // after the intent's withdrawal.
     let eval = Request::new("EVAL", INTEND.reply_shape(1, 1)).arg(INTEND.text());
     let eval = eval.arg(1).arg(key).arg(wait.as_str());
-    Command::new(&eval.arg(millis(lasts)), ignore_reply)
+    Command::new(&eval.arg(saturating_millis(lasts)), ignore_reply)
 }
 
 /// Returns the key of a lock's queue.

@@ -12,7 +12,7 @@ use super::request::{ReplyShape, Request, TIME_MIN};
 use crate::error::NodeFailure;
 
 /// Initial size of the read buffer. Almost all replies are short.
-const CHUNK: usize = 8 * 1024;
+const BUFFER_BYTES_INITIAL: usize = 8 * 1024;
 /// Maximum length of a RESP line. Valid lines hold only names, numbers or the text of an error.
 const LINE_MAX: usize = 64 * 1024;
 /// Maximum size of a reply, in bytes. The largest reply to our commands, that of `CLIENT LIST`, is
@@ -47,7 +47,7 @@ impl ReadBuffer {
         let mut buffer = ReadBuf::new(&mut self.bytes[self.until..]);
         ready!(Pin::new(stream).poll_read(cx, &mut buffer))?;
         match buffer.filled().len() {
-            0 => Poll::Ready(Err(closed())),
+            0 => Poll::Ready(Err(closed_connection_error())),
             read => {
                 self.until += read;
                 Poll::Ready(Ok(()))
@@ -62,16 +62,17 @@ impl ReadBuffer {
             self.from = 0;
         }
         if self.until > REPLY_MAX {
-            return Err(malformed("a reply of more than 16 MB"));
+            return Err(malformed_reply_error("a reply of more than 16 MB"));
         }
-        if self.bytes.len() < self.until + CHUNK / 2 {
-            self.bytes.resize((self.until * 2).max(CHUNK), 0);
+        if self.bytes.len() < self.until + BUFFER_BYTES_INITIAL / 2 {
+            self.bytes
+                .resize((self.until * 2).max(BUFFER_BYTES_INITIAL), 0);
         }
         Ok(())
     }
 
     /// Decodes and consumes the next reply. Returns `None` if the reply is still incomplete.
-    pub(crate) fn next(&mut self) -> Result<Option<Value>, RedisError> {
+    pub(crate) fn next_reply(&mut self) -> Result<Option<Value>, RedisError> {
         let bytes = &self.bytes[self.from..self.until];
         let mut values_left = VALUES_MAX;
         let Some((reply, rest)) = decode(bytes, DEPTH_MAX, &mut values_left)? else {
@@ -84,14 +85,14 @@ impl ReadBuffer {
     /// Fast path for the reply to `TIME`: consumes the next reply as a number of microseconds, if
     /// it is complete and has the usual form. Decoding it as an array would cost three allocations
     /// per lock and node.
-    pub(crate) fn next_time(&mut self) -> Option<Value> {
+    pub(crate) fn next_time_reply(&mut self) -> Option<Value> {
         let rest = self.bytes[self.from..self.until].strip_prefix(b"*2\r\n$10\r\n")?;
         let (seconds, rest) = rest.split_at_checked(10)?;
         let [digits @ b'1'..=b'6', b'\r', b'\n', rest @ ..] = rest.strip_prefix(b"\r\n$")? else {
             return None;
         };
         let (micros, rest) = rest.split_at_checked(usize::from(digits - b'0'))?;
-        let time = integer(seconds)? * 1_000_000 + integer(micros)?;
+        let time = parse_short_integer(seconds)? * 1_000_000 + parse_short_integer(micros)?;
         self.from = self.until - rest.strip_prefix(b"\r\n")?.len();
         Some(Value::Int(time))
     }
@@ -112,49 +113,49 @@ fn decode<'a>(
 ) -> Result<Option<(Value, &'a [u8])>, RedisError> {
     let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
         if bytes.len() > LINE_MAX {
-            return Err(malformed("a line without an end"));
+            return Err(malformed_reply_error("a line without an end"));
         }
         return Ok(None);
     };
     let (line, mut rest) = bytes.split_at(end + 1);
     let Some((kind, text)) = line.strip_suffix(b"\r\n").and_then(<[u8]>::split_first) else {
-        return Err(malformed("no reply has such a line"));
+        return Err(malformed_reply_error("no reply has such a line"));
     };
     let value = match kind {
         b'+' if text == b"OK" => Some(Value::Okay),
-        b':' => Some(Value::Int(number(text)?)),
+        b':' => Some(Value::Int(parse_number(text)?)),
         b'_' if text.is_empty() => Some(Value::Nil),
         b'$' | b'*' if text == b"-1" => Some(Value::Nil),
         // Doubles are common: the node's floor is a double, and is read with each batch of fencing
         // tokens.
-        b',' => integer(text).map(|score| Value::Double(score as f64)),
+        b',' => parse_short_integer(text).map(|score| Value::Double(score as f64)),
         b'+' | b'-' | b'#' | b'(' => None,
         b'$' | b'=' | b'!' => {
-            let Some((blob, behind)) = rest.split_at_checked(length(text)? + 2) else {
+            let Some((blob, behind)) = rest.split_at_checked(parse_length(text)? + 2) else {
                 return Ok(None);
             };
             rest = behind;
             let blob = blob.strip_suffix(b"\r\n");
-            let blob = blob.ok_or_else(|| malformed("a blob of another length"))?;
+            let blob = blob.ok_or_else(|| malformed_reply_error("a blob of another length"))?;
             match kind {
                 b'$' => Some(Value::BulkString(blob.to_vec())),
-                b'=' => plain_text(blob),
+                b'=' => decode_verbatim_text(blob),
                 _ => None,
             }
         }
         b'*' | b'%' | b'~' | b'>' | b'|' => {
-            let count = element_count(*kind, length(text)?);
+            let count = element_count(*kind, parse_length(text)?);
             let Some((values, behind)) = decode_many(rest, count, depth, values_left)? else {
                 return Ok(None);
             };
             rest = behind;
             match kind {
                 b'*' => Some(Value::Array(values)),
-                b'%' => Some(Value::Map(pairs(values))),
+                b'%' => Some(Value::Map(into_pairs(values))),
                 _ => None,
             }
         }
-        _ => return Err(malformed("no reply has such a line")),
+        _ => return Err(malformed_reply_error("no reply has such a line")),
     };
     let value = match value {
         Some(value) => value,
@@ -164,7 +165,7 @@ fn decode<'a>(
 }
 
 /// Decodes a verbatim string in `txt` format, such as the reply to `INFO` in each handshake.
-fn plain_text(blob: &[u8]) -> Option<Value> {
+fn decode_verbatim_text(blob: &[u8]) -> Option<Value> {
     let text = str::from_utf8(blob.strip_prefix(b"txt:")?).ok()?.to_owned();
     let format = VerbatimFormat::Text;
     Some(Value::VerbatimString { format, text })
@@ -180,7 +181,7 @@ fn element_count(kind: u8, length: usize) -> usize {
     }
 }
 
-fn pairs(values: Vec<Value>) -> Vec<(Value, Value)> {
+fn into_pairs(values: Vec<Value>) -> Vec<(Value, Value)> {
     let mut values = values.into_iter();
     std::iter::from_fn(|| Some((values.next()?, values.next()?))).collect()
 }
@@ -195,10 +196,10 @@ fn decode_many<'a>(
 ) -> Result<Option<(Vec<Value>, &'a [u8])>, RedisError> {
     let depth = depth
         .checked_sub(1)
-        .ok_or_else(|| malformed("values within too many others"))?;
+        .ok_or_else(|| malformed_reply_error("values within too many others"))?;
     *values_left = values_left
         .checked_sub(count)
-        .ok_or_else(|| malformed("a reply of too many values"))?;
+        .ok_or_else(|| malformed_reply_error("a reply of too many values"))?;
     // Each value has at least three bytes.
     let mut values = Vec::with_capacity(count.min(bytes.len() / 3));
     for _ in 0..count {
@@ -211,22 +212,22 @@ fn decode_many<'a>(
     Ok(Some((values, bytes)))
 }
 
-fn number(text: &[u8]) -> Result<i64, RedisError> {
-    let number = integer(text).or_else(|| std::str::from_utf8(text).ok()?.parse().ok());
-    number.ok_or_else(|| malformed("a number that is none"))
+fn parse_number(text: &[u8]) -> Result<i64, RedisError> {
+    let number = parse_short_integer(text).or_else(|| std::str::from_utf8(text).ok()?.parse().ok());
+    number.ok_or_else(|| malformed_reply_error("a number that is none"))
 }
 
 /// Parses the length of a bulk string or the element count of an aggregate.
-fn length(text: &[u8]) -> Result<usize, RedisError> {
-    let length = usize::try_from(number(text)?)
+fn parse_length(text: &[u8]) -> Result<usize, RedisError> {
+    let length = usize::try_from(parse_number(text)?)
         .ok()
         .filter(|length| *length <= REPLY_MAX);
-    length.ok_or_else(|| malformed("an impossible length"))
+    length.ok_or_else(|| malformed_reply_error("an impossible length"))
 }
 
 /// Parses an integer of up to 18 digits, which cannot overflow. Several times faster than
 /// `str::parse`.
-fn integer(line: &[u8]) -> Option<i64> {
+fn parse_short_integer(line: &[u8]) -> Option<i64> {
     let digits = line.strip_prefix(b"-").unwrap_or(line);
     if !(1..=18).contains(&digits.len()) {
         return None;
@@ -246,7 +247,7 @@ fn integer(line: &[u8]) -> Option<i64> {
 /// Converts an error reply into a failure, and returns any other reply unchanged.
 pub(crate) fn check_reply(reply: &Value) -> Result<&Value, NodeFailure> {
     if let Value::ServerError(error) = reply {
-        return Err(failure::of_command(RedisError::from(error.clone())));
+        return Err(failure::from_command_error(RedisError::from(error.clone())));
     }
     Ok(reply)
 }
@@ -263,13 +264,14 @@ pub(crate) fn read_time() -> Request {
 }
 
 /// Parses the reply to [`read_time`] into microseconds since 1970.
-pub(crate) fn wall_micros(time: &Value) -> Result<u64, NodeFailure> {
+pub(crate) fn parse_wall_micros(time: &Value) -> Result<u64, NodeFailure> {
     if let Value::Int(micros @ TIME_MIN..) = time {
         return Ok(micros.unsigned_abs());
     }
     if let Value::Array(parts) = check_reply(time)?
         && let [Value::BulkString(seconds), Value::BulkString(micros)] = parts.as_slice()
-        && let (Some(seconds), Some(micros)) = (integer(seconds), integer(micros))
+        && let (Some(seconds), Some(micros)) =
+            (parse_short_integer(seconds), parse_short_integer(micros))
         && let (Ok(seconds), Ok(micros)) = (u64::try_from(seconds), u64::try_from(micros))
     {
         return Ok(seconds.saturating_mul(1_000_000).saturating_add(micros));
@@ -278,17 +280,17 @@ pub(crate) fn wall_micros(time: &Value) -> Result<u64, NodeFailure> {
 }
 
 /// Returns the error for a call on a closed connection: "broken pipe", as in redis-rs.
-pub(crate) fn closed() -> RedisError {
+pub(crate) fn closed_connection_error() -> RedisError {
     RedisError::from(io::Error::from(io::ErrorKind::BrokenPipe))
 }
 
-pub(crate) fn malformed(what: &'static str) -> RedisError {
+pub(crate) fn malformed_reply_error(what: &'static str) -> RedisError {
     RedisError::from((ErrorKind::Parse, what))
 }
 
 /// Returns the error for a reply whose shape does not match its command.
 #[cold]
-pub(crate) fn mismatched_reply(reply: &Value) -> RedisError {
+pub(crate) fn mismatched_reply_error(reply: &Value) -> RedisError {
     RedisError::from((
         ErrorKind::Parse,
         "a reply that belongs to another command",

@@ -31,9 +31,15 @@ impl Argument for u64 {
 pub(crate) fn push_line(out: &mut Vec<u8>, kind: u8, number: u64) {
     // Fast path: nearly all lengths have one or two digits.
     match number {
-        0..10 => return out.extend_from_slice(&[kind, digit(number), b'\r', b'\n']),
+        0..10 => return out.extend_from_slice(&[kind, last_digit(number), b'\r', b'\n']),
         10..100 => {
-            return out.extend_from_slice(&[kind, digit(number / 10), digit(number), b'\r', b'\n']);
+            return out.extend_from_slice(&[
+                kind,
+                last_digit(number / 10),
+                last_digit(number),
+                b'\r',
+                b'\n',
+            ]);
         }
         100.. => {}
     }
@@ -43,7 +49,7 @@ pub(crate) fn push_line(out: &mut Vec<u8>, kind: u8, number: u64) {
 }
 
 /// Returns the last decimal digit of `number` as an ASCII byte.
-fn digit(number: u64) -> u8 {
+fn last_digit(number: u64) -> u8 {
     b'0' + (number % 10) as u8
 }
 
@@ -53,7 +59,7 @@ fn push_digits(out: &mut Vec<u8>, number: u64) {
     let mut rest = number;
     while rest > 0 || at == digits.len() {
         at -= 1;
-        digits[at] = digit(rest);
+        digits[at] = last_digit(rest);
         rest /= 10;
     }
     out.extend_from_slice(&digits[at..]);

@@ -16,11 +16,11 @@ const DETAIL_CHARS_MAX: usize = 200;
 
 /// The failure text for a server in protected mode, which has no password and so refuses remote
 /// clients.
-const PROTECTED: &str = "protected mode: its user default has no password, so it accepts only connections from its own \
+const PROTECTED_MODE_DETAIL: &str = "protected mode: its user default has no password, so it accepts only connections from its own \
                          machine; give that user a password, or set protected-mode no in a network that you trust";
 /// The failure text for a server that lacks the selected database. Clusters and many managed
 /// services have only database 0.
-const ONE_DATABASE: &str =
+const ONE_DATABASE_DETAIL: &str =
     "it has no such database; let the URL end without /1, and the like, or with /0";
 
 /// The first two bytes of the TLS records that a server may send first: an alert or a handshake.
@@ -45,38 +45,38 @@ pub(crate) fn unreachable(detail: impl Display) -> NodeFailure {
 }
 
 /// Translates the error of a command on an established connection.
-pub(crate) fn of_command(error: impl Borrow<RedisError>) -> NodeFailure {
+pub(crate) fn from_command_error(error: impl Borrow<RedisError>) -> NodeFailure {
     let error = error.borrow();
-    of_server(error).unwrap_or_else(|| NodeFailure::ConnectionLost {
-        detail: detail(error),
+    from_server_error(error).unwrap_or_else(|| NodeFailure::ConnectionLost {
+        detail: sanitize_detail(error),
     })
 }
 
 /// Translates an error that occurred while connecting.
-pub(crate) fn of_connect(error: impl Borrow<RedisError>) -> NodeFailure {
+pub(crate) fn from_connect_error(error: impl Borrow<RedisError>) -> NodeFailure {
     let error = error.borrow();
-    of_server(error).unwrap_or_else(|| unreachable(detail(error)))
+    from_server_error(error).unwrap_or_else(|| unreachable(sanitize_detail(error)))
 }
 
 /// Like [`from_connect_error`], but for the first command on a connection. A dropped connection
 /// gets its own cause, because an OS error such as "broken pipe" would make users suspect their
 /// firewall.
-pub(crate) fn of_first_command(error: impl Borrow<RedisError>) -> NodeFailure {
+pub(crate) fn from_first_command_error(error: impl Borrow<RedisError>) -> NodeFailure {
     if error.borrow().is_connection_dropped() {
         return unreachable(FailureCause::ClosedAtOnce);
     }
-    of_connect(error)
+    from_connect_error(error)
 }
 
 /// Translates an error that occurred while opening the socket.
-pub(crate) fn of_open(error: &io::Error) -> NodeFailure {
-    if let Some(failure) = of_tls(error) {
+pub(crate) fn from_socket_error(error: &io::Error) -> NodeFailure {
+    if let Some(failure) = from_tls_error(error) {
         return failure;
     }
     let cause = match Errno::from_io_error(error) {
         Some(Errno::CONNREFUSED) => FailureCause::ConnectionRefused,
         Some(Errno::MFILE) => FailureCause::OpenFiles,
-        Some(_) | None => return unreachable(detail(error)),
+        Some(_) | None => return unreachable(sanitize_detail(error)),
     };
     let code = error.raw_os_error().unwrap_or_default();
     unreachable(format_args!("{cause} (os error {code})"))
@@ -84,20 +84,20 @@ pub(crate) fn of_open(error: &io::Error) -> NodeFailure {
 
 /// Translates a TLS error; `None` for any other error.
 #[cfg(feature = "tls")]
-pub(crate) fn of_tls(error: &io::Error) -> Option<NodeFailure> {
-    let (cause, text) = super::tls_failure::of_error(error)?;
-    let detail = detail(text);
+pub(crate) fn from_tls_error(error: &io::Error) -> Option<NodeFailure> {
+    let (cause, text) = super::tls_failure::cause_and_detail(error)?;
+    let detail = sanitize_detail(text);
     Some(NodeFailure::Tls { cause, detail })
 }
 
 #[cfg(not(feature = "tls"))]
-pub(crate) fn of_tls(_: &io::Error) -> Option<NodeFailure> {
+pub(crate) fn from_tls_error(_: &io::Error) -> Option<NodeFailure> {
     None
 }
 
 /// Recognises a refusal in the first bytes from a server, which may send them unprompted and then
 /// close: a TLS record, the client limit, or protected mode.
-pub(crate) fn of_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
+pub(crate) fn from_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
     if TLS_RECORD_PREFIXES
         .iter()
         .any(|answer| bytes.starts_with(answer))
@@ -116,43 +116,47 @@ pub(crate) fn of_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
         return Some(NodeFailure::TooManyClients);
     }
     // Use our own text: the server's would be truncated before the remedy at its end.
-    message.starts_with("DENIED ").then(|| refused(PROTECTED))
+    message
+        .starts_with("DENIED ")
+        .then(|| refused(PROTECTED_MODE_DETAIL))
 }
 
-pub(crate) fn of_hung_connection(after: Duration) -> NodeFailure {
+pub(crate) fn from_stall(after: Duration) -> NodeFailure {
     NodeFailure::ConnectionLost {
         detail: format!("the server stopped answering for {after:?}; reconnecting"),
     }
 }
 
 pub(crate) fn unexpected_reply(command: &str, reply: &Value) -> NodeFailure {
-    unexpected(detail(format_args!("{command} answered {reply:?}")))
+    unexpected(sanitize_detail(format_args!(
+        "{command} answered {reply:?}"
+    )))
 }
 
 /// Translates an error reply or an unparsable reply. Returns `None` if the connection failed
 /// instead.
-fn of_server(error: &RedisError) -> Option<NodeFailure> {
+fn from_server_error(error: &RedisError) -> Option<NodeFailure> {
     if let ErrorKind::UnexpectedReturnType | ErrorKind::Parse = error.kind() {
-        return Some(unexpected(detail(error)));
+        return Some(unexpected(sanitize_detail(error)));
     }
     let text = error.to_string();
-    Some(of_error_reply(
+    Some(from_error_reply(
         error.code()?,
         error.detail().unwrap_or(&text),
     ))
 }
 
 /// Translates an error reply, given its code and message. The failure may quote the message.
-pub(crate) fn of_error_reply(code: &str, message: &str) -> NodeFailure {
+pub(crate) fn from_error_reply(code: &str, message: &str) -> NodeFailure {
     if code == "ERR" {
-        of_plain_error(message)
+        from_generic_error(message)
     } else {
-        of_code(code, detail(message))
+        from_error_code(code, sanitize_detail(message))
     }
 }
 
 /// Translates an error by its code, which may have been extracted from a script's error.
-fn of_code(code: &str, message: String) -> NodeFailure {
+fn from_error_code(code: &str, message: String) -> NodeFailure {
     match code {
         "NOAUTH" => NodeFailure::Authentication {
             detail: "it wants a password, and got none".to_owned(),
@@ -173,7 +177,7 @@ fn of_code(code: &str, message: String) -> NodeFailure {
 }
 
 /// Translates a generic `ERR` reply, whose cause can be recognised only by its message.
-fn of_plain_error(message: &str) -> NodeFailure {
+fn from_generic_error(message: &str) -> NodeFailure {
     if is_client_limit(message) {
         return NodeFailure::TooManyClients;
     }
@@ -183,7 +187,7 @@ fn of_plain_error(message: &str) -> NodeFailure {
         || message.contains("ACL failure in script")
     {
         return NodeFailure::Permission {
-            detail: detail(message),
+            detail: sanitize_detail(message),
         };
     }
     if let Some((unknown, _arguments)) = message.split_once(", with args beginning with") {
@@ -192,11 +196,11 @@ fn of_plain_error(message: &str) -> NodeFailure {
     if message.contains("SELECT is not allowed in cluster mode")
         || message.contains("DB index is out of range")
     {
-        return refused(ONE_DATABASE);
+        return refused(ONE_DATABASE_DETAIL);
     }
-    of_code(
+    from_error_code(
         inner_error_code(message).unwrap_or_default(),
-        detail(message),
+        sanitize_detail(message),
     )
 }
 
@@ -220,7 +224,7 @@ fn inner_error_code(message: &str) -> Option<&str> {
 }
 
 /// Prepares a server's text for quoting in a failure: removes control characters and truncates it.
-pub(crate) fn detail(text: impl Display) -> String {
+pub(crate) fn sanitize_detail(text: impl Display) -> String {
     text.to_string()
         .chars()
         .filter(|c| !c.is_control())

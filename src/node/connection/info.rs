@@ -2,9 +2,9 @@
 
 /// The names of the field that holds the server's mode (`standalone`, `cluster`, `sentinel`).
 /// Valkey 8 and later use the second name, unless configured for Redis compatibility.
-pub(crate) const MODES: [&str; 2] = ["redis_mode", "server_mode"];
+pub(crate) const MODE_FIELDS: [&str; 2] = ["redis_mode", "server_mode"];
 /// The mode that a member of a Redis Cluster reports.
-pub(crate) const CLUSTER: &str = "cluster";
+pub(crate) const CLUSTER_MODE: &str = "cluster";
 
 /// The reply to `INFO`, split into lines. Only a few of its 200 fields are read, so a linear search
 /// is cheaper than building a map.
@@ -24,17 +24,17 @@ impl<'a> Info<'a> {
     }
 
     /// Returns a field's value, or an empty string if the server does not report the field.
-    pub(crate) fn text(&self, name: &str) -> &'a str {
+    pub(crate) fn text_or_empty(&self, name: &str) -> &'a str {
         self.get(name).unwrap_or_default()
     }
 
     /// Returns a field's value as a number, or 0 if the field is missing or not a number.
-    pub(crate) fn number(&self, name: &str) -> u64 {
-        self.text(name).parse().unwrap_or(0)
+    pub(crate) fn number_or_zero(&self, name: &str) -> u64 {
+        self.text_or_empty(name).parse().unwrap_or(0)
     }
 
     /// Returns the server's mode, from either of the fields in [`MODE_FIELDS`].
     pub(crate) fn mode(&self) -> Option<&'a str> {
-        MODES.into_iter().find_map(|name| self.get(name))
+        MODE_FIELDS.into_iter().find_map(|name| self.get(name))
     }
 }

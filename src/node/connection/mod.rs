@@ -15,11 +15,11 @@ mod stream;
 mod tls_failure;
 
 pub(super) use decode::{
-    REPLY_MAX, ReadBuffer, check_reply, closed, malformed, mismatched_reply, parse, read_time,
-    wall_micros,
+    REPLY_MAX, ReadBuffer, check_reply, closed_connection_error, malformed_reply_error,
+    mismatched_reply_error, parse, parse_wall_micros, read_time,
 };
 pub(super) use encode::{Argument, push_command_header, push_line};
-pub(super) use info::{CLUSTER, Info, MODES};
+pub(super) use info::{CLUSTER_MODE, Info, MODE_FIELDS};
 pub(super) use pending_calls::PendingCalls;
 pub(super) use request::{Pipeline, ReplyShape, Request};
 pub(super) use stall::StallDetector;

@@ -49,7 +49,7 @@ impl<T> PendingCalls<T> {
     }
 
     /// Appends a call to the write queue, for the first time or as a retry.
-    pub(crate) fn queue(&mut self, slot: usize) {
+    pub(crate) fn enqueue(&mut self, slot: usize) {
         self.queue.push_back(slot);
     }
 
@@ -84,7 +84,10 @@ impl<T> PendingCalls<T> {
 
     /// Dequeues the next call to write. Calls that their callers have dropped are discarded, unless
     /// `is_sent_if_dropped` returns true for them.
-    pub(crate) fn next(&mut self, is_sent_if_dropped: impl Fn(&T) -> bool) -> Option<(usize, &T)> {
+    pub(crate) fn dequeue_next(
+        &mut self,
+        is_sent_if_dropped: impl Fn(&T) -> bool,
+    ) -> Option<(usize, &T)> {
         loop {
             let at = self.queue.pop_front()?;
             let slot = &mut self.slots[at];
@@ -111,7 +114,7 @@ impl<T> PendingCalls<T> {
     }
 
     /// Returns the slots that are in use.
-    pub(crate) fn slots(&self) -> Vec<usize> {
+    pub(crate) fn occupied_slots(&self) -> Vec<usize> {
         self.slots.iter().map(|(slot, _)| slot).collect()
     }
 }

@@ -84,7 +84,7 @@ pub(crate) enum ReplyShape {
 
 impl ReplyShape {
     /// Whether `reply` has this shape. An error reply fits every shape.
-    pub(crate) fn fits(self, reply: &Value) -> bool {
+    pub(crate) fn accepts(self, reply: &Value) -> bool {
         if let Value::ServerError(_) = reply {
             return true;
         }

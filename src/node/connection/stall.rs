@@ -15,7 +15,7 @@ use tokio::time::{Sleep, sleep};
 /// The number of intervals into which the stall timeout is split. While our own process is paused,
 /// replies may arrive and stay unread. A pause uses up only one interval, and the others leave time
 /// to read the replies.
-const INTERVALS: u32 = 4;
+const INTERVALS_PER_TIMEOUT: u32 = 4;
 
 /// Detects a connection on which bytes were written but nothing has been read for too long.
 ///
@@ -46,13 +46,15 @@ impl StallDetector {
     /// by the same task.
     pub(crate) fn poll_stalled(&mut self, limit: Duration, cx: &mut Context<'_>) -> Poll<()> {
         while self.awaits_reply && self.timer.as_ref().is_none_or(|timer| timer.is_elapsed()) {
-            if self.intervals == INTERVALS {
+            if self.intervals == INTERVALS_PER_TIMEOUT {
                 return Poll::Ready(());
             }
             self.intervals += 1;
             // The timer is polled only once, so this poll must register the waker even if the task
             // has exhausted tokio's cooperative scheduling budget.
-            let timer = self.timer.insert(Box::pin(sleep(limit / INTERVALS)));
+            let timer = self
+                .timer
+                .insert(Box::pin(sleep(limit / INTERVALS_PER_TIMEOUT)));
             ready!(unconstrained(timer).poll_unpin(cx));
         }
         Poll::Pending

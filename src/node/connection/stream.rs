@@ -17,12 +17,12 @@ use crate::types::sync::{AtomicBool, Notify, OnceLock};
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
     /// Makes dropping the stream discard data that the peer has not read yet, if the transport
     /// supports that.
-    fn abandon(&mut self);
+    fn reset_on_drop(&mut self);
 }
 
 /// A placeholder that is swapped in while a stream is being wrapped.
 impl Stream for tokio::io::Empty {
-    fn abandon(&mut self) {}
+    fn reset_on_drop(&mut self) {}
 }
 
 /// The status of one connection, shared by its supervisor, its driver and its callers.
@@ -42,7 +42,7 @@ impl ConnectionStatus {
 
     /// Waits until [`signal_node_changed`](Self::signal_node_changed) is called, which means that
     /// the node must be observed again. Cancel safe.
-    pub(crate) async fn node_changed(&self) {
+    pub(crate) async fn wait_for_node_change(&self) {
         self.distrusted.notified().await;
     }
 
@@ -62,14 +62,14 @@ impl ConnectionStatus {
 
     fn handle_read(&self, bytes: &[u8]) {
         if !self.heard.swap(true, Ordering::Relaxed)
-            && let Some(fault) = failure::of_first_bytes(bytes)
+            && let Some(fault) = failure::from_first_bytes(bytes)
         {
             let _ = self.fault.set(fault);
         }
     }
 
     fn handle_error(&self, error: io::Error) -> io::Error {
-        if let Some(fault) = failure::of_tls(&error) {
+        if let Some(fault) = failure::from_tls_error(&error) {
             // Keep the first fault, because it causes the later ones.
             let _ = self.fault.set(fault);
         }
@@ -93,12 +93,12 @@ impl MonitoredStream {
     }
 
     /// Replaces the inner stream with `wrap(inner)`.
-    pub(crate) fn wrap<S: Stream + 'static>(&mut self, wrap: fn(Box<dyn Stream>) -> S) {
+    pub(crate) fn wrap_inner<S: Stream + 'static>(&mut self, wrap: fn(Box<dyn Stream>) -> S) {
         let stream = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
         self.stream = Box::new(wrap(stream));
     }
 
-    pub(crate) fn activity(&self) -> &Arc<ConnectionStatus> {
+    pub(crate) fn status(&self) -> &Arc<ConnectionStatus> {
         &self.activity
     }
 
@@ -117,7 +117,7 @@ impl MonitoredStream {
 impl Drop for MonitoredStream {
     fn drop(&mut self) {
         if self.is_abandoned() {
-            self.stream.abandon();
+            self.stream.reset_on_drop();
         }
     }
 }

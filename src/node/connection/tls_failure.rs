@@ -11,7 +11,7 @@ use crate::error::TlsCause;
     clippy::wildcard_enum_match_arm,
     reason = "rustls's enums grow; all others are told by their text"
 )]
-pub(super) fn of_error(error: &io::Error) -> Option<(TlsCause, String)> {
+pub(super) fn cause_and_detail(error: &io::Error) -> Option<(TlsCause, String)> {
     let tls = error.get_ref()?.downcast_ref::<TlsError>()?;
     let detail = match tls {
         TlsError::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
@@ -28,7 +28,7 @@ pub(super) fn of_error(error: &io::Error) -> Option<(TlsCause, String)> {
         }
         _ => tls.to_string(),
     };
-    Some((cause(tls), detail))
+    Some((classify_error(tls), detail))
 }
 
 /// Formats a number of seconds as whole hours or days.
@@ -44,7 +44,7 @@ fn format_hours_or_days(seconds: u64) -> String {
     clippy::wildcard_enum_match_arm,
     reason = "rustls's enums grow; all others are told by their text"
 )]
-fn cause(error: &TlsError) -> TlsCause {
+fn classify_error(error: &TlsError) -> TlsCause {
     match error {
         TlsError::InvalidCertificate(certificate) => match certificate {
             CertificateError::UnknownIssuer | CertificateError::BadSignature => TlsCause::UnknownIssuer,

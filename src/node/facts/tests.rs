@@ -77,7 +77,7 @@ fn a_server_that_tells_less_votes_if_it_tells_of_lost_locks() {
     let quiet = of("aof_", "no_").unwrap();
     assert_eq!(quiet.check_can_vote(), Ok(()));
     assert_eq!(quiet.persistence(), Persistence::NotTold);
-    assert!(!quiet.durability(Management::Direct).syncs_every_write);
+    assert!(!quiet.durability(MasterSelection::Direct).syncs_every_write);
     for field in REQUIRED_INFO_FIELDS {
         let detail = format!("INFO does not report {field}");
         let failure = of(&format!("{field}:"), "other:");
@@ -121,17 +121,17 @@ fn only_an_append_only_file_that_is_always_synced_is_durable() {
 #[test]
 fn a_node_that_may_evict_or_is_copied_or_chosen_by_others_is_not_durable() {
     for (from, to, management, syncs) in [
-        ("", "", Management::Direct, true),
-        ("", "", Management::ByVote, false),
-        ("slaves:0", "slaves:1", Management::Direct, false),
-        ("maxmemory:0", "maxmemory:1", Management::Direct, false),
+        ("", "", MasterSelection::Direct, true),
+        ("", "", MasterSelection::ByVote, false),
+        ("slaves:0", "slaves:1", MasterSelection::Direct, false),
+        ("maxmemory:0", "maxmemory:1", MasterSelection::Direct, false),
     ] {
         let durability = facts(from, to).durability(management);
         assert_eq!(durability.syncs_every_write, syncs, "{to} {management:?}");
     }
-    let rewriting = facts("in_progress:0", "in_progress:1").durability(Management::Direct);
+    let rewriting = facts("in_progress:0", "in_progress:1").durability(MasterSelection::Direct);
     assert!(rewriting.is_rewriting && !rewriting.was_rewritten);
-    let rewritten = facts("time_sec:-1", "time_sec:0").durability(Management::Direct);
+    let rewritten = facts("time_sec:-1", "time_sec:0").durability(MasterSelection::Direct);
     assert!(rewritten.was_rewritten);
 
     let evicts = facts("maxmemory:0", "maxmemory:1");
@@ -148,7 +148,7 @@ fn what_is_not_from_redis_is_no_fact() {
     assert!(NodeFacts::parse(vec![]).is_err());
     assert!(NodeFacts::parse(vec![text("hello")]).is_err());
     let sentinel = NodeFacts::parse(vec![text("redis_mode:sentinel\nrun_id:ab\n")]);
-    assert_eq!(sentinel, Err(not_standalone("sentinel")));
+    assert_eq!(sentinel, Err(not_standalone_failure("sentinel")));
     // The bug: Redis 3.2 was called a proxy, because it lacks a field.
     let old = INFO.replace("master_replid:cd\n", "");
     let old = NodeFacts::parse(vec![text(&old.replace("7.0.15", "3.2.13"))]);
@@ -168,7 +168,7 @@ fn which_servers_tear_messages() {
         ("redis_version:9.0.1", false),
     ] {
         let facts = facts("redis_version:7.0.15", server);
-        assert_eq!(facts.corrupts_messages(), tears, "{server}");
+        assert_eq!(facts.may_corrupt_own_messages(), tears, "{server}");
     }
 }
 

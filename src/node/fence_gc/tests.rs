@@ -17,17 +17,20 @@ const SKEW: u64 = 60 * SECOND;
 fn add_step(server: &Server, name: &str, score: u64) {
     let members = (0..GC_STEP_SIZE).map(|i| format!(" {} {name}-{i}", score - i));
     let members: String = members.collect();
-    server.run(format!("ZADD redlock-quorum:fences{members}"));
+    server.run_command(format!("ZADD redlock-quorum:fences{members}"));
 }
 
 /// How many names the server remembers.
 fn names(server: &Server) -> u64 {
-    let members = server.run("ZCARD redlock-quorum:fences").int().unwrap();
+    let members = server
+        .run_command("ZCARD redlock-quorum:fences")
+        .int()
+        .unwrap();
     members.cast_unsigned() - u64::from(floor(server).is_some())
 }
 
 fn floor(server: &Server) -> Option<u64> {
-    let floor = server.run("ZSCORE redlock-quorum:fences redlock-quorum:floor");
+    let floor = server.run_command("ZSCORE redlock-quorum:fences redlock-quorum:floor");
     Some(floor.text()?.parse().unwrap())
 }
 
@@ -101,7 +104,7 @@ fn the_clock_behind_decides() {
         (now - 50 * SECOND, oldest - 20 * SECOND),
         (now + 50 * SECOND, oldest + 20 * SECOND),
     ] {
-        server.run("DEL redlock-quorum:fences");
+        server.run_command("DEL redlock-quorum:fences");
         add_step(&server, "name", score);
         assert_eq!(trim(&server, client), 0);
     }
@@ -131,9 +134,9 @@ fn tokens_are_kept_for_as_long_as_any_client_wants() {
     let now = SystemEnv.wall_micros();
     add_step(&server, "old", now - RETENTION - SECOND);
     let longer = RETENTION / SECOND + 60;
-    server.run(format!("HSET redlock-quorum:node retention {longer}"));
+    server.run_command(format!("HSET redlock-quorum:node retention {longer}"));
     assert_eq!(trim(&server, now), 0);
-    server.run("HDEL redlock-quorum:node retention");
+    server.run_command("HDEL redlock-quorum:node retention");
     assert_eq!(trim(&server, now), GC_STEP_SIZE);
 }
 
@@ -144,7 +147,7 @@ fn full_memory_is_freed() {
     let server = Server::start();
     let now = SystemEnv.wall_micros();
     add_step(&server, "old", now - RETENTION - SECOND);
-    server.run("CONFIG SET maxmemory 1");
+    server.run_command("CONFIG SET maxmemory 1");
     assert_eq!(trim(&server, now), GC_STEP_SIZE);
     assert_eq!(floor(&server), Some(now - RETENTION - SECOND));
 }
@@ -158,7 +161,7 @@ fn the_first_rule_for_users_is_enough() {
     let server = Server::start();
     let now = SystemEnv.wall_micros();
     add_step(&server, "old", now - RETENTION - SECOND);
-    server.run(format!("ACL SETUSER default {RULE}"));
+    server.run_command(format!("ACL SETUSER default {RULE}"));
     let keys = "redlock-quorum:fences redlock-quorum:node";
     let arguments = format!("{now} {RETENTION} {SKEW} {GC_STEP_SIZE} redlock-quorum:floor");
     let connections = server.eval(TRIM.text(), keys, arguments).int();

@@ -7,12 +7,13 @@ use futures::future::{FutureExt, JoinAll, join, join_all};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 use super::tests::{Still, connected, connected_by, wired};
-use super::{Client as _, Command, CompareAndDelete, Multiplexer, Pending};
+use super::{Command, CompareAndDelete, DriverCallbacks as _, Multiplexer, PendingReply};
 use crate::error::NodeFailure;
 use crate::node::commands::lock::{
-    self as commands, AcquireReply, Acquired, DeleteReply, Denial, KeyReply, TakenKey, delete_key,
+    self as commands, AcquireOutcome, AcquireReply, DeleteReply, Denial, KeyReply, TakenKey,
+    delete_key,
 };
-use crate::protocol::{ClockReading, Raise};
+use crate::protocol::{ClockReading, RaiseOutcome};
 use crate::types::{
     Claim, FencingToken, KeySet, LockValue, ReaderPrecedence, Resource, Token, Ttl,
 };
@@ -33,13 +34,13 @@ impl Node {
     }
 
     /// Asks for these locks, now.
-    fn take(&self, claims: Vec<Claim>) -> JoinAll<Pending<AcquireReply>> {
+    fn take(&self, claims: Vec<Claim>) -> JoinAll<PendingReply<AcquireReply>> {
         let take = |claim: Claim| self.mux.send(acquire(&claim, ReaderPrecedence::New));
         join_all(claims.into_iter().map(take))
     }
 
     /// Releases these locks, now.
-    fn remove(&self, claims: Vec<Claim>) -> JoinAll<Pending<DeleteReply>> {
+    fn remove(&self, claims: Vec<Claim>) -> JoinAll<PendingReply<DeleteReply>> {
         let remove = |claim: Claim| {
             let command = delete_key(&claim, b"me", KeySet::EMPTY, Duration::from_secs(1));
             self.mux.send(command)
@@ -103,7 +104,7 @@ fn acquire(claim: &Claim, precedence: ReaderPrecedence) -> Command<AcquireReply>
     )
 }
 
-fn answered(fence: Raise) -> Result<AcquireReply, NodeFailure> {
+fn answered(fence: RaiseOutcome) -> Result<AcquireReply, NodeFailure> {
     let now = Still::default().now();
     let reading = ClockReading {
         sent: now,
@@ -111,7 +112,7 @@ fn answered(fence: Raise) -> Result<AcquireReply, NodeFailure> {
         clock: 3_000_004,
     };
     Ok(AcquireReply {
-        acquired: Acquired::Granted(fence),
+        acquired: AcquireOutcome::Granted(fence),
         clock: Some(Ok(reading)),
     })
 }
@@ -129,7 +130,13 @@ async fn locks_and_releases_of_one_write_share_commands() {
     let calls = join(node.take(mutexes("a b")), node.remove(mutexes("c d")));
     let ((taken, removed), sent) = node.play(calls, &["$2 10 +OK +OK :2 _ TIME"]).await;
     assert_eq!(sent, "EVALSHA SET SET ZADD ZSCORE TIME");
-    assert_eq!(taken, [answered(Raise::Raised), answered(Raise::Raised)]);
+    assert_eq!(
+        taken,
+        [
+            answered(RaiseOutcome::Raised),
+            answered(RaiseOutcome::Raised)
+        ]
+    );
     assert_eq!(were_ours(removed), [true, false]);
 }
 
@@ -145,10 +152,13 @@ async fn locks_of_several_names_share_a_call_of_their_script() {
         key: 1,
         value: LockValue::new(b"other"),
     };
-    let denied = Acquired::Denied(Denial::Taken([other].into()));
+    let denied = AcquireOutcome::Denied(Denial::Taken([other].into()));
     let taken = taken.into_iter().map(|answer| answer.unwrap().acquired);
     let taken: Vec<_> = taken.collect();
-    assert_eq!(taken, [Acquired::Granted(Raise::Raised), denied]);
+    assert_eq!(
+        taken,
+        [AcquireOutcome::Granted(RaiseOutcome::Raised), denied]
+    );
     assert_eq!(were_ours(removed), [true, false]);
 }
 
@@ -158,7 +168,9 @@ async fn readers_share_a_call_of_their_script() {
     let calls = node.take(readers("a b c"));
     let (taken, sent) = node.play(calls, &["*3 :1 :0 :1 :3 _ TIME"]).await;
     assert_eq!(sent, "EVALSHA ZADD ZSCORE TIME");
-    let granted = taken.iter().map(|taken| *taken == answered(Raise::Raised));
+    let granted = taken
+        .iter()
+        .map(|taken| *taken == answered(RaiseOutcome::Raised));
     assert_eq!(granted.collect::<Vec<_>>(), [true, false, true]);
 }
 
@@ -170,7 +182,7 @@ async fn an_attempt_is_made_again_where_the_node_has_forgotten_its_script() {
     let replies = ["-NOSCRIPT :1 _ TIME", "*1 :1 :0 _ TIME"];
     let (taken, sent) = node.play(calls, &replies).await;
     assert_eq!(sent, "EVALSHA ZADD ZSCORE TIME EVAL ZADD ZSCORE TIME");
-    assert_eq!(taken, [answered(Raise::Stale)]);
+    assert_eq!(taken, [answered(RaiseOutcome::Stale)]);
 }
 
 /// The lease may have ended, and a second call would set its key behind the release.
@@ -237,9 +249,9 @@ async fn a_release_stays_behind_the_set_of_its_key() {
 #[tokio::test]
 async fn a_fencing_token_counts_only_above_the_floor() {
     for (floor, fence) in [
-        ("4", Raise::Raised),
-        ("5", Raise::Stale),
-        ("6", Raise::Stale),
+        ("4", RaiseOutcome::Raised),
+        ("5", RaiseOutcome::Stale),
+        ("6", RaiseOutcome::Stale),
     ] {
         let mut node = Node::new();
         let replies = [&*format!("+OK :1 ,{floor} TIME")];
@@ -266,7 +278,7 @@ async fn a_step_that_removes_old_tokens_goes_out_with_every_fiftieth_token() {
             _ => "TIME",
         };
         let (taken, sent) = node.play(calls, &[&*format!("+OK :1 _ {rest}")]).await;
-        assert_eq!(taken, [answered(Raise::Raised)]);
+        assert_eq!(taken, [answered(RaiseOutcome::Raised)]);
         assert_eq!(sent.contains("EVAL"), is_due, "{write}: {sent}");
     }
 }
@@ -277,11 +289,20 @@ async fn a_fencing_token_that_was_not_raised_makes_those_beside_it_stale_once() 
     let mut node = Node::new();
     let calls = node.take(mutexes("a b"));
     let (taken, _) = node.play(calls, &["+OK +OK :1 _ TIME"]).await;
-    assert_eq!(taken, [answered(Raise::Stale), answered(Raise::Stale)]);
+    assert_eq!(
+        taken,
+        [answered(RaiseOutcome::Stale), answered(RaiseOutcome::Stale)]
+    );
     let calls = node.take(mutexes("a b"));
     let (taken, sent) = node.play(calls, &["+OK +OK :0 :1 _ TIME"]).await;
     assert_eq!(sent, "SET SET ZADD ZADD ZSCORE TIME");
-    assert_eq!(taken, [answered(Raise::Stale), answered(Raise::Raised)]);
+    assert_eq!(
+        taken,
+        [
+            answered(RaiseOutcome::Stale),
+            answered(RaiseOutcome::Raised)
+        ]
+    );
 }
 
 /// A server would refuse the lower one behind the higher.
@@ -380,7 +401,7 @@ async fn a_torn_message_grants_nothing() {
 /// A reply that a command never gives belongs to another command, so that nothing behind it can be believed.
 #[tokio::test]
 async fn no_command_takes_the_reply_to_another_one() {
-    let semaphore = Resource::named("a").semaphore(0..2);
+    let semaphore = Resource::named("a").to_semaphore(0..2);
     let by_script = ["+OK", "*0", "$-1", ":2", "$1 a", "*2 :1 :1"];
     for (claim, replies) in [
         (Claim::mutex("a"), &[":1", "$1 a", "*0", "*1 :1"][..]),

@@ -8,9 +8,11 @@ use std::time::Duration;
 use redis::{ErrorKind, PushInfo, PushKind, RedisResult, Value};
 use tokio::io::AsyncWrite;
 
-use super::{Client, DeferredWake, EncodedCall, Shared};
+use super::{DeferredWake, DriverCallbacks, EncodedCall, Shared};
 use crate::node::commands::batch::Batcher;
-use crate::node::connection::{MonitoredStream, ReadBuffer, StallDetector, closed};
+use crate::node::connection::{
+    MonitoredStream, ReadBuffer, StallDetector, closed_connection_error,
+};
 use crate::node::failure;
 
 /// Maximum number of read and write rounds in one poll before the driver yields. Without a limit, a
@@ -26,7 +28,7 @@ const WRITE_BYTES_MAX: usize = 64 * 1024;
 /// the driver earlier, the stream is kept for sending releases.
 pub(crate) struct Driver {
     shared: Arc<Shared>,
-    client: Arc<dyn Client>,
+    client: Arc<dyn DriverCallbacks>,
     batcher: Batcher,
     /// The stream; `None` once the connection has closed.
     stream: Option<MonitoredStream>,
@@ -44,7 +46,7 @@ pub(crate) struct Driver {
     is_flushed: bool,
     /// Whether the driver has already yielded before the next write. It yields only once, so that
     /// callers that keep announcing more commands cannot delay others.
-    has_waited: bool,
+    has_yielded: bool,
 }
 
 impl Drop for Driver {
@@ -56,7 +58,7 @@ impl Drop for Driver {
             .stream
             .take()
             .filter(|stream| is_between_writes && !stream.is_abandoned());
-        self.shared.close(closed(), stream);
+        self.shared.close(closed_connection_error(), stream);
     }
 }
 
@@ -67,13 +69,13 @@ impl Future for Driver {
         let Some(mut stream) = self.stream.take() else {
             return Poll::Ready(());
         };
-        let advanced = self.advance(&mut stream, cx);
+        let advanced = self.read_and_write(&mut stream, cx);
         let Err(cause) = advanced.and_then(|()| self.check_stall(&stream, cx)) else {
             self.stream = Some(stream);
             return Poll::Pending;
         };
         if cause.kind() == ErrorKind::Parse {
-            stream.handle_fault(failure::of_command(&cause));
+            stream.handle_fault(failure::from_command_error(&cause));
         }
         self.shared.close(cause, None);
         Poll::Ready(())
@@ -84,7 +86,7 @@ impl Driver {
     pub(super) fn new(
         shared: Arc<Shared>,
         stream: MonitoredStream,
-        client: Arc<dyn Client>,
+        client: Arc<dyn DriverCallbacks>,
     ) -> Self {
         Self {
             shared,
@@ -99,7 +101,7 @@ impl Driver {
             calls: Vec::new(),
             written: 0,
             is_flushed: true,
-            has_waited: false,
+            has_yielded: false,
         }
     }
 
@@ -111,7 +113,11 @@ impl Driver {
 
     /// Reads and writes as much as possible without blocking. The two alternate, because a peer may
     /// stop reading until we read its replies.
-    fn advance(&mut self, stream: &mut MonitoredStream, cx: &mut Context<'_>) -> RedisResult<()> {
+    fn read_and_write(
+        &mut self,
+        stream: &mut MonitoredStream,
+        cx: &mut Context<'_>,
+    ) -> RedisResult<()> {
         let mut reads = true;
         let mut writes = true;
         for _ in 0..TURNS_MAX {
@@ -130,9 +136,9 @@ impl Driver {
         if let Some(limit) = self.stall_timeout
             && self.stall_detector.poll_stalled(limit, cx).is_ready()
         {
-            stream.handle_fault(failure::of_hung_connection(limit));
-            stream.activity().abandon();
-            return Err(closed());
+            stream.handle_fault(failure::from_stall(limit));
+            stream.status().abandon();
+            return Err(closed_connection_error());
         }
         Ok(())
     }
@@ -146,15 +152,15 @@ impl Driver {
         ready!(self.read_buffer.poll_fill(cx, stream))?;
         self.stall_detector.handle_read();
         let received = self.client.now();
-        self.client.counts().record_read(received);
+        self.client.counts().finish_round_trip_sample(received);
         loop {
-            if self.batcher.awaits_time(self.replies.len())
-                && let Some(time) = self.read_buffer.next_time()
+            if self.batcher.is_time_reply_at(self.replies.len())
+                && let Some(time) = self.read_buffer.next_time_reply()
             {
                 self.replies.push(time);
                 continue;
             }
-            match self.read_buffer.next()? {
+            match self.read_buffer.next_reply()? {
                 // The reply to `SUBSCRIBE` is also a push, but is handled as an ordinary reply.
                 Some(Value::Push { kind, data }) if kind != PushKind::Subscribe => {
                     self.client.handle_push(PushInfo { kind, data });
@@ -163,9 +169,9 @@ impl Driver {
                 None => break,
             }
         }
-        self.batcher.check(&self.replies)?;
+        self.batcher.check_reply_shapes(&self.replies)?;
         // Report clock readings before locking the state, because the handler may run other code.
-        for reading in self.batcher.readings(&self.replies, received) {
+        for reading in self.batcher.clock_readings(&self.replies, received) {
             self.client.handle_reading(reading);
         }
         let mut state = self.shared.state.lock();
@@ -174,8 +180,8 @@ impl Driver {
             for (slot, keys) in calls {
                 let exchange = state.calls.get(slot);
                 answers.deliver_next(keys, &mut exchange.replies);
-                exchange.missing -= 1;
-                if exchange.missing == 0 {
+                exchange.outstanding_replies -= 1;
+                if exchange.outstanding_replies == 0 {
                     self.ready.push(state.handle_replied(slot));
                 }
             }
@@ -197,10 +203,10 @@ impl Driver {
                 ready!(Pin::new(&mut *stream).poll_flush(cx))?;
                 self.is_flushed = true;
             }
-            ready!(self.poll_commands(cx));
+            ready!(self.poll_encode_calls(cx));
         }
         match ready!(Pin::new(stream).poll_write(cx, &self.batcher.bytes[self.written..]))? {
-            0 => Poll::Ready(Err(closed())),
+            0 => Poll::Ready(Err(closed_connection_error())),
             written => {
                 self.written += written;
                 self.is_flushed = false;
@@ -212,21 +218,22 @@ impl Driver {
 
     /// Encodes the queued calls for the next write. Returns `Pending` if there are none, or if more
     /// are expected shortly.
-    fn poll_commands(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_encode_calls(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.shared.state.lock();
         if state.calls.is_any_queued()
             && std::mem::take(&mut state.waits_for_more)
-            && !self.has_waited
+            && !self.has_yielded
         {
             drop(state);
-            self.has_waited = true;
+            self.has_yielded = true;
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        self.has_waited = false;
+        self.has_yielded = false;
         let mut bytes = 0;
         while bytes < WRITE_BYTES_MAX
-            && let Some((slot, exchange)) = state.calls.next(|call| call.packed.is_release())
+            && let Some((slot, exchange)) =
+                state.calls.dequeue_next(|call| call.packed.is_release())
         {
             bytes += exchange.packed.len();
             self.calls.push((slot, exchange.packed.clone()));
@@ -240,7 +247,7 @@ impl Driver {
         self.batcher.delete = state.delete.take().unwrap_or(self.batcher.delete);
         drop(state);
         let sent = self.client.now();
-        self.client.counts().record_write(sent);
+        self.client.counts().start_round_trip_sample(sent);
         self.written = 0;
         self.batcher
             .encode(self.calls.drain(..), sent, || self.client.step_along());

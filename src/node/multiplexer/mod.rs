@@ -45,7 +45,7 @@ use shutdown::DetachedStream;
 const RETRIES_MAX: u8 = 2;
 
 /// The callbacks through which a connection's driver reaches the client.
-pub(super) trait Client: Send + Sync + 'static {
+pub(super) trait DriverCallbacks: Send + Sync + 'static {
     fn now(&self) -> Moment;
 
     fn counts(&self) -> &NodeCounters;
@@ -96,7 +96,7 @@ struct CallState {
     packed: EncodedCall,
     replies: Replies,
     /// The number of replies that are still outstanding.
-    missing: usize,
+    outstanding_replies: usize,
     /// How often the call has been retried.
     retries: u8,
     /// The release that this call performs, kept until the call is finished.
@@ -126,7 +126,7 @@ impl DeferredWake {
 impl Multiplexer {
     /// Creates a multiplexer for a logged-in stream. The returned driver is a future that performs
     /// the IO, and completes when the connection closes.
-    pub(super) fn new(stream: MonitoredStream, client: Arc<dyn Client>) -> (Self, Driver) {
+    pub(super) fn new(stream: MonitoredStream, client: Arc<dyn DriverCallbacks>) -> (Self, Driver) {
         let state = State {
             calls: PendingCalls::new(),
             driver: None,
@@ -138,7 +138,7 @@ impl Multiplexer {
         };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
-            activity: Arc::clone(stream.activity()),
+            activity: Arc::clone(stream.status()),
         });
         (
             Self(Arc::clone(&shared)),
@@ -148,7 +148,7 @@ impl Multiplexer {
 
     /// Queues a command. It is ordered before every command that is queued later on this
     /// connection.
-    pub(crate) fn send<R>(&self, command: Command<R>) -> Pending<R> {
+    pub(crate) fn send<R>(&self, command: Command<R>) -> PendingReply<R> {
         self.send_with_release(command, None)
     }
 
@@ -158,9 +158,9 @@ impl Multiplexer {
         &self,
         command: Command<R>,
         release: Option<SentRelease>,
-    ) -> Pending<R> {
-        Pending {
-            call: self.call(command.packed, release),
+    ) -> PendingReply<R> {
+        PendingReply {
+            call: self.enqueue_call(command.packed, release),
             read: command.read,
         }
     }
@@ -171,7 +171,7 @@ impl Multiplexer {
     ///
     /// Dropping the future has the same effect as dropping a [`PendingReply`].
     pub(super) async fn request(&self, request: &Request) -> RedisResult<Value> {
-        let mut replies = self.call(request.into(), None).await?;
+        let mut replies = self.enqueue_call(request.into(), None).await?;
         replies.take_first()?.extract_error()
     }
 
@@ -181,10 +181,13 @@ impl Multiplexer {
     ///
     /// Dropping the future has the same effect as dropping a [`PendingReply`].
     pub(super) async fn request_all(&self, pipeline: Pipeline) -> RedisResult<Vec<Value>> {
-        Ok(self.call(pipeline.into(), None).await?.all())
+        Ok(self
+            .enqueue_call(pipeline.into(), None)
+            .await?
+            .into_values())
     }
 
-    pub(super) fn activity(&self) -> &ConnectionStatus {
+    pub(super) fn status(&self) -> &ConnectionStatus {
         &self.0.activity
     }
 
@@ -202,18 +205,18 @@ impl Multiplexer {
     /// Hints that this process is about to queue more commands: another release, or an attempt on
     /// the released lock. The driver then tries to send them in one write, which saves the server a
     /// wake-up.
-    pub(crate) fn expect_more(&self) {
+    pub(crate) fn hint_more_commands(&self) {
         self.0.state.lock().waits_for_more = true;
     }
 
     /// Queues a call. On a closed connection the call fails at once, but a release is still written
     /// if the stream was detached during runtime shutdown.
-    fn call(&self, packed: EncodedCall, release: Option<SentRelease>) -> Call {
+    fn enqueue_call(&self, packed: EncodedCall, release: Option<SentRelease>) -> Call {
         let mut state = self.0.state.lock();
         let is_ended = state.ended.is_some();
         let late = (is_ended && packed.is_release()).then(|| packed.clone());
         let slot = state.calls.insert(CallState {
-            missing: packed.reply_count(),
+            outstanding_replies: packed.reply_count(),
             packed,
             replies: Replies::default(),
             retries: 0,
@@ -222,7 +225,7 @@ impl Multiplexer {
         let ready = if is_ended {
             state.finish(slot)
         } else {
-            state.queue(slot)
+            state.enqueue(slot)
         };
         drop(state);
         if late.is_some() {
@@ -242,12 +245,12 @@ impl Multiplexer {
 ///
 /// Dropping the future withdraws the command if it has not been written yet, unless it is a
 /// release. A command that has been written may or may not run, and is not sent again.
-pub(crate) struct Pending<R> {
+pub(crate) struct PendingReply<R> {
     call: Call,
     read: fn(Replies) -> Result<R, NodeFailure>,
 }
 
-impl<R> Pending<R> {
+impl<R> PendingReply<R> {
     /// Cancels the call, as dropping it does. Returns `true` if no byte of the command has left the
     /// process.
     pub(crate) fn withdraw(mut self) -> bool {
@@ -255,11 +258,11 @@ impl<R> Pending<R> {
     }
 }
 
-impl<R> Future for Pending<R> {
+impl<R> Future for PendingReply<R> {
     type Output = Result<R, NodeFailure>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let replies = ready!(self.call.poll_unpin(cx)).map_err(failure::of_command)?;
+        let replies = ready!(self.call.poll_unpin(cx)).map_err(failure::from_command_error)?;
         let answer = (self.read)(replies);
         if let Err(NodeFailure::ReadOnly { .. } | NodeFailure::Cluster { .. }) = answer {
             // The server has stopped being the master since we observed it.
@@ -297,7 +300,7 @@ impl Future for Call {
         let cause = state
             .ended
             .as_ref()
-            .filter(|_| exchange.missing > 0)
+            .filter(|_| exchange.outstanding_replies > 0)
             .cloned();
         drop(state);
         Poll::Ready(cause.map_or(Ok(exchange.replies), Err))
@@ -311,8 +314,8 @@ impl Drop for Call {
 }
 
 impl State {
-    fn queue(&mut self, slot: usize) -> DeferredWake {
-        self.calls.queue(slot);
+    fn enqueue(&mut self, slot: usize) -> DeferredWake {
+        self.calls.enqueue(slot);
         DeferredWake(None, self.driver.take())
     }
 
@@ -326,8 +329,8 @@ impl State {
         }
         exchange.retries += 1;
         exchange.replies = Replies::default();
-        exchange.missing = exchange.packed.reply_count();
-        self.queue(slot)
+        exchange.outstanding_replies = exchange.packed.reply_count();
+        self.enqueue(slot)
     }
 
     fn finish(&mut self, slot: usize) -> DeferredWake {

@@ -48,9 +48,9 @@ impl DetachedStream {
     fn new(stream: MonitoredStream, calls: &mut PendingCalls<CallState>) -> Self {
         let mut releases = Vec::new();
         let mut uncached = UncachedScripts::default();
-        for slot in calls.slots() {
+        for slot in calls.occupied_slots() {
             let call = calls.get(slot);
-            if call.missing > 0 && call.packed.is_release() {
+            if call.outstanding_replies > 0 && call.packed.is_release() {
                 call.packed.write_unbatched(&mut releases, &mut uncached);
             }
         }
@@ -70,7 +70,7 @@ impl Shared {
         let mut state = self.state.lock();
         state.ended.get_or_insert(cause);
         state.detached = stream.map(|stream| DetachedStream::new(stream, &mut state.calls));
-        let slots = state.calls.slots().into_iter();
+        let slots = state.calls.occupied_slots().into_iter();
         let ready: Vec<_> = slots.map(|slot| state.finish(slot)).collect();
         drop(state);
         self.drive_detached(None);
@@ -136,7 +136,9 @@ fn write_and_drain(stream: &mut MonitoredStream, releases: &[u8], waker: &Waker)
         bytes.extend_from_slice(REPLY_OFF);
         bytes.extend_from_slice(releases);
     }
-    let exchange = poll_fn(|cx| Poll::Ready(write(stream, &bytes, cx) && read(stream, cx)));
+    let exchange = poll_fn(|cx| {
+        Poll::Ready(write_nonblocking(stream, &bytes, cx) && discard_incoming(stream, cx))
+    });
     // The task that drops a lock may have exhausted its tokio budget, which would make all IO on
     // the stream return `Pending`.
     let exchange = pin!(unconstrained(exchange));
@@ -147,7 +149,7 @@ fn write_and_drain(stream: &mut MonitoredStream, releases: &[u8], waker: &Waker)
 }
 
 /// Writes and flushes `bytes` without blocking. Returns whether all were written.
-fn write(stream: &mut MonitoredStream, mut bytes: &[u8], cx: &mut Context<'_>) -> bool {
+fn write_nonblocking(stream: &mut MonitoredStream, mut bytes: &[u8], cx: &mut Context<'_>) -> bool {
     while !bytes.is_empty() {
         let Poll::Ready(Ok(written @ 1..)) = Pin::new(&mut *stream).poll_write(cx, bytes) else {
             return false;
@@ -159,7 +161,7 @@ fn write(stream: &mut MonitoredStream, mut bytes: &[u8], cx: &mut Context<'_>) -
 
 /// Discards all incoming bytes, and returns whether the stream is still open. Closing a socket with
 /// unread bytes resets the connection, which may make the peer lose what we have written.
-fn read(stream: &mut MonitoredStream, cx: &mut Context<'_>) -> bool {
+fn discard_incoming(stream: &mut MonitoredStream, cx: &mut Context<'_>) -> bool {
     for _ in 0..READS_MAX {
         let mut unread = [0; 1024];
         let mut unread = ReadBuf::new(&mut unread);

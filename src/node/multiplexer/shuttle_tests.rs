@@ -8,22 +8,22 @@ use super::*;
 use crate::verification::shuttle_harness::{ALL_WAIT, explore, finds};
 
 /// A wire, and its peer.
-fn connected() -> (Wire, DuplexStream) {
+fn connected() -> (Multiplexer, DuplexStream) {
     let (mux, driver, peer) = wired(Arc::default());
     drop(future::spawn(driver));
     (mux, peer)
 }
 
 /// A wire whose peer answers all commands of [`call`].
-fn answered() -> Wire {
+fn answered() -> Multiplexer {
     let (mux, peer) = connected();
     drop(future::spawn(answer(peer, usize::MAX)));
     mux
 }
 
 /// Sends a command of which the peer makes the reply `number`.
-async fn call(mux: Wire, number: u8) -> RedisResult<Value> {
-    mux.ask(&echo(&number.to_string())).await
+async fn call(mux: Multiplexer, number: u8) -> RedisResult<Value> {
+    mux.request(&echo(&number.to_string())).await
 }
 
 /// Answers this many commands of [`call`].
@@ -51,7 +51,7 @@ fn each_caller_gets_its_own_reply() {
         let last = future::block_on(call(mux.clone(), 3));
         assert_eq!(last.unwrap(), Value::Int(3));
         let state = mux.0.state.lock();
-        assert!(state.calls.slots().is_empty(), "a slot is lost");
+        assert!(state.calls.occupied_slots().is_empty(), "a slot is lost");
     });
 }
 
@@ -72,7 +72,7 @@ fn the_end_of_the_connection_ends_all_calls() {
 fn a_caller_that_is_not_woken_is_found() {
     finds(ALL_WAIT, || {
         let mux = answered();
-        let mut call = mux.call(EncodedCall::from(&echo("1")), None);
+        let mut call = mux.enqueue_call(EncodedCall::from(&echo("1")), None);
         let nobody = Waker::noop();
         let _ = future::block_on(std::future::poll_fn(|_| {
             call.poll_unpin(&mut Context::from_waker(nobody))

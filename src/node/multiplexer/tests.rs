@@ -41,7 +41,7 @@ pub(super) struct Still {
     pub(super) pushes: std::sync::Mutex<Vec<PushKind>>,
 }
 
-impl Client for Still {
+impl DriverCallbacks for Still {
     fn now(&self) -> Moment {
         Moment::from_nanos(1)
     }
@@ -113,13 +113,13 @@ async fn commands_go_out_in_order_and_replies_come_back_in_order() {
 #[tokio::test]
 async fn the_reply_to_a_call_that_was_dropped_goes_to_nobody_else() {
     let (mux, mut peer) = connected();
-    let call = mux.call(packed("a"), None);
+    let call = mux.enqueue_call(packed("a"), None);
     answer(&mut peer, length("a"), "").await;
     drop(call);
     let reply = ask(&mux, &mut peer, ":1\r\n:2\r\n").await;
     assert_eq!(reply.unwrap(), Value::Int(2));
     let state = mux.0.state.lock();
-    assert!(state.calls.slots().is_empty(), "a slot is lost");
+    assert!(state.calls.occupied_slots().is_empty(), "a slot is lost");
 }
 
 #[tokio::test]
@@ -127,20 +127,20 @@ async fn a_write_waits_for_the_command_that_is_expected() {
     let (mux, mut peer) = connected();
     let first_read = tokio::spawn(async move { peer.read(&mut [0; 100]).await.unwrap() });
     tokio::task::yield_now().await;
-    mux.expect_more();
-    let _first = mux.call(packed("a"), None);
-    let _second = tokio::spawn(async move { mux.call(packed("b"), None).await });
+    mux.hint_more_commands();
+    let _first = mux.enqueue_call(packed("a"), None);
+    let _second = tokio::spawn(async move { mux.enqueue_call(packed("b"), None).await });
     assert_eq!(first_read.await.unwrap(), 2 * length("a"));
 }
 
 #[tokio::test]
 async fn a_write_waits_once_however_often_more_is_expected() {
     let (mux, mut peer) = connected();
-    mux.expect_more();
-    let call = mux.call(packed("a"), None);
+    mux.hint_more_commands();
+    let call = mux.enqueue_call(packed("a"), None);
     let mut turns = 0;
     let restless = poll_fn(move |cx| {
-        mux.expect_more();
+        mux.hint_more_commands();
         turns += 1;
         cx.waker().wake_by_ref();
         if peer.read(&mut [0; 100]).now_or_never().is_some() || turns == 50 {
@@ -158,11 +158,11 @@ async fn a_write_waits_once_however_often_more_is_expected() {
 async fn commands_that_have_not_left_are_withdrawn() {
     let (mux, mut peer) = connected();
     let long = "x".repeat(2 * PIPE);
-    let under_way = mux.call(packed(&long), None);
+    let under_way = mux.enqueue_call(packed(&long), None);
     // The driver is stuck with the first command from here on.
     tokio::task::yield_now().await;
     for _ in 0..100 {
-        drop(mux.call(packed("withdrawn"), None));
+        drop(mux.enqueue_call(packed("withdrawn"), None));
     }
     let kept = echo("kept");
     let bytes = length(&long) + length("kept");
@@ -208,13 +208,13 @@ fn release(name: &str) -> EncodedCall {
 #[tokio::test]
 async fn a_driver_that_is_dropped_lets_releases_out_and_nothing_else() {
     let (mux, driver, mut peer) = wired(Arc::default());
-    let awaited = [set("awaited"), release("kept")].map(|packed| mux.call(packed, None));
+    let awaited = [set("awaited"), release("kept")].map(|packed| mux.enqueue_call(packed, None));
     for packed in [set("gone"), release("gone")] {
-        drop(mux.call(packed, None));
+        drop(mux.enqueue_call(packed, None));
     }
     drop(driver);
     for packed in [set("late"), release("late")] {
-        drop(mux.call(packed, None));
+        drop(mux.enqueue_call(packed, None));
     }
     // The stream is closed with the last handle.
     drop((awaited, mux));
@@ -231,15 +231,15 @@ async fn a_driver_that_is_dropped_lets_releases_out_and_nothing_else() {
 async fn a_driver_that_is_dropped_repeats_unanswered_releases_with_their_script() {
     let (mux, mut driver, mut peer) = wired(Arc::default());
     let mut written = vec![0; PIPE];
-    let answered = mux.call(release("answered"), None);
+    let answered = mux.enqueue_call(release("answered"), None);
     assert!((&mut driver).now_or_never().is_none());
     assert!(peer.read(&mut written).await.unwrap() > 0);
     peer.write_all(b":1\r\n").await.unwrap();
-    drop(mux.call(release("unanswered"), None));
+    drop(mux.enqueue_call(release("unanswered"), None));
     assert!((&mut driver).now_or_never().is_none());
     assert!(peer.read(&mut written).await.unwrap() > 0);
     drop(driver);
-    drop(mux.call(release("late"), None));
+    drop(mux.enqueue_call(release("late"), None));
     drop((answered, mux));
     let mut sent = String::new();
     peer.read_to_string(&mut sent).await.unwrap();
@@ -253,10 +253,10 @@ async fn a_driver_that_is_dropped_repeats_unanswered_releases_with_their_script(
 #[tokio::test]
 async fn nothing_goes_out_behind_half_of_a_command() {
     let (mux, mut driver, mut peer) = wired(Arc::default());
-    let under_way = mux.call(packed(&"x".repeat(2 * PIPE)), None);
+    let under_way = mux.enqueue_call(packed(&"x".repeat(2 * PIPE)), None);
     assert!((&mut driver).now_or_never().is_none());
     answer(&mut peer, PIPE / 2, "").await;
-    drop(mux.call(release("behind"), None));
+    drop(mux.enqueue_call(release("behind"), None));
     drop((driver, under_way, mux));
     let mut sent = String::new();
     peer.read_to_string(&mut sent).await.unwrap();
@@ -369,25 +369,27 @@ async fn a_single_unanswered_write_ends_the_connection_and_silence_after_an_answ
     ask(&mux, &mut peer, "+OK\r\n").await.unwrap();
     sleep(LIMIT * 100).await;
     assert!(!is_closed(&mux));
-    let mut call = mux.call(packed("a"), None);
+    let mut call = mux.enqueue_call(packed("a"), None);
     sleep(LIMIT * 9 / 10).await;
     assert!((&mut call).now_or_never().is_none());
     sleep(LIMIT / 5).await;
     assert!(call.now_or_never().unwrap().is_err());
-    let fault = mux.activity().fault();
-    assert_eq!(fault, Some(failure::of_hung_connection(LIMIT)));
+    let fault = mux.status().fault();
+    assert_eq!(fault, Some(failure::from_stall(LIMIT)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_answers_keep_the_connection_and_their_end_is_noticed_soon() {
     let (mux, mut peer) = connected();
     mux.set_stall_timeout(LIMIT);
-    let _calls: Vec<_> = (0..50).map(|_| mux.call(packed("a"), None)).collect();
+    let _calls: Vec<_> = (0..50)
+        .map(|_| mux.enqueue_call(packed("a"), None))
+        .collect();
     let mut more = Vec::new();
     for _ in 0..50 {
         sleep(LIMIT * 9 / 10).await;
         answer(&mut peer, length("a"), "+OK\r\n").await;
-        more.push(mux.call(packed("a"), None));
+        more.push(mux.enqueue_call(packed("a"), None));
     }
     assert!(!is_closed(&mux));
     sleep(LIMIT * 3 / 2).await;
@@ -400,7 +402,7 @@ async fn slow_answers_keep_the_connection_and_their_end_is_noticed_soon() {
 async fn a_driver_that_does_not_run_takes_no_server_for_hung() {
     let (mux, mut driver, mut peer) = wired(Arc::default());
     mux.set_stall_timeout(LIMIT);
-    let call = mux.call(packed("a"), None);
+    let call = mux.enqueue_call(packed("a"), None);
     for _ in 0..2 {
         assert!((&mut driver).now_or_never().is_none());
         sleep(LIMIT * 10).await;

@@ -62,7 +62,7 @@ const LOGGED: LogDecision = LogDecision::Write { repeated: None };
 
 #[test]
 fn an_outage_is_two_lines() {
-    let mut log = ConnectionLog::default();
+    let mut log = ConnectionLogLimiter::default();
     assert_eq!(log.handle_up(), LOGGED);
     assert_eq!(log.handle_steady(), LogDecision::Skip);
     assert_eq!(log.handle_failure(&failure("closed"), at(10)), LOGGED);
@@ -80,7 +80,7 @@ fn an_outage_is_two_lines() {
 /// The bug: 3,405 lines in 5 s.
 #[test]
 fn a_node_that_comes_and_goes_is_few_lines_however_often_it_does() {
-    let mut log = ConnectionLog::default();
+    let mut log = ConnectionLogLimiter::default();
     let mut lines = Vec::new();
     for i in 0..10_000 {
         // The reasons alternate, and one of them has a new text each time.

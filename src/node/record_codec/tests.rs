@@ -39,9 +39,9 @@ fn full() -> NodeRecord {
             (
                 list.into(),
                 MembershipUsage {
-                    first: 7,
-                    last: 8,
-                    is_left,
+                    first_announced: 7,
+                    last_announced: 8,
+                    was_left_by_client: is_left,
                     progress,
                 },
             )

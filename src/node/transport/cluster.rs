@@ -11,10 +11,12 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt as _};
 use redis::Value;
 
-use super::connector::{Connector, MemberOfCluster, OpenedStream};
+use super::connector::{ClusterMemberAction, Connector, OpenedStream};
 use super::hash_tag::SLOT;
 use super::login::{AsyncSupplier, send_request};
-use super::master_discovery::{MasterDiscovery, MasterReport, Server, VoterTally, Voters};
+use super::master_discovery::{
+    DiscoveryProtocol, MasterDiscovery, MasterReport, Server, VoterTally,
+};
 use super::tcp::{Tcp, Transport};
 use crate::error::NodeFailure;
 use crate::node::connection::{self, Stream, failure};
@@ -27,7 +29,7 @@ const CLUSTER_DISABLED: &str = "cluster support disabled";
 /// address or, if that server is a cluster member, to the master of our slot.
 pub(crate) struct DirectOrCluster {
     tcp: Tcp,
-    cluster: MasterDiscovery<Members>,
+    cluster: MasterDiscovery<ClusterMembers>,
     is_cluster: AtomicBool,
 }
 
@@ -35,8 +37,12 @@ impl DirectOrCluster {
     /// Creates a connector that starts in direct mode. `limit` is the connect timeout.
     pub(crate) fn new(tcp: Tcp, login: AsyncSupplier<Login>, limit: Duration) -> Self {
         let has_tls = !matches!(tcp.transport, Transport::Plain);
-        let cluster =
-            MasterDiscovery::new(Members::new(has_tls), tcp.transport.clone(), login, limit);
+        let cluster = MasterDiscovery::new(
+            ClusterMembers::new(has_tls),
+            tcp.transport.clone(),
+            login,
+            limit,
+        );
         Self {
             tcp,
             cluster,
@@ -88,27 +94,27 @@ impl Connector for DirectOrCluster {
         }
     }
 
-    fn superseded(&self) -> BoxFuture<'_, NodeFailure> {
-        self.current_connector().superseded()
+    fn wait_until_no_longer_master(&self) -> BoxFuture<'_, NodeFailure> {
+        self.current_connector().wait_until_no_longer_master()
     }
 
-    fn chosen(&self) -> Option<String> {
-        self.current_connector().chosen()
+    fn discovered_address(&self) -> Option<String> {
+        self.current_connector().discovered_address()
     }
 
     fn addresses(&self) -> BoxFuture<'_, Vec<IpAddr>> {
         self.tcp.addresses()
     }
 
-    fn probed_address(&self) -> Option<String> {
-        self.current_connector().probed_address()
+    fn address_to_probe(&self) -> Option<String> {
+        self.current_connector().address_to_probe()
     }
 
-    fn handle_member(&self) -> MemberOfCluster {
+    fn handle_cluster_member(&self) -> ClusterMemberAction {
         if self.is_cluster.swap(true, Ordering::Relaxed) {
-            MemberOfCluster::IsNode
+            ClusterMemberAction::UseConnection
         } else {
-            MemberOfCluster::LeadsToNode
+            ClusterMemberAction::Reconnect
         }
     }
 }
@@ -118,14 +124,14 @@ impl Connector for DirectOrCluster {
 /// All members vote here, although only masters vote in a cluster's own elections. A failover
 /// changes the set of masters, so a majority of the masters before it need not intersect a majority
 /// after it. The set of members stays the same.
-pub(crate) struct Members {
+pub(crate) struct ClusterMembers {
     has_tls: bool,
     /// Whether to send `CLUSTER SLOTS`, which reports the members' preferred endpoints. Cleared
     /// when that command fails, for example for lack of permission.
     may_query_slots: AtomicBool,
 }
 
-impl Members {
+impl ClusterMembers {
     fn new(has_tls: bool) -> Self {
         Self {
             has_tls,
@@ -134,22 +140,22 @@ impl Members {
     }
 }
 
-impl Voters for Members {
+impl DiscoveryProtocol for ClusterMembers {
     async fn ask(
         &self,
         stream: &mut Box<dyn Stream>,
         voter: &Server,
     ) -> Result<MasterReport, NodeFailure> {
         let reply = send_request(stream, redis::cmd("CLUSTER").arg("NODES")).await;
-        let reply = reply.map_err(failure::of_first_command)?;
-        let mut report = self.parse(
+        let reply = reply.map_err(failure::from_first_command_error)?;
+        let mut report = self.parse_cluster_nodes(
             &connection::parse::<String>("CLUSTER NODES", &reply)?,
             voter,
         )?;
         if self.may_query_slots.load(Ordering::Relaxed) {
             match send_request(stream, redis::cmd("CLUSTER").arg("SLOTS")).await {
                 Ok(slots) => {
-                    let mut endpoints = endpoints(&slots, &voter.host);
+                    let mut endpoints = parse_preferred_endpoints(&slots, &voter.host);
                     // As in `parse`: a member may be wrong about its own address.
                     endpoints.remove(&voter.id);
                     report.apply_endpoints(&endpoints);
@@ -199,7 +205,7 @@ impl MasterReport {
 ///
 /// Each slot range lists its first and last slot, and then its members as `[HOST, PORT, ID, ...]`.
 /// A nil host stands for `asked`, the host to which the command was sent.
-fn endpoints(slots: &Value, asked: &str) -> HashMap<String, String> {
+fn parse_preferred_endpoints(slots: &Value, asked: &str) -> HashMap<String, String> {
     let ranges: Vec<Vec<Value>> = redis::from_redis_value_ref(slots).unwrap_or_default();
     let mut endpoints = HashMap::new();
     for member in ranges.iter().flatten() {
@@ -229,13 +235,13 @@ struct ClusterNodesLine<'a> {
 }
 
 impl ClusterNodesLine<'_> {
-    fn has(&self, flag: &str) -> bool {
+    fn has_flag(&self, flag: &str) -> bool {
         self.flags.split(',').any(|word| word == flag)
     }
 }
 
-impl Members {
-    fn parse(&self, text: &str, voter: &Server) -> Result<MasterReport, NodeFailure> {
+impl ClusterMembers {
+    fn parse_cluster_nodes(&self, text: &str, voter: &Server) -> Result<MasterReport, NodeFailure> {
         let lines: Option<Vec<_>> = text
             .lines()
             .map(|line| self.parse_line(line, voter))
@@ -250,8 +256,8 @@ impl Members {
             }
         }
         // Ignore members whose cluster handshake is still running or will never complete.
-        lines.retain(|line| !line.has("handshake"));
-        let Some(this) = lines.iter().find(|line| line.has("myself")) else {
+        lines.retain(|line| !line.has_flag("handshake"));
+        let Some(this) = lines.iter().find(|line| line.has_flag("myself")) else {
             let reply = Value::SimpleString(text.to_owned());
             return Err(failure::unexpected_reply("CLUSTER NODES", &reply));
         };

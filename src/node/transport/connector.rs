@@ -42,12 +42,12 @@ pub(crate) trait Connector: Send + Sync + 'static {
 
     /// Waits until the most recently connected server is no longer confirmed as the node's master,
     /// and returns the reason. Never completes for a node that is defined by its address.
-    fn superseded(&self) -> BoxFuture<'_, NodeFailure> {
+    fn wait_until_no_longer_master(&self) -> BoxFuture<'_, NodeFailure> {
         std::future::pending().boxed()
     }
 
     /// Returns host and port of the most recently connected server, if discovery chose that server.
-    fn chosen(&self) -> Option<String> {
+    fn discovered_address(&self) -> Option<String> {
         None
     }
 
@@ -58,20 +58,20 @@ pub(crate) trait Connector: Send + Sync + 'static {
 
     /// Returns the dialed address if it could be a load balancer, which may route each connection
     /// to a different server. Returns `None` if the connector knows which server it reaches.
-    fn probed_address(&self) -> Option<String> {
+    fn address_to_probe(&self) -> Option<String> {
         None
     }
 
     /// Notifies the connector that the most recently connected server is a cluster member. Returns
     /// whether that connection can be used.
-    fn handle_member(&self) -> MemberOfCluster {
-        MemberOfCluster::Refused
+    fn handle_cluster_member(&self) -> ClusterMemberAction {
+        ClusterMemberAction::Refused
     }
 }
 
 /// How the server behind a node is determined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Management {
+pub(crate) enum MasterSelection {
     /// The node is the server at its address.
     Direct,
     /// A majority of Sentinels or cluster members names the server. The server may be a promoted
@@ -81,11 +81,11 @@ pub(crate) enum Management {
 
 /// How to proceed after connecting to a server that turns out to be a cluster member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MemberOfCluster {
+pub(crate) enum ClusterMemberAction {
     /// Use the connection: a majority has confirmed that this member serves our keys.
-    IsNode,
+    UseConnection,
     /// Reconnect: the next connection goes to the member that serves our keys.
-    LeadsToNode,
+    Reconnect,
     /// Fail: this connector does not support clusters.
     Refused,
 }

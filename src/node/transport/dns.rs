@@ -15,19 +15,19 @@ use crate::types::sync::Mutex;
 
 /// How long a connection attempt runs before the next address is tried in parallel, because a
 /// firewall may drop all packets to the first address. The value is from RFC 8305.
-const HEAD_START: Duration = Duration::from_millis(250);
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 /// Connects to a host, using whichever of its addresses accepts first.
 pub(super) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
-    let addresses = addresses_of(host).await?.into_iter();
+    let addresses = resolve_host(host).await?.into_iter();
     connect_to_any(addresses.map(|address| SocketAddr::new(address, port))).await
 }
 
 /// Resolves a host, which may be a name or a literal IP address.
-pub(super) async fn addresses_of(host: &str) -> io::Result<Vec<IpAddr>> {
+pub(super) async fn resolve_host(host: &str) -> io::Result<Vec<IpAddr>> {
     match host.parse() {
         Ok(address) => Ok(vec![address]),
-        Err(_) => look_up(host, resolve).await,
+        Err(_) => shared_lookup(host, resolve_blocking).await,
     }
 }
 
@@ -44,7 +44,7 @@ async fn connect_to_any(mut addresses: impl Iterator<Item = SocketAddr>) -> io::
                 Ok(stream) => return Ok(stream),
                 Err(error) => last = error,
             },
-            () = tokio::time::sleep(HEAD_START), if has_next => {}
+            () = tokio::time::sleep(NEXT_ADDRESS_DELAY), if has_next => {}
             else => return Err(last),
         }
     }
@@ -61,7 +61,7 @@ static PENDING_LOOKUPS: LazyLock<Mutex<HashMap<String, watch::Receiver<Option<Lo
 
 /// Resolves a host name on a separate thread. Concurrent calls for the same host share one lookup.
 /// Cancel safe.
-async fn look_up(
+async fn shared_lookup(
     host: &str,
     resolve: fn(&str) -> io::Result<Vec<IpAddr>>,
 ) -> io::Result<Vec<IpAddr>> {
@@ -107,7 +107,7 @@ impl Drop for LookupGuard {
     }
 }
 
-fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
+fn resolve_blocking(host: &str) -> io::Result<Vec<IpAddr>> {
     Ok((host, 0)
         .to_socket_addrs()?
         .map(|address| address.ip())

@@ -68,8 +68,8 @@ impl TaggedStream {
 }
 
 impl Stream for TaggedStream {
-    fn abandon(&mut self) {
-        self.stream.abandon();
+    fn reset_on_drop(&mut self) {
+        self.stream.reset_on_drop();
     }
 }
 
@@ -83,7 +83,7 @@ impl AsyncWrite for TaggedStream {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         ready!(this.poll_send(cx))?;
-        tag(commands, &mut this.commands).ok_or(io::ErrorKind::InvalidInput)?;
+        tag_commands(commands, &mut this.commands).ok_or(io::ErrorKind::InvalidInput)?;
         match this.poll_send(cx) {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             Poll::Ready(Ok(())) | Poll::Pending => Poll::Ready(Ok(commands.len())),
@@ -117,7 +117,7 @@ impl AsyncRead for TaggedStream {
             this.incoming.extend_from_slice(bytes.filled());
             this.replies.clear();
             this.read = 0;
-            let complete = untag(&this.incoming, &mut this.replies);
+            let complete = untag_replies(&this.incoming, &mut this.replies);
             this.incoming.drain(..complete);
             if this.incoming.len() > REPLY_MAX {
                 return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
@@ -132,19 +132,19 @@ impl AsyncRead for TaggedStream {
 
 /// Appends `commands` to `out`, with the tag in front of each name. Returns `None` if the input
 /// does not consist of whole commands.
-fn tag(mut commands: &[u8], out: &mut Vec<u8>) -> Option<()> {
+fn tag_commands(mut commands: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let mut args = Vec::new();
     while !commands.is_empty() {
-        let (count, rest) = header(b'*', commands)?;
+        let (count, rest) = parse_header(b'*', commands)?;
         commands = rest;
         args.clear();
         for _ in 0..count {
-            let (length, rest) = header(b'$', commands)?;
+            let (length, rest) = parse_header(b'$', commands)?;
             args.push(rest.get(..length)?);
             commands = rest.get(length + 2..)?;
         }
         push_command_header(out, count);
-        let keys = keys(&args)?;
+        let keys = key_positions(&args)?;
         for (i, arg) in args.iter().enumerate() {
             let is_name = match &keys {
                 // Scripts also receive names among their non-key arguments. An owner value that
@@ -170,11 +170,11 @@ fn tag(mut commands: &[u8], out: &mut Vec<u8>) -> Option<()> {
 /// Returns the positions of the keys among a command's arguments. Internal names are recognised by
 /// their prefix instead. Returns `Some(None)` if the command takes no names, and `None` if it is
 /// malformed.
-fn keys(args: &[&[u8]]) -> Option<Option<Range<usize>>> {
+fn key_positions(args: &[&[u8]]) -> Option<Option<Range<usize>>> {
     Some(match *args.first()? {
         b"CLIENT" | b"CLUSTER" | b"CONFIG" | b"HELLO" | b"INFO" | b"SCRIPT" | b"TIME" => None,
         b"PUBLISH" | b"SUBSCRIBE" => Some(0..0),
-        b"EVAL" | b"EVALSHA" => Some(3..3 + number(args.get(2)?)?),
+        b"EVAL" | b"EVALSHA" => Some(3..3 + parse_number(args.get(2)?)?),
         // The `MATCH` pattern.
         b"SCAN" => Some(3..4),
         _ => Some(1..2),
@@ -183,7 +183,7 @@ fn keys(args: &[&[u8]]) -> Option<Option<Range<usize>>> {
 
 /// Appends `replies` to `out` with the tags removed. Returns the number of bytes consumed, which
 /// excludes an incomplete value at the end.
-fn untag(replies: &[u8], out: &mut Vec<u8>) -> usize {
+fn untag_replies(replies: &[u8], out: &mut Vec<u8>) -> usize {
     let mut complete = 0;
     while let Some(end) = replies[complete..]
         .windows(2)
@@ -193,7 +193,7 @@ fn untag(replies: &[u8], out: &mut Vec<u8>) -> usize {
         let text = match line[0] {
             // Pass on nil, which has a negative length, and an excessive length, which the decoder
             // rejects.
-            b'$' | b'=' | b'!' => number(&line[1..end]).filter(|length| *length <= REPLY_MAX),
+            b'$' | b'=' | b'!' => parse_number(&line[1..end]).filter(|length| *length <= REPLY_MAX),
             _ => None,
         };
         let Some(length) = text else {
@@ -229,13 +229,13 @@ fn push_joined(out: &mut Vec<u8>, before: &[u8], rest: &[u8]) {
 }
 
 /// Parses a header line such as `*3`, and returns its number and the remaining bytes.
-fn header(kind: u8, bytes: &[u8]) -> Option<(usize, &[u8])> {
+fn parse_header(kind: u8, bytes: &[u8]) -> Option<(usize, &[u8])> {
     let end = bytes.iter().position(|byte| *byte == b'\r')?;
     let digits = bytes[..end].strip_prefix(&[kind])?;
-    Some((number(digits)?, bytes.get(end + 2..)?))
+    Some((parse_number(digits)?, bytes.get(end + 2..)?))
 }
 
-fn number(digits: &[u8]) -> Option<usize> {
+fn parse_number(digits: &[u8]) -> Option<usize> {
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 

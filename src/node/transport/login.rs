@@ -12,7 +12,7 @@ use redis::{Cmd, ProtocolVersion, RedisError, RedisResult, Value};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use crate::error::NodeFailure;
-use crate::node::connection::{self, CLUSTER, Info, ReadBuffer, failure};
+use crate::node::connection::{self, CLUSTER_MODE, Info, ReadBuffer, failure};
 use crate::types::Login;
 
 /// An async function that supplies the current value of something that may change, such as
@@ -42,7 +42,7 @@ pub(crate) async fn send_request(
     let mut inbound = ReadBuffer::default();
     loop {
         poll_fn(|cx| inbound.poll_fill(cx, stream)).await?;
-        if let Some(reply) = inbound.next()? {
+        if let Some(reply) = inbound.next_reply()? {
             return reply.extract_error();
         }
     }
@@ -59,19 +59,19 @@ pub(crate) async fn log_in(
     let mode = if protocol.supports_resp3() {
         send_hello(stream, login).await?
     } else {
-        authenticate(stream, login).await?;
+        send_auth(stream, login).await?;
         None
     };
     if db != 0 {
         let selected = send_request(stream, redis::cmd("SELECT").arg(db)).await;
-        selected.map_err(failure::of_connect)?;
+        selected.map_err(failure::from_connect_error)?;
     }
     if let Some(mode) = mode {
-        return Ok(mode == CLUSTER);
+        return Ok(mode == CLUSTER_MODE);
     }
     let info = send_request(stream, redis::cmd("INFO").arg("server")).await;
-    let info: String = connection::parse("INFO", &info.map_err(failure::of_connect)?)?;
-    Ok(Info::new(&info).mode() == Some(CLUSTER))
+    let info: String = connection::parse("INFO", &info.map_err(failure::from_connect_error)?)?;
+    Ok(Info::new(&info).mode() == Some(CLUSTER_MODE))
 }
 
 /// Logs in with `HELLO 3`, and names the connection for `CLIENT LIST`. Returns the server's mode,
@@ -90,7 +90,7 @@ async fn send_hello(
     }
     // `CLIENT SETNAME` would need a permission.
     let reply = send_request(stream, hello.arg("SETNAME").arg(client_name())).await;
-    let reply = reply.map_err(of_login)?;
+    let reply = reply.map_err(login_failure)?;
     let mut fields = reply.as_map_iter().into_iter().flatten();
     let mode = fields.find(|(name, _)| matches!(name, Value::BulkString(name) if name == b"mode"));
     Ok(mode.and_then(|(_, mode)| redis::from_redis_value_ref(mode).ok()))
@@ -111,7 +111,7 @@ fn client_name() -> String {
 }
 
 /// Logs in with `AUTH`, if there is a password.
-pub(crate) async fn authenticate(
+pub(crate) async fn send_auth(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     login: &Login,
 ) -> Result<(), NodeFailure> {
@@ -127,7 +127,7 @@ pub(crate) async fn authenticate(
         // Servers without ACL users accept only a password.
         reply = send_request(stream, redis::cmd("AUTH").arg(password.reveal())).await;
     }
-    match reply.map_err(of_login) {
+    match reply.map_err(login_failure) {
         Ok(_) => Ok(()),
         Err(NodeFailure::Refused { detail }) => Err(NodeFailure::Authentication { detail }),
         Err(failure) => Err(failure),
@@ -135,16 +135,16 @@ pub(crate) async fn authenticate(
 }
 
 /// Translates a login error without quoting anything that could contain the password.
-fn of_login(error: impl Borrow<RedisError>) -> NodeFailure {
+fn login_failure(error: impl Borrow<RedisError>) -> NodeFailure {
     let error = error.borrow();
     let Some(code) = error.code() else {
-        return failure::of_first_command(error);
+        return failure::from_first_command_error(error);
     };
     let message = error.detail().unwrap_or_default();
     let known = QUOTABLE_ERRORS
         .iter()
         .find(|words| message.contains(**words));
-    failure::of_error_reply(code, known.unwrap_or(&"it refuses the login"))
+    failure::from_error_reply(code, known.unwrap_or(&"it refuses the login"))
 }
 
 #[cfg(test)]

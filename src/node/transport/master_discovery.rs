@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::{self, BoxFuture};
 
 use super::connector::{Connector, OpenedStream};
-use super::login::{AsyncSupplier, authenticate};
+use super::login::{AsyncSupplier, send_auth};
 use super::tcp::{Tcp, Transport};
 use crate::error::NodeFailure;
 use crate::node::connection::{Stream, failure};
@@ -17,13 +17,13 @@ use crate::types::sync::Mutex;
 
 /// The interval at which the voters are polled for a change of master. A client must notice a
 /// failover before the new master's quarantine ends, which is two seconds longer than any lease.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for the voters' replies in a periodic check.
-const CHECK_LIMIT: Duration = Duration::from_millis(500);
+const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A kind of voter in master discovery: Sentinels or cluster members. Defines how a voter is
 /// queried, and how failures are worded.
-pub(crate) trait Voters: Send + Sync + 'static {
+pub(crate) trait DiscoveryProtocol: Send + Sync + 'static {
     /// Queries `voter` for the current master, over `stream`.
     fn ask(
         &self,
@@ -65,7 +65,7 @@ pub(crate) struct Server {
 
 impl Server {
     /// Creates a server whose id is its address.
-    pub(crate) fn at(host: String, port: u16) -> Self {
+    pub(crate) fn from_address(host: String, port: u16) -> Self {
         Self {
             id: format!("{host}:{port}"),
             host,
@@ -120,7 +120,7 @@ impl Voter {
 /// A voter's `host:port`, and its report or failure.
 type VoterReply = (String, Result<MasterReport, NodeFailure>);
 
-impl<V: Voters> MasterDiscovery<V> {
+impl<V: DiscoveryProtocol> MasterDiscovery<V> {
     /// Creates a connector that has no voters yet. `limit` is the connect timeout, of which the
     /// voters get half.
     pub(crate) fn new(
@@ -184,9 +184,9 @@ impl<V: Voters> MasterDiscovery<V> {
             }
             // Connect first, because getting the credentials may cost a request to a secrets
             // manager.
-            let mut stream = self.tcp(&voter.server).connect().await?.stream;
+            let mut stream = self.tcp_connector(&voter.server).connect().await?.stream;
             let login = (self.login)().await?;
-            authenticate(&mut stream, &login).await?;
+            send_auth(&mut stream, &login).await?;
             let answer = self.voters.ask(&mut stream, &voter.server).await;
             *kept = Some(stream);
             answer
@@ -196,7 +196,7 @@ impl<V: Voters> MasterDiscovery<V> {
             .unwrap_or(Err(NodeFailure::NoAnswer { after: limit }))
     }
 
-    fn tcp(&self, server: &Server) -> Tcp {
+    fn tcp_connector(&self, server: &Server) -> Tcp {
         Tcp {
             host: server.host.clone(),
             port: server.port,
@@ -230,11 +230,11 @@ impl<V: Voters> MasterDiscovery<V> {
     }
 }
 
-impl<V: Voters> Connector for MasterDiscovery<V> {
+impl<V: DiscoveryProtocol> Connector for MasterDiscovery<V> {
     fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
         Box::pin(async {
             let master = self.discover_master(self.limit).await?;
-            let tcp = self.tcp(&master);
+            let tcp = self.tcp_connector(&master);
             *self.current_master.lock() = Some(master.clone());
             tcp.connect().await.map_err(|failure| {
                 let NodeFailure::Unreachable { detail } = failure else {
@@ -246,11 +246,11 @@ impl<V: Voters> Connector for MasterDiscovery<V> {
         })
     }
 
-    fn superseded(&self) -> BoxFuture<'_, NodeFailure> {
+    fn wait_until_no_longer_master(&self) -> BoxFuture<'_, NodeFailure> {
         Box::pin(async {
             loop {
-                tokio::time::sleep(CHECK_EVERY).await;
-                match self.discover_master(CHECK_LIMIT).await {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                match self.discover_master(CHECK_TIMEOUT).await {
                     Err(failure) => return failure,
                     Ok(now)
                         if self
@@ -264,7 +264,7 @@ impl<V: Voters> Connector for MasterDiscovery<V> {
         })
     }
 
-    fn chosen(&self) -> Option<String> {
+    fn discovered_address(&self) -> Option<String> {
         self.current_master.lock().as_ref().map(Server::to_string)
     }
 }
@@ -275,7 +275,7 @@ impl<V: Voters> Connector for MasterDiscovery<V> {
 /// The epoch matters if voters have restarted without their files: they name the original master
 /// until they learn of the current one.
 pub(super) fn majority_master(
-    voters: &impl Voters,
+    voters: &impl DiscoveryProtocol,
     answers: &[VoterReply],
 ) -> Result<Server, NodeFailure> {
     let reports: Vec<&MasterReport> = answers

@@ -16,7 +16,7 @@ mod tls;
 
 pub(crate) use cluster::DirectOrCluster;
 pub use connector::Certificate;
-pub(crate) use connector::{Connector, Management, MemberOfCluster, OpenedStream};
+pub(crate) use connector::{ClusterMemberAction, Connector, MasterSelection, OpenedStream};
 pub(crate) use hash_tag::{TAG, TaggedStream};
 pub(crate) use login::AsyncSupplier;
 pub(super) use login::{CLIENT_NAME_PREFIX, log_in};

@@ -7,14 +7,14 @@ use std::str::FromStr;
 use redis::{RedisError, Value};
 
 use super::login::send_request;
-use super::master_discovery::{MasterReport, Server, VoterTally, Voters};
+use super::master_discovery::{DiscoveryProtocol, MasterReport, Server, VoterTally};
 use crate::error::NodeFailure;
 use crate::node::connection::{self, Stream, failure};
 
 /// The values of `failover-state` before a replica is promoted. In these states, the Sentinel that
 /// leads the failover reports the old master with the old epoch. In later states, `SENTINEL MASTER`
 /// shows the new epoch but still the old master's address.
-const BEFORE_PROMOTION: [&str; 4] = [
+const STATES_BEFORE_PROMOTION: [&str; 4] = [
     "wait_start",
     "select_slave",
     "send_slaveof_noone",
@@ -34,14 +34,14 @@ enum MasterReply {
     OldMaster(MasterReport),
 }
 
-impl Voters for Sentinels {
+impl DiscoveryProtocol for Sentinels {
     async fn ask(
         &self,
         stream: &mut Box<dyn Stream>,
         _: &Server,
     ) -> Result<MasterReport, NodeFailure> {
         let reply = self.send_subcommand(stream, "MASTER").await;
-        let reply = reply.map_err(failure::of_first_command)?;
+        let reply = reply.map_err(failure::from_first_command_error)?;
         match parse(&reply)? {
             MasterReply::Master(report) => Ok(report),
             MasterReply::OldMaster(report) => {
@@ -49,7 +49,7 @@ impl Voters for Sentinels {
                 let reply = self
                     .send_subcommand(stream, "GET-MASTER-ADDR-BY-NAME")
                     .await;
-                let master = parse_address(&reply.map_err(of_new_master)?)?;
+                let master = parse_address(&reply.map_err(master_address_failure)?)?;
                 Ok(MasterReport { master, ..report })
             }
         }
@@ -99,10 +99,10 @@ impl Sentinels {
 fn parse(reply: &Value) -> Result<MasterReply, NodeFailure> {
     let fields = redis::from_redis_value_ref(reply).unwrap_or_default();
     let (Some(host), Some(port), Some(epoch), Some(others)) = (
-        field(&fields, "ip"),
-        field(&fields, "port"),
-        field(&fields, "config-epoch"),
-        field::<u16>(&fields, "num-other-sentinels"),
+        parse_field(&fields, "ip"),
+        parse_field(&fields, "port"),
+        parse_field(&fields, "config-epoch"),
+        parse_field::<u16>(&fields, "num-other-sentinels"),
     ) else {
         return Err(failure::unexpected_reply("SENTINEL MASTER", reply));
     };
@@ -114,14 +114,14 @@ fn parse(reply: &Value) -> Result<MasterReply, NodeFailure> {
     };
     // The field exists only during a failover, and only on the Sentinel that leads it.
     Ok(match fields.get("failover-state") {
-        Some(state) if !BEFORE_PROMOTION.contains(&state.as_str()) => {
+        Some(state) if !STATES_BEFORE_PROMOTION.contains(&state.as_str()) => {
             MasterReply::OldMaster(report)
         }
         Some(_) | None => MasterReply::Master(report),
     })
 }
 
-fn field<T: FromStr>(fields: &HashMap<String, String>, name: &str) -> Option<T> {
+fn parse_field<T: FromStr>(fields: &HashMap<String, String>, name: &str) -> Option<T> {
     fields.get(name)?.parse().ok()
 }
 
@@ -139,12 +139,12 @@ fn require_resolved(host: String, port: u16) -> Result<Server, NodeFailure> {
             "the sentinel cannot resolve the master's host name",
         ));
     }
-    Ok(Server::at(host, port))
+    Ok(Server::from_address(host, port))
 }
 
 /// Translates an error of `SENTINEL GET-MASTER-ADDR-BY-NAME`, which is sent only during a failover.
-fn of_new_master(error: RedisError) -> NodeFailure {
-    let failure = failure::of_connect(error);
+fn master_address_failure(error: RedisError) -> NodeFailure {
+    let failure = failure::from_connect_error(error);
     if !matches!(failure, NodeFailure::Permission { .. }) {
         return failure;
     }

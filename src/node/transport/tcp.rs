@@ -62,17 +62,17 @@ impl Connector for Tcp {
                 #[cfg(feature = "tls")]
                 Transport::Tls(tls) => {
                     let config = (tls.config)().await?;
-                    tls.encrypt(config, &self.host, self.open().await?).await
+                    tls.handshake(config, &self.host, self.open().await?).await
                 }
             }
         })
     }
 
     fn addresses(&self) -> BoxFuture<'_, Vec<IpAddr>> {
-        Box::pin(async { dns::addresses_of(&self.host).await.unwrap_or_default() })
+        Box::pin(async { dns::resolve_host(&self.host).await.unwrap_or_default() })
     }
 
-    fn probed_address(&self) -> Option<String> {
+    fn address_to_probe(&self) -> Option<String> {
         Some(format!("{}:{}", self.host, self.port))
     }
 }
@@ -92,7 +92,9 @@ impl Tcp {
             socket.set_tcp_user_timeout(Some(USER_TIMEOUT))?;
             Ok(stream)
         };
-        opening.await.map_err(|error| failure::of_open(&error))
+        opening
+            .await
+            .map_err(|error| failure::from_socket_error(&error))
     }
 }
 
@@ -100,7 +102,7 @@ impl Stream for TcpStream {
     /// Sets linger to 0, so that dropping the stream sends RST instead of FIN. The kernel of a
     /// stopped peer then usually discards unread commands, but not always, so releases are still
     /// retried.
-    fn abandon(&mut self) {
+    fn reset_on_drop(&mut self) {
         // The call fails only on a socket that is already gone.
         let _ = self.set_zero_linger();
     }

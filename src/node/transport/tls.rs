@@ -31,7 +31,7 @@ pub(crate) struct TlsClient {
 }
 
 impl TlsClient {
-    pub(super) async fn encrypt(
+    pub(super) async fn handshake(
         &self,
         config: Arc<ClientConfig>,
         host: &str,
@@ -53,12 +53,12 @@ impl TlsClient {
                 "the server did not answer within {limit:?} of connecting; if it does not speak TLS, use redis://"
             )));
         };
-        let stream = greeted.map_err(|error| failure::of_open(&error))?;
+        let stream = greeted.map_err(|error| failure::from_socket_error(&error))?;
         let theirs = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let ours = own.as_ref().map_or(&[][..], |own| &own.cert);
         let chains = [(theirs, false), (ours, true)].into_iter();
         let certificates = chains.flat_map(|(chain, is_ours)| {
-            let valid = chain.iter().filter_map(validity);
+            let valid = chain.iter().filter_map(validity_period);
             valid.map(move |valid| Certificate { is_ours, valid })
         });
         Ok(OpenedStream {
@@ -69,15 +69,15 @@ impl TlsClient {
 }
 
 impl Stream for TlsStream<TcpStream> {
-    fn abandon(&mut self) {
-        self.get_mut().0.abandon();
+    fn reset_on_drop(&mut self) {
+        self.get_mut().0.reset_on_drop();
     }
 }
 
 /// Returns a certificate's validity period. rustls exposes the period only in its errors, so this
 /// verifies the certificate at a very early and a very late time. No CA is needed, because rustls
 /// checks the dates first.
-fn validity(certificate: &CertificateDer<'_>) -> Option<Range<SystemTime>> {
+fn validity_period(certificate: &CertificateDer<'_>) -> Option<Range<SystemTime>> {
     const LAST: Duration = Duration::from_secs(u32::MAX as u64 * 1000);
     let certificate = ParsedCertificate::try_from(certificate).ok()?;
     let from = match verification_error(&certificate, Duration::ZERO) {

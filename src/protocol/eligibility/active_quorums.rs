@@ -35,7 +35,10 @@ impl ActiveQuorums {
             // Two of our nodes briefly have the same id when a server moves from one name to
             // another.
             let strangers = list.node_count().saturating_sub(ours.len());
-            (ListQuorum::from_known_nodes(ours, list.needed), strangers)
+            (
+                ListQuorum::from_known_nodes(ours, list.quorum_size),
+                strangers,
+            )
         });
         let lists: Vec<_> = lists.collect();
         (!lists.is_empty()).then_some(Self(lists))

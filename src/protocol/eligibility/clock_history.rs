@@ -88,7 +88,7 @@ impl DriftAllowance {
 
     /// Returns how far two clocks may drift apart within `stretch`.
     pub(crate) fn allowed_drift(self, stretch: Duration) -> Duration {
-        nanos(self.drift_since_origin(Moment::from_nanos(0) + stretch)) + self.slack
+        duration_from_nanos(self.drift_since_origin(Moment::from_nanos(0) + stretch)) + self.slack
     }
 
     /// Returns the drift allowed between our clock's origin and `at`, in nanoseconds. Unlike
@@ -121,7 +121,8 @@ impl ClockHistory {
         let (least, most) = reading.offset_bounds();
         let before = self.total_jump;
         if let Some(lowest) = self.baseline {
-            let gained = nanos(least - rule.drift_since_origin(reading.received) - lowest);
+            let gained =
+                duration_from_nanos(least - rule.drift_since_origin(reading.received) - lowest);
             if gained > self.total_jump + rule.slack {
                 self.total_jump = gained;
             }
@@ -138,12 +139,12 @@ impl ClockHistory {
         self.total_jump - before
     }
 
-    pub(crate) fn last(&self) -> Option<ClockReading> {
+    pub(crate) fn last_reading(&self) -> Option<ClockReading> {
         self.last
     }
 }
 
-fn nanos(nanos: i128) -> Duration {
+fn duration_from_nanos(nanos: i128) -> Duration {
     Duration::from_nanos(u64::try_from(nanos.max(0)).unwrap_or(u64::MAX))
 }
 

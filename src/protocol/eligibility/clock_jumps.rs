@@ -151,7 +151,7 @@ impl ClockJumps {
             return false;
         }
         let noticed = reading.received;
-        let mut log = self.log();
+        let mut log = self.lock_log();
         log.compact(noticed);
         log.jumps.push(ClockJump {
             node,
@@ -173,7 +173,7 @@ impl ClockJumps {
         ahead: Vec<(NodeId, Duration, Moment)>,
         now: Moment,
     ) {
-        let mut log = self.log();
+        let mut log = self.lock_log();
         if !ahead.is_empty() {
             self.latest_noticed
                 .fetch_max(now.as_nanos(), Ordering::AcqRel);
@@ -191,7 +191,7 @@ impl ClockJumps {
         if self.latest_noticed.load(Ordering::Acquire) < at.as_nanos() {
             return Duration::ZERO;
         }
-        let log = self.log();
+        let log = self.lock_log();
         let shared = self.common_jump(|node| log.max_jump_since(node, at));
         log.max_jump_since(node, at).max(shared)
     }
@@ -211,7 +211,7 @@ impl ClockJumps {
         if !self.has_recent_jump(now) {
             return None;
         }
-        let log = self.log();
+        let log = self.lock_log();
         let jumps = log.jumps.iter().filter(|gain| gain.node == node);
         let last = jumps.map(|gain| gain.noticed).max().unwrap_or_default();
         let fresh = log.min_jump_since(node, now.saturating_sub(ALL_CLIENTS_OBSERVE_WITHIN));
@@ -252,10 +252,10 @@ impl ClockJumps {
     /// on a node.
     pub(crate) fn has_recent_jump(&self, now: Moment) -> bool {
         let latest = self.latest_noticed.load(Ordering::Acquire);
-        latest > 0 && now < Moment::from_nanos(latest) + self.log().longest_lease
+        latest > 0 && now < Moment::from_nanos(latest) + self.lock_log().longest_lease
     }
 
-    fn log(&self) -> MutexGuard<'_, JumpLog> {
+    fn lock_log(&self) -> MutexGuard<'_, JumpLog> {
         self.log.lock()
     }
 }
@@ -286,7 +286,7 @@ mod state {
             let latest = AtomicU64::new(self.latest_noticed.load(Ordering::Relaxed));
             Self {
                 latest_noticed: latest,
-                log: Mutex::new(self.log().clone()),
+                log: Mutex::new(self.lock_log().clone()),
                 ..*self
             }
         }
@@ -294,7 +294,7 @@ mod state {
 
     impl PartialEq for ClockJumps {
         fn eq(&self, other: &Self) -> bool {
-            std::ptr::eq(self, other) || *self.log() == *other.log()
+            std::ptr::eq(self, other) || *self.lock_log() == *other.lock_log()
         }
     }
 
@@ -302,7 +302,7 @@ mod state {
 
     impl Hash for ClockJumps {
         fn hash<H: Hasher>(&self, state: &mut H) {
-            self.log().hash(state);
+            self.lock_log().hash(state);
         }
     }
 }

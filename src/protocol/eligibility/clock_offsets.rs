@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::clock_history::{ClockReading, DriftAllowance};
 use super::quarantine::NodeView;
 use crate::protocol::{NodeSet, Quorum};
-use crate::types::{NodeId, micros};
+use crate::types::{NodeId, saturating_micros};
 
 /// The offset of a node's clock from a peer's clock. The node was ahead by at least `least` and at
 /// most `most` microseconds, measured at the time `at` on the node's clock.
@@ -32,7 +32,7 @@ impl ClockOffset {
         let (other_least, other_most) = other.offset_bounds();
         let apart = other.sent.until(own.received);
         Self {
-            at: own.clock.saturating_sub(micros(apart)),
+            at: own.clock.saturating_sub(saturating_micros(apart)),
             least: saturate_to_i64((own_least - other_most).div_euclid(1000)),
             most: saturate_to_i64((own_most - other_least).div_euclid(1000) + 1),
         }

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use super::intervals::ALL_CLIENTS_OBSERVE_WITHIN;
 use super::record::{NodeRecord, Observation, evict_lowest_ranked, is_refresh_due};
-use crate::types::micros;
+use crate::types::saturating_micros;
 
 /// The maximum number of memberships in a record. More than a few memberships in use indicate a
 /// configuration error.
@@ -50,7 +50,7 @@ const CHANGE_SEPARATOR: &str = " > ";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct VoterSet {
     /// The number of nodes that have to agree.
-    pub(crate) needed: usize,
+    pub(crate) quorum_size: usize,
     /// The sorted ids of the nodes that the client has seen. They are reference-counted, because
     /// each observation clones many voter sets.
     pub(crate) members: Arc<[String]>,
@@ -72,11 +72,11 @@ pub(crate) struct Membership {
 pub(crate) struct MembershipUsage {
     /// The start of the membership's current period of use. A long pause between announcements ends
     /// such a period.
-    pub(crate) first: u64,
-    pub(crate) last: u64,
+    pub(crate) first_announced: u64,
+    pub(crate) last_announced: u64,
     /// Whether a client has switched from this membership to another one, and `last` has not been
     /// refreshed since.
-    pub(crate) is_left: bool,
+    pub(crate) was_left_by_client: bool,
     /// The state of the change on this node. Always `Begun` for a membership that is not a change.
     pub(crate) progress: ChangeProgress,
 }
@@ -119,7 +119,7 @@ impl MembershipUsage {
     /// [`NodeRecord::max_announcement_gap`] is no longer than a quarantine, so a node that replaced
     /// another one cannot have voted within such a pause.
     pub(crate) fn is_in_use(&self, now: u64, gap: Duration) -> bool {
-        Duration::from_micros(now - self.last.min(now)) <= gap
+        Duration::from_micros(now - self.last_announced.min(now)) <= gap
     }
 
     fn is_closed(&self) -> bool {
@@ -127,7 +127,7 @@ impl MembershipUsage {
     }
 
     fn is_abandoned(&self, now: u64, gap: Duration) -> bool {
-        self.is_left || !self.is_in_use(now, gap)
+        self.was_left_by_client || !self.is_in_use(now, gap)
     }
 }
 
@@ -143,10 +143,10 @@ pub(crate) fn membership_refusal(
         let present = &change.present;
         let next = change.next.as_ref()?;
         // An abandoned change blocks only the clients of its own next voter set.
-        let concerns =
-            membership.intersects_set(next) || used.is_in_use(now, record.lease_horizon());
+        let concerns = membership.intersects_set(next)
+            || used.is_in_use(now, record.membership_in_use_period());
         let is_open = used.progress < ChangeProgress::Done;
-        if is_open && concerns && !membership.keeps_intersecting(present, next) {
+        if is_open && concerns && !membership.reliably_intersects(present, next) {
             return Some(MembershipRefusal::ChangeNotDone);
         }
         let is_late = used.is_closed() && membership.is_left_behind_by(change);
@@ -167,7 +167,7 @@ pub(crate) fn membership_refusal(
 ///
 /// A voter set with an unseen node is never excluded, because that node may be outside the larger
 /// set.
-pub(crate) fn superset_in_use<'a>(
+pub(crate) fn find_excluding_superset<'a>(
     named: &Membership,
     records: &[(&'a NodeRecord, u64)],
 ) -> Option<&'a Membership> {
@@ -195,7 +195,7 @@ impl NodeRecord {
         &self,
         now: u64,
     ) -> impl Iterator<Item = (&Membership, &MembershipUsage)> {
-        let horizon = self.lease_horizon();
+        let horizon = self.membership_in_use_period();
         let lists = self.memberships.iter();
         lists.filter(move |(_, used)| used.is_in_use(now, horizon))
     }
@@ -203,8 +203,12 @@ impl NodeRecord {
     /// Returns the time up to which this record shows which memberships are in use. That is `now`,
     /// unless the server has only just started: clients could not announce while it was down, and
     /// may not have reconnected yet.
-    pub(crate) fn complete_until(&self, now: u64, uptime: Duration) -> u64 {
-        let latest = self.memberships.values().map(|used| used.last).max();
+    pub(crate) fn memberships_known_until(&self, now: u64, uptime: Duration) -> u64 {
+        let latest = self
+            .memberships
+            .values()
+            .map(|used| used.last_announced)
+            .max();
         latest
             .filter(|_| uptime <= ALL_CLIENTS_OBSERVE_WITHIN)
             .unwrap_or(now)
@@ -216,10 +220,10 @@ impl NodeRecord {
         let theirs = self
             .memberships_in_use(now)
             .find(|(list, _)| *list == superset);
-        let since = theirs.map_or(now, |(_, used)| used.first);
+        let since = theirs.map_or(now, |(_, used)| used.first_announced);
         let mut earlier = self
             .memberships_in_use(now)
-            .filter(|(_, used)| used.first <= since);
+            .filter(|(_, used)| used.first_announced <= since);
         let mut goals = self
             .memberships
             .keys()
@@ -232,7 +236,7 @@ impl NodeRecord {
     pub(super) fn record_membership(&mut self, observation: &Observation<'_>) {
         let now = observation.now;
         let gap = self.max_announcement_gap();
-        let progress = self.progress_so_far(observation);
+        let progress = self.known_change_progress(observation);
         // The announced membership inherits the age of its predecessor in two cases:
         //
         // - The client has seen more of its nodes, and goes from `2 of n b ~` to `2 of n b c`. The
@@ -246,22 +250,26 @@ impl NodeRecord {
                 || list.is_incomplete_form_of(&observation.membership))
                 && used.is_in_use(now, gap)
         });
-        let first = before.map(|(_, used)| used.first).min().unwrap_or(now);
+        let first = before
+            .map(|(_, used)| used.first_announced)
+            .min()
+            .unwrap_or(now);
         self.memberships
             .retain(|list, _| !list.is_incomplete_form_of(&observation.membership));
         if let Some(left) = self.memberships.get_mut(&observation.previous_membership) {
-            left.is_left = true;
+            left.was_left_by_client = true;
         }
         if observation.membership.is_empty() {
             return;
         }
         let fresh = MembershipUsage {
-            first,
-            last: now,
-            is_left: false,
+            first_announced: first,
+            last_announced: now,
+            was_left_by_client: false,
             progress,
         };
-        let has_forgotten = !self.is_declared_new && now - self.intact_since < micros(gap);
+        let has_forgotten =
+            !self.is_declared_new && now - self.intact_since < saturating_micros(gap);
         let list = self
             .memberships
             .entry(observation.membership.clone())
@@ -270,26 +278,30 @@ impl NodeRecord {
         // node has kept recording all clients that do not intersect its next voter set.
         if !list.is_in_use(now, gap) && observation.membership.next.is_none() {
             *list = fresh;
-        } else if is_refresh_due(list.last, observation) {
-            list.last = now;
+        } else if is_refresh_due(list.last_announced, observation) {
+            list.last_announced = now;
             // Clear the flag only with a due refresh. When a node gets a new id, thousands of
             // clients leave a membership one after another, and the clients that still announce it
             // would otherwise clear the flag each time another client has set it.
-            list.is_left = false;
+            list.was_left_by_client = false;
         }
         // A node that has lost its data learns the age of a membership from the other nodes, so
         // that priority does not go to the client that reconnects first. The node does so only
         // during its quarantine.
-        if has_forgotten && list.last == now && observation.membership.next.is_none() {
-            list.first = list
-                .first
-                .min(now.saturating_sub(micros(observation.membership_age)));
+        if has_forgotten && list.last_announced == now && observation.membership.next.is_none() {
+            list.first_announced = list
+                .first_announced
+                .min(now.saturating_sub(saturating_micros(observation.membership_age)));
         }
         self.advance_change(observation);
         // Evict closed and done changes last, because they exclude the clients of retired voter
         // sets.
         evict_lowest_ranked(&mut self.memberships, MEMBERSHIPS_MAX, |list, used| {
-            (*list == observation.membership, used.progress, used.last)
+            (
+                *list == observation.membership,
+                used.progress,
+                used.last_announced,
+            )
         });
     }
 
@@ -321,7 +333,7 @@ impl NodeRecord {
             used.is_closed()
                 && !change.present.is_complete()
                 && **change != observation.membership
-                && used.is_abandoned(observation.now, self.lease_horizon())
+                && used.is_abandoned(observation.now, self.membership_in_use_period())
                 && observation.membership.is_left_behind_by(change)
         });
         refusing.find_map(|(change, used)| {
@@ -332,7 +344,7 @@ impl NodeRecord {
                 .collect();
             if completions.is_empty() {
                 let missing = records().filter_map(|record| record.candidates_for_unseen(change));
-                completions.extend(missing.flat_map(|ids| change.completed_with(&ids)));
+                completions.extend(missing.flat_map(|ids| change.possible_completions(&ids)));
             }
             (!completions.is_empty()).then(|| (change.clone(), *used, completions))
         })
@@ -346,11 +358,11 @@ impl NodeRecord {
     /// A voter set is dated by when its nodes were first announced, because a late client resets
     /// [`MembershipUsage::first_announced`].
     fn candidates_for_unseen<'a>(&'a self, change: &Membership) -> Option<Vec<&'a String>> {
-        let began = self.memberships.get(change)?.first;
+        let began = self.memberships.get(change)?.first_announced;
         let present = &change.present;
         let lists = self.memberships.keys().flat_map(Membership::voter_sets);
         let alike = lists.filter(|list| {
-            list.is_complete() && list.has_size_of(present) && list.contains(&self.id)
+            list.is_complete() && list.has_same_size_and_quorum(present) && list.contains(&self.id)
         });
         let earlier = alike.filter_map(|list| {
             let missing: Vec<_> = list
@@ -373,7 +385,7 @@ impl NodeRecord {
             return;
         };
         let now = observation.now;
-        let horizon = self.lease_horizon();
+        let horizon = self.membership_in_use_period();
         let is_alone = !self
             .memberships_in_use(now)
             .any(|(list, _)| list.blocks_change(&observation.membership));
@@ -381,7 +393,9 @@ impl NodeRecord {
             return;
         };
         match change.progress {
-            ChangeProgress::Begun if is_alone && micros(horizon) < now - change.first => {
+            ChangeProgress::Begun
+                if is_alone && saturating_micros(horizon) < now - change.first_announced =>
+            {
                 change.progress = ChangeProgress::Closed;
                 // Clean up only at this transition. A client that arrives late or keeps running
                 // must not undo a subsequent change.
@@ -407,7 +421,7 @@ impl NodeRecord {
     /// Two different changes look the same if they differ only in unseen nodes. A new change
     /// therefore starts at `Begun` if clients that its next voter set does not intersect may hold
     /// leases, or if its next voter set has been retired in the meantime.
-    fn progress_so_far(&self, observation: &Observation<'_>) -> ChangeProgress {
+    fn known_change_progress(&self, observation: &Observation<'_>) -> ChangeProgress {
         let ours = &observation.membership;
         if let Some(known) = self.memberships.get(ours) {
             return known.progress;
@@ -448,7 +462,7 @@ impl NodeRecord {
     /// the earlier change were then repeated, that node would consider it done, although clients
     /// still use the voter set that it retires.
     fn remove_reverted_changes(&mut self, closed: &Membership, next: &VoterSet, now: u64) {
-        let horizon = self.lease_horizon();
+        let horizon = self.membership_in_use_period();
         self.memberships.retain(|list, used| {
             let given_up = &list.present;
             let is_over = used.is_abandoned(now, horizon);
@@ -465,7 +479,7 @@ impl NodeRecord {
     /// No client is left to advance those changes, so they would exclude the clients of `next`
     /// forever.
     fn finish_equivalent_changes(&mut self, next: &VoterSet, now: u64) {
-        let horizon = self.lease_horizon();
+        let horizon = self.membership_in_use_period();
         for (list, used) in &mut self.memberships {
             let leads_to_it = list.next.as_ref().is_some_and(|goal| goal.intersects(next));
             if leads_to_it && used.is_abandoned(now, horizon) {
@@ -489,7 +503,7 @@ impl Membership {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.present.needed == 0
+        self.present.quorum_size == 0
     }
 
     pub(crate) fn voter_sets(&self) -> impl Iterator<Item = &VoterSet> {
@@ -517,9 +531,9 @@ impl Membership {
         self.voter_sets().any(|ours| ours.intersects(list))
     }
 
-    fn keeps_intersecting(&self, list: &VoterSet, other: &VoterSet) -> bool {
+    fn reliably_intersects(&self, list: &VoterSet, other: &VoterSet) -> bool {
         self.voter_sets()
-            .any(|ours| ours.keeps_intersecting(list, other))
+            .any(|ours| ours.reliably_intersects(list, other))
     }
 
     /// Whether `change` leaves the clients of this membership behind: this membership may be the
@@ -529,13 +543,13 @@ impl Membership {
         let present = &change.present;
         let next = change.next.as_ref();
         next.is_some_and(|next| {
-            self.intersects_set(present) && !self.keeps_intersecting(next, present)
+            self.intersects_set(present) && !self.reliably_intersects(next, present)
         })
     }
 
     /// Returns a copy of this change for each way to fill the unseen nodes of its current voter set
     /// with `ids`.
-    fn completed_with(&self, ids: &[&String]) -> Vec<Self> {
+    fn possible_completions(&self, ids: &[&String]) -> Vec<Self> {
         if self.present.is_complete() {
             return vec![self.clone()];
         }
@@ -548,7 +562,7 @@ impl Membership {
                 present: self.present.with_seen_node(id),
                 next: self.next.clone(),
             };
-            completions.extend(longer.completed_with(&ids[i + 1..]));
+            completions.extend(longer.possible_completions(&ids[i + 1..]));
         }
         completions
     }
@@ -561,7 +575,7 @@ impl Membership {
             return false;
         };
         let goal = self.next.as_ref().unwrap_or(&self.present);
-        !goal.keeps_intersecting(next, &change.present)
+        !goal.reliably_intersects(next, &change.present)
     }
 
     /// Whether this membership is a less complete form of `longer`, as announced by a client that
@@ -591,7 +605,7 @@ impl VoterSet {
         let (unseen, members): (Vec<_>, Vec<_>) =
             ids.split(' ').partition(|id| *id == UNSEEN_PLACEHOLDER);
         Some(Self {
-            needed: needed.parse().ok()?,
+            quorum_size: needed.parse().ok()?,
             members: members.into_iter().map(str::to_owned).collect(),
             unseen: unseen.len(),
         })
@@ -623,16 +637,16 @@ impl VoterSet {
     /// Until `d` is back, the only quorum of the next set is `c` and `e`, and every quorum of the
     /// current set contains one of them. Once `d` is back, the quorum `a`, `b` and `d` contains
     /// neither.
-    fn keeps_intersecting(&self, list: &Self, other: &Self) -> bool {
+    fn reliably_intersects(&self, list: &Self, other: &Self) -> bool {
         // Matching `list` is not enough, because an incomplete voter set may match both sets of the
         // change.
-        self.may_equal(list) && !self.may_equal(other) || self.always_intersects(list)
+        self.may_equal(list) && !self.may_equal(other) || self.intersects_with_any_unseen(list)
     }
 
     /// Whether every quorum of our seen nodes shares a node with every possible quorum of `other`,
     /// including quorums that use its unseen nodes.
-    fn always_intersects(&self, other: &Self) -> bool {
-        self.min_shared_in_quorum(other) + other.needed > other.node_count()
+    fn intersects_with_any_unseen(&self, other: &Self) -> bool {
+        self.min_shared_in_quorum(other) + other.quorum_size > other.node_count()
     }
 
     /// Whether this voter set is a proper subset of `whole`, and some quorum of `whole` may be
@@ -640,7 +654,7 @@ impl VoterSet {
     fn is_non_intersecting_subset_of(&self, whole: &Self) -> bool {
         self.shared_node_count(whole) == self.node_count()
             && self.node_count() < whole.node_count()
-            && !self.always_intersects(whole)
+            && !self.intersects_with_any_unseen(whole)
     }
 
     fn shared_node_count(&self, other: &Self) -> usize {
@@ -649,7 +663,7 @@ impl VoterSet {
 
     /// Returns how many nodes of `other` each of our quorums contains at least.
     fn min_shared_in_quorum(&self, other: &Self) -> usize {
-        self.needed
+        self.quorum_size
             .saturating_sub(self.members.len() - self.shared_node_count(other))
     }
 
@@ -662,18 +676,20 @@ impl VoterSet {
     }
 
     fn is_same_size_subset_of(&self, longer: &Self) -> bool {
-        self.has_size_of(longer) && self.shared_node_count(longer) == self.members.len()
+        self.has_same_size_and_quorum(longer)
+            && self.shared_node_count(longer) == self.members.len()
     }
 
     /// Whether the two voter sets may be the same, except for a minority of nodes that are unseen
     /// or have new ids.
     fn mostly_matches(&self, other: &Self) -> bool {
-        self.has_size_of(other) && self.shared_node_count(other) > self.node_count() / 2
+        self.has_same_size_and_quorum(other)
+            && self.shared_node_count(other) > self.node_count() / 2
     }
 
     /// Whether both voter sets have the same number of nodes and the same quorum size.
-    fn has_size_of(&self, other: &Self) -> bool {
-        self.needed == other.needed && self.node_count() == other.node_count()
+    fn has_same_size_and_quorum(&self, other: &Self) -> bool {
+        self.quorum_size == other.quorum_size && self.node_count() == other.node_count()
     }
 
     /// Returns a copy of this voter set with `id` in place of one unseen node.
@@ -682,7 +698,7 @@ impl VoterSet {
         members.push(id.to_owned());
         members.sort_unstable();
         Self {
-            needed: self.needed,
+            quorum_size: self.quorum_size,
             members: members.into(),
             unseen: self.unseen - 1,
         }
@@ -702,7 +718,7 @@ impl fmt::Display for Membership {
 
 impl fmt::Display for VoterSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of", self.needed)?;
+        write!(f, "{} of", self.quorum_size)?;
         let unseen = iter::repeat_n(UNSEEN_PLACEHOLDER, self.unseen);
         let ids = self.members.iter().map(String::as_str);
         ids.chain(unseen).try_for_each(|id| write!(f, " {id}"))

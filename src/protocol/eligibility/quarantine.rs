@@ -5,7 +5,7 @@
 //! delay. The grants of a node that has lost a lock do not count until that lock would have expired
 //! anyway, so the node cannot help a second client to a quorum.
 //!
-//! Example with a `max_ttl` of 20 s and a drift factor of 0.01: a node that lost all its data at 90
+//! Example with a `longest_announced_ttl` of 20 s and a drift factor of 0.01: a node that lost all its data at 90
 //! s is in quarantine until 90 + 20 + 0.2 + 2 = 112.2 s. Every lease that relied on the node was
 //! granted before 90 s, and has expired by 110.2 s.
 
@@ -15,14 +15,16 @@ use std::time::Duration;
 
 use super::clock_history::ClockReading;
 use super::intervals::{
-    QUARANTINE_MARGIN, announcement_lag, lease_horizon, observation_interval, observation_validity,
-    quarantine_length,
+    QUARANTINE_MARGIN, announcement_lag, membership_in_use_period, observation_interval,
+    observation_validity, quarantine_length,
 };
 use super::membership::{
     ChangeProgress, Membership, MembershipRefusal, MembershipUsage, membership_refusal,
 };
 use super::record::{NodeRecord, RecordVersion, StateLoss};
-use crate::types::{Eviction, GuardMode, Moment, Persistence, QuarantineCause, Ttl, micros};
+use crate::types::{
+    Eviction, GuardMode, Moment, Persistence, QuarantineCause, Ttl, saturating_micros,
+};
 
 /// The settings of the restart guard, which quarantines nodes that may have lost locks.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -30,7 +32,7 @@ pub(crate) struct RestartGuard {
     pub(crate) guarding: GuardMode,
     pub(crate) clock_drift_factor: f64,
     pub(crate) eviction: Eviction,
-    /// The lease length that the client announces: its own `max_ttl`, capped at
+    /// The lease length that the client announces: its own `longest_announced_ttl`, capped at
     /// [`ANNOUNCED_TTL_MAX`](super::intervals::ANNOUNCED_TTL_MAX).
     pub(crate) max_ttl: Ttl,
     /// Whether all nodes have addresses on this machine, which cannot lead to a different server.
@@ -163,10 +165,10 @@ impl NodeView {
 
     /// Estimates the node's wall clock at `now`, in microseconds since 1970, by extrapolating the
     /// last reading with our own clock.
-    pub(crate) fn wall_micros(&self, now: Moment) -> u64 {
+    pub(crate) fn estimated_wall_micros(&self, now: Moment) -> u64 {
         self.reading
             .clock
-            .saturating_add(micros(self.reading.received.until(now)))
+            .saturating_add(saturating_micros(self.reading.received.until(now)))
     }
 
     /// Returns the reason why a membership change denies us this node's vote, if it does.
@@ -177,7 +179,7 @@ impl NodeView {
     /// Whether `change` is closed on this node, so that the node excludes clients that use only the
     /// current voter set. Always false for a disconnected node, because a reverse change may have
     /// admitted those clients again.
-    pub(crate) fn has_closed(&self, change: &Membership) -> bool {
+    pub(crate) fn is_change_closed(&self, change: &Membership) -> bool {
         let progress = self
             .record
             .memberships
@@ -274,8 +276,8 @@ impl EligibilityCheck<'_> {
     /// Returns the quarantine for the node's last state loss. It covers the longest lease that had
     /// been announced by the time of the loss.
     ///
-    /// For example, after a state loss at 90 s, a `max_ttl` of 20 s announced at 0 s counts, but a
-    /// `max_ttl` of 60 s announced at 93 s does not.
+    /// For example, after a state loss at 90 s, a `longest_announced_ttl` of 20 s announced at 0 s counts, but a
+    /// `longest_announced_ttl` of 60 s announced at 93 s does not.
     fn state_loss_quarantine(&self) -> Option<Quarantine> {
         let intact_since = self.intact_since()?;
         let known = self.known.iter().flatten();
@@ -340,7 +342,7 @@ impl EligibilityCheck<'_> {
         let by_others = self.other_nodes().filter_map(|other| {
             let last = self
                 .memberships_without_node(other)
-                .map(|used| used.last)
+                .map(|used| used.last_announced)
                 .max()?;
             // The clients of that membership may be just about to observe again, and one of them
             // may just have acquired a lease.
@@ -375,10 +377,11 @@ impl EligibilityCheck<'_> {
             let Some(met) = other.record.peers.get(&self.own.record.id) else {
                 return false;
             };
-            let noticed = met.first_announced + micros(lease_horizon(self.longest));
+            let noticed =
+                met.first_announced + saturating_micros(membership_in_use_period(self.longest));
             self.memberships_without_node(other).any(|used| {
                 let is_used = used.is_in_use(other.reading.clock, announcement_lag(self.longest));
-                is_used && !used.is_left && noticed < used.last
+                is_used && !used.was_left_by_client && noticed < used.last_announced
             })
         })
     }
@@ -414,13 +417,18 @@ impl EligibilityCheck<'_> {
     ) -> impl Iterator<Item = &'b MembershipUsage> {
         let lists = other.record.memberships.iter();
         lists
-            .filter(|(list, used)| self.is_used_without(other, list, used))
+            .filter(|(list, used)| self.suggests_replacement(other, list, used))
             .map(|(_, used)| used)
     }
 
     /// Whether the membership `list` from the record of `other` belongs in the result of
     /// [`memberships_without_node`](Self::memberships_without_node).
-    fn is_used_without(&self, other: &NodeView, list: &Membership, used: &MembershipUsage) -> bool {
+    fn suggests_replacement(
+        &self,
+        other: &NodeView,
+        list: &Membership,
+        used: &MembershipUsage,
+    ) -> bool {
         let id = &self.own.record.id;
         let is_without = !list.contains(id) && list.contains(&other.record.id);
         if !is_without
@@ -433,7 +441,7 @@ impl EligibilityCheck<'_> {
         // `list` is late if an older membership is still in use that includes this node and does
         // not intersect `list`. The timestamps are compared first, because that is cheap.
         let is_late = other.record.memberships.iter().any(|(with, theirs)| {
-            theirs.first < used.first
+            theirs.first_announced < used.first_announced
                 && theirs.is_in_use(other.reading.clock, gap)
                 && with.contains(id)
                 && !with.intersects(list)
@@ -462,16 +470,20 @@ impl EligibilityCheck<'_> {
 impl NodeView {
     /// Converts a time on the node's clock to the latest moment that it can have been on our clock.
     fn to_local_latest(&self, at: u64) -> Moment {
-        self.reading.received.saturating_sub(self.age(at))
+        self.reading
+            .received
+            .saturating_sub(self.age_at_observation(at))
     }
 
     /// Converts a time on the node's clock to the earliest moment that it can have been on our
     /// clock.
     fn to_local_earliest(&self, at: u64) -> Moment {
-        self.reading.sent.saturating_sub(self.age(at))
+        self.reading
+            .sent
+            .saturating_sub(self.age_at_observation(at))
     }
 
-    fn age(&self, at: u64) -> Duration {
+    fn age_at_observation(&self, at: u64) -> Duration {
         Duration::from_micros(self.reading.clock.saturating_sub(at))
     }
 

@@ -28,10 +28,10 @@ use std::time::Duration;
 
 use super::clock_offsets::ClockOffset;
 use super::intervals::{
-    FIRST_ANNOUNCEMENT_TOLERANCE, lease_horizon, observation_interval, quarantine_length,
+    FIRST_ANNOUNCEMENT_TOLERANCE, membership_in_use_period, observation_interval, quarantine_length,
 };
 use super::membership::{Membership, MembershipUsage};
-use crate::types::{Ttl, micros};
+use crate::types::{Ttl, saturating_micros};
 
 /// The maximum number of earlier server processes in a record. If a node goes through more
 /// processes than this after a peer's record last noted its version, the node appears rolled back
@@ -40,9 +40,9 @@ const PAST_RUNS_MAX: usize = 32;
 /// The maximum number of peers in a record, which is enough for two voter sets of the maximum size.
 const PEERS_MAX: usize = 64;
 /// The maximum number of clock offsets to peers in a record.
-const CLOCKS_MAX: usize = PEERS_MAX;
+const CLOCK_OFFSETS_MAX: usize = PEERS_MAX;
 /// The maximum number of announced lease lengths in a record. The longest ones are kept.
-const ANNOUNCED_MAX: usize = 32;
+const ANNOUNCED_TTLS_MAX: usize = 32;
 
 /// The content of a node's record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -164,7 +164,7 @@ pub(crate) struct Observation<'a> {
     /// The client's longest lease, capped at
     /// [`ANNOUNCED_TTL_MAX`](super::intervals::ANNOUNCED_TTL_MAX).
     pub(crate) max_ttl: Ttl,
-    /// The age of the client. During this time it may have held leases of `max_ttl` on other nodes.
+    /// The age of the client. During this time it may have held leases of `longest_announced_ttl` on other nodes.
     pub(crate) client_age: Duration,
     /// The client's retention time for fencing tokens, in seconds.
     pub(crate) retention: u64,
@@ -204,7 +204,7 @@ impl Observation<'_> {
     /// Whether the client announces its lease length and membership to the node. A read-only or
     /// excluded client holds no lease and may be configured with any nodes, so it writes only what
     /// it observes about this node.
-    pub(crate) fn announces(&self) -> bool {
+    pub(crate) fn should_announce(&self) -> bool {
         !self.is_read_only && !self.is_excluded
     }
 }
@@ -215,12 +215,12 @@ impl NodeRecord {
     pub(crate) fn after_observation(old: Option<&Self>, observation: &Observation<'_>) -> Self {
         let mut record = match old {
             Some(old) if !observation.is_copy => old.clone(),
-            Some(_) | None => Self::create(observation),
+            Some(_) | None => Self::from_first_observation(observation),
         };
         record.clamp_times_to(observation.now);
-        record.handle_process(observation);
-        record.handle_eviction(observation);
-        record.handle_client(observation, old);
+        record.update_process_and_state_loss(observation);
+        record.record_evictions(observation);
+        record.record_client(observation, old);
         if old != Some(&record) {
             record.sequence += 1;
         }
@@ -256,11 +256,11 @@ impl NodeRecord {
     }
 
     /// Returns how long the leases of a membership may remain valid after its last announcement.
-    pub(crate) fn lease_horizon(&self) -> Duration {
-        lease_horizon(self.longest_announced_ttl())
+    pub(crate) fn membership_in_use_period(&self) -> Duration {
+        membership_in_use_period(self.longest_announced_ttl())
     }
 
-    fn create(observation: &Observation<'_>) -> Self {
+    fn from_first_observation(observation: &Observation<'_>) -> Self {
         Self {
             id: observation.new_id.clone(),
             run: observation.run_id.to_owned(),
@@ -289,7 +289,7 @@ impl NodeRecord {
         let spans = self.announced_ttls.values_mut();
         let spans = spans.flat_map(|span| [&mut span.first, &mut span.last]);
         let lists = self.memberships.values_mut();
-        let lists = lists.flat_map(|list| [&mut list.first, &mut list.last]);
+        let lists = lists.flat_map(|list| [&mut list.first_announced, &mut list.last_announced]);
         let times = [&mut self.created_at, &mut self.intact_since]
             .into_iter()
             .chain(&mut self.last_eviction)
@@ -303,7 +303,7 @@ impl NodeRecord {
         }
     }
 
-    fn handle_process(&mut self, observation: &Observation<'_>) {
+    fn update_process_and_state_loss(&mut self, observation: &Observation<'_>) {
         let Durability {
             syncs_every_write: syncs,
             is_rewriting,
@@ -341,7 +341,9 @@ impl NodeRecord {
         // recorded the state loss. The process's start time applies only if the loss was recorded
         // after it: older intact state has survived the start.
         if let Some(unused_for) = observation.unused_for {
-            let started = observation.now.saturating_sub(micros(unused_for));
+            let started = observation
+                .now
+                .saturating_sub(saturating_micros(unused_for));
             if started <= self.intact_since {
                 self.unused_since.get_or_insert(started);
             }
@@ -388,7 +390,7 @@ impl NodeRecord {
         self.unused_since = None;
     }
 
-    fn handle_eviction(&mut self, observation: &Observation<'_>) {
+    fn record_evictions(&mut self, observation: &Observation<'_>) {
         let is_new_process = observation.evicted_keys < self.evicted_keys;
         if observation.evicted_keys > self.evicted_keys
             || is_new_process && observation.evicted_keys > 0
@@ -398,11 +400,11 @@ impl NodeRecord {
         self.evicted_keys = observation.evicted_keys;
     }
 
-    fn handle_client(&mut self, observation: &Observation<'_>, old: Option<&Self>) {
+    fn record_client(&mut self, observation: &Observation<'_>, old: Option<&Self>) {
         self.resolve_unseen_nodes(observation);
-        if observation.announces() {
-            self.handle_announcement(observation);
-            self.handle_retention(observation);
+        if observation.should_announce() {
+            self.record_announced_ttl(observation);
+            self.record_retention(observation);
             self.record_membership(observation);
             self.update_peers(observation, old);
         } else {
@@ -410,9 +412,9 @@ impl NodeRecord {
         }
     }
 
-    fn handle_announcement(&mut self, observation: &Observation<'_>) {
+    fn record_announced_ttl(&mut self, observation: &Observation<'_>) {
         let now = observation.now;
-        let first = now.saturating_sub(micros(observation.client_age));
+        let first = now.saturating_sub(saturating_micros(observation.client_age));
         let times = self
             .announced_ttls
             .entry(observation.max_ttl.as_millis())
@@ -420,20 +422,22 @@ impl NodeRecord {
         // A client that has been running since before the recorded first announcement may have held
         // leases of this length on other nodes, so move that time back. Differences within the
         // tolerance arise between the observations of a single client, and are not written.
-        if first + micros(FIRST_ANNOUNCEMENT_TOLERANCE) < times.first {
+        if first + saturating_micros(FIRST_ANNOUNCEMENT_TOLERANCE) < times.first {
             times.first = first;
         }
         if is_refresh_due(times.last, observation) {
             times.last = now;
         }
         self.expire_announced_ttls(now);
-        evict_lowest_ranked(&mut self.announced_ttls, ANNOUNCED_MAX, |length, _| *length);
+        evict_lowest_ranked(&mut self.announced_ttls, ANNOUNCED_TTLS_MAX, |length, _| {
+            *length
+        });
     }
 
     /// Updates the retention time for fencing tokens. The longest announced time is kept for as
     /// long as the client that announced it may still be running.
-    fn handle_retention(&mut self, observation: &Observation<'_>) {
-        let kept = micros(self.lease_horizon());
+    fn record_retention(&mut self, observation: &Observation<'_>) {
+        let kept = saturating_micros(self.membership_in_use_period());
         let is_kept = self.retention.is_some_and(|(longest, last)| {
             let is_there = observation.now.saturating_sub(last) <= kept;
             let is_fresh = longest == observation.retention && !is_refresh_due(last, observation);
@@ -447,8 +451,9 @@ impl NodeRecord {
     /// Removes each lease length whose last announcement is so old that all such leases have
     /// expired.
     fn expire_announced_ttls(&mut self, now: u64) {
-        self.announced_ttls
-            .retain(|ttl, told| now - told.last <= micros(lease_horizon(Ttl::from_millis(*ttl))));
+        self.announced_ttls.retain(|ttl, told| {
+            now - told.last <= saturating_micros(membership_in_use_period(Ttl::from_millis(*ttl)))
+        });
     }
 
     /// Updates the peers' record versions and clock offsets, but only if this record changes anyway
@@ -482,7 +487,9 @@ impl NodeRecord {
             let is_ours = observation.peers.iter().any(|(ours, _)| ours == id);
             (is_ours, met.first_announced)
         });
-        evict_lowest_ranked(&mut self.clock_offsets, CLOCKS_MAX, |_, clock| clock.at);
+        evict_lowest_ranked(&mut self.clock_offsets, CLOCK_OFFSETS_MAX, |_, clock| {
+            clock.at
+        });
     }
 }
 
@@ -504,7 +511,7 @@ pub(super) fn evict_lowest_ranked<K: Clone + Ord, V, R: Ord>(
 /// Whether the stored timestamp `last` is old enough to be refreshed. Not every observation writes,
 /// because each write costs one disk sync on a node with `appendfsync always`.
 pub(super) fn is_refresh_due(last: u64, observation: &Observation<'_>) -> bool {
-    observation.now - last >= micros(observation_interval(observation.max_ttl) / 2)
+    observation.now - last >= saturating_micros(observation_interval(observation.max_ttl) / 2)
 }
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ impl Drift {
 
     /// Returns the TTL to request so that a grant is guaranteed to last for `validity`. This is the
     /// inverse of [`validity`](Self::validity), rounded up.
-    pub(crate) fn ttl_for(self, validity: Duration) -> Ttl {
+    pub(crate) fn ttl_for_validity(self, validity: Duration) -> Ttl {
         let millisecond = Duration::from_millis(1);
         Ttl::from_duration((validity + self.floor).div_f64(1.0 - self.factor) + millisecond)
     }

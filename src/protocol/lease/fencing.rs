@@ -16,13 +16,13 @@ pub(crate) const TOKEN_MAX: u64 = 1 << 52;
 
 /// The effect on a node's score of the fencing token t that was sent with an acquire request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Raise {
+pub(crate) enum RaiseOutcome {
     /// The score was lower, and is now t.
     Raised,
     /// The score was already t or higher.
     Stale,
     /// No token was sent.
-    Off,
+    NoToken,
 }
 
 /// The error for a stored score so high that no valid fencing token can exceed it.
@@ -38,7 +38,7 @@ pub(crate) fn propose_token(wall_micros: u64, seen: u64) -> Result<u64, ScoreToo
 
 /// Returns a fencing token above `scores`, which were read from a quorum of the granting nodes.
 /// `margin` is added to the token; a caller passes one after losing a round to a faster attempt.
-pub(crate) fn next_token(
+pub(crate) fn token_above_scores(
     scores: &[f64],
     wall_micros: u64,
     margin: u64,

@@ -23,7 +23,7 @@ const GRID_DIVISOR: u32 = 8;
 /// The renewal state of one lease.
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(PartialEq, Eq, Hash))]
-pub(crate) struct Renewal {
+pub(crate) struct RenewalState {
     ttl: Ttl,
     cycle: Cycle,
     /// When the current cycle began. Replies to earlier commands do not count towards this cycle.
@@ -46,12 +46,12 @@ enum Cycle {
     IdleUntil(Moment),
 }
 
-impl Renewal {
+impl RenewalState {
     /// Creates the renewal state for a lease of `ttl` that counts from `acquired`. `spread`, from 0
     /// to 1, places the first renewal within the second half of the first period, so that leases
     /// that are acquired together are not renewed together.
     pub(crate) fn new(ttl: Ttl, acquired: Moment, spread: f64) -> Self {
-        let half = period(ttl) / 2;
+        let half = renewal_period(ttl) / 2;
         let mut this = Self {
             ttl,
             cycle: Cycle::Renewing,
@@ -126,7 +126,7 @@ impl Renewal {
         }
         match (self.cycle, vote) {
             (Cycle::Renewing, _) if quorum.is_met_by(self.renewed) => {
-                self.schedule_next_cycle(self.cycle_start + period(self.ttl));
+                self.schedule_next_cycle(self.cycle_start + renewal_period(self.ttl));
                 self.denied
             }
             (Cycle::IdleUntil(_), Vote::Denied) => [node].into_iter().collect(),
@@ -153,11 +153,11 @@ impl Renewal {
             Cycle::IdleUntil(until) => until,
             Cycle::Renewing => self.cycle_start,
         };
-        due + period(self.ttl) / 2 < now
+        due + renewal_period(self.ttl) / 2 < now
     }
 
     fn schedule_next_cycle(&mut self, until: Moment) {
-        let grid = (period(self.ttl) / GRID_DIVISOR).min(GRID_MAX);
+        let grid = (renewal_period(self.ttl) / GRID_DIVISOR).min(GRID_MAX);
         // Keep cycles at least one grid step apart, so that a lease is not due again right after
         // its renewal.
         self.cycle = Cycle::IdleUntil(until.align_down(grid).max(self.cycle_start + grid));
@@ -167,19 +167,19 @@ impl Renewal {
 /// Returns the time between two renewals. The period is capped, however long the TTL is, so that a
 /// connected holder restores its key on a node that has lost its data before that node's quarantine
 /// ends.
-fn period(ttl: Ttl) -> Duration {
+fn renewal_period(ttl: Ttl) -> Duration {
     ttl.as_duration().min(ANNOUNCED_TTL_MAX) / PERIOD_DIVISOR
 }
 
 /// Maps a lease number to a fraction from 0 to 1 that staggers the lease's first renewal. Multiples
 /// of the golden ratio modulo 1 are evenly distributed for any number of leases.
 pub(crate) fn stagger_fraction(number: u64) -> f64 {
-    const GOLDEN: u64 = 0x9E37_79B9_7F4A_7C15;
+    const GOLDEN_RATIO: u64 = 0x9E37_79B9_7F4A_7C15;
     #[expect(
         clippy::cast_precision_loss,
         reason = "a spread needs no more than 53 bits"
     )]
-    let parts = number.wrapping_mul(GOLDEN) as f64;
+    let parts = number.wrapping_mul(GOLDEN_RATIO) as f64;
     parts / 2_f64.powi(64)
 }
 

@@ -19,10 +19,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::{
-    ANNOUNCED_TTL_MAX, ClockJumps, Drift, NodeSet, Quorum, Raise, Renewal, Round, RoundFailure,
-    ScoreTooHigh, Vote, next_token,
+    ANNOUNCED_TTL_MAX, ClockJumps, Drift, NodeSet, Quorum, RaiseOutcome, RenewalState, Round,
+    RoundFailure, ScoreTooHigh, Vote, token_above_scores,
 };
-use crate::types::{Epoch, Moment, NodeId, Ttl, micros};
+use crate::types::{Epoch, Moment, NodeId, Ttl, saturating_micros};
 
 /// The protocol state of one lease, or of an attempt to acquire one.
 #[derive(Clone, Debug)]
@@ -39,13 +39,13 @@ pub(crate) struct LeaseState {
     /// The start of the attempt, sampled before its first command was queued.
     sent_at: Moment,
     nodes: Box<[NodeLease]>,
-    fence: Fence,
+    fence: FenceProposal,
     /// The nodes that raised their score to our fencing token when they granted the lock.
     raised: NodeSet,
     /// A random amount added to the next fencing token, after a try to raise the scores has failed.
-    margin: u64,
+    fence_margin: u64,
     /// The renewal state; `None` if the lease is not renewed automatically.
-    renewal: Option<Renewal>,
+    renewal: Option<RenewalState>,
     /// When the lock was won.
     held_since: Moment,
     /// When the lease reaches `max_hold` and ends.
@@ -61,7 +61,7 @@ pub(crate) struct LeaseTerms {
 
 /// The fencing token, if any, that is sent with the acquire request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Fence {
+pub(crate) enum FenceProposal {
     Off,
     Token(u64),
     /// A leader's term. The term is also part of the key's value, so the attempt cannot switch to a
@@ -124,7 +124,7 @@ pub(crate) enum EndReason {
 struct NodeLease {
     /// The status of the command that sets our keys on this node. `None` if there is nothing to
     /// release: no such command was ever queued, or the node denied it.
-    set: Option<SetStatus>,
+    set_status: Option<SetStatus>,
     vote: VoteState,
 }
 
@@ -153,7 +153,7 @@ enum VoteState {
     Granted(Grant),
     /// The node has lost our keys, but its quarantine outlasts this earlier grant, so the grant
     /// still counts.
-    Forgotten(Grant),
+    LostInQuarantine(Grant),
     /// The node does not have our keys, according to its reply to a command that was queued after
     /// this time.
     Denied(Moment),
@@ -177,11 +177,11 @@ impl LeaseState {
         drift: Drift,
         jumps: Arc<ClockJumps>,
         terms: LeaseTerms,
-        fence: Fence,
+        fence: FenceProposal,
         now: Moment,
     ) -> Self {
         let not_asked = NodeLease {
-            set: None,
+            set_status: None,
             vote: VoteState::Pending,
         };
         Self {
@@ -192,10 +192,10 @@ impl LeaseState {
             longest_ttl: terms.ttl,
             stage: Stage::Acquiring,
             sent_at: now,
-            nodes: vec![not_asked; quorum.nodes()].into(),
+            nodes: vec![not_asked; quorum.node_count()].into(),
             fence,
             raised: NodeSet::EMPTY,
-            margin: 0,
+            fence_margin: 0,
             renewal: None,
             held_since: now,
             hold_until: Moment::NEVER,
@@ -214,7 +214,7 @@ impl LeaseState {
 
     /// Records that a command that sets our keys was queued for `node`, on connection `epoch`.
     pub(crate) fn handle_queued(&mut self, node: NodeId, epoch: Epoch) {
-        let set = &mut self.nodes[node.0].set;
+        let set = &mut self.nodes[node.0].set_status;
         *set = Some(match *set {
             Some(SetStatus::Unanswered(earlier)) if earlier != epoch => SetStatus::Stray,
             Some(SetStatus::Stray) => SetStatus::Stray,
@@ -226,16 +226,22 @@ impl LeaseState {
 
     /// Records that the acquire request for `node` was withdrawn before it was sent.
     pub(crate) fn handle_withdrawn(&mut self, node: NodeId) {
-        let set = &mut self.nodes[node.0].set;
+        let set = &mut self.nodes[node.0].set_status;
         set.take_if(|set| matches!(set, SetStatus::Unanswered(_)));
     }
 
     /// Handles the reply of `node` to the acquire request, however late it arrives. After a clock
     /// jump on the node, a grant counts only once every lease whose keys expired early has ended.
-    pub(crate) fn handle_acquired(&mut self, node: NodeId, vote: Vote, raise: Raise, now: Moment) {
+    pub(crate) fn handle_acquire_reply(
+        &mut self,
+        node: NodeId,
+        vote: Vote,
+        raise: RaiseOutcome,
+        now: Moment,
+    ) {
         match vote {
-            Vote::Granted => self.nodes[node.0].set = Some(SetStatus::Answered),
-            Vote::Denied => self.nodes[node.0].set = None,
+            Vote::Granted => self.nodes[node.0].set_status = Some(SetStatus::Answered),
+            Vote::Denied => self.nodes[node.0].set_status = None,
             Vote::Unknown => {}
         }
         // Ignore the vote of a node in quarantine: if it has lost locks, it may also have lost
@@ -244,30 +250,30 @@ impl LeaseState {
             return;
         }
         match vote {
-            Vote::Granted => self.count_acquired(node, raise, now),
+            Vote::Granted => self.count_acquire_grant(node, raise, now),
             Vote::Denied => self.nodes[node.0].vote = VoteState::Denied(self.sent_at),
             Vote::Unknown => self.handle_no_vote(node),
         }
     }
 
-    fn count_acquired(&mut self, node: NodeId, raise: Raise, now: Moment) {
+    fn count_acquire_grant(&mut self, node: NodeId, raise: RaiseOutcome, now: Moment) {
         self.end_if_lost(now);
         let delay = self.clock_jumps.grant_delay(node, now);
         let from = delay.map_or(self.sent_at, |delay| delay.counts_from);
         self.count_grant(node, self.sent_at, from, self.terms.ttl);
-        if self.stage == Stage::Acquiring && raise == Raise::Raised {
+        if self.stage == Stage::Acquiring && raise == RaiseOutcome::Raised {
             self.raised.insert(node);
         }
     }
 
     /// Returns the current tally of the nodes' votes.
-    pub(crate) fn round(&self) -> Round {
+    pub(crate) fn vote_tally(&self) -> Round {
         let mut round = Round::new(self.quorum);
         for (i, node) in self.nodes.iter().enumerate() {
             let vote = match node.vote {
                 VoteState::Pending => continue,
                 VoteState::Granted(_) => Vote::Granted,
-                VoteState::Denied(_) | VoteState::Forgotten(_) => Vote::Denied,
+                VoteState::Denied(_) | VoteState::LostInQuarantine(_) => Vote::Denied,
                 VoteState::Unknown => Vote::Unknown,
             };
             round.handle_vote(NodeId(i), vote);
@@ -282,12 +288,14 @@ impl LeaseState {
             return AttemptStep::Wait(begins);
         }
         match self.fence {
-            Fence::Token(_) if !self.is_fenced() => {
+            FenceProposal::Token(_) if !self.quorum_accepted_fence() => {
                 self.stage = Stage::Raising { began: now };
-                return AttemptStep::Raise(self.round().granted);
+                return AttemptStep::Raise(self.vote_tally().granted);
             }
-            Fence::Term(_) if !self.is_fenced() => return AttemptStep::RetryWithNewTerm,
-            Fence::Off | Fence::Token(_) | Fence::Term(_) => {}
+            FenceProposal::Term(_) if !self.quorum_accepted_fence() => {
+                return AttemptStep::RetryWithNewTerm;
+            }
+            FenceProposal::Off | FenceProposal::Token(_) | FenceProposal::Term(_) => {}
         }
         // Checked last, so that `min_validity` remains however long the earlier steps took.
         if self.time_budget(now).is_zero() {
@@ -302,19 +310,19 @@ impl LeaseState {
     /// Whether a quorum of the granting nodes has raised its scores to our fencing token. A node
     /// whose score was already equal or higher does not count, because another attempt may own that
     /// token.
-    fn is_fenced(&self) -> bool {
+    fn quorum_accepted_fence(&self) -> bool {
         self.stage == Stage::Raised || self.quorum.is_met_by(self.raised)
     }
 
     /// Chooses a new fencing token from `scores`, the scores of a quorum of the granting nodes. The
     /// returned token is above all scores, and not below our wall clock.
-    pub(crate) fn handle_scores(
+    pub(crate) fn choose_fence_above_scores(
         &mut self,
         scores: &[f64],
         wall_micros: u64,
     ) -> Result<u64, ScoreTooHigh> {
-        let token = next_token(scores, wall_micros, self.margin)?;
-        self.fence = Fence::Token(token);
+        let token = token_above_scores(scores, wall_micros, self.fence_margin)?;
+        self.fence = FenceProposal::Token(token);
         Ok(token)
     }
 
@@ -336,7 +344,7 @@ impl LeaseState {
         // try, which keeps the tokens close to the wall clock.
         if let Stage::Raising { began } = self.stage {
             let took = began.until(now).max(Duration::from_millis(1));
-            self.margin = random % micros(took).saturating_mul(4);
+            self.fence_margin = random % saturating_micros(took).saturating_mul(4);
         }
         why == RoundFailure::Contended && !self.time_budget(now).is_zero()
     }
@@ -358,7 +366,7 @@ impl LeaseState {
     /// its duration.
     pub(crate) fn start_holding(
         &mut self,
-        renewal: Option<Renewal>,
+        renewal: Option<RenewalState>,
         max_hold: Option<Duration>,
         now: Moment,
     ) {
@@ -383,7 +391,7 @@ impl LeaseState {
         let renewal = self
             .renewal
             .as_ref()
-            .map_or(Moment::NEVER, Renewal::next_check);
+            .map_or(Moment::NEVER, RenewalState::next_check);
         self.deadline(now).unwrap_or(now).min(renewal)
     }
 
@@ -399,11 +407,11 @@ impl LeaseState {
     /// Caps `ttl` at the time that `max_hold` still allows, so that the keys expire with the lease
     /// even if this process hangs.
     pub(crate) fn cap_ttl(&self, ttl: Ttl, now: Moment) -> Ttl {
-        ttl.min(self.drift.ttl_for(now.until(self.hold_until)))
+        ttl.min(self.drift.ttl_for_validity(now.until(self.hold_until)))
     }
 
     /// Returns the subset of the `live` nodes to which the caller sends a renewal now.
-    pub(crate) fn renew(&mut self, live: NodeSet, now: Moment) -> NodeSet {
+    pub(crate) fn nodes_to_renew(&mut self, live: NodeSet, now: Moment) -> NodeSet {
         match &mut self.renewal {
             Some(renewal) => renewal.nodes_to_renew(live, now),
             None => NodeSet::EMPTY,
@@ -412,7 +420,7 @@ impl LeaseState {
 
     /// Returns the subset of the `live` nodes to which the watchdog sends a renewal now. See
     /// [`RenewalState::nodes_to_renew_on_takeover`].
-    pub(crate) fn renew_on_takeover(&mut self, live: NodeSet, now: Moment) -> NodeSet {
+    pub(crate) fn nodes_to_renew_on_takeover(&mut self, live: NodeSet, now: Moment) -> NodeSet {
         match &mut self.renewal {
             Some(renewal) => renewal.nodes_to_renew_on_takeover(live, now),
             None => NodeSet::EMPTY,
@@ -437,7 +445,7 @@ impl LeaseState {
 
     /// Returns whether our keys may be restored on `node`, and if so, records the command as
     /// queued. A lease that has ended is never restored.
-    pub(crate) fn restore(&mut self, node: NodeId, epoch: Epoch, now: Moment) -> bool {
+    pub(crate) fn try_begin_restore(&mut self, node: NodeId, epoch: Epoch, now: Moment) -> bool {
         let is_ours = self.deadline(now).is_some();
         if is_ours {
             self.handle_queued(node, epoch);
@@ -461,7 +469,7 @@ impl LeaseState {
             Vote::Denied => {}
             Vote::Unknown => return,
         }
-        let set = &mut self.nodes[node.0].set;
+        let set = &mut self.nodes[node.0].set_status;
         if *set != Some(SetStatus::Stray) {
             *set = Some(SetStatus::Answered);
         }
@@ -469,7 +477,7 @@ impl LeaseState {
 
     /// Records that all nodes are about to get an extension to `ttl`. Returns the current deadline;
     /// `None` if the lease has ended.
-    pub(crate) fn extend(&mut self, ttl: Ttl, now: Moment) -> Option<Moment> {
+    pub(crate) fn begin_extension(&mut self, ttl: Ttl, now: Moment) -> Option<Moment> {
         self.longest_ttl = self.longest_ttl.max(ttl);
         self.deadline(now)
     }
@@ -486,7 +494,7 @@ impl LeaseState {
             && grant.sent_at < lost_at
         {
             let longest = self.drift.validity(Ttl::from_duration(ANNOUNCED_TTL_MAX));
-            *holding = VoteState::Forgotten(Grant {
+            *holding = VoteState::LostInQuarantine(Grant {
                 until: grant.until.min(grant.sent_at + longest),
                 ..grant
             });
@@ -509,7 +517,7 @@ impl LeaseState {
             Vote::Granted => self.count_grant(node, sent_at, sent_at, ttl),
             Vote::Denied => {
                 let holding = &mut self.nodes[node.0].vote;
-                if !matches!(holding, VoteState::Forgotten(_)) {
+                if !matches!(holding, VoteState::LostInQuarantine(_)) {
                     *holding = VoteState::Denied(sent_at);
                 }
             }
@@ -524,15 +532,15 @@ impl LeaseState {
     /// new deadline.
     fn end_if_lost(&mut self, now: Moment) {
         if self.stage == Stage::Held && self.deadline(now).is_none() {
-            self.stage = Stage::Lost(self.why_lost(now));
+            self.stage = Stage::Lost(self.loss_reason(now));
         }
     }
 
-    fn why_lost(&self, now: Moment) -> EndReason {
+    fn loss_reason(&self, now: Moment) -> EndReason {
         // If this process was paused, the lease may have expired before it reached `max_hold`.
         if self.hold_until <= now && Some(self.hold_until) <= self.quorum_deadline(now) {
             EndReason::MaxHold
-        } else if self.quorum.is_met_by(self.round().granted) {
+        } else if self.quorum.is_met_by(self.vote_tally().granted) {
             EndReason::Expired
         } else {
             EndReason::Denied
@@ -567,15 +575,15 @@ impl LeaseState {
     /// Every node that may have our keys needs a release, which excludes only nodes that denied the
     /// request or never got it. Nodes whose reply was lost are included, as the Redlock
     /// specification requires.
-    pub(crate) fn release(&mut self, node: NodeId) -> Option<SetStatus> {
+    pub(crate) fn take_needed_release(&mut self, node: NodeId) -> Option<SetStatus> {
         self.stage = Stage::Over;
-        self.nodes[node.0].set.take()
+        self.nodes[node.0].set_status.take()
     }
 
     // Accessors
 
     /// Whether the attempt is still in progress.
-    pub(crate) fn is_attempt(&self) -> bool {
+    pub(crate) fn is_attempt_in_progress(&self) -> bool {
         matches!(
             self.stage,
             Stage::Acquiring | Stage::Raising { .. } | Stage::Raised
@@ -589,14 +597,14 @@ impl LeaseState {
 
     /// Whether the lease is over and `node` needs no further [release](Self::take_needed_release).
     pub(crate) fn is_released(&self, node: NodeId) -> bool {
-        self.stage == Stage::Over && self.nodes[node.0].set.is_none()
+        self.stage == Stage::Over && self.nodes[node.0].set_status.is_none()
     }
 
     /// The fencing token; `None` without fencing.
     pub(crate) fn fence(&self) -> Option<u64> {
         match self.fence {
-            Fence::Off => None,
-            Fence::Token(token) | Fence::Term(token) => Some(token),
+            FenceProposal::Off => None,
+            FenceProposal::Token(token) | FenceProposal::Term(token) => Some(token),
         }
     }
 
@@ -637,9 +645,9 @@ impl LeaseState {
     /// Returns the last known state of our keys on `node`, as a vote. An expired grant is unknown.
     pub(crate) fn last_vote(&self, node: NodeId, now: Moment) -> Vote {
         match self.nodes[node.0].vote {
-            VoteState::Granted(grant) if now < self.ends_at(node, grant) => Vote::Granted,
+            VoteState::Granted(grant) if now < self.grant_deadline(node, grant) => Vote::Granted,
             VoteState::Pending | VoteState::Unknown | VoteState::Granted(_) => Vote::Unknown,
-            VoteState::Forgotten(_) | VoteState::Denied(_) => Vote::Denied,
+            VoteState::LostInQuarantine(_) | VoteState::Denied(_) => Vote::Denied,
         }
     }
 
@@ -648,7 +656,7 @@ impl LeaseState {
     /// Records a grant by `node` that counts from `from`. Replies may be handled out of order, so
     /// this never shortens the node's deadline, and never overrides the denial of a later command.
     fn count_grant(&mut self, node: NodeId, sent_at: Moment, from: Moment, ttl: Ttl) {
-        let known = self.grant(node);
+        let known = self.grant_of(node);
         let grant = Grant {
             sent_at,
             // Renewing a grant that does not count yet must not make it count earlier.
@@ -658,7 +666,7 @@ impl LeaseState {
         };
         let is_news = match (self.nodes[node.0].vote, known) {
             (VoteState::Denied(later), _) => later <= sent_at,
-            (_, Some(known)) => self.ends_at(node, known) < self.ends_at(node, grant),
+            (_, Some(known)) => self.grant_deadline(node, known) < self.grant_deadline(node, grant),
             (_, None) => true,
         };
         if is_news {
@@ -668,16 +676,16 @@ impl LeaseState {
 
     /// Returns the grant of `node`. Includes a grant that the node has lost, while its quarantine
     /// keeps other clients from getting its vote.
-    fn grant(&self, node: NodeId) -> Option<Grant> {
+    fn grant_of(&self, node: NodeId) -> Option<Grant> {
         match self.nodes[node.0].vote {
-            VoteState::Granted(grant) | VoteState::Forgotten(grant) => Some(grant),
+            VoteState::Granted(grant) | VoteState::LostInQuarantine(grant) => Some(grant),
             VoteState::Pending | VoteState::Unknown | VoteState::Denied(_) => None,
         }
     }
 
     /// Returns until when `grant` is guaranteed to last, allowing for the node's clock jumps since
     /// the request was sent.
-    fn ends_at(&self, node: NodeId, grant: Grant) -> Moment {
+    fn grant_deadline(&self, node: NodeId, grant: Grant) -> Moment {
         grant
             .until
             .saturating_sub(self.clock_jumps.max_jump_since(node, grant.sent_at))
@@ -688,7 +696,7 @@ impl LeaseState {
     fn delayed_start(&self, now: Moment) -> Option<Moment> {
         let Reverse(from) = self
             .quorum
-            .highest_reached_by_quorum(|node| Some(Reverse(self.grant(node)?.from)))?;
+            .highest_reached_by_quorum(|node| Some(Reverse(self.grant_of(node)?.from)))?;
         Some(from).filter(|from| now < *from)
     }
 
@@ -697,8 +705,8 @@ impl LeaseState {
     /// applies. `None` if too few nodes have a grant that counts at `now`.
     fn quorum_deadline(&self, now: Moment) -> Option<Moment> {
         self.quorum.highest_reached_by_quorum(|node| {
-            let grant = self.grant(node).filter(|grant| grant.from <= now)?;
-            Some(self.ends_at(node, grant))
+            let grant = self.grant_of(node).filter(|grant| grant.from <= now)?;
+            Some(self.grant_deadline(node, grant))
         })
     }
 }

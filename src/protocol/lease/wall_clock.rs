@@ -4,9 +4,9 @@
 //! The clock has two uses, each with its own rule:
 //!
 //! - *Proposing* a fencing token from a wrong clock uses up token numbers, but refusing to propose
-//!   fails the lock. [`skew`] therefore rejects only a clock that is certainly far off.
+//!   fails the lock. [`skew_from_median`] therefore rejects only a clock that is certainly far off.
 //! - *Removing* old scores by a wrong clock lets the next holder get a lower token, whereas keeping
-//!   a score only costs 100 bytes for a while. [`is_confirmed`] therefore accepts only a clock that
+//!   a score only costs 100 bytes for a while. [`is_confirmed_by_quorum`] therefore accepts only a clock that
 //!   is certainly right.
 
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::types::NodeId;
 ///
 /// An unknown clock counts as equal to ours. Otherwise a minority of wrong clocks could be the
 /// majority of the known clocks, and would turn a temporary outage into a permanent error.
-pub(crate) fn skew(quorum: Quorum, clocks: &[(NodeId, u64)], ours: u64) -> Duration {
+pub(crate) fn skew_from_median(quorum: Quorum, clocks: &[(NodeId, u64)], ours: u64) -> Duration {
     let of_lists = quorum.lists().map(|list| {
         let known = clocks
             .iter()
@@ -41,7 +41,7 @@ pub(crate) fn skew(quorum: Quorum, clocks: &[(NodeId, u64)], ours: u64) -> Durat
 /// If so, the median over all nodes of a voter set is within `max` as well, whatever the unknown
 /// clocks say. The median of the known clocks would not be enough: with one right and one wrong
 /// clock, both are in the middle.
-pub(crate) fn is_confirmed(
+pub(crate) fn is_confirmed_by_quorum(
     quorum: Quorum,
     clocks: impl IntoIterator<Item = (NodeId, u64)>,
     ours: u64,

@@ -93,27 +93,27 @@ impl Quorum {
         })
     }
 
-    pub(crate) fn nodes(self) -> usize {
-        self.all().len()
+    pub(crate) fn node_count(self) -> usize {
+        self.all_nodes().len()
     }
 
     /// The union of the current and the next node list.
-    pub(crate) fn all(self) -> NodeSet {
+    pub(crate) fn all_nodes(self) -> NodeSet {
         self.next.map_or(self.present.nodes, |next| {
             self.present.nodes.union(next.nodes)
         })
     }
 
     /// Whether a next list is configured that equals the current list, with the same quorum size.
-    pub(crate) fn next_equals_present(self) -> bool {
+    pub(crate) fn next_equals_current(self) -> bool {
         self.next == Some(self.present)
     }
 
-    pub(crate) fn present(self) -> ListQuorum {
+    pub(crate) fn current_list(self) -> ListQuorum {
         self.present
     }
 
-    pub(crate) fn next(self) -> Option<ListQuorum> {
+    pub(crate) fn next_list(self) -> Option<ListQuorum> {
         self.next
     }
 
@@ -129,7 +129,7 @@ impl Quorum {
 
     /// Whether a quorum remains if `nodes` are excluded.
     pub(crate) fn is_met_without(self, nodes: NodeSet) -> bool {
-        self.is_met_by(self.all().without(nodes))
+        self.is_met_by(self.all_nodes().without(nodes))
     }
 
     /// Returns the highest value that a quorum of nodes reaches or exceeds, or `None` if the nodes
@@ -146,7 +146,7 @@ impl Quorum {
     }
 
     /// The size of the smallest set of nodes that is a quorum.
-    pub(crate) fn needed(self) -> usize {
+    pub(crate) fn smallest_quorum_size(self) -> usize {
         let Some(next) = self.next else {
             return self.present.needed;
         };

@@ -51,10 +51,10 @@ impl Round {
     pub(crate) fn new(quorum: Quorum) -> Self {
         Self {
             quorum,
-            asked: quorum.all(),
+            asked: quorum.all_nodes(),
             granted: NodeSet::EMPTY,
             denied: NodeSet::EMPTY,
-            outstanding: quorum.all(),
+            outstanding: quorum.all_nodes(),
         }
     }
 

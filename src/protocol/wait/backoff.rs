@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::types::nanos;
+use crate::types::saturating_nanos;
 
 /// The longest [poll interval](super::polling) of the first client in line.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -18,10 +18,10 @@ pub struct Retry {
     pub(crate) strategy: Strategy,
     /// The initial limit of the backoff pause. Used by the exponential strategy, and by FIFO during
     /// outages.
-    pub(crate) first: Duration,
+    pub(crate) initial_backoff: Duration,
     pub(crate) longest: Duration,
     /// The minimum poll interval of a waiter that can be notified. Only tests change it.
-    pub(crate) look_again: Duration,
+    pub(crate) poll_interval_min: Duration,
     /// The total number of attempts under the fixed strategy.
     pub(crate) attempts: u32,
     pub(crate) delay: Duration,
@@ -36,9 +36,9 @@ pub(crate) enum Strategy {
 
 /// The decision after a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pause {
+pub(crate) enum RetryDecision {
     /// Try again after this time.
-    For(Duration),
+    RetryAfter(Duration),
     /// Give up, because the strategy has no attempts left.
     GiveUp,
 }
@@ -66,23 +66,23 @@ impl Retry {
     pub const fn fifo() -> Self {
         Self {
             strategy: Strategy::Fifo,
-            first: Duration::from_millis(5),
+            initial_backoff: Duration::from_millis(5),
             longest: Duration::from_millis(200),
-            look_again: POLL_INTERVAL,
+            poll_interval_min: POLL_INTERVAL,
             attempts: 5,
             delay: Duration::from_millis(200),
         }
     }
 
     /// Like [`fifo`](Self::fifo), but a waiter that is not notified sleeps for at least half of
-    /// `look_again`. Intended for tests of notifications, which must distinguish a missed
+    /// `poll_interval_min`. Intended for tests of notifications, which must distinguish a missed
     /// notification from a briefly paused machine.
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     #[must_use]
     pub const fn fifo_looking_again_after(look_again: Duration) -> Self {
         Self {
-            look_again,
+            poll_interval_min: look_again,
             ..Self::fifo()
         }
     }
@@ -115,7 +115,7 @@ impl Retry {
     pub const fn exponential(first: Duration, longest: Duration) -> Self {
         Self {
             strategy: Strategy::Exponential,
-            first,
+            initial_backoff: first,
             longest,
             ..Self::fifo()
         }
@@ -123,15 +123,18 @@ impl Retry {
 
     /// Returns the pause after attempt number `attempt` has failed, counting from 1. `random` must
     /// be uniformly distributed over all of `u64`.
-    pub(crate) fn pause(self, attempt: u32, random: u64) -> Pause {
+    pub(crate) fn decide_retry(self, attempt: u32, random: u64) -> RetryDecision {
         match self.strategy {
-            Strategy::Fixed if attempt >= self.attempts => Pause::GiveUp,
-            Strategy::Fixed => Pause::For(self.delay),
+            Strategy::Fixed if attempt >= self.attempts => RetryDecision::GiveUp,
+            Strategy::Fixed => RetryDecision::RetryAfter(self.delay),
             // FIFO waiters are notified, so they rarely pause except during outages.
             Strategy::Fifo | Strategy::Exponential => {
                 let doublings = attempt.saturating_sub(1).min(31);
-                let limit = self.first.saturating_mul(1 << doublings).min(self.longest);
-                Pause::For(scale(limit, random))
+                let limit = self
+                    .initial_backoff
+                    .saturating_mul(1 << doublings)
+                    .min(self.longest);
+                RetryDecision::RetryAfter(random_duration_up_to(limit, random))
             }
         }
     }
@@ -145,8 +148,8 @@ impl Default for Retry {
 
 /// Returns a duration that is uniformly distributed between zero and `limit`. A limit of zero is
 /// valid, unlike in rslock, which panics on an empty range. `limit` is capped at 584 years.
-fn scale(limit: Duration, random: u64) -> Duration {
-    let share = (u128::from(nanos(limit)) * u128::from(random)) >> 64;
+fn random_duration_up_to(limit: Duration, random: u64) -> Duration {
+    let share = (u128::from(saturating_nanos(limit)) * u128::from(random)) >> 64;
     Duration::from_nanos(u64::try_from(share).unwrap_or(u64::MAX))
 }
 

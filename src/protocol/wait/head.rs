@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::{POLL_INTERVAL, Pause, Retry};
+use crate::protocol::{POLL_INTERVAL, Retry, RetryDecision};
 use crate::types::{Moment, NotifyTarget, QueueReply, Ticket};
 
 /// Extra wait after the holder's TTL has expired on the queue node, so that the keys on the other
@@ -19,7 +19,7 @@ const EXPIRY_JITTER: Duration = Duration::from_millis(8);
 
 /// The approximate limit on a waiter's sleep while nodes are in quarantine, because a quarantine
 /// may end early.
-const QUARANTINED_MAX: Duration = Duration::from_secs(1);
+const QUARANTINE_SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// How many clients at the front of the queue poll as soon as the holder's TTL expires. More than
 /// one, because the first may be gone, but not all, because there may be a thousand.
@@ -42,7 +42,7 @@ const HOLD_TIME_DIVISOR: u32 = 8;
 
 /// The next action of the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Plan {
+pub(super) enum HeadAction {
     /// Attempt the lock on all nodes.
     Attempt,
     /// Contact only the queue node: join its queue, and learn whether the lock is free.
@@ -66,7 +66,7 @@ enum WakeReason {
 #[derive(Clone, Debug)]
 pub(super) struct HeadState {
     /// The action after the sleep: attempt or register.
-    next: Plan,
+    next: HeadAction,
     /// When the head's sleep ends; `Moment::default()` if no sleep is set.
     sleeps_until: Moment,
     ticket: Option<Ticket>,
@@ -78,9 +78,9 @@ pub(super) struct HeadState {
     failures: u32,
     /// Our rank on the queue node at the last poll that found the lock held; `None` if there was no
     /// such poll since our last attempt.
-    ahead: Option<usize>,
+    rank: Option<usize>,
     /// When `ahead` last changed.
-    ahead_since: Moment,
+    rank_since: Moment,
     /// Whether the queue node has notified us that we are first in line since our last poll.
     is_told_first: bool,
 }
@@ -90,9 +90,9 @@ impl HeadState {
     /// and the head registers first: an attempt from outside the queue would fail or be unfair.
     pub(super) fn new(is_wanted: bool) -> Self {
         let next = if is_wanted {
-            Plan::Register(NotifyTarget::Next)
+            HeadAction::Register(NotifyTarget::Next)
         } else {
-            Plan::Attempt
+            HeadAction::Attempt
         };
         Self {
             next,
@@ -101,25 +101,25 @@ impl HeadState {
             is_notified: false,
             wake_reason: WakeReason::Nobody,
             failures: 0,
-            ahead: None,
-            ahead_since: Moment::default(),
+            rank: None,
+            rank_since: Moment::default(),
             is_told_first: false,
         }
     }
 
     /// Returns the next action. Has no side effects: the result changes only with an input or with
     /// `now`.
-    pub(super) fn plan(&self, now: Moment) -> Plan {
+    pub(super) fn next_action(&self, now: Moment) -> HeadAction {
         if self.is_notified {
-            Plan::Attempt
+            HeadAction::Attempt
         } else if now < self.sleeps_until {
-            Plan::Sleep(self.sleeps_until)
+            HeadAction::Sleep(self.sleeps_until)
         } else {
             self.next
         }
     }
 
-    fn set_next(&mut self, next: Plan, sleeps_until: Moment) {
+    fn set_next_action(&mut self, next: HeadAction, sleeps_until: Moment) {
         (self.next, self.sleeps_until) = (next, sleeps_until);
     }
 
@@ -135,13 +135,14 @@ impl HeadState {
 
     /// Whether an attempt is in progress, or is the next action.
     pub(super) fn is_attempting(&self) -> bool {
-        self.is_notified || (self.next == Plan::Attempt && self.sleeps_until == Moment::default())
+        self.is_notified
+            || (self.next == HeadAction::Attempt && self.sleeps_until == Moment::default())
     }
 
     /// Whether a registration is in progress, or is the next action.
     pub(super) fn is_registering(&self) -> bool {
         !self.is_notified
-            && matches!(self.next, Plan::Register(_))
+            && matches!(self.next, HeadAction::Register(_))
             && self.sleeps_until == Moment::default()
     }
 
@@ -152,7 +153,7 @@ impl HeadState {
 
     /// Whether the attempt was prompted by the queue node or by a release, which means that it is
     /// our turn.
-    pub(super) fn is_prompted(&self) -> bool {
+    pub(super) fn is_prompted_attempt(&self) -> bool {
         self.wake_reason != WakeReason::Nobody
     }
 
@@ -164,32 +165,32 @@ impl HeadState {
     /// Records the start of an attempt. The next action stays an attempt until the outcome is
     /// handled. So if the head is dropped midway, the next head repeats the attempt, and the
     /// notification is not wasted.
-    pub(super) fn handle_attempt(&mut self) {
+    pub(super) fn handle_attempt_started(&mut self) {
         if self.is_notified {
             self.wake_reason = WakeReason::Release;
         }
         self.is_notified = false;
-        self.ahead = None;
-        self.set_next(Plan::Attempt, Moment::default());
+        self.rank = None;
+        self.set_next_action(HeadAction::Attempt, Moment::default());
     }
 
     /// Handles an attempt that failed because others hold the lock. The head registers next.
     pub(super) fn handle_contended(&mut self) {
         self.failures = self.failures.saturating_add(1);
-        let notifies = if self.is_prompted() {
+        let notifies = if self.is_prompted_attempt() {
             NotifyTarget::Nobody
         } else {
             NotifyTarget::Next
         };
         self.wake_reason = WakeReason::Nobody;
-        self.set_next(Plan::Register(notifies), Moment::default());
+        self.set_next_action(HeadAction::Register(notifies), Moment::default());
     }
 
     /// Handles a notification for a slot that this client cannot use and has passed on. The head
     /// registers again.
-    pub(super) fn handle_passed_on(&mut self) {
+    pub(super) fn handle_slot_passed_on(&mut self) {
         self.is_notified = false;
-        self.set_next(Plan::Register(NotifyTarget::Next), Moment::default());
+        self.set_next_action(HeadAction::Register(NotifyTarget::Next), Moment::default());
     }
 
     /// Backs off after an attempt failed for lack of a quorum, or when no node can host the queue.
@@ -205,18 +206,18 @@ impl HeadState {
     ) {
         self.wake_reason = WakeReason::Nobody;
         self.failures = self.failures.saturating_add(1);
-        let quarantined = quarantined.min(QUARANTINED_MAX);
+        let quarantined = quarantined.min(QUARANTINE_SLEEP_MAX);
         let spread = quarantined + full_jitter(quarantined / 3, random);
-        let pause = pause(retry, self.failures, random).max(spread);
-        self.set_next(Plan::Attempt, now + pause);
+        let pause = backoff_pause(retry, self.failures, random).max(spread);
+        self.set_next_action(HeadAction::Attempt, now + pause);
     }
 
     /// Records the rank that the queue node reported: how many clients are ahead of us for a held
     /// lock.
     pub(super) fn handle_rank(&mut self, ahead: usize, now: Moment) {
-        if self.ahead != Some(ahead) {
-            self.ahead = Some(ahead);
-            self.ahead_since = now;
+        if self.rank != Some(ahead) {
+            self.rank = Some(ahead);
+            self.rank_since = now;
         }
     }
 
@@ -231,16 +232,16 @@ impl HeadState {
     }
 
     pub(super) fn is_behind_others(&self) -> bool {
-        self.ahead.is_some_and(|ahead| ahead > 0)
+        self.rank.is_some_and(|ahead| ahead > 0)
     }
 
     /// Returns the poll interval for a client that no node can notify.
     pub(super) fn unsubscribed_poll_interval(&self, now: Moment) -> Duration {
-        let Some(ahead) = self.ahead else {
+        let Some(ahead) = self.rank else {
             return UNSUBSCRIBED_POLL_STEP;
         };
         let by_place = UNSUBSCRIBED_POLL_STEP * u32::try_from(ahead + 1).unwrap_or(u32::MAX);
-        let by_time = self.ahead_since.until(now) / HOLD_TIME_DIVISOR;
+        let by_time = self.rank_since.until(now) / HOLD_TIME_DIVISOR;
         let longest = if ahead == 0 {
             UNSUBSCRIBED_FIRST_POLL_MAX
         } else {
@@ -268,13 +269,13 @@ impl HeadState {
         let wait = match reply {
             QueueReply::OurTurn => {
                 self.wake_reason = WakeReason::QueueNode;
-                return self.set_next(Plan::Attempt, Moment::default());
+                return self.set_next_action(HeadAction::Attempt, Moment::default());
             }
             QueueReply::Free => {
                 // Back off. Either another client was faster and will notify us, or only this node
                 // lacks the lock's key and would report it free again at once.
-                let pause = pause(Retry::fifo(), self.failures, random);
-                return self.set_next(Plan::Register(NotifyTarget::Next), now + pause);
+                let pause = backoff_pause(Retry::fifo(), self.failures, random);
+                return self.set_next_action(HeadAction::Register(NotifyTarget::Next), now + pause);
             }
             QueueReply::OtherNotified(wait) | QueueReply::HeldFor(wait) => {
                 delay_past_expiry(wait, random)
@@ -282,8 +283,8 @@ impl HeadState {
             QueueReply::HeldWithoutExpiry => Duration::MAX,
         };
         self.failures = 0;
-        let is_next = self.ahead == Some(0);
-        let is_near_front = self.ahead.is_some_and(|ahead| ahead < EXPIRY_POLLERS);
+        let is_next = self.rank == Some(0);
+        let is_near_front = self.rank.is_some_and(|ahead| ahead < EXPIRY_POLLERS);
         let is_exact = is_near_front || matches!(reply, QueueReply::OtherNotified(_));
         let sleep = if is_exact && wait <= interval {
             wait
@@ -292,36 +293,36 @@ impl HeadState {
         };
         // The first in line also attempts periodically, because the queue node alone may have a
         // stale key: a client that exited while that node was hung could not release its key there.
-        let next = if is_next && self.ahead_since.until(now) >= POLL_INTERVAL {
-            Plan::Attempt
+        let next = if is_next && self.rank_since.until(now) >= POLL_INTERVAL {
+            HeadAction::Attempt
         } else {
-            Plan::Register(NotifyTarget::Next)
+            HeadAction::Register(NotifyTarget::Next)
         };
-        self.set_next(next, now + sleep);
+        self.set_next_action(next, now + sleep);
     }
 
     /// Handles the loss of the queue node: the registration failed, the connection for
     /// notifications closed, or the queue has moved to another node.
-    pub(super) fn handle_queue_lost(&mut self, now: Moment, random: u64) {
+    pub(super) fn handle_queue_node_lost(&mut self, now: Moment, random: u64) {
         // Also check `ahead`: the first in line may plan an attempt next, but is still registered
         // on the lost node.
-        if matches!(self.next, Plan::Register(_)) || self.ahead.is_some() {
+        if matches!(self.next, HeadAction::Register(_)) || self.rank.is_some() {
             let sleeps_until = if self
-                .ahead
+                .rank
                 .is_some_and(|ahead| ahead >= IMMEDIATE_REGISTRATIONS)
             {
                 now + full_jitter(POLL_INTERVAL, random)
             } else {
                 Moment::default()
             };
-            self.set_next(Plan::Register(NotifyTarget::Next), sleeps_until);
+            self.set_next_action(HeadAction::Register(NotifyTarget::Next), sleeps_until);
         }
     }
 
     /// Handles a change of head: cancels the inherited sleep, so that the new head polls at once.
     pub(super) fn handle_new_head(&mut self) {
         if self.sleeps_until != Moment::default() {
-            self.set_next(Plan::Register(NotifyTarget::Next), Moment::default());
+            self.set_next_action(HeadAction::Register(NotifyTarget::Next), Moment::default());
         }
     }
 
@@ -342,17 +343,17 @@ fn delay_past_expiry(wait: Duration, random: u64) -> Duration {
     wait + EXPIRY_MARGIN + full_jitter(EXPIRY_JITTER, random)
 }
 
-fn pause(retry: Retry, attempt: u32, random: u64) -> Duration {
-    match retry.pause(attempt.max(1), random) {
-        Pause::For(pause) => pause,
+fn backoff_pause(retry: Retry, attempt: u32, random: u64) -> Duration {
+    match retry.decide_retry(attempt.max(1), random) {
+        RetryDecision::RetryAfter(pause) => pause,
         // The FIFO strategy never gives up.
-        Pause::GiveUp => POLL_INTERVAL,
+        RetryDecision::GiveUp => POLL_INTERVAL,
     }
 }
 
 /// Returns a random duration between zero and `whole`.
 fn full_jitter(whole: Duration, random: u64) -> Duration {
-    pause(Retry::exponential(whole, whole), 1, random)
+    backoff_pause(Retry::exponential(whole, whole), 1, random)
 }
 
 #[cfg(test)]

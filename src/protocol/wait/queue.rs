@@ -19,7 +19,7 @@ use crate::types::{Claim, Epoch, LockValue, Moment, NodeId, NotifyTarget};
 
 /// How many further waiters attempt after one has found a free semaphore permit. If more permits
 /// are free, they are found within a few round trips.
-const FOLLOWERS: usize = 2;
+const FOLLOWERS_PER_FREE_PERMIT: usize = 2;
 
 /// The local FIFO queue of waiters for one lock. `W` is the handle that wakes a waiter, and `E` the
 /// error of an attempt.
@@ -44,10 +44,10 @@ pub(super) struct WaitQueue<W, E> {
     /// queue starts without a turn, even if this process has just had one.
     turn_until: u64,
     /// Whether this client is first on the queue node, so that the next release is for our head.
-    is_next: bool,
+    is_first_in_line: bool,
     /// The number of hand-overs that were promised to local waiters, and whose releases are still
     /// being queued.
-    promised: usize,
+    promised_hand_overs: usize,
 }
 
 #[derive(Debug)]
@@ -110,8 +110,8 @@ impl<W: Clone, E> WaitQueue<W, E> {
             free_slot: None,
             is_held_by_readers: false,
             turn_until: 0,
-            is_next: false,
-            promised: 0,
+            is_first_in_line: false,
+            promised_hand_overs: 0,
         }
     }
 
@@ -140,7 +140,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
     }
 
     /// Records that a waiter's future was polled, and began a step that ends by `due`.
-    pub(super) fn handle_step(&mut self, number: u64, due: Moment) {
+    pub(super) fn handle_step_started(&mut self, number: u64, due: Moment) {
         if let Some(waiting) = self.waiters.get_mut(&number) {
             waiting.due = due;
             waiting.is_woken = false;
@@ -163,7 +163,11 @@ impl<W: Clone, E> WaitQueue<W, E> {
 
     /// Returns the head's progress; `None` if `checker` is the head itself. The first check after
     /// the head was woken records `now` as the time of that wake-up.
-    pub(super) fn check_head(&mut self, checker: u64, now: Moment) -> Option<HeadProgress> {
+    pub(super) fn check_head_progress(
+        &mut self,
+        checker: u64,
+        now: Moment,
+    ) -> Option<HeadProgress> {
         let (number, head) = self.waiters.range_mut(..checker).next()?;
         if head.is_woken {
             head.due = head.due.min(now);
@@ -176,7 +180,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
     }
 
     /// Returns the head's waker; `None` if the queue is empty.
-    pub(super) fn head(&self) -> Option<W> {
+    pub(super) fn head_waker(&self) -> Option<W> {
         self.wakers().next().cloned()
     }
 
@@ -185,7 +189,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
     }
 
     /// Removes a waiter. If it was the head, the next waiter becomes head and inherits its state.
-    pub(super) fn handle_left(&mut self, number: u64) -> AfterLeaving<W> {
+    pub(super) fn remove_waiter(&mut self, number: u64) -> AfterLeaving<W> {
         let was_head = self.is_head(number);
         self.waiters.remove(&number);
         let Some(head) = self.waiters.values().next() else {
@@ -210,9 +214,9 @@ impl<W: Clone, E> WaitQueue<W, E> {
             let last = self.waiters.last_key_value();
             self.turn_until = last.map_or(0, |(last, _)| last + 1);
         }
-        let gone = self.handle_left(number);
+        let gone = self.remove_waiter(number);
         if let AfterLeaving::NewHead(_) = gone {
-            self.is_next = false;
+            self.is_first_in_line = false;
             self.head_state = HeadState::new(true);
         }
         gone
@@ -229,19 +233,23 @@ impl<W: Clone, E> WaitQueue<W, E> {
                 self.head_state.is_woken_by_release()
             }
         };
-        if was_released { 0 } else { FOLLOWERS }
+        if was_released {
+            0
+        } else {
+            FOLLOWERS_PER_FREE_PERMIT
+        }
     }
 
     /// Lets up to `most` waiters attempt a lock that they can share with its current holders.
     /// Admits only waiters whose turn it is, and stops at the first exclusive waiter. Returns their
     /// wakers.
-    pub(super) fn admit(&mut self, most: usize) -> Vec<W> {
+    pub(super) fn admit_sharing_waiters(&mut self, most: usize) -> Vec<W> {
         let head = self.waiters.values().next();
         if head.is_none_or(|head| head.sharing == Sharing::Exclusive) {
             return Vec::new();
         }
         // Collect in one pass, because thousands of readers may be waiting.
-        let ready: Vec<u64> = self.ready().take(most).collect();
+        let ready: Vec<u64> = self.ready_waiters().take(most).collect();
         let woken = ready
             .into_iter()
             .filter_map(|number| self.admit_one(number, None));
@@ -249,7 +257,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
     }
 
     /// Returns the waiters whose turn it is and that are not attempting yet.
-    fn ready(&self) -> impl Iterator<Item = u64> {
+    fn ready_waiters(&self) -> impl Iterator<Item = u64> {
         let head = self.ready_head();
         // A head that is registering goes last, because the queue node may give it another permit.
         let (first, last) = if self.head_state.is_registering() {
@@ -264,7 +272,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
         if self.is_head(number) {
             self.free_slot = slot;
             self.head_state.handle_notified();
-            return self.head();
+            return self.head_waker();
         }
         let waiting = self.waiters.get_mut(&number)?;
         waiting.follower_state = FollowerState::MayAttempt(slot);
@@ -273,7 +281,8 @@ impl<W: Clone, E> WaitQueue<W, E> {
 
     /// Returns the head's number if the head may take its turn and is not attempting yet.
     fn ready_head(&self) -> Option<u64> {
-        let is_ready = (self.is_in_turn() || self.is_next) && !self.head_state.is_attempting();
+        let is_ready = (self.is_head_in_current_turn() || self.is_first_in_line)
+            && !self.head_state.is_attempting();
         let head = self.waiters.keys().next().copied();
         head.filter(|_| is_ready)
     }
@@ -292,7 +301,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
     /// Consumes a follower's permission to attempt concurrently with the head. Returns `None` if it
     /// has no permission, and otherwise the semaphore slot to try, where an inner `None` means any
     /// slot.
-    pub(super) fn take_attempt(&mut self, number: u64) -> Option<Option<usize>> {
+    pub(super) fn take_attempt_permission(&mut self, number: u64) -> Option<Option<usize>> {
         let waiting = self.waiters.get_mut(&number)?;
         let FollowerState::MayAttempt(slot) = waiting.follower_state else {
             return None;
@@ -309,7 +318,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
     }
 
     /// Whether the head was already queued when this process's turn began.
-    fn is_in_turn(&self) -> bool {
+    fn is_head_in_current_turn(&self) -> bool {
         self.waiters
             .keys()
             .next()
@@ -318,7 +327,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
 
     /// Records that this client is first on the queue node.
     pub(super) fn handle_first_in_line(&mut self) {
-        self.is_next = true;
+        self.is_first_in_line = true;
     }
 
     /// Decides whether a release by this process notifies the next client. `Nobody` promises a
@@ -326,25 +335,25 @@ impl<W: Clone, E> WaitQueue<W, E> {
     ///
     /// A waiter that is already attempting gets no hand-over. A semaphore may have several releases
     /// at once, and a waiter that got two slots would leave one unused while other processes wait.
-    pub(super) fn plan_release(&mut self) -> NotifyTarget {
-        if self.ready().count() <= self.promised {
+    pub(super) fn plan_release_notification(&mut self) -> NotifyTarget {
+        if self.ready_waiters().count() <= self.promised_hand_overs {
             return NotifyTarget::Next;
         }
-        self.promised += 1;
+        self.promised_hand_overs += 1;
         NotifyTarget::Nobody
     }
 
     /// Completes a hand-over. The release was queued and notified no client, so a local waiter can
     /// queue its attempt right behind it. Returns that waiter; `None` if the queue is empty.
     pub(super) fn handle_handed_over(&mut self, slot: Option<usize>) -> Option<W> {
-        self.promised = self.promised.saturating_sub(1);
-        let next = self.ready().next();
+        self.promised_hand_overs = self.promised_hand_overs.saturating_sub(1);
+        let next = self.ready_waiters().next();
         if let Some(waiter) = next.and_then(|number| self.admit_one(number, slot)) {
             return Some(waiter);
         }
         self.free_slot = slot;
         self.head_state.handle_notified();
-        self.head()
+        self.head_waker()
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn rendezvous_hash(key: &str, node_id: &str) -> u64 {
 
 /// Whether all nodes are usable as queue nodes for this client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Health {
+pub(crate) enum QueueNodeHealth {
     All,
     /// Some nodes are unreachable, slow or unresponsive, or cannot notify the client.
     Partial,
@@ -53,12 +53,12 @@ pub(crate) enum Health {
 /// If only the waiter sees a failure, the waiter's own polls find the free lock.
 pub(crate) fn nodes_to_notify(
     list: ListQuorum,
-    health: Health,
+    health: QueueNodeHealth,
     reached: impl Iterator<Item = (u64, NodeId)>,
 ) -> NodeSet {
     match health {
-        Health::All => return reached.max().map(|(_, node)| node).into_iter().collect(),
-        Health::Partial => {}
+        QueueNodeHealth::All => return reached.max().map(|(_, node)| node).into_iter().collect(),
+        QueueNodeHealth::Partial => {}
     }
     let mut ranked: Vec<_> = reached.collect();
     ranked.sort_unstable_by(|one, other| other.cmp(one));

@@ -23,18 +23,18 @@ pub(crate) struct WaitQueues<W, E> {
     /// Whether the client is shut down, so that no waiter can join.
     is_closed: bool,
     /// The last number that was assigned to a waiter or an intent.
-    numbers: u64,
+    last_number: u64,
     /// Outgoing messages for the nodes. They must be sent in order and before the next input.
     /// Otherwise the next local waiter could register first, and a delayed leave message would then
     /// remove it from the queue.
-    pub(crate) messages: Vec<(Resource, Message)>,
+    pub(crate) messages: Vec<(Resource, QueueMessage)>,
     /// The waiters to wake, because their next step may have changed.
     pub(crate) woken: Vec<W>,
 }
 
 /// A fire-and-forget message to nodes about a lock's queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Message {
+pub(crate) enum QueueMessage {
     /// Leave the queue on this node. The node notifies its next waiter if the lock is free.
     Leave(NodeId, AccessMode),
     /// Leave the queue on all nodes, because no local waiter remains. The nodes notify their next
@@ -44,10 +44,10 @@ pub(crate) enum Message {
     /// Notify the next waiter if the lock is free.
     NotifyNext(AccessMode),
     /// Offer this semaphore slot to the clients behind our ticket.
-    PassOn(usize, Option<Ticket>),
+    PassOnSlot(usize, Option<Ticket>),
     /// Set the intent with this number, which keeps new readers out for the given time. `None`
     /// removes the intent.
-    Intend(u64, Option<Duration>),
+    SetIntent(u64, Option<Duration>),
 }
 
 impl<W: Clone, E> WaitQueues<W, E> {
@@ -56,7 +56,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
             queues: HashMap::new(),
             wanted: HashSet::new(),
             is_closed: false,
-            numbers: 0,
+            last_number: 0,
             messages: Vec::new(),
             woken: Vec::new(),
         }
@@ -75,7 +75,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
         let keys = claim.resources().iter().enumerate();
         let for_us = keys.filter(|(_, key)| {
             let queue = self.queues.get_mut(*key);
-            queue.is_some_and(|queue| queue.plan_release() == NotifyTarget::Nobody)
+            queue.is_some_and(|queue| queue.plan_release_notification() == NotifyTarget::Nobody)
         });
         for_us.map(|(i, _)| i).collect()
     }
@@ -100,7 +100,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
     /// remains, notifies other clients, because the release itself did not.
     pub(super) fn hand_over(&mut self, resource: &Resource, slot: Option<usize>) {
         let Some(queue) = self.queues.get_mut(resource) else {
-            return self.push_message(resource, Message::NotifyNext(AccessMode::Exclusive));
+            return self.push_message(resource, QueueMessage::NotifyNext(AccessMode::Exclusive));
         };
         self.woken.extend(queue.handle_handed_over(slot));
         if queue.head_state.is_notified() {
@@ -111,9 +111,9 @@ impl<W: Clone, E> WaitQueues<W, E> {
     /// Lets waiting readers proceed, because a write lock was downgraded to a read lock.
     pub(crate) fn handle_downgraded(&mut self, resource: &Resource) {
         if let Some(queue) = self.queues.get_mut(resource) {
-            self.woken.extend(queue.admit(usize::MAX));
+            self.woken.extend(queue.admit_sharing_waiters(usize::MAX));
         }
-        self.push_message(resource, Message::NotifyNext(AccessMode::Shared));
+        self.push_message(resource, QueueMessage::NotifyNext(AccessMode::Shared));
     }
 
     /// Handles a notification from `node` that it is our turn for the lock, or for `slot` of a
@@ -149,15 +149,15 @@ impl<W: Clone, E> WaitQueues<W, E> {
     /// remains, leaves the queue on `node`, which then notifies its next waiter.
     fn wake_head(&mut self, resource: &Resource, node: NodeId) -> Option<&mut WaitQueue<W, E>> {
         if !self.queues.contains_key(resource) {
-            self.push_message(resource, Message::Leave(node, AccessMode::Exclusive));
+            self.push_message(resource, QueueMessage::Leave(node, AccessMode::Exclusive));
         }
         let queue = self.queues.get_mut(resource)?;
-        self.woken.extend(queue.head());
+        self.woken.extend(queue.head_waker());
         Some(queue)
     }
 
     /// Records that other clients hold `resource` or wait for it.
-    pub(crate) fn handle_wanted(&mut self, resource: &Resource) {
+    pub(crate) fn mark_wanted_by_others(&mut self, resource: &Resource) {
         if self.wanted.len() >= WANTED_MAX && !self.wanted.contains(resource) {
             self.wanted.clear();
         }
@@ -172,25 +172,25 @@ impl<W: Clone, E> WaitQueues<W, E> {
         queues.sort_unstable_by(|(a, _), (b, _)| a.key().cmp(b.key()));
         for (resource, queue) in queues {
             self.woken.extend(queue.wakers().cloned());
-            self.messages.push((resource, Message::LeaveAll));
+            self.messages.push((resource, QueueMessage::LeaveAll));
         }
     }
 
     // Waiters
 
-    pub(super) fn push_message(&mut self, resource: &Resource, message: Message) {
+    pub(super) fn push_message(&mut self, resource: &Resource, message: QueueMessage) {
         self.messages.push((resource.clone(), message));
     }
 
     /// Whether a local waiter is queued for `resource`.
-    pub(crate) fn is_waited_for(&self, resource: &Resource) -> bool {
+    pub(crate) fn has_local_waiter(&self, resource: &Resource) -> bool {
         self.queues.contains_key(resource)
     }
 
     /// Allocates a number that is higher than all earlier ones.
     pub(super) fn next_number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
+        self.last_number += 1;
+        self.last_number
     }
 
     /// Appends a waiter to the wait queue of `resource`, and returns its number. `is_wanted` says
@@ -225,8 +225,8 @@ impl<W: Clone, E> WaitQueues<W, E> {
             return;
         };
         // A slot that was handed over to this waiter, but never tried, must go to another waiter.
-        let unused = queue.take_attempt(number).flatten();
-        match queue.handle_left(number) {
+        let unused = queue.take_attempt_permission(number).flatten();
+        match queue.remove_waiter(number) {
             AfterLeaving::SameHead => {}
             AfterLeaving::NewHead(head) => {
                 self.woken.push(head);
@@ -234,7 +234,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
             }
             AfterLeaving::Empty => {
                 self.queues.remove(resource);
-                return self.push_message(resource, Message::LeaveAll);
+                return self.push_message(resource, QueueMessage::LeaveAll);
             }
         }
         if unused.is_some() {
@@ -245,7 +245,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
     /// Removes the stalled heads ahead of waiter `number`: heads whose future was not polled within
     /// `node_timeout` of being woken. Each is woken again, and rejoins at the end if it is ever
     /// polled.
-    pub(super) fn remove_stalled(
+    pub(super) fn remove_stalled_heads(
         &mut self,
         resource: &Resource,
         number: u64,
@@ -253,10 +253,10 @@ impl<W: Clone, E> WaitQueues<W, E> {
         now: Moment,
     ) {
         while let Some(queue) = self.queues.get_mut(resource)
-            && let Some(head) = queue.check_head(number, now)
+            && let Some(head) = queue.check_head_progress(number, now)
             && head.due + node_timeout <= now
         {
-            self.woken.extend(queue.head());
+            self.woken.extend(queue.head_waker());
             self.leave(resource, head.number);
         }
     }
@@ -269,14 +269,14 @@ impl<W: Clone, E> WaitQueues<W, E> {
         };
         let followers = match claim {
             Claim::Shared { .. } => usize::MAX,
-            Claim::Slot(slot) if slot.semaphore.slots().len() > 1 => {
+            Claim::Slot(slot) if slot.semaphore.slot_keys().len() > 1 => {
                 queue.followers_to_admit(number)
             }
             Claim::Slot(_) | Claim::Exclusive { .. } | Claim::Many { .. } => 0,
         };
         queue.last_failure = None;
         let after = queue.handle_acquired(number);
-        self.woken.extend(queue.admit(followers));
+        self.woken.extend(queue.admit_sharing_waiters(followers));
         let left = match after {
             AfterLeaving::SameHead => None,
             // The next head inherits the client's entry on the queue node, with a new ticket. After
@@ -297,7 +297,10 @@ impl<W: Clone, E> WaitQueues<W, E> {
                 .and_then(|queue| queue.queue_node),
         };
         if let Some((node, _)) = left {
-            self.push_message(resource, Message::Leave(node, AccessMode::of(claim)));
+            self.push_message(
+                resource,
+                QueueMessage::Leave(node, AccessMode::for_claim(claim)),
+            );
         }
     }
 }

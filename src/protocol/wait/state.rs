@@ -1,7 +1,7 @@
 //! The state machine of one waiter, from the call until it gets the lock or an error.
 //!
 //! The inputs are replies and the time, and the output is the next [`WaitStep`].
-//! `src/lease/acquire.rs` executes the steps. `src/wait/` sends the [messages](Message) and wakes
+//! `src/lease/acquire.rs` executes the steps. `src/wait/` sends the [messages](QueueMessage) and wakes
 //! waiters.
 //!
 //! The *head* is the first waiter for a lock in this process, and the others are *followers*. The
@@ -25,11 +25,11 @@
 
 use std::time::Duration;
 
-use super::backoff::{POLL_INTERVAL, Pause, Retry};
-use super::head::Plan;
+use super::backoff::{POLL_INTERVAL, Retry, RetryDecision};
+use super::head::HeadAction;
 use super::polling::poll_interval;
 use super::queue::{HeadProgress, Sharing};
-use super::queues::{Message, WaitQueues};
+use super::queues::{QueueMessage, WaitQueues};
 use crate::types::{
     AccessMode, Claim, Epoch, KeySet, LockValue, Moment, NodeId, NotifyTarget, QueueReply,
     ReaderPrecedence, RegisterReply, Resource, Subscription, Ticket,
@@ -44,7 +44,7 @@ const INTENT_MARGIN: Duration = Duration::from_secs(1);
 ///
 /// A waiter for several resources waits for one at a time, in the order of the claim, and holds
 /// none of them meanwhile.
-pub(crate) struct Wait<'a, W, E> {
+pub(crate) struct WaiterState<'a, W, E> {
     claim: &'a Claim,
     terms: WaitTerms,
     waker: W,
@@ -101,9 +101,9 @@ pub(crate) enum WaitMode {
 
 /// The next action of a waiter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum WaitStep {
     /// Make an attempt, then call [`WaiterState::handle_acquired`] or
-    /// [`WaiterState::handle_failed`].
+    /// [`WaiterState::handle_acquire_failed`].
     Attempt(Attempt),
     /// Register on the queue node. Call [`WaiterState::begin_registration`] before sending the
     /// request, and [`WaiterState::handle_register_outcome`] with its outcome.
@@ -162,7 +162,7 @@ pub(crate) struct Registration {
 pub(crate) enum RegisterOutcome {
     Registered(RegisterReply, Subscription),
     /// We stopped waiting for the reply. This says nothing about the node's health.
-    Missing,
+    TimedOut,
     /// The node has failed, its connection has closed, or the queue has moved to another node.
     Lost,
     /// No node can host the queue.
@@ -171,7 +171,7 @@ pub(crate) enum RegisterOutcome {
 
 /// The cause of a failed attempt that may be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub(crate) enum RetryableFailure {
     /// Others hold the lock.
     Contended {
         /// The index of the resource that is taken, if the nodes reported one.
@@ -188,7 +188,7 @@ pub(crate) enum Failure {
 
 impl Attempt {
     /// Returns the attempt of a caller that is not in a queue.
-    pub(crate) fn single(limit: Duration) -> Self {
+    pub(crate) fn without_queue(limit: Duration) -> Self {
         Self {
             number: 1,
             limit,
@@ -209,7 +209,7 @@ impl Attempt {
     }
 }
 
-impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
+impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
     pub(crate) fn new(claim: &'a Claim, terms: WaitTerms, waker: W) -> Self {
         Self {
             claim,
@@ -229,45 +229,44 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     }
 
     /// Returns the resource that the waiter currently waits for.
-    pub(crate) fn resource(&self) -> &'a Resource {
+    pub(crate) fn awaited_resource(&self) -> &'a Resource {
         &self.claim.resources()[self.resource_index]
     }
 
     // The next step
 
-    pub(crate) fn next(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> Step {
-        self.check_still_queued(queues);
+    pub(crate) fn next_step(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> WaitStep {
+        self.clear_number_if_removed(queues);
         let step = self.choose_step(queues, now);
         self.due = match step {
-            Step::Sleep(until, _) => until,
-            Step::Attempt(Attempt { limit, .. }) | Step::Register(Registration { limit, .. }) => {
-                now + limit
-            }
-            Step::Pause(_) | Step::GiveUp | Step::Closed => return step,
+            WaitStep::Sleep(until, _) => until,
+            WaitStep::Attempt(Attempt { limit, .. })
+            | WaitStep::Register(Registration { limit, .. }) => now + limit,
+            WaitStep::Pause(_) | WaitStep::GiveUp | WaitStep::Closed => return step,
         };
         if let Some(number) = self.number
-            && let Some(queue) = queues.queue_mut(self.resource())
+            && let Some(queue) = queues.queue_mut(self.awaited_resource())
         {
-            queue.handle_step(number, self.due);
+            queue.handle_step_started(number, self.due);
         }
         step
     }
 
     /// Clears our number if a follower has removed us from the wait queue as a stalled head.
-    fn check_still_queued(&mut self, queues: &mut WaitQueues<W, E>) {
-        let queue = queues.queue_mut(self.resource());
+    fn clear_number_if_removed(&mut self, queues: &mut WaitQueues<W, E>) {
+        let queue = queues.queue_mut(self.awaited_resource());
         self.number = self
             .number
             .filter(|number| queue.is_some_and(|queue| queue.contains(*number)));
     }
 
-    fn choose_step(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> Step {
+    fn choose_step(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> WaitStep {
         let left = now.until(self.terms.deadline);
         if left.is_zero() && self.terms.mode != WaitMode::Once {
-            return Step::GiveUp;
+            return WaitStep::GiveUp;
         }
         if let Some(pause) = self.pause.take() {
-            return Step::Pause(pause.min(left));
+            return WaitStep::Pause(pause.min(left));
         }
         if self
             .reservation
@@ -279,53 +278,53 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         let limit = self.terms.node_timeout.min(left);
         let attempt = Attempt {
             number: self.failures.saturating_add(1),
-            ..Attempt::single(limit)
+            ..Attempt::without_queue(limit)
         };
         let Some(number) = self.number.or_else(|| self.join_if_needed(queues)) else {
-            return Step::Attempt(attempt);
+            return WaitStep::Attempt(attempt);
         };
         // If this waiter was itself polled late, or has only just joined, the whole runtime may
         // have been blocked. The head then gets another node timeout before it is removed, unless
         // our wait ends sooner.
         let node_timeout = self.terms.node_timeout;
         if now < self.due + node_timeout || left <= node_timeout {
-            queues.remove_stalled(self.resource(), number, node_timeout, now);
+            queues.remove_stalled_heads(self.awaited_resource(), number, node_timeout, now);
         }
-        let Some(queue) = queues.queue_mut(self.resource()) else {
-            return Step::Closed;
+        let Some(queue) = queues.queue_mut(self.awaited_resource()) else {
+            return WaitStep::Closed;
         };
-        if let Some(slot) = queue.take_attempt(number) {
-            return Step::Attempt(Attempt {
+        if let Some(slot) = queue.take_attempt_permission(number) {
+            return WaitStep::Attempt(Attempt {
                 slot,
-                precedence: ReaderPrecedence::Due,
+                precedence: ReaderPrecedence::InTurn,
                 reports_holder: false,
                 ..attempt
             });
         }
-        if let Some(head) = queue.check_head(number, now) {
-            let until = self.next_check(head, queue.rank(number), now);
+        if let Some(head) = queue.check_head_progress(number, now) {
+            let until = self.next_stall_check(head, queue.rank(number), now);
             // Drop our intent: the head may be a reader, and the intent would block it.
             self.clear_intent(queues);
-            return self.sleep(until, SleepWatch::Nothing);
+            return self.sleep_step(until, SleepWatch::Nothing);
         }
-        match queue.head_state.plan(now) {
-            Plan::Sleep(until) => match queue.queue_node {
+        match queue.head_state.next_action(now) {
+            HeadAction::Sleep(until) => match queue.queue_node {
                 // Wake periodically, because the queue may move to another node without a
                 // notification.
-                Some((node, epoch)) => self.sleep(
+                Some((node, epoch)) => self.sleep_step(
                     until.min(now + POLL_INTERVAL),
                     SleepWatch::QueueNode(node, epoch),
                 ),
-                None => self.sleep(until, SleepWatch::Nothing),
+                None => self.sleep_step(until, SleepWatch::Nothing),
             },
-            Plan::Register(notifies) => Step::Register(Registration {
+            HeadAction::Register(notifies) => WaitStep::Register(Registration {
                 ticket: queue.head_state.ticket().cloned(),
                 notifies,
                 limit,
                 is_first: self.failures == 0 && queue.head_state.ticket().is_none(),
             }),
-            Plan::Attempt => match self.take_turn(queues, attempt, now) {
-                Some(attempt) => Step::Attempt(attempt),
+            HeadAction::Attempt => match self.start_turn(queues, attempt, now) {
+                Some(attempt) => WaitStep::Attempt(attempt),
                 None => self.choose_step(queues, now),
             },
         }
@@ -341,7 +340,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             WaitMode::InQueue
                 if self.claim.is_shared()
                     && self.failures == 0
-                    && !queues.is_waited_for(self.resource()) =>
+                    && !queues.has_local_waiter(self.awaited_resource()) =>
             {
                 return None;
             }
@@ -350,20 +349,20 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             // Otherwise a client that repeats single attempts would overtake all waiters.
             WaitMode::Once => {
                 let mut keys = self.claim.resources().iter();
-                self.resource_index =
-                    keys.position(|key| queues.is_waited_for(key) || queues.wanted.contains(key))?;
+                self.resource_index = keys
+                    .position(|key| queues.has_local_waiter(key) || queues.wanted.contains(key))?;
                 true
             }
         };
-        self.join(queues, self.resource_index, is_once);
+        self.move_to_queue(queues, self.resource_index, is_once);
         self.number
     }
 
     /// Returns when a follower next checks whether the head is stalled. The first follower checks
     /// as soon as the head could be stalled. Later followers check too, because the first
     /// follower's future may not be polled either.
-    fn next_check(&self, head: HeadProgress, rank: usize, now: Moment) -> Moment {
-        let by_rank = now + poll_interval(rank).max(self.terms.retry.look_again);
+    fn next_stall_check(&self, head: HeadProgress, rank: usize, now: Moment) -> Moment {
+        let by_rank = now + poll_interval(rank).max(self.terms.retry.poll_interval_min);
         let stalled_at = head.due + self.terms.node_timeout;
         if stalled_at <= now {
             now + self.terms.node_timeout
@@ -374,37 +373,38 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         }
     }
 
-    fn sleep(&self, until: Moment, watch: SleepWatch) -> Step {
+    fn sleep_step(&self, until: Moment, watch: SleepWatch) -> WaitStep {
         if self.terms.mode == WaitMode::Once {
-            return Step::GiveUp;
+            return WaitStep::GiveUp;
         }
         let kept_until = self
             .reservation
             .as_ref()
             .map_or(Moment::NEVER, |kept| kept.until);
-        Step::Sleep(until.min(kept_until).min(self.terms.deadline), watch)
+        WaitStep::Sleep(until.min(kept_until).min(self.terms.deadline), watch)
     }
 
     /// Starts the head's turn, and returns its attempt. `None` if the head has to pass on a slot or
     /// switch queues first.
-    fn take_turn(
+    fn start_turn(
         &mut self,
         queues: &mut WaitQueues<W, E>,
         mut attempt: Attempt,
         now: Moment,
     ) -> Option<Attempt> {
         let waits = self.terms.mode == WaitMode::InQueue;
-        if waits && (self.pass_on_unusable_slot(queues) || self.switch_queue(queues, now)) {
+        if waits && (self.pass_on_unusable_slot(queues) || self.switch_queue_if_needed(queues, now))
+        {
             return None;
         }
-        let queue = queues.queue_mut(self.resource())?;
-        queue.head_state.handle_attempt();
+        let queue = queues.queue_mut(self.awaited_resource())?;
+        queue.head_state.handle_attempt_started();
         attempt.slot = queue.free_slot.take();
         if waits {
             attempt.reports_holder = false;
             attempt.rollback = NotifyTarget::Nobody;
-            if queue.head_state.is_prompted() {
-                attempt.precedence = ReaderPrecedence::Due;
+            if queue.head_state.is_prompted_attempt() {
+                attempt.precedence = ReaderPrecedence::InTurn;
             }
         }
         Some(attempt)
@@ -417,11 +417,11 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             && let Some(queue) = queues.queue_mut(&slot.semaphore)
             && let Some(free) = queue
                 .free_slot
-                .take_if(|free| *free >= slot.semaphore.slots().len())
+                .take_if(|free| *free >= slot.semaphore.slot_keys().len())
         {
-            queue.head_state.handle_passed_on();
+            queue.head_state.handle_slot_passed_on();
             let ticket = queue.head_state.ticket().cloned();
-            queues.push_message(&slot.semaphore, Message::PassOn(free, ticket));
+            queues.push_message(&slot.semaphore, QueueMessage::PassOnSlot(free, ticket));
             return true;
         }
         false
@@ -433,15 +433,15 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     /// Such a waiter takes its turn in the queue of every resource that other clients want, and
     /// then returns to the first. If it waited in one queue only, it would always overtake the
     /// waiters for its other resources.
-    fn switch_queue(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> bool {
+    fn switch_queue_if_needed(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> bool {
         let at = self.resource_index;
         self.had_turn.insert(at);
-        if let Some(wanted) = self.first_wanted(queues) {
-            let queue = queues.queue_mut(self.resource());
+        if let Some(wanted) = self.first_wanted_resource(queues) {
+            let queue = queues.queue_mut(self.awaited_resource());
             let ticket = queue.and_then(|queue| queue.head_state.ticket().cloned());
             self.return_to.get_or_insert((at, ticket));
             // Leave this queue, so that others can use the resource meanwhile.
-            self.join(queues, wanted, true);
+            self.move_to_queue(queues, wanted, true);
             return true;
         }
         let Some((first, ticket)) = self.return_to.take() else {
@@ -454,8 +454,8 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             number,
             until,
         });
-        self.join(queues, first, true);
-        if let Some(queue) = queues.queue_mut(self.resource()) {
+        self.move_to_queue(queues, first, true);
+        if let Some(queue) = queues.queue_mut(self.awaited_resource()) {
             queue.head_state.restore_ticket(ticket);
         }
         true
@@ -463,7 +463,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
 
     /// Returns the first resource that other clients want, and in whose queue we have not had our
     /// turn.
-    fn first_wanted(&self, queues: &WaitQueues<W, E>) -> Option<usize> {
+    fn first_wanted_resource(&self, queues: &WaitQueues<W, E>) -> Option<usize> {
         let mut rest = self.claim.all_keys().without(self.had_turn).iter();
         rest.find(|at| queues.wanted.contains(&self.claim.resources()[*at]))
     }
@@ -473,21 +473,21 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     /// Records that we are about to register on `node`, over connection `epoch`, and leaves the
     /// previous queue node if it differs. Returns `false` after shutdown, which has left all
     /// queues: the registration must not be sent then.
-    pub(crate) fn handle_queue_node(
+    pub(crate) fn begin_registration(
         &self,
         queues: &mut WaitQueues<W, E>,
         node: NodeId,
         epoch: Epoch,
     ) -> bool {
-        let Some(queue) = queues.queue_mut(self.resource()) else {
+        let Some(queue) = queues.queue_mut(self.awaited_resource()) else {
             return false;
         };
         if let Some((before, _)) = queue.queue_node.replace((node, epoch))
             && before != node
         {
             queues.push_message(
-                self.resource(),
-                Message::Leave(before, AccessMode::Exclusive),
+                self.awaited_resource(),
+                QueueMessage::Leave(before, AccessMode::Exclusive),
             );
         }
         true
@@ -497,7 +497,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     /// registration.
     pub(crate) fn is_notified(&self, queues: &mut WaitQueues<W, E>) -> bool {
         queues
-            .queue_mut(self.resource())
+            .queue_mut(self.awaited_resource())
             .is_some_and(|queue| queue.head_state.is_notified())
     }
 
@@ -508,8 +508,11 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         now: Moment,
         random: u64,
     ) {
-        self.check_still_queued(queues);
-        let Some(queue) = self.number.and_then(|_| queues.queue_mut(self.resource())) else {
+        self.clear_number_if_removed(queues);
+        let Some(queue) = self
+            .number
+            .and_then(|_| queues.queue_mut(self.awaited_resource()))
+        else {
             return;
         };
         let head_state = &mut queue.head_state;
@@ -519,14 +522,14 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             RegisterOutcome::Registered(registered, subscription) => {
                 return self.handle_registered(queues, registered, subscription, now, random);
             }
-            RegisterOutcome::Missing => {}
-            RegisterOutcome::Lost => head_state.handle_queue_lost(now, random),
+            RegisterOutcome::TimedOut => {}
+            RegisterOutcome::Lost => head_state.handle_queue_node_lost(now, random),
             RegisterOutcome::NoNode => {
                 head_state.handle_outage(self.terms.retry, Duration::ZERO, now, random);
             }
         }
         if self.terms.mode == WaitMode::Once || is_first && head_state.is_registering() {
-            head_state.handle_attempt();
+            head_state.handle_attempt_started();
         }
         if is_lost {
             self.leave_queue_node(queues);
@@ -547,7 +550,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             is_held_by_reader: is_read,
             ..
         } = registered;
-        let resource = self.resource();
+        let resource = self.awaited_resource();
         let Some(queue) = queues.queue_mut(resource) else {
             return;
         };
@@ -565,7 +568,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         if let Some(ahead) = ahead {
             head_state.handle_rank(ahead, now);
         }
-        let soonest = self.terms.retry.look_again;
+        let soonest = self.terms.retry.poll_interval_min;
         let interval = match subscription {
             Subscription::Active => poll_interval(ahead.unwrap_or(0)).max(soonest),
             Subscription::Absent => head_state.unsubscribed_poll_interval(now),
@@ -577,12 +580,12 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             && !matches!(reply, QueueReply::OtherNotified(_))
             && !head_state.is_behind_others()
         {
-            head_state.handle_attempt();
+            head_state.handle_attempt_started();
         }
         if reply == QueueReply::OurTurn {
             queues.wanted.remove(resource);
         } else {
-            queues.handle_wanted(resource);
+            queues.mark_wanted_by_others(resource);
         }
         match reply {
             QueueReply::HeldFor(_) | QueueReply::HeldWithoutExpiry if is_read && !is_once => {
@@ -598,10 +601,13 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     /// Leaves the queue on the queue node. A hung node may still execute our registration, but it
     /// executes this message afterwards.
     fn leave_queue_node(&self, queues: &mut WaitQueues<W, E>) {
-        if let Some(queue) = queues.queue_mut(self.resource())
+        if let Some(queue) = queues.queue_mut(self.awaited_resource())
             && let Some((node, _)) = queue.queue_node.take()
         {
-            queues.push_message(self.resource(), Message::Leave(node, AccessMode::Exclusive));
+            queues.push_message(
+                self.awaited_resource(),
+                QueueMessage::Leave(node, AccessMode::Exclusive),
+            );
         }
     }
 
@@ -619,7 +625,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             queues.handle_acquired(self.claim, &self.claim.resources()[at], number);
         }
         if let Some(number) = self.number.take() {
-            queues.handle_acquired(self.claim, self.resource(), number);
+            queues.handle_acquired(self.claim, self.awaited_resource(), number);
         }
     }
 
@@ -632,14 +638,14 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         &mut self,
         queues: &mut WaitQueues<W, E>,
         attempt: Attempt,
-        (failure, mut error): (Failure, E),
+        (failure, mut error): (RetryableFailure, E),
         now: Moment,
         random: u64,
     ) -> Result<(), E> {
-        self.check_still_queued(queues);
+        self.clear_number_if_removed(queues);
         let taken = match failure {
-            Failure::Contended { taken, .. } => Some(taken.unwrap_or(self.resource_index)),
-            Failure::Outage(_) | Failure::CutShort => None,
+            RetryableFailure::Contended { taken, .. } => Some(taken.unwrap_or(self.resource_index)),
+            RetryableFailure::Outage(_) | RetryableFailure::CutShort => None,
         };
         // If the deadline of the wait cut the attempt short, missing replies say nothing about the
         // nodes. Report the previous error instead.
@@ -649,11 +655,12 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         }
         match (self.terms.mode, self.number) {
             (WaitMode::Once, _) => {
-                taken.inspect(|taken| queues.handle_wanted(&self.claim.resources()[*taken]));
+                taken
+                    .inspect(|taken| queues.mark_wanted_by_others(&self.claim.resources()[*taken]));
                 return Err(error);
             }
             (WaitMode::Backoff, _) => {
-                let pause = self.pause(error, random)?;
+                let pause = self.schedule_backoff(error, random)?;
                 if taken.is_some() && now + pause < self.terms.deadline {
                     self.set_intent(queues, self.claim.all_keys(), pause);
                 } else {
@@ -661,11 +668,11 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
                 }
             }
             (WaitMode::InQueue, None) => {
-                self.join(queues, self.resource_index, true);
+                self.move_to_queue(queues, self.resource_index, true);
                 self.store_error_in_queue(queues, error);
             }
             (WaitMode::InQueue, Some(number)) if attempt.rollback == NotifyTarget::Next => {
-                if let Some(queue) = queues.queue_mut(self.resource()) {
+                if let Some(queue) = queues.queue_mut(self.awaited_resource()) {
                     queue.handle_follower_failed(number);
                 }
             }
@@ -679,20 +686,20 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     fn handle_head_failed(
         &mut self,
         queues: &mut WaitQueues<W, E>,
-        (failure, error): (Failure, E),
+        (failure, error): (RetryableFailure, E),
         now: Moment,
         random: u64,
     ) -> Result<(), E> {
-        let Some(queue) = queues.queue_mut(self.resource()) else {
+        let Some(queue) = queues.queue_mut(self.awaited_resource()) else {
             return Ok(());
         };
         match failure {
             // Make way for other waiters, whose attempts may give the nodes enough time.
-            Failure::CutShort => {
+            RetryableFailure::CutShort => {
                 self.leave_queues(queues);
-                return self.pause(error, random).map(drop);
+                return self.schedule_backoff(error, random).map(drop);
             }
-            Failure::Outage(quarantined) => {
+            RetryableFailure::Outage(quarantined) => {
                 queue
                     .head_state
                     .handle_outage(self.terms.retry, quarantined, now, random);
@@ -702,7 +709,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
                 self.leave_queue_node(queues);
                 self.store_error_in_queue(queues, error);
             }
-            Failure::Contended {
+            RetryableFailure::Contended {
                 taken: Some(taken),
                 is_split,
             } if taken != self.resource_index => {
@@ -712,17 +719,21 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
                 if is_split {
                     queues.hand_over(resource, None);
                 }
-                queues.handle_wanted(resource);
+                queues.mark_wanted_by_others(resource);
                 self.drop_reservation(queues);
                 self.return_to = None;
                 self.had_turn = KeySet::EMPTY;
                 // All waiters visit the queues in the same order, so that none reserves a resource
                 // that another is waiting for. The next head of the queue that we leave repeats the
                 // attempt, because that resource may be free.
-                self.join(queues, self.first_wanted(queues).unwrap_or(taken), true);
+                self.move_to_queue(
+                    queues,
+                    self.first_wanted_resource(queues).unwrap_or(taken),
+                    true,
+                );
                 self.error = Some(error);
             }
-            Failure::Contended { .. } => {
+            RetryableFailure::Contended { .. } => {
                 queue.head_state.handle_contended();
                 self.store_error_in_queue(queues, error);
             }
@@ -733,9 +744,10 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
 
     /// Schedules and returns the backoff pause after a failed attempt. Returns `error` if the retry
     /// strategy has no attempts left.
-    fn pause(&mut self, error: E, random: u64) -> Result<Duration, E> {
+    fn schedule_backoff(&mut self, error: E, random: u64) -> Result<Duration, E> {
         self.failures = self.failures.saturating_add(1);
-        let Pause::For(pause) = self.terms.retry.pause(self.failures, random) else {
+        let RetryDecision::RetryAfter(pause) = self.terms.retry.decide_retry(self.failures, random)
+        else {
             return Err(error);
         };
         self.error = Some(error);
@@ -745,7 +757,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     /// Stores the error of an attempt in the wait queue, so that followers can report it too.
     fn store_error_in_queue(&mut self, queues: &mut WaitQueues<W, E>, error: E) {
         self.error = None;
-        if let Some(queue) = queues.queue_mut(self.resource()) {
+        if let Some(queue) = queues.queue_mut(self.awaited_resource()) {
             queue.last_failure = Some((self.claim.clone(), error));
         }
     }
@@ -757,7 +769,10 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         &self,
         queues: &mut WaitQueues<W, E>,
     ) -> (Option<E>, Option<LockValue>) {
-        let Some(queue) = self.number.and_then(|_| queues.queue_mut(self.resource())) else {
+        let Some(queue) = self
+            .number
+            .and_then(|_| queues.queue_mut(self.awaited_resource()))
+        else {
             return (self.error.clone(), None);
         };
         let last = queue
@@ -784,7 +799,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     }
 
     /// Joins the end of the wait queue of resource `at`, and then leaves the previous queue.
-    fn join(&mut self, queues: &mut WaitQueues<W, E>, at: usize, is_wanted: bool) {
+    fn move_to_queue(&mut self, queues: &mut WaitQueues<W, E>, at: usize, is_wanted: bool) {
         let sharing = match self.claim {
             Claim::Shared { .. } | Claim::Slot(_) => Sharing::Shared,
             Claim::Exclusive { .. } | Claim::Many { .. } => Sharing::Exclusive,
@@ -796,7 +811,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
             is_wanted,
         );
         if let Some(before) = self.number.replace(number) {
-            queues.leave(self.resource(), before);
+            queues.leave(self.awaited_resource(), before);
         }
         self.resource_index = at;
     }
@@ -804,7 +819,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     fn leave_queues(&mut self, queues: &mut WaitQueues<W, E>) {
         self.drop_reservation(queues);
         if let Some(number) = self.number.take() {
-            queues.leave(self.resource(), number);
+            queues.leave(self.awaited_resource(), number);
         }
     }
 
@@ -832,7 +847,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
         for resource in self.claim.resources_in(*intended) {
             queues.push_message(
                 resource,
-                Message::Intend(*number, Some(interval + INTENT_MARGIN)),
+                QueueMessage::SetIntent(*number, Some(interval + INTENT_MARGIN)),
             );
         }
     }
@@ -840,7 +855,7 @@ impl<'a, W: Clone, E: Clone> Wait<'a, W, E> {
     fn clear_intent(&mut self, queues: &mut WaitQueues<W, E>) {
         if let Some((number, keys)) = self.intent.take() {
             for resource in self.claim.resources_in(keys) {
-                queues.push_message(resource, Message::Intend(number, None));
+                queues.push_message(resource, QueueMessage::SetIntent(number, None));
             }
         }
     }

@@ -23,7 +23,10 @@ fn resources(names: &[&str]) -> Vec<Resource> {
 fn several_resources_are_sorted_and_differ() {
     let claim = Claim::many(resources(&["c", "a", "b"])).unwrap();
     assert_eq!(claim, Claim::many(resources(&["b", "c", "a"])).unwrap());
-    assert_eq!((claim.name(), claim.first().name()), ("a, b, c", "a"));
+    assert_eq!(
+        (claim.name(), claim.first_resource().name()),
+        ("a, b, c", "a")
+    );
     assert_eq!(
         Claim::many(resources(&["a", "b", "a"])),
         Err(resources(&["a"]).remove(0))

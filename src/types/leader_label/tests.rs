@@ -19,7 +19,7 @@ fn other_labels_are_not_a_leaders() {
 proptest! {
     #[test]
     fn any_value_is_read_back(term: u64, since_ms: u64, value: String) {
-        let label = leader_label(term, since_ms, &value);
+        let label = format_leader_label(term, since_ms, &value);
         prop_assert_eq!(LeaderLabel::parse(&label), Some(LeaderLabel { term, since_ms, value: &value }));
     }
 }

@@ -3,11 +3,11 @@ use crate::types::Token;
 
 #[test]
 fn an_owner_is_what_stands_before_the_random_part() {
-    let owner = |value: &[u8]| LockValue::new(value).owner();
+    let owner = |value: &[u8]| LockValue::new(value).readable_owner();
     assert_eq!(owner(Token::new("host:12", 7).as_bytes()), "host:12");
-    let leader = crate::types::leader_label(7, 8, "host:80");
+    let leader = crate::types::format_leader_label(7, 8, "host:80");
     assert_eq!(owner(Token::new(&leader, 7).as_bytes()), "host:80");
-    let since = |value: &[u8]| LockValue::new(value).since_ms();
+    let since = |value: &[u8]| LockValue::new(value).requested_at_ms();
     assert_eq!(
         since(Token::with_timestamp("host:12", 1_795_633_816_801_107, u128::MAX).as_bytes()),
         Some(1_795_633_816_801)
@@ -22,7 +22,7 @@ fn an_owner_is_what_stands_before_the_random_part() {
     let valued =
         LockValue::new(Token::with_value("a:b", 1_795_633_816_801_107, u128::MAX).as_bytes());
     assert_eq!(
-        (valued.custom_value(), valued.since_ms()),
+        (valued.custom_value(), valued.requested_at_ms()),
         (Some("a:b"), Some(1_795_633_816_801))
     );
     assert_eq!(
@@ -38,7 +38,7 @@ fn an_owner_is_what_stands_before_the_random_part() {
 
 #[test]
 fn what_cannot_be_printed_is_escaped() {
-    let owner = |value: &[u8]| LockValue::new(value).owner();
+    let owner = |value: &[u8]| LockValue::new(value).readable_owner();
     assert_eq!(owner(b"\xff\xfe"), r"\xff\xfe");
     assert_eq!(
         owner("ä\u{1b}[2J\u{9b}\0\n\\".as_bytes()),

@@ -8,15 +8,15 @@ use super::*;
 use crate::verification::shuttle_harness::{ALL_WAIT, explore, explore_all, finds};
 
 /// Sets 1 and 2 beside waiters for these numbers.
-fn changes_beside(numbers: &[u8], waiter: fn(&Published<u8>, u8)) {
-    let value = Arc::new(Published::new(0));
+fn changes_beside(numbers: &[u8], waiter: fn(&Watched<u8>, u8)) {
+    let value = Arc::new(Watched::new(0));
     let waiting = |least: &u8| {
         let (value, least) = (Arc::clone(&value), *least);
         thread::spawn(move || waiter(&value, least))
     };
     let waiting: Vec<_> = numbers.iter().map(waiting).collect();
     value.set(1);
-    value.change_if(|value| {
+    value.modify_if(|value| {
         *value = 2;
         true
     });
@@ -25,7 +25,7 @@ fn changes_beside(numbers: &[u8], waiter: fn(&Published<u8>, u8)) {
         .for_each(|waiter| waiter.join().unwrap());
 }
 
-fn wait(value: &Published<u8>, least: u8) {
+fn wait(value: &Watched<u8>, least: u8) {
     future::block_on(value.wait_for(|value| *value >= least));
 }
 
@@ -38,10 +38,11 @@ fn no_change_is_missed() {
 #[test]
 fn no_version_is_missed() {
     explore_all(|| {
-        let value = Arc::new(Published::new(()));
+        let value = Arc::new(Watched::new(()));
         let version = value.version();
         let waiting = Arc::clone(&value);
-        let waiter = thread::spawn(move || future::block_on(waiting.changed_since(version)));
+        let waiter =
+            thread::spawn(move || future::block_on(waiting.wait_for_change_since(version)));
         value.set(());
         waiter.join().unwrap();
         assert_eq!(value.version(), version + 1);
@@ -54,7 +55,7 @@ fn a_waiter_that_listens_too_late_is_found() {
     finds(ALL_WAIT, || {
         changes_beside(&[2], |value, least| {
             future::block_on(async {
-                while value.with(|value| *value < least) {
+                while value.read_with(|value| *value < least) {
                     value.changed.notified().await;
                 }
             });

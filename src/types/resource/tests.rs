@@ -61,7 +61,7 @@ fn prefix_and_name_together_make_no_internal_key() {
 fn a_semaphore_has_a_key_for_each_slot() {
     let prefix = KeyPrefix::parse("app:").unwrap();
     let plain = Resource::parse(&prefix, "a:1").unwrap();
-    let semaphore = plain.semaphore(0..2);
+    let semaphore = plain.to_semaphore(0..2);
     assert_eq!(
         (semaphore.name(), semaphore.key()),
         ("a:1", "redlock-quorum:semaphore:app:a:1")
@@ -82,7 +82,7 @@ fn a_semaphore_has_a_key_for_each_slot() {
     }
     assert_eq!(
         semaphore,
-        plain.semaphore(0..9),
+        plain.to_semaphore(0..9),
         "one wait queue, whatever each client says"
     );
     assert_ne!(semaphore, plain);

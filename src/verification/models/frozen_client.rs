@@ -13,20 +13,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::{
-    ClockHistory, ClockJumps, ClockReading, Drift, DriftAllowance, Fence, LeaseState, Quorum,
-    Raise, Vote,
+    ClockHistory, ClockJumps, ClockReading, Drift, DriftAllowance, FenceProposal, LeaseState,
+    Quorum, RaiseOutcome, Vote,
 };
 use crate::types::{Moment, NodeId, Ttl};
 
 const NODES: usize = 3;
-const SETS: [u8; 1 << NODES] = [0, 1, 2, 3, 4, 5, 6, 7];
+const ALL_NODE_SETS: [u8; 1 << NODES] = [0, 1, 2, 3, 4, 5, 6, 7];
 /// The TTL of the lease, in seconds.
 const TTL: u64 = 8;
 /// The node timeout, in seconds.
 const NODE_TIMEOUT: u64 = 1;
 /// The drift allowance for clocks that run at the same rate and are read with microsecond
 /// precision.
-const EXACT: Drift = Drift {
+const MINIMAL_DRIFT: Drift = Drift {
     floor: Duration::from_millis(1),
     ..Drift::NONE
 };
@@ -35,25 +35,25 @@ const EXACT: Drift = Drift {
 enum Rule {
     Shipped,
     /// Wrong: a clock jump does not shorten the client's own leases.
-    OursUntouched,
+    OwnLeaseNotShortened,
 }
 
 /// One ordering of events. Times are in seconds, and sets of nodes are bit sets.
 #[derive(Clone, Copy, Debug)]
 struct EventOrder {
     frozen_at: u64,
-    lasts: u64,
+    frozen_for: u64,
     /// The nodes whose clocks the client reads when it resumes.
-    answer: u8,
+    replying: u8,
     /// The nodes that renewed the lease just before the freeze.
     renewed: u8,
 }
 
-fn at(second: u64) -> Moment {
+fn moment_at(second: u64) -> Moment {
     Moment::from_nanos(0) + Duration::from_secs(100 + second)
 }
 
-fn of(set: u8) -> impl Iterator<Item = usize> {
+fn nodes_in(set: u8) -> impl Iterator<Item = usize> {
     (0..NODES).filter(move |node| set >> node & 1 == 1)
 }
 
@@ -62,8 +62,8 @@ fn of(set: u8) -> impl Iterator<Item = usize> {
 fn has_two_holders(rule: Rule, order: EventOrder) -> bool {
     let EventOrder {
         frozen_at,
-        lasts,
-        answer,
+        frozen_for: lasts,
+        replying: answer,
         renewed,
     } = order;
     let quorum = Quorum::majority(NODES);
@@ -71,42 +71,47 @@ fn has_two_holders(rule: Rule, order: EventOrder) -> bool {
     let jumps = Arc::new(ClockJumps::new(quorum, Duration::ZERO, ttl.as_duration()));
     let mut clocks: [_; NODES] = std::array::from_fn(|_| ClockHistory::default());
     let mut read = |node: usize, client_time: u64, node_time: u64| {
-        let reading = ClockReading::at(at(client_time), (1000 + node_time) * 1_000_000);
-        let jump = clocks[node].handle_reading(reading, DriftAllowance::new(EXACT));
-        if rule != Rule::OursUntouched {
+        let reading = ClockReading::at(moment_at(client_time), (1000 + node_time) * 1_000_000);
+        let jump = clocks[node].handle_reading(reading, DriftAllowance::new(MINIMAL_DRIFT));
+        if rule != Rule::OwnLeaseNotShortened {
             jumps.handle_reading(NodeId(node), reading, jump);
         }
     };
-    let mut lease = LeaseState::exact(quorum, ttl, Fence::Off, at(0));
-    lease.set_clocks(EXACT, &jumps);
+    let mut lease = LeaseState::exact(quorum, ttl, FenceProposal::Off, moment_at(0));
+    lease.set_clocks(MINIMAL_DRIFT, &jumps);
     for node in 0..NODES {
         read(node, 0, 0);
-        lease.handle_acquired(NodeId(node), Vote::Granted, Raise::Off, at(0));
+        lease.handle_acquire_reply(
+            NodeId(node),
+            Vote::Granted,
+            RaiseOutcome::NoToken,
+            moment_at(0),
+        );
     }
     let mut expiries = [TTL; NODES];
-    of(renewed).for_each(|node| expiries[node] += frozen_at);
+    nodes_in(renewed).for_each(|node| expiries[node] += frozen_at);
     expiries.sort_unstable();
-    let taken_at = expiries[quorum.needed() - 1];
+    let taken_at = expiries[quorum.smallest_quorum_size() - 1];
     let resumes_at = frozen_at + lasts;
     for now in resumes_at..resumes_at + 2 * TTL {
         let client_time = now - lasts;
         if now == resumes_at {
-            of(answer).for_each(|node| read(node, client_time, now));
+            nodes_in(answer).for_each(|node| read(node, client_time, now));
         }
         if now == resumes_at + NODE_TIMEOUT {
-            for node in of(renewed) {
+            for node in nodes_in(renewed) {
                 lease.handle_extended(
                     NodeId(node),
-                    at(frozen_at),
+                    moment_at(frozen_at),
                     ttl,
                     Vote::Granted,
-                    at(client_time),
+                    moment_at(client_time),
                 );
             }
         }
         if now > resumes_at + NODE_TIMEOUT
             && taken_at <= now
-            && lease.deadline(at(client_time)).is_some()
+            && lease.deadline(moment_at(client_time)).is_some()
         {
             return true;
         }
@@ -119,15 +124,16 @@ fn a_client_that_was_frozen_learns_that_its_lease_is_over() {
     // At least two nodes must reply. With fewer replies, the client cannot tell a pause of its own
     // clock from a forward jump of a node's clock.
     let answers = [0b011, 0b101, 0b110, 0b111];
-    for rule in [Rule::Shipped, Rule::OursUntouched] {
+    for rule in [Rule::Shipped, Rule::OwnLeaseNotShortened] {
         let mut found = Vec::new();
         for (frozen_at, answer) in (1..TTL).flat_map(|at| answers.map(|answer| (at, answer))) {
-            for (lasts, renewed) in (1..3 * TTL).flat_map(|lasts| SETS.map(move |set| (lasts, set)))
+            for (lasts, renewed) in
+                (1..3 * TTL).flat_map(|lasts| ALL_NODE_SETS.map(move |set| (lasts, set)))
             {
                 let order = EventOrder {
                     frozen_at,
-                    lasts,
-                    answer,
+                    frozen_for: lasts,
+                    replying: answer,
                     renewed,
                 };
                 found.extend(has_two_holders(rule, order).then_some(order));

@@ -38,7 +38,7 @@ const BOUNDS: Bounds = if cfg!(debug_assertions) {
 const QUICK_STATES: usize = 2_000;
 
 /// Returns the first `quick` cases in a debug build, and all cases in a release build.
-fn these<T>(quick: usize, all: &[T]) -> &[T] {
+fn cases_for_this_build<T>(quick: usize, all: &[T]) -> &[T] {
     match BOUNDS {
         Bounds::Quick => &all[..quick],
         Bounds::Full => all,
@@ -46,14 +46,14 @@ fn these<T>(quick: usize, all: &[T]) -> &[T] {
 }
 
 /// The `limit` that lets [`assert_no_counterexample`] visit every reachable state.
-const ALL: usize = usize::MAX;
+const NO_STATE_LIMIT: usize = usize::MAX;
 
 /// Searches the model breadth-first, and asserts that no state violates a property named in
 /// `rules`. Visits at most `limit` states, or [`QUICK_STATES`] in a debug build.
 ///
 /// If the search is exhaustive, it also asserts that every `sometimes` property is reached, because
 /// a model in which nothing happens would pass trivially.
-fn search<M>(name: &str, model: &M, rules: &[&'static str], limit: usize)
+fn assert_no_counterexample<M>(name: &str, model: &M, rules: &[&'static str], limit: usize)
 where
     M: Model + Clone + Debug + Send + Sync + 'static,
     M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
@@ -87,7 +87,7 @@ where
 }
 
 /// Asserts that each property named in `rules` has a counterexample, and prints the shortest.
-fn find<M>(name: &str, model: M, rules: &[&'static str])
+fn assert_finds_counterexample<M>(name: &str, model: M, rules: &[&'static str])
 where
     M: Model + Send + Sync + 'static,
     M::State: Clone + Debug + Hash + PartialEq + Send + Sync,

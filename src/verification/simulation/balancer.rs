@@ -21,7 +21,7 @@ use crate::{Redlock, RedlockBuilder};
 
 const TTL: Duration = Duration::from_secs(1);
 /// Longer than the quarantine of a new node.
-const QUARANTINE: Duration = Duration::from_secs(4);
+const PAST_QUARANTINE: Duration = Duration::from_secs(4);
 /// The maximum number of clients that connect through the balancer.
 const CLIENTS_MAX: usize = 5;
 /// The time within which a client must acquire the lock after the balancer has been corrected. It
@@ -33,7 +33,7 @@ const RECOVERY_MAX: Duration = Duration::from_secs(30);
 #[derive(Default)]
 struct Backends {
     masters: Mutex<Vec<usize>>,
-    connections: AtomicUsize,
+    connection_count: AtomicUsize,
 }
 
 /// One client's view of the balancer.
@@ -54,12 +54,15 @@ impl Network for Balancer {
 
 impl Connector for Balancer {
     fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
-        let number = self.backends.connections.fetch_add(1, Ordering::Relaxed);
+        let number = self
+            .backends
+            .connection_count
+            .fetch_add(1, Ordering::Relaxed);
         let masters = self.backends.masters.lock().unwrap();
         let master = self.sockets.connector_to(masters[number % masters.len()]);
         let connected = async move {
             if number == 1 {
-                self.sockets.stall(0, self.congestion);
+                self.sockets.stall_connections(0, self.congestion);
             }
             if number > 0 {
                 sleep(self.congestion).await;
@@ -69,12 +72,12 @@ impl Connector for Balancer {
         connected.boxed()
     }
 
-    fn probed_address(&self) -> Option<String> {
+    fn address_to_probe(&self) -> Option<String> {
         Some("balancer".to_owned())
     }
 }
 
-fn builder(host: &str) -> RedlockBuilder {
+fn builder_for_host(host: &str) -> RedlockBuilder {
     let builder = Redlock::builder().nodes([format!("redis://{host}")]);
     builder.ttl(TTL).max_ttl(TTL)
 }
@@ -86,7 +89,7 @@ fn builder(host: &str) -> RedlockBuilder {
 pub(super) async fn simulate(seed: u64) -> Outcome {
     let mut random = StdRng::seed_from_u64(seed);
     let fleet = Fleet::new();
-    fleet.internet.enable_probes();
+    fleet.network.enable_probes();
     let outcome = Mutex::new(Outcome::default());
     let note = |text: String| {
         let line = format!("{:>8.3} {text}", fleet.time.now().as_secs_f64());
@@ -99,7 +102,7 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
     for master in (0..NODES).filter(|_| random.random_bool(0.6)) {
         // Each master gets a different client, because the node's id comes from the client's random
         // numbers.
-        let direct = builder(&format!("n{master}"));
+        let direct = builder_for_host(&format!("n{master}"));
         fleet
             .connect_with(CLIENTS_MAX + master, direct)
             .await
@@ -113,7 +116,7 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
         note(format!("the balancer has {masters} masters"));
     };
     let several = random.random_range(2..=NODES);
-    let misconfigured_after = QUARANTINE.mul_f64(random.random_range(-1.0..1.0_f64).max(0.0));
+    let misconfigured_after = PAST_QUARANTINE.mul_f64(random.random_range(-1.0..1.0_f64).max(0.0));
     set_master_count(if misconfigured_after.is_zero() {
         several
     } else {
@@ -121,18 +124,20 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
     });
     let holders = AtomicUsize::new(0);
     let starts: Vec<_> = (0..random.random_range(2..=CLIENTS_MAX))
-        .map(|_| QUARANTINE.mul_f64(random.random_range(-0.5..2.0_f64).max(0.0)))
+        .map(|_| PAST_QUARANTINE.mul_f64(random.random_range(-0.5..2.0_f64).max(0.0)))
         .collect();
-    let corrected_at = fleet.time.now() + QUARANTINE * 4;
+    let corrected_at = fleet.time.now() + PAST_QUARANTINE * 4;
     let clients = starts.into_iter().enumerate().map(async |(client, start)| {
         sleep(start).await;
         let balancer = Balancer {
             backends: Arc::clone(&backends),
-            sockets: fleet.sockets(client),
+            sockets: fleet.new_sockets(client),
             congestion: Duration::ZERO,
         };
-        let settings = builder("balancer").validate().unwrap();
-        let redlock = settings.connect_via(fleet.ambient(client), &balancer).await;
+        let settings = builder_for_host("balancer")
+            .settings_or_first_error()
+            .unwrap();
+        let redlock = settings.connect_via(fleet.new_env(client), &balancer).await;
         loop {
             let is_corrected = corrected_at <= fleet.time.now();
             let max_wait = if is_corrected { RECOVERY_MAX } else { TTL };
@@ -157,13 +162,13 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
     let operator = async {
         sleep(misconfigured_after).await;
         set_master_count(several);
-        tokio::time::sleep_until(fleet.time.at(corrected_at)).await;
+        tokio::time::sleep_until(fleet.time.to_instant(corrected_at)).await;
         set_master_count(1);
     };
     tokio::join!(biased; join_all(clients), operator);
     let mut outcome = outcome.into_inner().unwrap();
-    outcome.count("balancer with several masters", 1);
-    outcome.lasted = fleet.time.now();
+    outcome.add_to_counter("balancer with several masters", 1);
+    outcome.simulated_time = fleet.time.now();
     outcome
 }
 
@@ -177,12 +182,15 @@ async fn looks_are_awaited_while_the_first_connection_is_as_slow() {
     let fleet = Fleet::new();
     let balancer = Balancer {
         backends: Arc::default(),
-        sockets: fleet.sockets(0),
+        sockets: fleet.new_sockets(0),
         congestion: BUSY,
     };
     *balancer.backends.masters.lock().unwrap() = vec![0, 1];
-    let one = Redlock::builder().nodes(["redis://n0"]).validate().unwrap();
-    let redlock = one.connect_via(fleet.ambient(0), &balancer).await;
+    let one = Redlock::builder()
+        .nodes(["redis://n0"])
+        .settings_or_first_error()
+        .unwrap();
+    let redlock = one.connect_via(fleet.new_env(0), &balancer).await;
     while redlock.nodes()[0].failure() != Some(&NodeFailure::SeveralMasters) {
         assert!(!redlock.nodes()[0].is_connected());
         assert!(fleet.time.now() < BUSY * 2, "{redlock:?}");

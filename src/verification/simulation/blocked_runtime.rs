@@ -11,8 +11,8 @@ use redlock_sim::Data;
 use tokio::time::sleep;
 
 use super::clock::ClientEnv;
-use super::fault_kind::{FaultKind, Loss};
-use super::faults::{Fault, WorldSize, any_length};
+use super::fault_kind::{DataLoss, FaultKind};
+use super::faults::{Fault, WorldSize, log_uniform_duration};
 use super::fleet::{Fleet, NODES};
 use super::sockets::Sockets;
 use crate::group::TAKEOVERS_MAX;
@@ -21,11 +21,11 @@ use crate::{Guard, Redlock, RedlockBuilder};
 const SECOND: Duration = Duration::from_secs(1);
 const MILLISECOND: Duration = Duration::from_millis(1);
 /// Longer than the quarantine of new nodes.
-const READY: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const KEY: &str = "job";
 
 /// The share of seeds in which runtimes are blocked.
-const SHARE: f64 = 0.3;
+const BLOCKED_RUNTIME_SHARE: f64 = 0.3;
 const BLOCKS_FOR: Range<Duration> = Duration::from_millis(200)..Duration::from_secs(8);
 /// The delay of late replies.
 const LATE_BY: Range<Duration> = Duration::from_millis(200)..Duration::from_secs(2);
@@ -33,29 +33,30 @@ const LATE_BY: Range<Duration> = Duration::from_millis(200)..Duration::from_secs
 const LATE_CONNECTIONS_MAX: usize = 4;
 /// The probability that the delay spans the end of the block, when the main connection and the side
 /// connection are both in use.
-const AT_THE_END_SHARE: f64 = 0.6;
+const LATE_ACROSS_UNBLOCK_SHARE: f64 = 0.6;
 /// The probability that a server restarts while its replies are in flight.
 const CRASH_SHARE: f64 = 0.4;
 
 /// Blocks runtimes in some seeds. While a runtime is blocked, replies on some connections are late,
 /// so that they arrive out of order with those on the client's other connection to the same node.
 pub(super) fn add_faults(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
-    if !random.random_bool(SHARE) {
+    if !random.random_bool(BLOCKED_RUNTIME_SHARE) {
         return;
     }
     let mut at = Duration::ZERO;
     loop {
         at += Duration::from_millis(random.random_range(200..2000));
-        let lasts = any_length(random, &BLOCKS_FOR).min(size.faults_end.saturating_sub(at));
+        let lasts =
+            log_uniform_duration(random, &BLOCKS_FOR).min(size.faults_end.saturating_sub(at));
         if lasts.is_zero() {
             return;
         }
         let client = random.random_range(0..size.clients);
-        Fault::at_once(at, lasts, FaultKind::Block(client)).add_to(list);
+        Fault::immediate(at, lasts, FaultKind::BlockRuntime(client)).add_unless_overlapping(list);
         for _ in 0..random.random_range(0..=LATE_CONNECTIONS_MAX) {
             let address = random.random_range(0..size.addresses);
-            let late_by = any_length(random, &LATE_BY).min(lasts);
-            let late_at = if random.random_bool(AT_THE_END_SHARE) {
+            let late_by = log_uniform_duration(random, &LATE_BY).min(lasts);
+            let late_at = if random.random_bool(LATE_ACROSS_UNBLOCK_SHARE) {
                 at + lasts - late_by.mul_f64(random.random_range(0.0..1.0))
             } else {
                 at + lasts.mul_f64(random.random_range(0.0..1.0))
@@ -63,58 +64,58 @@ pub(super) fn add_faults(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fa
             if late_at + late_by >= size.faults_end {
                 continue;
             }
-            Fault::at_once(late_at, late_by, FaultKind::LateReplies { client, address })
-                .add_to(list);
+            Fault::immediate(late_at, late_by, FaultKind::LateReplies { client, address })
+                .add_unless_overlapping(list);
             if random.random_bool(CRASH_SHARE) {
                 let crash_at = late_at + late_by.mul_f64(random.random_range(0.0..0.8));
-                let crash = FaultKind::Crash(address, Loss::Everything);
-                Fault::at_once(crash_at, late_by / 10, crash).add_to(list);
+                let crash = FaultKind::Crash(address, DataLoss::Everything);
+                Fault::immediate(crash_at, late_by / 10, crash).add_unless_overlapping(list);
             }
         }
     }
 }
 
 /// A client whose runtime can be blocked.
-struct Service {
+struct BlockableClient {
     redlock: Redlock,
-    ambient: Arc<ClientEnv>,
+    env: Arc<ClientEnv>,
     sockets: Sockets,
 }
 
-impl Service {
+impl BlockableClient {
     async fn start(fleet: &Fleet, builder: RedlockBuilder, sockets: Sockets) -> Self {
-        let ambient = fleet.ambient(0);
-        let settings = builder.validate().unwrap();
+        let ambient = fleet.new_env(0);
+        let settings = builder.settings_or_first_error().unwrap();
         let redlock = settings
             .connect_via(Arc::<ClientEnv>::clone(&ambient), &sockets)
             .await;
-        redlock.ready(READY).await.unwrap();
+        redlock.ready(READY_TIMEOUT).await.unwrap();
         sleep(SECOND).await;
         Self {
             redlock,
-            ambient,
+            env: ambient,
             sockets,
         }
     }
 
     /// Starts a client that uses all nodes, acquires the lock, and blocks the client's runtime.
-    async fn blocked_under_lock(fleet: &Fleet) -> (Self, Guard) {
-        let service = Self::start(fleet, Fleet::builder(), fleet.sockets(0)).await;
+    async fn start_blocked_with_lock(fleet: &Fleet) -> (Self, Guard) {
+        let service = Self::start(fleet, Fleet::builder(), fleet.new_sockets(0)).await;
         let guard = service.redlock.lock(KEY).await.unwrap();
         sleep(SECOND / 10).await;
-        service.ambient.block();
+        service.env.block_runtime();
         (service, guard)
     }
 }
 
-fn wipe(fleet: &Fleet, node: usize) {
-    let server = &fleet.internet.servers()[node];
+fn restart_without_data(fleet: &Fleet, node: usize) {
+    let server = &fleet.network.servers()[node];
     server.crash();
     server.restart(Data::Wiped);
 }
 
 fn has_key(fleet: &Fleet, node: usize) -> bool {
-    !fleet.internet.servers()[node].holders(KEY).is_empty()
+    !fleet.network.servers()[node].holder_tokens(KEY).is_empty()
 }
 
 /// The bug: the watchdog did not restore keys, so the lock was lost at the second restart.
@@ -122,10 +123,10 @@ fn has_key(fleet: &Fleet, node: usize) -> bool {
 async fn nodes_that_restart_empty_ten_seconds_apart_take_no_lock() {
     for first_after in [1, 4, 7, 13] {
         let fleet = Fleet::new();
-        let (_service, guard) = Service::blocked_under_lock(&fleet).await;
+        let (_service, guard) = BlockableClient::start_blocked_with_lock(&fleet).await;
         sleep(SECOND * first_after).await;
         for node in 0..NODES {
-            wipe(&fleet, node);
+            restart_without_data(&fleet, node);
             sleep(SECOND * if first_after < 7 { 15 } else { 10 }).await;
             assert_eq!(guard.check(), Ok(()), "{first_after} s, node {node}");
         }
@@ -136,10 +137,10 @@ async fn nodes_that_restart_empty_ten_seconds_apart_take_no_lock() {
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_was_won_on_two_nodes_survives_the_death_of_one() {
     let fleet = Fleet::new();
-    let (_service, guard) = Service::blocked_under_lock(&fleet).await;
-    fleet.internet.servers()[2].delete(&[KEY.to_owned()]);
+    let (_service, guard) = BlockableClient::start_blocked_with_lock(&fleet).await;
+    fleet.network.servers()[2].delete_keys(&[KEY.to_owned()]);
     sleep(SECOND * 15).await;
-    fleet.internet.servers()[0].crash();
+    fleet.network.servers()[0].crash();
     sleep(SECOND * 30).await;
     assert_eq!(guard.check(), Ok(()));
 }
@@ -149,8 +150,8 @@ async fn a_lock_that_was_won_on_two_nodes_survives_the_death_of_one() {
 #[tokio::test(start_paused = true)]
 async fn a_loss_says_why_the_watchdog_could_not_connect() {
     let fleet = Fleet::new();
-    let (_service, guard) = Service::blocked_under_lock(&fleet).await;
-    for server in fleet.internet.servers() {
+    let (_service, guard) = BlockableClient::start_blocked_with_lock(&fleet).await;
+    for server in fleet.network.servers() {
         server.crash();
     }
     let loss = guard.lost().await.to_string();
@@ -163,8 +164,8 @@ async fn a_loss_says_why_the_watchdog_could_not_connect() {
 async fn a_key_that_the_watchdog_restores_is_released() {
     let restored_after = {
         let fleet = Fleet::new();
-        let _blocked = Service::blocked_under_lock(&fleet).await;
-        fleet.internet.servers()[2].delete(&[KEY.to_owned()]);
+        let _blocked = BlockableClient::start_blocked_with_lock(&fleet).await;
+        fleet.network.servers()[2].delete_keys(&[KEY.to_owned()]);
         let began = fleet.time.now();
         while !has_key(&fleet, 2) {
             sleep(MILLISECOND).await;
@@ -173,15 +174,15 @@ async fn a_key_that_the_watchdog_restores_is_released() {
     };
     for early in 0..8 {
         let fleet = Fleet::new();
-        let (service, guard) = Service::blocked_under_lock(&fleet).await;
-        fleet.internet.servers()[2].delete(&[KEY.to_owned()]);
+        let (service, guard) = BlockableClient::start_blocked_with_lock(&fleet).await;
+        fleet.network.servers()[2].delete_keys(&[KEY.to_owned()]);
         sleep(restored_after - MILLISECOND * early).await;
         // Stalls the side connection, so that the release overtakes the restore.
-        service.sockets.stall_newest(2, SECOND / 4);
-        service.ambient.unblock();
+        service.sockets.stall_newest_connection(2, SECOND / 4);
+        service.env.unblock_runtime();
         guard.finish().await.unwrap();
         sleep(SECOND / 2).await;
-        service.sockets.kill();
+        service.sockets.kill_process();
         assert!(
             !has_key(&fleet, 2),
             "released {early} ms before the restore"
@@ -200,21 +201,21 @@ async fn a_late_reply_on_a_side_connection_lifts_no_quarantine() {
     let one = || Redlock::builder().nodes(["redis://n0"]);
     for replies in 0..6 {
         let fleet = Fleet::new();
-        let b = Service::start(&fleet, one(), fleet.sockets(0)).await;
+        let b = BlockableClient::start(&fleet, one(), fleet.new_sockets(0)).await;
         let a = fleet.connect_with(1, one()).await;
         let _own = b.redlock.lock("own").await.unwrap();
-        let server = &fleet.internet.servers()[0];
+        let server = &fleet.network.servers()[0];
         let snapshot = server.with(|server| server.snapshot());
-        b.ambient.block();
+        b.env.block_runtime();
         for _ in 0..=replies {
-            b.sockets.sends().await;
+            b.sockets.wait_for_next_write().await;
         }
         b.sockets.delay_replies(0, SECOND * 3 / 4);
         sleep(SECOND / 20).await;
         let first = a.lock(KEY).await.unwrap();
         server.crash();
         server.restart(Data::Saved(snapshot));
-        b.ambient.unblock();
+        b.env.unblock_runtime();
         let second = b.redlock.lock(KEY).max_wait(SECOND * 3).await;
         assert!(
             second.is_err() || !first.is_valid(),
@@ -227,7 +228,7 @@ async fn a_late_reply_on_a_side_connection_lifts_no_quarantine() {
 #[tokio::test(start_paused = true)]
 async fn other_clients_get_the_locks_of_a_deadlocked_runtime() {
     let fleet = Fleet::new();
-    let (_service, guard) = Service::blocked_under_lock(&fleet).await;
+    let (_service, guard) = BlockableClient::start_blocked_with_lock(&fleet).await;
     sleep(SECOND * 9 * 60).await;
     assert!(guard.is_valid());
     sleep(SECOND * 90).await;
@@ -237,15 +238,15 @@ async fn other_clients_get_the_locks_of_a_deadlocked_runtime() {
 #[tokio::test(start_paused = true)]
 async fn more_clients_than_may_take_over_at_once_keep_their_locks() {
     let fleet = Fleet::new();
-    let process = fleet.sockets(0);
+    let process = fleet.new_sockets(0);
     let mut services = Vec::new();
     for _ in 0..TAKEOVERS_MAX + 2 {
-        services.push(Service::start(&fleet, Fleet::builder(), process.clone()).await);
+        services.push(BlockableClient::start(&fleet, Fleet::builder(), process.clone()).await);
     }
     let mut guards = Vec::new();
     for (number, service) in services.iter().enumerate() {
         guards.push(service.redlock.lock(number.to_string()).await.unwrap());
-        service.ambient.block();
+        service.env.block_runtime();
     }
     sleep(SECOND * 15).await;
     assert!(guards.iter().all(Guard::is_valid));

@@ -9,7 +9,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::clock::{ClientEnv, MachineClock};
-use super::locks::KEYS;
+use super::locks::LOCK_KEYS;
 use super::membership::{MembershipPhase, NodeLists};
 use super::network::SimulatedNetwork;
 use super::oracle::{Oracle, Process};
@@ -17,56 +17,59 @@ use super::quarantines;
 use super::rate_limits::RateOracle;
 use super::sockets::Sockets;
 use super::stalled_waiters::Obstacle;
-use super::workload::{Kinds, Session, calm, crowd, heal, obstructed, work};
+use super::workload::{
+    LockKindMix, Session, acquire_all_after_healing, contend_continuously, contend_with_obstacle,
+    run_calm_phase, run_fault_phase,
+};
 use crate::Redlock;
 use crate::config::RedlockBuilder;
 use crate::lease::Coordinator;
 use crate::protocol::NodeView;
-use crate::types::Published;
+use crate::types::Watched;
 use crate::verification::planted::{self, Fault};
 
 /// The time after `faults_end` by which all faults are healed. Some faults begin later than
 /// planned, and therefore end later.
-pub(super) const LAST_HEALED: Duration = Duration::from_millis(500);
+pub(super) const HEALING_DELAY_MAX: Duration = Duration::from_millis(500);
 /// The longest time that connections need to recover after the last fault.
-const SETTLE: Duration = Duration::from_secs(6);
+const RECONNECT_MAX: Duration = Duration::from_secs(6);
 /// How long a key may remain that no client holds. A failed release is retried every 8 s.
-const STRAY_MAX: Duration = Duration::from_secs(10);
+const STRAY_KEY_MAX: Duration = Duration::from_secs(10);
 /// The longest delay before a process starts.
-const LATEST: Duration = Duration::from_secs(5);
+const START_DELAY_MAX: Duration = Duration::from_secs(5);
 /// The probability that the operator also declares a spare server new.
 const SPARE_DECLARED_SHARE: f64 = 0.5;
 /// The lifetime of each process of a client that runs short jobs.
-const JOB_LASTS: Range<u64> = 50..1000;
+const JOB_DURATION_MS: Range<u64> = 50..1000;
 /// The time between the end of one job and the start of the next.
-const NEXT_JOB: Range<u64> = 10..1000;
+const JOB_INTERVAL_MS: Range<u64> = 10..1000;
 
 /// The state and the parameters of a run that all clients share.
 pub(super) struct World {
-    pub(super) internet: Arc<SimulatedNetwork>,
+    pub(super) network: Arc<SimulatedNetwork>,
     pub(super) oracle: Arc<Oracle>,
-    pub(super) storms: Arc<RateOracle>,
-    pub(super) scale: LeaseLengths,
+    pub(super) rate_oracle: Arc<RateOracle>,
+    pub(super) lease_lengths: LeaseLengths,
     pub(super) faults_end: Duration,
-    pub(super) kinds: Kinds,
+    pub(super) kinds: LockKindMix,
     /// Whether the run ends with a calm phase, in which clients contend without faults.
-    pub(super) ends_calmly: bool,
+    pub(super) has_calm_phase: bool,
     /// The obstacle that blocks waiters after the calm phase, if the run has one.
     pub(super) obstacle: Option<Obstacle>,
-    pub(super) all: ClientBarrier,
-    pub(super) members: NodeLists,
+    pub(super) barrier: ClientBarrier,
+    pub(super) node_lists: NodeLists,
     /// Whether all nodes have addresses on the client's own machine.
-    pub(super) are_here: bool,
+    pub(super) all_nodes_local: bool,
     /// The seed for the locks that are never renewed. `None` if the run has no such locks.
-    pub(super) left_seed: Option<u64>,
+    pub(super) unrenewed_locks_seed: Option<u64>,
     /// The time of the last change of the node list. `None` while further changes may follow.
-    pub(super) unchanged_since: Published<Option<Duration>>,
+    pub(super) membership_stable_since: Watched<Option<Duration>>,
 }
 
 /// A reusable barrier at which all clients wait for one another.
 pub(super) struct ClientBarrier {
     clients: usize,
-    arrived: Published<usize>,
+    arrived: Watched<usize>,
 }
 
 /// Whether a client is the last to arrive.
@@ -80,13 +83,13 @@ impl ClientBarrier {
     pub(super) fn new(clients: usize) -> Self {
         Self {
             clients,
-            arrived: Published::new(0),
+            arrived: Watched::new(0),
         }
     }
 
     async fn wait(&self) -> Arrival {
         let mut arrived = 0_usize;
-        self.arrived.change(|all| {
+        self.arrived.modify(|all| {
             *all += 1;
             arrived = *all;
         });
@@ -106,24 +109,24 @@ impl ClientBarrier {
 pub(super) struct LeaseLengths {
     /// In milliseconds, as are `max_ttls` and `longest_hold`.
     pub(super) shortest_ttl: u64,
-    /// The possible values of `max_ttl`: the usual value, a longer one and a shorter one.
+    /// The possible values of `longest_announced_ttl`: the usual value, a longer one and a shorter one.
     pub(super) max_ttls: [u64; 3],
     /// The probability that a process does not use the first value of `max_ttls`.
-    pub(super) differ: f64,
-    pub(super) longer: LongerLeaseTiming,
+    pub(super) other_max_ttl_share: f64,
+    pub(super) longer_lease_timing: LongerLeaseTiming,
     pub(super) longest_hold: u64,
     /// The probability that a lock is held for its whole validity, and neither renewed nor
     /// released.
-    pub(super) to_the_end: f64,
+    pub(super) hold_until_expiry_share: f64,
     /// The time after the faults are healed within which every client must have acquired each lock.
     /// It is a minute, or more if the locks of killed processes take long to expire.
-    pub(super) patience: Duration,
+    pub(super) recovery_max: Duration,
     pub(super) faults_end: Range<Duration>,
     /// See [`WorldSize::observation_window`](super::faults::WorldSize::observation_window).
-    pub(super) observed: Duration,
+    pub(super) observation_window: Duration,
 }
 
-/// When processes with a longer `max_ttl` than usual may start.
+/// When processes with a longer `longest_announced_ttl` than usual may start.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LongerLeaseTiming {
     FromTheStart,
@@ -138,7 +141,7 @@ impl LeaseLengths {
         self.max_ttls.into_iter().min().unwrap_or(self.shortest_ttl)
     }
 
-    pub(super) fn longest(&self) -> Duration {
+    pub(super) fn longest_max_ttl(&self) -> Duration {
         Duration::from_millis(self.max_ttls.into_iter().max().unwrap_or(self.shortest_ttl))
     }
 }
@@ -148,16 +151,16 @@ pub(super) struct Client {
     index: usize,
     /// Whether the client runs a series of short processes, like cron jobs, until the faults end.
     runs_jobs: bool,
-    ambient: Arc<ClientEnv>,
+    env: Arc<ClientEnv>,
     sockets: Mutex<Option<Sockets>>,
-    kills: Published<u64>,
-    sendings: Arc<Published<u64>>,
+    kills: Watched<u64>,
+    send_count: Arc<Watched<u64>>,
     /// The number of times that its processes were asked to shut down.
-    requests: Published<u64>,
+    shutdown_requests: Watched<u64>,
     /// The phase that determines the node lists of its next process.
-    wanted: Mutex<MembershipPhase>,
+    next_phase: Mutex<MembershipPhase>,
     /// The phase that determines the node lists of its current process. `None` between processes.
-    names: Published<Option<MembershipPhase>>,
+    current_phase: Watched<Option<MembershipPhase>>,
 }
 
 /// How a process ends.
@@ -165,9 +168,9 @@ pub(super) struct Client {
 enum ProcessExit {
     Killed,
     /// The process releases its locks and shuts down, because it was asked to or its job is over.
-    Asked,
+    ShutDown,
     /// The process has survived to the end of the run.
-    WithTheRun,
+    RunFinished,
 }
 
 impl Client {
@@ -175,23 +178,25 @@ impl Client {
         Arc::new(Self {
             index,
             runs_jobs,
-            ambient,
+            env: ambient,
             sockets: Mutex::new(None),
-            kills: Published::new(0),
-            sendings: Arc::new(Published::new(0)),
-            requests: Published::new(0),
-            wanted: Mutex::new(MembershipPhase::FIRST),
-            names: Published::new(None),
+            kills: Watched::new(0),
+            send_count: Arc::new(Watched::new(0)),
+            shutdown_requests: Watched::new(0),
+            next_phase: Mutex::new(MembershipPhase::FIRST),
+            current_phase: Watched::new(None),
         })
     }
 
     /// Waits until the client next sends bytes to a node.
-    pub(super) async fn sends(&self) {
-        self.sendings.changed_since(self.sendings.version()).await;
+    pub(super) async fn wait_for_next_send(&self) {
+        self.send_count
+            .wait_for_change_since(self.send_count.version())
+            .await;
     }
 
-    pub(super) fn ambient(&self) -> &ClientEnv {
-        &self.ambient
+    pub(super) fn env(&self) -> &ClientEnv {
+        &self.env
     }
 
     /// The connections of the current process, or of the last process if none is running.
@@ -201,35 +206,37 @@ impl Client {
 
     pub(super) fn kill(&self) {
         if let Some(sockets) = self.sockets() {
-            sockets.kill();
+            sockets.kill_process();
         }
-        self.kills.change(|kills| *kills += 1);
+        self.kills.modify(|kills| *kills += 1);
     }
 
     /// Configures the next process with the node lists of this phase.
-    pub(super) fn prepare(&self, naming: MembershipPhase) {
-        *self.wanted.lock().unwrap() = naming;
+    pub(super) fn set_next_phase(&self, naming: MembershipPhase) {
+        *self.next_phase.lock().unwrap() = naming;
     }
 
     /// Asks the current process to shut down.
-    pub(super) fn ask_to_end(&self) {
-        self.requests.change(|requests| *requests += 1);
+    pub(super) fn request_shutdown(&self) {
+        self.shutdown_requests.modify(|requests| *requests += 1);
     }
 
     /// Waits until the current process is configured with the node lists of this phase.
-    pub(super) async fn until_it_names(&self, naming: MembershipPhase) {
-        self.names.wait_for(|names| *names == Some(naming)).await;
+    pub(super) async fn wait_until_in_phase(&self, naming: MembershipPhase) {
+        self.current_phase
+            .wait_for(|names| *names == Some(naming))
+            .await;
     }
 
     /// Runs one process after another, until a process survives to the end of the run.
-    pub(super) async fn live(self: Arc<Self>, world: Arc<World>, mut random: StdRng) {
+    pub(super) async fn run_processes(self: Arc<Self>, world: Arc<World>, mut random: StdRng) {
         for number in 0.. {
             // Some processes start late, but the delay is never longer than the fault phase.
-            let latest = world.faults_end.min(LATEST);
+            let latest = world.faults_end.min(START_DELAY_MAX);
             let late = latest.mul_f64(random.random_range(0.0..1.0));
             let is_late = random.random_bool(0.5);
             let pause = if self.runs_jobs && number > 0 {
-                Duration::from_millis(random.random_range(NEXT_JOB))
+                Duration::from_millis(random.random_range(JOB_INTERVAL_MS))
             } else if is_late {
                 late
             } else {
@@ -239,31 +246,31 @@ impl Client {
             let process = Process {
                 client: self.index,
                 number,
-                ambient: Arc::<ClientEnv>::clone(&self.ambient),
+                ambient: Arc::<ClientEnv>::clone(&self.env),
             };
-            let sendings = Arc::clone(&self.sendings);
-            let sockets = Sockets::new(&world.internet, &world.storms, self.index, sendings);
+            let sendings = Arc::clone(&self.send_count);
+            let sockets = Sockets::new(&world.network, &world.rate_oracle, self.index, sendings);
             *self.sockets.lock().unwrap() = Some(sockets.clone());
             // Read before the first step of the process, which a pause can delay.
-            let (kills, requests) = (self.kills.version(), self.requests.version());
-            let naming = *self.wanted.lock().unwrap();
-            self.names.set(Some(naming));
-            let run = self.run(&world, &process, naming, requests, &sockets, &mut random);
+            let (kills, requests) = (self.kills.version(), self.shutdown_requests.version());
+            let naming = *self.next_phase.lock().unwrap();
+            self.current_phase.set(Some(naming));
+            let run = self.run_process(&world, &process, naming, requests, &sockets, &mut random);
             let exit = tokio::select! {
                 biased;
-                () = self.kills.changed_since(kills) => ProcessExit::Killed,
-                exit = self.ambient.work(run) => exit,
+                () = self.kills.wait_for_change_since(kills) => ProcessExit::Killed,
+                exit = self.env.run_pausable(run) => exit,
             };
-            self.names.set(None);
-            if exit == ProcessExit::WithTheRun {
+            self.current_phase.set(None);
+            if exit == ProcessExit::RunFinished {
                 return;
             }
-            world.oracle.handle_gone(&process);
+            world.oracle.handle_process_terminated(&process);
         }
     }
 
     /// Runs one process until the next shutdown request, the end of its job, or the end of the run.
-    async fn run(
+    async fn run_process(
         &self,
         world: &World,
         process: &Process,
@@ -272,14 +279,18 @@ impl Client {
         sockets: &Sockets,
         random: &mut StdRng,
     ) -> ProcessExit {
-        let World { oracle, scale, .. } = world;
-        let time = world.internet.time();
-        let others = match (process.number, scale.longer) {
+        let World {
+            oracle,
+            lease_lengths: scale,
+            ..
+        } = world;
+        let time = world.network.time();
+        let others = match (process.number, scale.longer_lease_timing) {
             (0, LongerLeaseTiming::Later) => 2..3,
             (0, LongerLeaseTiming::FromTheStart) => 1..3,
             _ => 1..2,
         };
-        let differs = random.random_bool(scale.differ);
+        let differs = random.random_bool(scale.other_max_ttl_share);
         let length = if differs {
             random.random_range(others)
         } else {
@@ -288,75 +299,80 @@ impl Client {
         let max_ttl = scale.max_ttls[length];
         let ttl = random.random_range(scale.shortest_ttl..=max_ttl);
         let keep_alive = random.random_bool(0.6);
-        let owner = process.owner();
-        let builder = lengths(world.members.builder(naming), scale, max_ttl);
-        let builder = weakened(builder).owner(owner.clone());
-        let mut settings = builder.validate().expect("the settings are good");
-        settings.all_nodes_local |= world.are_here;
+        let owner = process.owner_label();
+        let builder = with_ttls(world.node_lists.client_builder(naming), scale, max_ttl);
+        let builder = with_planted_settings(builder).owner(owner.clone());
+        let mut settings = builder
+            .settings_or_first_error()
+            .expect("the settings are good");
+        settings.all_nodes_local |= world.all_nodes_local;
         let ambient = Arc::<ClientEnv>::clone(&process.ambient);
         let redlock = settings.connect_via(ambient, sockets).await;
-        oracle.note(&format!("{owner} is connected, max_ttl {max_ttl} ms"));
+        oracle.log(&format!("{owner} is connected, max_ttl {max_ttl} ms"));
         let collector = StatsCollector { redlock, oracle };
         let redlock = &collector.redlock;
         let session = Session {
             world,
             process,
             redlock,
-            naming,
+            phase: naming,
             max_ttl,
             ttl,
             keep_alive,
         };
         let lasts = if self.runs_jobs {
-            random.random_range(JOB_LASTS)
+            random.random_range(JOB_DURATION_MS)
         } else {
             0
         };
         let lasts = Duration::from_millis(lasts);
         let is_job = self.runs_jobs && time.now() + lasts < world.faults_end;
         let working = async {
-            work(&session, random).await;
-            world.unchanged_since.wait_for(Option::is_some).await;
+            run_fault_phase(&session, random).await;
+            world
+                .membership_stable_since
+                .wait_for(Option::is_some)
+                .await;
         };
         let exit = tokio::select! {
             biased;
-            () = self.requests.changed_since(requests) => ProcessExit::Asked,
-            () = tokio::time::sleep(lasts), if is_job => ProcessExit::Asked,
-            () = working => ProcessExit::WithTheRun,
-            never = quarantines::check(world, process, redlock) => match never {},
+            () = self.shutdown_requests.wait_for_change_since(requests) => ProcessExit::ShutDown,
+            () = tokio::time::sleep(lasts), if is_job => ProcessExit::ShutDown,
+            () = working => ProcessExit::RunFinished,
+            never = quarantines::check_votes_continuously(world, process, redlock) => match never {},
         };
-        if exit == ProcessExit::WithTheRun {
-            tokio::time::sleep_until(time.at(world.faults_end + LAST_HEALED)).await;
+        if exit == ProcessExit::RunFinished {
+            tokio::time::sleep_until(time.to_instant(world.faults_end + HEALING_DELAY_MAX)).await;
             // Some clients wait here for all nodes. The others start to acquire at once, and wait
             // there for a quorum.
-            if world.ends_calmly && random.random_bool(0.5) {
-                until_all_vote(world, redlock).await;
+            if world.has_calm_phase && random.random_bool(0.5) {
+                wait_until_all_nodes_vote(world, redlock).await;
             }
-            heal(&session, random).await;
-            if world.all.wait().await == Arrival::Last {
-                settle(world).await;
+            acquire_all_after_healing(&session, random).await;
+            if world.barrier.wait().await == Arrival::Last {
+                wait_until_lock_keys_are_gone(world).await;
             }
             // One client's long lease prolongs the quarantines that other clients impose, so all
             // clients must have finished with their locks before this wait.
-            if world.ends_calmly {
-                until_all_vote(world, redlock).await;
+            if world.has_calm_phase {
+                wait_until_all_nodes_vote(world, redlock).await;
             }
-            if world.all.wait().await == Arrival::Last && world.ends_calmly {
-                oracle.note("calm");
-                oracle.begin_calm();
+            if world.barrier.wait().await == Arrival::Last && world.has_calm_phase {
+                oracle.log("calm");
+                oracle.begin_calm_phase();
             }
-            if world.ends_calmly {
-                calm(&session, random).await;
-                if world.kinds.are_mixed() {
-                    world.all.wait().await;
-                    crowd(&session, random).await;
+            if world.has_calm_phase {
+                run_calm_phase(&session, random).await;
+                if world.kinds.has_nearly_all_kinds() {
+                    world.barrier.wait().await;
+                    contend_continuously(&session, random).await;
                 }
                 if let Some(obstacle) = world.obstacle {
-                    world.all.wait().await;
-                    obstructed(&session, obstacle, world.all.wait(), random).await;
+                    world.barrier.wait().await;
+                    contend_with_obstacle(&session, obstacle, world.barrier.wait(), random).await;
                 }
             }
-            world.all.wait().await;
+            world.barrier.wait().await;
         }
         collector.redlock.shutdown().await;
         exit
@@ -365,58 +381,73 @@ impl Client {
 
 /// Acts as the operator: declares all nodes and some of the spare servers new, before any other
 /// client has connected to them.
-pub(super) async fn declare(world: &World, client: usize, random: &mut StdRng) {
-    let internet = &world.internet;
-    for spare in internet.addresses()..internet.servers().len() {
+pub(super) async fn declare_servers_new(world: &World, client: usize, random: &mut StdRng) {
+    let internet = &world.network;
+    for spare in internet.address_count()..internet.servers().len() {
         if random.random_bool(SPARE_DECLARED_SHARE) {
-            internet.lead(0, spare);
-            declare_alone(world, client, 0).await;
-            internet.lead(0, 0);
+            internet.disconnect_and_redirect(0, spare);
+            declare_address_new(world, client, 0).await;
+            internet.disconnect_and_redirect(0, 0);
         }
     }
-    for address in world.members.later() {
-        declare_alone(world, client, address).await;
+    for address in world.node_lists.initially_unused_addresses() {
+        declare_address_new(world, client, address).await;
     }
-    declare_all(world, client, world.members.builder(MembershipPhase::FIRST)).await;
+    declare_nodes_new(
+        world,
+        client,
+        world.node_lists.client_builder(MembershipPhase::FIRST),
+    )
+    .await;
 }
 
-async fn declare_alone(world: &World, client: usize, address: usize) {
+async fn declare_address_new(world: &World, client: usize, address: usize) {
     let builder = Redlock::builder().nodes([format!("redis://n{address}")]);
-    declare_all(world, client, builder).await;
+    declare_nodes_new(world, client, builder).await;
 }
 
 /// Declares as new the servers behind the nodes of `builder`.
-async fn declare_all(world: &World, client: usize, builder: RedlockBuilder) {
-    let redlock = operator(world, client, builder).await;
+async fn declare_nodes_new(world: &World, client: usize, builder: RedlockBuilder) {
+    let redlock = connect_operator(world, client, builder).await;
     let declared = redlock.dangerous_declare_new().await;
-    world.oracle.note(&format!("the operator: {declared:?}"));
+    world.oracle.log(&format!("the operator: {declared:?}"));
     redlock.shutdown().await;
 }
 
 /// Connects a client for the operator, on a machine with an exact clock and no faults.
-pub(super) async fn operator(world: &World, client: usize, builder: RedlockBuilder) -> Redlock {
-    let sendings = Arc::new(Published::new(0));
-    let sockets = Sockets::new(&world.internet, &world.storms, client, sendings);
+pub(super) async fn connect_operator(
+    world: &World,
+    client: usize,
+    builder: RedlockBuilder,
+) -> Redlock {
+    let sendings = Arc::new(Watched::new(0));
+    let sockets = Sockets::new(&world.network, &world.rate_oracle, client, sendings);
     let exact = MachineClock {
         rate: 1.0,
         wall_offset_micros: 0,
     };
-    let time = world.internet.time();
+    let time = world.network.time();
     // A different seed each time, so that new nodes get different ids.
     let ambient = ClientEnv::new(time, exact, time.now().as_nanos() as u64);
-    let builder = lengths(builder, &world.scale, world.scale.max_ttls[0]);
-    let settings = builder.validate().expect("the settings are good");
+    let builder = with_ttls(
+        builder,
+        &world.lease_lengths,
+        world.lease_lengths.max_ttls[0],
+    );
+    let settings = builder
+        .settings_or_first_error()
+        .expect("the settings are good");
     settings.connect_via(ambient, &sockets).await
 }
 
-fn lengths(builder: RedlockBuilder, scale: &LeaseLengths, max_ttl: u64) -> RedlockBuilder {
+fn with_ttls(builder: RedlockBuilder, scale: &LeaseLengths, max_ttl: u64) -> RedlockBuilder {
     builder
         .ttl(Duration::from_millis(scale.shortest_ttl))
         .max_ttl(Duration::from_millis(max_ttl))
 }
 
 /// Applies the planted bug, if it is one that a builder setting can cause.
-fn weakened(builder: RedlockBuilder) -> RedlockBuilder {
+fn with_planted_settings(builder: RedlockBuilder) -> RedlockBuilder {
     if planted::is(Fault::NoQuarantine) {
         builder.dangerous_no_restart_guard()
     } else if planted::is(Fault::NoClockGuard) {
@@ -429,9 +460,9 @@ fn weakened(builder: RedlockBuilder) -> RedlockBuilder {
 /// Waits until every node is fully usable: it replies and votes, it is not avoided for being slow,
 /// and its grants count immediately. That takes little more than the longest lease, or twice as
 /// long if the clock guard is active.
-async fn until_all_vote(world: &World, redlock: &Redlock) {
-    let time = world.internet.time();
-    let limit = world.undisturbed() + world.scale.longest() + SETTLE;
+async fn wait_until_all_nodes_vote(world: &World, redlock: &Redlock) {
+    let time = world.network.time();
+    let limit = world.undisturbed_since() + world.lease_lengths.longest_max_ttl() + RECONNECT_MAX;
     let Coordinator { nodes, queues, .. } = &*redlock.coordinator;
     let began = nodes.now();
     let has_answered = |node: &Option<NodeView>| {
@@ -446,7 +477,7 @@ async fn until_all_vote(world: &World, redlock: &Redlock) {
     // A recorded clock offset stays in effect for longer than a lease. Its age is measured by a
     // node's clock, which a failover may have set back by seconds (seed 25352).
     let may_heed_clocks = || {
-        time.now() < limit + world.scale.longest()
+        time.now() < limit + world.lease_lengths.longest_max_ttl()
             && nodes
                 .tracker
                 .clock_guard
@@ -461,20 +492,20 @@ async fn until_all_vote(world: &World, redlock: &Redlock) {
 /// Waits until the servers have no lock keys and no writer intents. No client holds or waits for a
 /// lock at this point, so these keys are left over from killed processes. Any other key that
 /// remains for longer than [`STRAY_KEY_MAX`] is a violation.
-async fn settle(world: &World) {
-    let time = world.internet.time();
-    let late = time.now() + STRAY_MAX;
+async fn wait_until_lock_keys_are_gone(world: &World) {
+    let time = world.network.time();
+    let late = time.now() + STRAY_KEY_MAX;
     loop {
-        let left = world.locks();
+        let left = world.lock_keys_on_servers();
         let mut remaining = left.iter();
-        let stray = remaining.find(|(.., owner)| !world.oracle.may_be_there(owner));
+        let stray = remaining.find(|(.., owner)| !world.oracle.is_key_allowed(owner));
         if let Some((server, key, owner)) = stray
             && time.now() > late
         {
             let text = format!("server {server} has {key} of {owner}, which nobody holds");
-            return world.oracle.violation(&text);
+            return world.oracle.report_violation(&text);
         }
-        if left.is_empty() && !world.has_intents() {
+        if left.is_empty() && !world.has_writer_intents() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
@@ -484,15 +515,15 @@ async fn settle(world: &World) {
 impl World {
     /// The time by which all disturbances had ended: the last fault was healed, the node list had
     /// its last change, and the last client with a mistaken node list had exited.
-    pub(super) fn undisturbed(&self) -> Duration {
-        self.unchanged_since
-            .with(|since| since.unwrap_or_default().max(self.faults_end))
+    pub(super) fn undisturbed_since(&self) -> Duration {
+        self.membership_stable_since
+            .read_with(|since| since.unwrap_or_default().max(self.faults_end))
     }
 
     /// Whether any server has an intent key, which blocks new readers while a writer waits.
-    fn has_intents(&self) -> bool {
+    fn has_writer_intents(&self) -> bool {
         let mut keys = self
-            .internet
+            .network
             .servers()
             .iter()
             .flat_map(|server| server.keys());
@@ -500,11 +531,11 @@ impl World {
     }
 
     /// The lock keys on all servers, each as the server's index, the key and the owner token.
-    pub(super) fn locks(&self) -> Vec<(usize, &'static str, String)> {
+    pub(super) fn lock_keys_on_servers(&self) -> Vec<(usize, &'static str, String)> {
         let mut locks = Vec::new();
-        for (i, server) in self.internet.servers().iter().enumerate() {
-            for key in &*KEYS {
-                let holders = server.holders(key).into_iter();
+        for (i, server) in self.network.servers().iter().enumerate() {
+            for key in &*LOCK_KEYS {
+                let holders = server.holder_tokens(key).into_iter();
                 locks.extend(holders.map(|holder| (i, key.as_str(), holder)));
             }
         }
@@ -525,8 +556,8 @@ impl Drop for StatsCollector<'_> {
         let renewals: u64 = nodes.iter().map(|node| node.renewals.granted).sum();
         let attempts = self.redlock.coordinator.nodes.counters.ended_attempts();
         self.oracle.with_outcome(|outcome| {
-            outcome.count("renewals by a node", renewals);
-            outcome.count("attempts", attempts);
+            outcome.add_to_counter("renewals by a node", renewals);
+            outcome.add_to_counter("attempts", attempts);
         });
     }
 }

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::Instant;
 
-use crate::clock::{CLOCK_OFFSET_NANOS, TokioTimer};
+use crate::clock::{MONOTONIC_OFFSET_NANOS, TokioTimer};
 use crate::types::{Env, Moment, Timer};
 
 /// The wall-clock time at which a run starts. The value is arbitrary.
@@ -34,7 +34,7 @@ impl TrueTime {
         self.0.elapsed()
     }
 
-    pub(super) fn at(self, time: Duration) -> Instant {
+    pub(super) fn to_instant(self, time: Duration) -> Instant {
         self.0 + time
     }
 }
@@ -53,26 +53,27 @@ impl MachineClock {
         clippy::cast_sign_loss,
         reason = "minutes in nanoseconds"
     )]
-    pub(super) fn nanos(self, time: Duration) -> u64 {
+    pub(super) fn monotonic_nanos(self, time: Duration) -> u64 {
         (time.as_nanos() as f64 * self.rate) as u64
     }
 
     pub(super) fn wall_micros(self, time: Duration) -> u64 {
-        (EPOCH_MICROS + self.nanos(time) / 1000).saturating_add_signed(self.wall_offset_micros)
+        (EPOCH_MICROS + self.monotonic_nanos(time) / 1000)
+            .saturating_add_signed(self.wall_offset_micros)
     }
 }
 
 /// The clock and the random numbers of one client. Faults use it to pause the client's process or
 /// to block its runtime.
-pub(super) struct ClientEnv(Arc<Shared>);
+pub(super) struct ClientEnv(Arc<ClientEnvState>);
 
-struct Shared {
+struct ClientEnvState {
     time: TrueTime,
-    rate: MachineClock,
-    stands: Mutex<PauseState>,
+    clock: MachineClock,
+    pause_state: Mutex<PauseState>,
     /// The wakers of the timers and tasks that were polled while the process was paused or the
     /// runtime was blocked.
-    overslept: Mutex<Vec<Waker>>,
+    suspended_wakers: Mutex<Vec<Waker>>,
     random: Mutex<StdRng>,
 }
 
@@ -81,10 +82,10 @@ struct Shared {
 struct PauseState {
     /// The true time at which the current pause began. During the pause, the client's clock keeps
     /// returning the value that it had then.
-    since: Option<Duration>,
+    paused_since: Option<Duration>,
     /// The total time that the clock has lost in freezes of the whole machine.
-    lost: Duration,
-    last: Option<MachineFreeze>,
+    lost_time: Duration,
+    last_machine_freeze: Option<MachineFreeze>,
     /// Whether synchronous work blocks the client's runtime. The clock and the watchdog keep
     /// running.
     is_blocked: bool,
@@ -101,66 +102,66 @@ pub(super) struct MachineFreeze {
 impl ClientEnv {
     pub(super) fn new(time: TrueTime, rate: MachineClock, seed: u64) -> Arc<Self> {
         let random = Mutex::new(StdRng::seed_from_u64(seed));
-        Arc::new(Self(Arc::new(Shared {
+        Arc::new(Self(Arc::new(ClientEnvState {
             time,
-            rate,
-            stands: Mutex::default(),
-            overslept: Mutex::default(),
+            clock: rate,
+            pause_state: Mutex::default(),
+            suspended_wakers: Mutex::default(),
             random,
         })))
     }
 
     /// Pauses the process and stops its clock. Has no effect if the process is already paused.
-    pub(super) fn freeze(&self) {
+    pub(super) fn pause(&self) {
         self.0
-            .stands
+            .pause_state
             .lock()
             .unwrap()
-            .since
+            .paused_since
             .get_or_insert(self.0.time.now());
     }
 
     /// Ends the pause as a process pause: the clock jumps ahead by the length of the pause.
-    pub(super) fn thaw(&self) {
-        self.0.stands.lock().unwrap().since = None;
+    pub(super) fn resume_process(&self) {
+        self.0.pause_state.lock().unwrap().paused_since = None;
     }
 
     /// Ends the pause as a freeze of the whole machine: the clock continues from where it stopped.
-    pub(super) fn thaw_machine(&self) {
-        let mut stands = self.0.stands.lock().unwrap();
-        let Some(since) = stands.since.take() else {
+    pub(super) fn resume_machine(&self) {
+        let mut stands = self.0.pause_state.lock().unwrap();
+        let Some(since) = stands.paused_since.take() else {
             return;
         };
-        let at = self.0.moment(since - stands.lost);
+        let at = self.0.to_moment(since - stands.lost_time);
         let lasted = self.0.time.now() - since;
-        stands.last = Some(MachineFreeze { at, lasted });
-        stands.lost += lasted;
+        stands.last_machine_freeze = Some(MachineFreeze { at, lasted });
+        stands.lost_time += lasted;
     }
 
     /// Suspends the workload and all tasks on the client's runtime.
-    pub(super) fn block(&self) {
-        self.0.stands.lock().unwrap().is_blocked = true;
+    pub(super) fn block_runtime(&self) {
+        self.0.pause_state.lock().unwrap().is_blocked = true;
     }
 
-    pub(super) fn unblock(&self) {
-        self.0.stands.lock().unwrap().is_blocked = false;
+    pub(super) fn unblock_runtime(&self) {
+        self.0.pause_state.lock().unwrap().is_blocked = false;
         // If the process is also paused, the workload suspends itself again.
-        self.wake();
+        self.wake_suspended_tasks();
     }
 
-    pub(super) fn is_blocked(&self) -> bool {
-        self.0.stands.lock().unwrap().is_blocked
+    pub(super) fn is_runtime_blocked(&self) -> bool {
+        self.0.pause_state.lock().unwrap().is_blocked
     }
 
-    pub(super) fn last_standstill(&self) -> Option<MachineFreeze> {
-        self.0.stands.lock().unwrap().last
+    pub(super) fn last_machine_freeze(&self) -> Option<MachineFreeze> {
+        self.0.pause_state.lock().unwrap().last_machine_freeze
     }
 
     /// Runs `work`, but does not poll it while the process is paused or its runtime is blocked.
-    pub(super) async fn work<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(super) async fn run_pausable<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|cx| {
-            if self.0.stands_still(cx) || self.0.is_blocked(cx) {
+            if self.0.register_if_paused(cx) || self.0.register_if_blocked(cx) {
                 Poll::Pending
             } else {
                 work.as_mut().poll(cx)
@@ -170,71 +171,81 @@ impl ClientEnv {
     }
 
     /// Wakes the suspended tasks, and fires the timers that became due during the pause.
-    pub(super) fn wake(&self) {
-        std::mem::take(&mut *self.0.overslept.lock().unwrap())
+    pub(super) fn wake_suspended_tasks(&self) {
+        std::mem::take(&mut *self.0.suspended_wakers.lock().unwrap())
             .into_iter()
             .for_each(Waker::wake);
     }
 
-    pub(super) fn is_frozen(&self) -> bool {
-        self.0.stands.lock().unwrap().since.is_some()
+    pub(super) fn is_paused(&self) -> bool {
+        self.0.pause_state.lock().unwrap().paused_since.is_some()
     }
 
     /// The time on the client's clock, as if the current pause had not stopped the clock.
-    pub(super) fn truly_now(&self) -> Moment {
+    pub(super) fn now_ignoring_pause(&self) -> Moment {
         self.0
-            .moment(self.0.time.now() - self.0.stands.lock().unwrap().lost)
+            .to_moment(self.0.time.now() - self.0.pause_state.lock().unwrap().lost_time)
     }
 }
 
-impl Shared {
-    fn moment(&self, time: Duration) -> Moment {
-        Moment::from_nanos(CLOCK_OFFSET_NANOS + self.rate.nanos(time))
+impl ClientEnvState {
+    fn to_moment(&self, time: Duration) -> Moment {
+        Moment::from_nanos(MONOTONIC_OFFSET_NANOS + self.clock.monotonic_nanos(time))
     }
 
     /// Returns whether the process is paused. If so, registers the task to be woken on resume.
-    fn stands_still(&self, cx: &Context<'_>) -> bool {
-        let stands_still = self.stands.lock().unwrap().since.is_some();
+    fn register_if_paused(&self, cx: &Context<'_>) -> bool {
+        let stands_still = self.pause_state.lock().unwrap().paused_since.is_some();
         if stands_still {
-            self.overslept.lock().unwrap().push(cx.waker().clone());
+            self.suspended_wakers
+                .lock()
+                .unwrap()
+                .push(cx.waker().clone());
         }
         stands_still
     }
 
     /// Returns whether the runtime is blocked. If so, registers the task to be woken on unblock.
-    fn is_blocked(&self, cx: &Context<'_>) -> bool {
-        let is_blocked = self.stands.lock().unwrap().is_blocked;
+    fn register_if_blocked(&self, cx: &Context<'_>) -> bool {
+        let is_blocked = self.pause_state.lock().unwrap().is_blocked;
         if is_blocked {
-            self.overslept.lock().unwrap().push(cx.waker().clone());
+            self.suspended_wakers
+                .lock()
+                .unwrap()
+                .push(cx.waker().clone());
         }
         is_blocked
     }
 
     /// The elapsed true time that the client can see. It does not advance during a pause, and
     /// excludes past freezes of the machine.
-    fn read(&self) -> Duration {
-        let PauseState { since, lost, .. } = *self.stands.lock().unwrap();
+    fn visible_elapsed(&self) -> Duration {
+        let PauseState {
+            paused_since: since,
+            lost_time: lost,
+            ..
+        } = *self.pause_state.lock().unwrap();
         since.unwrap_or_else(|| self.time.now()) - lost
     }
 }
 
 impl Env for ClientEnv {
     fn now(&self) -> Moment {
-        self.0.moment(self.0.read())
+        self.0.to_moment(self.0.visible_elapsed())
     }
 
     fn wall_micros(&self) -> u64 {
-        self.0.rate.wall_micros(self.0.read())
+        self.0.clock.wall_micros(self.0.visible_elapsed())
     }
 
     fn random(&self) -> u128 {
         self.0.random.lock().unwrap().random()
     }
 
-    fn task(&self, mut task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+    fn wrap_task(&self, mut task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         let shared = Arc::clone(&self.0);
         let unless_blocked = poll_fn(move |cx| {
-            if shared.is_blocked(cx) {
+            if shared.register_if_blocked(cx) {
                 Poll::Pending
             } else {
                 task.poll_unpin(cx)
@@ -256,12 +267,12 @@ impl Env for ClientEnv {
 /// timerfd does.
 struct SimTimer {
     inner: TokioTimer,
-    shared: Arc<Shared>,
+    shared: Arc<ClientEnvState>,
 }
 
 impl Timer for SimTimer {
     fn poll_reached(&mut self, at: Moment, cx: &mut Context<'_>) -> Poll<()> {
-        self.shared.stands_still(cx);
+        self.shared.register_if_paused(cx);
         self.inner.poll_reached(at, cx)
     }
 }

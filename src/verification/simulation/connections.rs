@@ -9,7 +9,7 @@ use crate::{Login, Redlock};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Longer than the quarantine of new nodes.
-const READY: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A cloud provider closes all connections at once, because their access tokens expire together.
 /// The bug: every `try_lock` failed until the client had reconnected.
@@ -26,7 +26,7 @@ async fn try_lock_waits_for_reconnects_that_are_under_way() {
     let redlock = fleet
         .connect_with(0, Fleet::builder().credentials(provider))
         .await;
-    redlock.ready(READY).await.unwrap();
+    redlock.ready(READY_TIMEOUT).await.unwrap();
     // The connections are closed before the request, while it is in flight, and after its reply.
     for close_after in (0..8).map(Duration::from_millis) {
         sleep(SECOND * 6).await;
@@ -36,7 +36,7 @@ async fn try_lock_waits_for_reconnects_that_are_under_way() {
         };
         let closing = async {
             sleep(close_after).await;
-            for server in fleet.internet.servers() {
+            for server in fleet.network.servers() {
                 server.drop_connections();
             }
         };
@@ -49,8 +49,8 @@ async fn try_lock_waits_for_reconnects_that_are_under_way() {
 async fn try_lock_does_not_wait_for_nodes_that_refuse_connections() {
     let fleet = Fleet::new();
     let redlock = fleet.connect(0).await;
-    redlock.ready(READY).await.unwrap();
-    for server in fleet.internet.servers() {
+    redlock.ready(READY_TIMEOUT).await.unwrap();
+    for server in fleet.network.servers() {
         server.crash();
     }
     let began = fleet.time.now();
@@ -67,10 +67,10 @@ async fn a_hung_server_is_abandoned_when_its_address_has_moved() {
     let longest = SECOND * (4 + 3);
     for (hangs_for, within) in [(SECOND * 4, SECOND * 3), (SECOND * 60, longest)] {
         let fleet = Fleet::new();
-        fleet.internet.servers()[0].pause(true);
+        fleet.network.servers()[0].set_paused(true);
         let one = Redlock::builder().nodes(["redis://n0"]);
         let (redlock, ()) = tokio::join!(biased; fleet.connect_with(0, one), sleep(hangs_for));
-        fleet.internet.redirect(0, NODES - 1);
+        fleet.network.redirect(0, NODES - 1);
         sleep(within).await;
         assert!(redlock.nodes()[0].is_connected(), "{redlock:?}");
     }

@@ -7,13 +7,13 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FaultKind {
     /// Traffic between a client and an address is held back, in one direction or in both.
-    Cut {
+    Partition {
         client: usize,
         address: usize,
         directions: [bool; 2],
     },
     /// Each packet between a client and an address is delayed by up to `longest`.
-    Slow {
+    SlowRoute {
         client: usize,
         address: usize,
         longest: Duration,
@@ -36,44 +36,44 @@ pub(super) enum FaultKind {
     /// The server closes all its connections.
     Disconnect(usize),
     /// The server's process is paused.
-    Pause(usize),
+    PauseServer(usize),
     /// The server is killed, and starts again when the fault is healed.
-    Crash(usize, Loss),
+    Crash(usize, DataLoss),
     /// The server keeps running. When the fault is healed, the server is killed and restarts with
     /// the data that it had when the fault began.
-    Restore(usize),
+    RestoreBackup(usize),
     /// The server has no memory left.
-    Full(usize),
+    OutOfMemory(usize),
     /// The server gets a policy that allows eviction, and evicts all lock keys some seconds later.
     Evict(usize),
     /// A replica attaches to the server.
-    Replica(usize),
+    AttachReplica(usize),
     /// The server at the address gets a replica. When the fault is healed, the replica is promoted
     /// and takes over the address, without the writes of the last `lag`.
     Failover { address: usize, lag: Duration },
     /// The server denies all users the permission to run this command.
-    Revoke(usize, &'static str),
+    RevokeCommand(usize, &'static str),
     /// The process of a client is paused, while its machine's clock keeps running.
-    Freeze(usize),
+    PauseProcess(usize),
     /// Synchronous work blocks the runtime of a client. Its watchdog keeps running.
-    Block(usize),
+    BlockRuntime(usize),
     /// The whole machine of a client is frozen, including its clock.
-    StandStill(usize),
+    FreezeMachine(usize),
     /// The process of a client is killed. The next one starts when the fault is healed.
-    Kill(usize),
+    KillClient(usize),
     /// The address leads to a spare server until the fault is healed.
-    Swap(usize),
+    SwapServer(usize),
     /// The server's clock is stepped ahead.
     StepClock(usize, Duration),
     /// The server's clock is set back.
     SetClockBack(usize, Duration),
     /// The keys of all locks are deleted repeatedly, on all servers.
-    Delete,
+    DeleteKeys,
 }
 
 /// The data that a server loses in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Loss {
+pub(super) enum DataLoss {
     Nothing,
     LastSecond,
     Everything,
@@ -84,49 +84,49 @@ impl FaultKind {
     pub(super) fn loses_data(self) -> bool {
         matches!(
             self,
-            Self::Crash(_, Loss::LastSecond | Loss::Everything)
-                | Self::Restore(_)
-                | Self::Swap(_)
+            Self::Crash(_, DataLoss::LastSecond | DataLoss::Everything)
+                | Self::RestoreBackup(_)
+                | Self::SwapServer(_)
                 | Self::Failover { .. }
         )
     }
 
     /// Whether clients are sure to notice the fault only if it lasts for at least
     /// [`WorldSize::observation_window`](super::faults::WorldSize::observation_window).
-    pub(super) fn has_to_be_observed(self) -> bool {
+    pub(super) fn needs_observation_window(self) -> bool {
         matches!(
             self,
-            Self::Evict(_) | Self::Restore(_) | Self::Failover { .. }
+            Self::Evict(_) | Self::RestoreBackup(_) | Self::Failover { .. }
         )
     }
 
     /// The name under which the outcome of a run counts this kind of fault.
-    pub(super) fn kind(self) -> &'static str {
+    pub(super) fn label(self) -> &'static str {
         match self {
-            Self::Cut { .. } => "cut off",
-            Self::Slow { .. } | Self::SlowClient { .. } => "slow",
+            Self::Partition { .. } => "cut off",
+            Self::SlowRoute { .. } | Self::SlowClient { .. } => "slow",
             Self::Stall { .. } => "connection stalled",
             Self::LateReplies { .. } => "late replies",
-            Self::Block(_) => "runtime blocked",
+            Self::BlockRuntime(_) => "runtime blocked",
             Self::Reset { .. } => "connection reset",
             Self::Disconnect(_) => "connections closed",
-            Self::Pause(_) => "node paused",
-            Self::Crash(_, Loss::Nothing) => "killed",
-            Self::Crash(_, Loss::LastSecond) => "killed, last second lost",
-            Self::Crash(_, Loss::Everything) => "killed, wiped",
-            Self::Restore(_) => "backup restored",
-            Self::Full(_) => "memory full",
+            Self::PauseServer(_) => "node paused",
+            Self::Crash(_, DataLoss::Nothing) => "killed",
+            Self::Crash(_, DataLoss::LastSecond) => "killed, last second lost",
+            Self::Crash(_, DataLoss::Everything) => "killed, wiped",
+            Self::RestoreBackup(_) => "backup restored",
+            Self::OutOfMemory(_) => "memory full",
             Self::Evict(_) => "evicts",
-            Self::Replica(_) => "replica attached",
+            Self::AttachReplica(_) => "replica attached",
             Self::Failover { .. } => "replica promoted",
-            Self::Revoke(..) => "permission revoked",
-            Self::Freeze(_) => "client paused",
-            Self::StandStill(_) => "machine stands still",
-            Self::Kill(_) => "client killed",
-            Self::Swap(_) => "another server",
+            Self::RevokeCommand(..) => "permission revoked",
+            Self::PauseProcess(_) => "client paused",
+            Self::FreezeMachine(_) => "machine stands still",
+            Self::KillClient(_) => "client killed",
+            Self::SwapServer(_) => "another server",
             Self::StepClock(..) => "clock stepped",
             Self::SetClockBack(..) => "clock set back",
-            Self::Delete => "keys deleted",
+            Self::DeleteKeys => "keys deleted",
         }
     }
 }

@@ -13,13 +13,13 @@ use crate::types::internal_key;
 
 const NAMES: usize = 500;
 /// The number of old tokens that one garbage collection step removes. Fewer than this may remain.
-const STEP: usize = 100;
+const GC_BATCH_SIZE: usize = 100;
 const MINUTE: Duration = Duration::from_secs(60);
 const RETENTION: Duration = Duration::from_secs(10 * 60);
 /// A client that connects this much earlier than the others is the one that updates the records.
-const LATER: Duration = Duration::from_millis(100);
+const HEAD_START: Duration = Duration::from_millis(100);
 
-async fn use_names(redlock: &Redlock) {
+async fn lock_each_name_once(redlock: &Redlock) {
     let locks = (0..NAMES).map(async |name| {
         let guard = redlock.lock(name.to_string()).await.unwrap();
         guard.finish().await.unwrap();
@@ -28,9 +28,9 @@ async fn use_names(redlock: &Redlock) {
 }
 
 /// The largest number of fencing tokens that any node stores.
-fn remembered(fleet: &Fleet) -> usize {
-    let counts = fleet.internet.servers().iter().map(|server| {
-        let now = server.wall();
+fn max_stored_fencing_tokens(fleet: &Fleet) -> usize {
+    let counts = fleet.network.servers().iter().map(|server| {
+        let now = server.wall_time();
         let key = internal_key(FENCES);
         server.with(|server| server.members_alive(0, key.as_bytes(), now).len())
     });
@@ -43,15 +43,19 @@ async fn idle_clients_remove_the_tokens_of_one_that_has_gone() {
     let gone = fleet.connect(0).await;
     let mut idle = Vec::new();
     for client in 1..=2 * NODES {
-        sleep(LATER).await;
+        sleep(HEAD_START).await;
         idle.push(fleet.connect(client).await);
     }
-    use_names(&gone).await;
+    lock_each_name_once(&gone).await;
     sleep(RETENTION - MINUTE).await;
     drop(gone);
-    assert_eq!(remembered(&fleet), NAMES);
+    assert_eq!(max_stored_fencing_tokens(&fleet), NAMES);
     sleep(MINUTE * 2).await;
-    assert!(remembered(&fleet) <= STEP, "{}", remembered(&fleet));
+    assert!(
+        max_stored_fencing_tokens(&fleet) <= GC_BATCH_SIZE,
+        "{}",
+        max_stored_fencing_tokens(&fleet)
+    );
 }
 
 /// The client that updates the records finds the clock skew of every node too large, so it removes
@@ -59,17 +63,21 @@ async fn idle_clients_remove_the_tokens_of_one_that_has_gone() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_adds_tokens_does_not_rely_on_others_to_remove_them() {
     let fleet = Fleet::new();
-    use_names(&fleet.connect(0).await).await;
+    lock_each_name_once(&fleet.connect(0).await).await;
     sleep(RETENTION - MINUTE).await;
     let strict = Fleet::builder().max_clock_skew(Duration::from_nanos(1));
     let _writer = fleet.connect_with(1, strict).await;
-    sleep(LATER).await;
+    sleep(HEAD_START).await;
     let busy = fleet.connect(2).await;
-    assert_eq!(remembered(&fleet), NAMES);
+    assert_eq!(max_stored_fencing_tokens(&fleet), NAMES);
     let until = fleet.time.now() + MINUTE * 3 / 2;
     while fleet.time.now() < until {
         busy.lock("again").await.unwrap().finish().await.unwrap();
-        sleep(LATER).await;
+        sleep(HEAD_START).await;
     }
-    assert!(remembered(&fleet) <= STEP, "{}", remembered(&fleet));
+    assert!(
+        max_stored_fencing_tokens(&fleet) <= GC_BATCH_SIZE,
+        "{}",
+        max_stored_fencing_tokens(&fleet)
+    );
 }

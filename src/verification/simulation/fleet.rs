@@ -6,28 +6,28 @@ use std::time::Duration;
 use futures::future::join_all;
 use redlock_sim::{Data, Persistence, Settings};
 
-use super::CALM_WIRE;
+use super::HEALTHY_ROUTE;
 use super::clock::{ClientEnv, MachineClock, TrueTime};
 use super::network::SimulatedNetwork;
 use super::rate_limits::RateOracle;
 use super::sockets::Sockets;
-use crate::types::Published;
+use crate::types::Watched;
 use crate::{Redlock, RedlockBuilder};
 
 const CLIENTS: usize = 100;
 pub(super) const NODES: usize = 3;
 /// The time that a server needs for each packet from a client. With it, connecting all clients
 /// takes longer than the connect timeout.
-const WORK: Duration = Duration::from_millis(3);
+const SERVICE_TIME: Duration = Duration::from_millis(3);
 /// Every tenth client competes for the lock that was held before the restart.
-const RIVALS: usize = 10;
+const RIVAL_EVERY: usize = 10;
 const TTL: Duration = Duration::from_secs(10);
 
-/// A test fixture: three nodes without persistence, and a network for up to [`CLIENTS`] clients.
+/// A test fixture: three nodes without persistence, and a network for up to [`CLIENT_COUNTS`] clients.
 pub(super) struct Fleet {
     pub(super) time: TrueTime,
-    pub(super) internet: Arc<SimulatedNetwork>,
-    storms: Arc<RateOracle>,
+    pub(super) network: Arc<SimulatedNetwork>,
+    rate_oracle: Arc<RateOracle>,
 }
 
 impl Fleet {
@@ -38,14 +38,14 @@ impl Fleet {
                 persistence: Persistence::None,
                 ..Settings::default()
             };
-            (settings, exact())
+            (settings, exact_clock())
         };
         let servers = (0..NODES).map(server).collect();
-        let wires = vec![vec![CALM_WIRE; NODES]; CLIENTS];
+        let wires = vec![vec![HEALTHY_ROUTE; NODES]; CLIENTS];
         Self {
             time,
-            internet: SimulatedNetwork::new(time, servers, NODES, wires, 1),
-            storms: Arc::default(),
+            network: SimulatedNetwork::new(time, servers, NODES, wires, 1),
+            rate_oracle: Arc::default(),
         }
     }
 
@@ -58,36 +58,36 @@ impl Fleet {
     }
 
     pub(super) async fn connect_with(&self, client: usize, builder: RedlockBuilder) -> Redlock {
-        let settings = builder.validate().unwrap();
-        let sockets = self.sockets(client);
-        settings.connect_via(self.ambient(client), &sockets).await
+        let settings = builder.settings_or_first_error().unwrap();
+        let sockets = self.new_sockets(client);
+        settings.connect_via(self.new_env(client), &sockets).await
     }
 
-    pub(super) fn sockets(&self, client: usize) -> Sockets {
-        let sendings = Arc::new(Published::new(0));
-        Sockets::new(&self.internet, &self.storms, client, sendings)
+    pub(super) fn new_sockets(&self, client: usize) -> Sockets {
+        let sendings = Arc::new(Watched::new(0));
+        Sockets::new(&self.network, &self.rate_oracle, client, sendings)
     }
 
-    pub(super) fn ambient(&self, client: usize) -> Arc<ClientEnv> {
-        ClientEnv::new(self.time, exact(), client as u64)
+    pub(super) fn new_env(&self, client: usize) -> Arc<ClientEnv> {
+        ClientEnv::new(self.time, exact_clock(), client as u64)
     }
 
-    fn restart(&self, node: usize) {
-        let server = &self.internet.servers()[node];
+    fn restart_node(&self, node: usize) {
+        let server = &self.network.servers()[node];
         server.crash();
         server.restart(Data::Kept);
     }
 
     /// The largest number of connections that one client has opened to one node within ten seconds.
     /// Panics if a rate limit was exceeded.
-    fn connects(&self) -> usize {
-        let (most, wrong) = self.storms.take();
+    fn take_peak_connect_count(&self) -> usize {
+        let (most, wrong) = self.rate_oracle.take_results();
         assert!(wrong.is_empty(), "{wrong:?}");
         most.connects
     }
 }
 
-fn exact() -> MachineClock {
+fn exact_clock() -> MachineClock {
     MachineClock {
         rate: 1.0,
         wall_offset_micros: 0,
@@ -104,13 +104,13 @@ async fn many_clients_start_at_servers_that_have_just_restarted() {
     let held = holder.lock("held").ttl(TTL).max_wait(TTL * 3);
     let held = held.keep_alive(false).await.unwrap();
     for node in 0..NODES {
-        fleet.restart(node);
-        fleet.internet.servers()[node].work_for(WORK);
+        fleet.restart_node(node);
+        fleet.network.servers()[node].set_processing_time(SERVICE_TIME);
     }
     let restarted = fleet.time.now();
     let clients = join_all((1..CLIENTS).map(async |client| {
         let redlock = fleet.connect(client).await;
-        let is_rival = client % RIVALS == 0;
+        let is_rival = client % RIVAL_EVERY == 0;
         let name = if is_rival {
             "held"
         } else {
@@ -131,6 +131,6 @@ async fn many_clients_start_at_servers_that_have_just_restarted() {
     let clients = clients.await;
     let lasted = fleet.time.now() - restarted;
     assert!(lasted < TTL * 6, "{lasted:?}");
-    assert_eq!(fleet.connects(), 1);
+    assert_eq!(fleet.take_peak_connect_count(), 1);
     drop(clients);
 }

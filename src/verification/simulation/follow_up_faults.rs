@@ -8,34 +8,39 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-use super::fault_kind::{FaultKind, Loss};
-use super::faults::{Fault, WorldSize, any_length};
+use super::fault_kind::{DataLoss, FaultKind};
+use super::faults::{Fault, WorldSize, log_uniform_duration};
 
 /// The probability that a crash with data loss, or a killed client, has a follow-up fault.
-const SHARE: f64 = 0.7;
+const FOLLOW_UP_SHARE: f64 = 0.7;
 /// The first fault is shortened to a duration in this range.
-const FIRST_LASTS: Range<Duration> = Duration::from_millis(50)..Duration::from_secs(4);
+const FIRST_FAULT_DURATION: Range<Duration> = Duration::from_millis(50)..Duration::from_secs(4);
 /// The delay from the end of a crash until a replica attaches.
 const REPLICA_AFTER: Range<Duration> = Duration::from_millis(30)..Duration::from_secs(1);
 /// The delay from the end of a client's kill fault until the nodes are wiped.
 const WIPED_AFTER: Range<Duration> = Duration::from_millis(30)..Duration::from_secs(3);
-const LASTS: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(500);
+const FOLLOW_UP_DURATION: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(500);
 
 /// Adds follow-up faults to `list`. `nodes` is the quorum that is wiped after a client is killed.
-pub(super) fn add(random: &mut StdRng, size: WorldSize, nodes: &[usize], list: &mut Vec<Fault>) {
+pub(super) fn add_faults(
+    random: &mut StdRng,
+    size: WorldSize,
+    nodes: &[usize],
+    list: &mut Vec<Fault>,
+) {
     // The loop also visits the faults that it appends, so that a node that was wiped by a follow-up
     // fault can get a replica, too.
     for i in 0.. {
-        let Some(Fault { what, .. }) = list.get(i) else {
+        let Some(Fault { kind: what, .. }) = list.get(i) else {
             return;
         };
         let what: Vec<_> =
-            if let FaultKind::Crash(server, Loss::LastSecond | Loss::Everything) = *what {
-                vec![FaultKind::Replica(server)]
-            } else if let FaultKind::Kill(_) = *what {
+            if let FaultKind::Crash(server, DataLoss::LastSecond | DataLoss::Everything) = *what {
+                vec![FaultKind::AttachReplica(server)]
+            } else if let FaultKind::KillClient(_) = *what {
                 nodes
                     .iter()
-                    .map(|node| FaultKind::Crash(*node, Loss::Everything))
+                    .map(|node| FaultKind::Crash(*node, DataLoss::Everything))
                     .collect()
             } else {
                 continue;
@@ -47,15 +52,17 @@ pub(super) fn add(random: &mut StdRng, size: WorldSize, nodes: &[usize], list: &
         };
         // Shortens the first fault, so that the follow-up ends within the fault phase and hits
         // locks that are still held.
-        let first = list[i].lasts.min(any_length(random, &FIRST_LASTS));
-        let at = list[i].at + first + any_length(random, pause);
-        let lasts = any_length(random, &LASTS);
-        if !random.random_bool(SHARE) || at + lasts >= size.faults_end {
+        let first = list[i]
+            .lasts
+            .min(log_uniform_duration(random, &FIRST_FAULT_DURATION));
+        let at = list[i].at + first + log_uniform_duration(random, pause);
+        let lasts = log_uniform_duration(random, &FOLLOW_UP_DURATION);
+        if !random.random_bool(FOLLOW_UP_SHARE) || at + lasts >= size.faults_end {
             continue;
         }
         list[i].lasts = first;
         for what in what {
-            Fault::at_once(at, lasts, what).add_to(list);
+            Fault::immediate(at, lasts, what).add_unless_overlapping(list);
         }
     }
 }

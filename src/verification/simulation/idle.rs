@@ -10,11 +10,11 @@ use crate::{QuarantineCause, Redlock};
 
 const CLIENTS: usize = 5;
 /// Long enough for the quarantine of the new nodes to end.
-const REST: Duration = Duration::from_secs(60);
+const IDLE_TIME: Duration = Duration::from_secs(60);
 /// The interval at which a client observes each node.
-const INTERVAL: Duration = Duration::from_millis(2500);
+const OBSERVATION_INTERVAL: Duration = Duration::from_millis(2500);
 /// Long enough for the round trips of one observation.
-const ROUND_TRIPS: Duration = Duration::from_millis(100);
+const OBSERVATION_DURATION: Duration = Duration::from_millis(100);
 
 /// Clients that connected at different times, and have been idle since.
 struct IdleClients {
@@ -30,16 +30,16 @@ impl IdleClients {
             clients.push(fleet.connect(client).await);
             sleep(Duration::from_millis(430)).await;
         }
-        sleep(REST).await;
+        sleep(IDLE_TIME).await;
         Self { fleet, clients }
     }
 
     fn set_round_trip(&self, round_trip: Duration) {
         for client in 0..CLIENTS {
             for node in 0..NODES {
-                let wire = self.fleet.internet.wire((client, node));
-                wire.change(|wire| {
-                    (wire.shortest, wire.longest) = (round_trip / 2, round_trip / 2);
+                let wire = self.fleet.network.route((client, node));
+                wire.modify(|wire| {
+                    (wire.delay_min, wire.delay_max) = (round_trip / 2, round_trip / 2);
                 });
             }
         }
@@ -55,7 +55,7 @@ async fn the_first_try_lock_after_a_rest_succeeds_on_far_nodes() {
         idle.set_round_trip(round_trip);
         for turn in 0..30 {
             let offset = Duration::from_millis(turn as u64 * 137 % 1000);
-            sleep(REST / CLIENTS as u32 + offset).await;
+            sleep(IDLE_TIME / CLIENTS as u32 + offset).await;
             let tried = idle.clients[turn % CLIENTS].try_lock("invoice").await;
             let guard = tried.unwrap().expect("the lock is free");
             guard.finish().await.unwrap();
@@ -67,11 +67,11 @@ async fn the_first_try_lock_after_a_rest_succeeds_on_far_nodes() {
 async fn has_quorum_turns_false_soon_after_all_nodes_hang() {
     let idle = IdleClients::new().await;
     assert!(idle.clients.iter().all(Redlock::has_quorum));
-    for server in idle.fleet.internet.servers() {
-        server.pause(true);
+    for server in idle.fleet.network.servers() {
+        server.set_paused(true);
     }
     // Waits for the next observation, plus the second after which a silent connection is closed.
-    sleep(INTERVAL + Duration::from_secs(1) + ROUND_TRIPS).await;
+    sleep(OBSERVATION_INTERVAL + Duration::from_secs(1) + OBSERVATION_DURATION).await;
     assert!(!idle.clients.iter().any(Redlock::has_quorum));
 }
 
@@ -79,11 +79,11 @@ async fn has_quorum_turns_false_soon_after_all_nodes_hang() {
 async fn every_client_notices_an_eviction_with_its_next_observation() {
     let idle = IdleClients::new().await;
     let _held = idle.clients[0].lock("held").await.unwrap();
-    sleep(ROUND_TRIPS).await;
-    let server = &idle.fleet.internet.servers()[0];
-    let now = server.wall();
+    sleep(OBSERVATION_DURATION).await;
+    let server = &idle.fleet.network.servers()[0];
+    let now = server.wall_time();
     server.with(|server| server.evict(0, b"held", now));
-    sleep(INTERVAL + ROUND_TRIPS).await;
+    sleep(OBSERVATION_INTERVAL + OBSERVATION_DURATION).await;
     for redlock in &idle.clients {
         let failure = redlock.nodes()[0].failure().cloned();
         let Some(NodeFailure::Quarantined { cause, .. }) = failure else {
@@ -100,11 +100,11 @@ async fn every_client_refuses_a_node_that_begins_to_evict() {
     let idle = IdleClients::new().await;
     let lenient = Fleet::builder().dangerous_allow_eviction();
     let _lenient = idle.fleet.connect_with(CLIENTS, lenient).await;
-    idle.fleet.internet.servers()[0].with(|server| {
+    idle.fleet.network.servers()[0].with(|server| {
         server.settings_mut().max_memory = 1 << 30;
         server.settings_mut().max_memory_policy = "allkeys-lru".into();
     });
-    sleep(INTERVAL + ROUND_TRIPS).await;
+    sleep(OBSERVATION_INTERVAL + OBSERVATION_DURATION).await;
     for redlock in &idle.clients {
         let failure = redlock.nodes()[0].failure().cloned();
         assert!(

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use redlock_sim::{Data, Server, Snapshot};
 
-use super::CALM_WIRE;
+use super::HEALTHY_ROUTE;
 use super::clients::Client;
-use super::fault_kind::{FaultKind, Loss};
-use super::faults::{Fault, FaultTrigger, SENDING_MAX};
-use super::locks::KEYS;
+use super::fault_kind::{DataLoss, FaultKind};
+use super::faults::{Fault, FaultTrigger, TRIGGER_WAIT_MAX};
+use super::locks::LOCK_KEYS;
 use super::network::{RouteState, SimServer, SimulatedNetwork};
 use super::oracle::Oracle;
 
@@ -19,64 +19,68 @@ const DELETE_EVERY: Duration = Duration::from_millis(40);
 /// Applies faults to the network, the servers and the clients of a run.
 #[derive(Clone)]
 pub(super) struct FaultInjector {
-    pub(super) internet: Arc<SimulatedNetwork>,
+    pub(super) network: Arc<SimulatedNetwork>,
     pub(super) clients: Vec<Arc<Client>>,
     pub(super) oracle: Arc<Oracle>,
     /// See [`WorldSize::observation_window`](super::faults::WorldSize::observation_window).
-    pub(super) observed: Duration,
+    pub(super) observation_window: Duration,
 }
 
 /// The state that is saved when a fault is injected, and is needed to heal it.
-enum ActiveFault {
+enum HealingContext {
     /// Healing needs no saved state.
-    Plainly,
+    Empty,
     /// The server's data at the start of the fault.
-    With(Snapshot),
+    Backup(Snapshot),
     /// The index of the server to which the address led before the fault.
-    From(usize),
+    PreviousServer(usize),
     /// The index of the spare server that became a replica.
-    Copied(usize),
+    Replica(usize),
     /// The fault was skipped, because no spare server was free or a server was down.
-    NotAtAll,
+    NotInjected,
 }
 
 impl FaultInjector {
     /// Waits for the fault's time and trigger, injects it, and heals it after its duration.
-    pub(super) async fn play(self, fault: Fault) {
-        let Fault { what, lasts, .. } = fault;
-        let time = self.internet.time();
-        tokio::time::sleep_until(time.at(fault.at)).await;
-        if let FaultTrigger::AfterSending { client, pause } = fault.begins {
-            let sent = tokio::time::timeout(SENDING_MAX, self.clients[client].sends()).await;
+    pub(super) async fn inject_and_heal(self, fault: Fault) {
+        let Fault {
+            kind: what, lasts, ..
+        } = fault;
+        let time = self.network.time();
+        tokio::time::sleep_until(time.to_instant(fault.at)).await;
+        if let FaultTrigger::AfterSending { client, pause } = fault.trigger {
+            let sent =
+                tokio::time::timeout(TRIGGER_WAIT_MAX, self.clients[client].wait_for_next_send())
+                    .await;
             tokio::time::sleep(if sent.is_ok() { pause } else { Duration::ZERO }).await;
         }
-        self.oracle.handle_fault(what.kind(), &format!("{what:?}"));
-        let context = self.begin(what, lasts);
-        self.go_on(what, lasts).await;
-        self.oracle.note(&format!("healed: {what:?}"));
+        self.oracle.record_fault(what.label(), &format!("{what:?}"));
+        let context = self.inject(what, lasts);
+        self.sustain_fault(what, lasts).await;
+        self.oracle.log(&format!("healed: {what:?}"));
         self.heal(what, context);
     }
 
-    fn begin(&self, what: FaultKind, lasts: Duration) -> ActiveFault {
+    fn inject(&self, what: FaultKind, lasts: Duration) -> HealingContext {
         match what {
-            FaultKind::Cut {
+            FaultKind::Partition {
                 client,
                 address,
                 directions: [up, down],
-            } => self.set(client, address, |state| state.is_open = [!up, !down]),
-            FaultKind::Slow {
+            } => self.update_route(client, address, |state| state.is_open = [!up, !down]),
+            FaultKind::SlowRoute {
                 client,
                 address,
                 longest,
-            } => self.slow(client, address, longest, Duration::ZERO),
+            } => self.set_route_delay(client, address, longest, Duration::ZERO),
             FaultKind::SlowClient {
                 client,
                 longest,
                 back,
-            } => self.slow_all(client, longest, back),
+            } => self.set_all_route_delays(client, longest, back),
             FaultKind::Stall { client, address } => {
                 if let Some(sockets) = self.clients[client].sockets() {
-                    sockets.stall(address, lasts);
+                    sockets.stall_connections(address, lasts);
                 }
             }
             FaultKind::LateReplies { client, address } => {
@@ -84,66 +88,72 @@ impl FaultInjector {
                     sockets.delay_replies(address, lasts);
                 }
             }
-            FaultKind::Block(client) => self.clients[client].ambient().block(),
+            FaultKind::BlockRuntime(client) => self.clients[client].env().block_runtime(),
             FaultKind::Reset { client, address } => {
                 if let Some(sockets) = self.clients[client].sockets() {
-                    sockets.reset(address);
+                    sockets.reset_connections(address);
                 }
             }
             FaultKind::Disconnect(server) => self.server(server).drop_connections(),
-            FaultKind::Pause(server) => self.server(server).pause(true),
+            FaultKind::PauseServer(server) => self.server(server).set_paused(true),
             FaultKind::Crash(server, _) => self.server(server).crash(),
-            FaultKind::Restore(server) => {
-                return ActiveFault::With(self.server(server).with(|server| server.snapshot()));
+            FaultKind::RestoreBackup(server) => {
+                return HealingContext::Backup(
+                    self.server(server).with(|server| server.snapshot()),
+                );
             }
-            FaultKind::Full(server) => self.server(server).with(|server| server.set_full(true)),
-            FaultKind::Evict(server) => self.set_policy(server, 100_000_000, "allkeys-lru"),
-            FaultKind::Replica(server) => attach_replica(self.server(server)),
-            FaultKind::Failover { address, .. } => return self.copy(address),
-            FaultKind::Revoke(server, command) => self.server(server).with(|server| {
+            FaultKind::OutOfMemory(server) => {
+                self.server(server).with(|server| server.set_full(true))
+            }
+            FaultKind::Evict(server) => {
+                self.set_eviction_policy(server, 100_000_000, "allkeys-lru")
+            }
+            FaultKind::AttachReplica(server) => attach_dummy_replica(self.server(server)),
+            FaultKind::Failover { address, .. } => return self.start_replica_on_spare(address),
+            FaultKind::RevokeCommand(server, command) => self.server(server).with(|server| {
                 for user in server.settings_mut().users.values_mut() {
                     user.denied.insert(command.to_owned());
                 }
             }),
-            FaultKind::Freeze(client) | FaultKind::StandStill(client) => {
-                self.clients[client].ambient().freeze();
-                self.open_wires(client, false);
+            FaultKind::PauseProcess(client) | FaultKind::FreezeMachine(client) => {
+                self.clients[client].env().pause();
+                self.set_routes_open(client, false);
             }
-            FaultKind::Kill(client) => self.clients[client].kill(),
-            FaultKind::Swap(address) => {
-                let Some(spare) = self.internet.spare() else {
-                    return ActiveFault::NotAtAll;
+            FaultKind::KillClient(client) => self.clients[client].kill(),
+            FaultKind::SwapServer(address) => {
+                let Some(spare) = self.network.find_spare_master() else {
+                    return HealingContext::NotInjected;
                 };
-                let before = self.internet.leads_to(address);
-                self.lead(address, spare);
-                return ActiveFault::From(before);
+                let before = self.network.server_index_at(address);
+                self.switch_address_to_server(address, spare);
+                return HealingContext::PreviousServer(before);
             }
-            FaultKind::StepClock(server, by) => self.server(server).step_clock(by),
-            FaultKind::SetClockBack(server, by) => self.server(server).set_clock_back(by),
-            FaultKind::Delete => {}
+            FaultKind::StepClock(server, by) => self.server(server).step_clock_forward(by),
+            FaultKind::SetClockBack(server, by) => self.server(server).step_clock_back(by),
+            FaultKind::DeleteKeys => {}
         }
-        ActiveFault::Plainly
+        HealingContext::Empty
     }
 
     /// Waits for the duration of the fault, and meanwhile evicts or deletes keys if the fault calls
     /// for it.
-    async fn go_on(&self, what: FaultKind, lasts: Duration) {
+    async fn sustain_fault(&self, what: FaultKind, lasts: Duration) {
         if let FaultKind::Evict(server) = what {
-            let first = self.observed.min(lasts);
+            let first = self.observation_window.min(lasts);
             tokio::time::sleep(first).await;
             let server = self.server(server);
-            self.oracle.note("the locks are evicted");
-            let now = server.wall();
-            for key in &*KEYS {
+            self.oracle.log("the locks are evicted");
+            let now = server.wall_time();
+            for key in &*LOCK_KEYS {
                 server.with(|state| state.evict(0, key.as_bytes(), now));
             }
             tokio::time::sleep(lasts - first).await;
-        } else if what == FaultKind::Delete {
-            let time = self.internet.time();
+        } else if what == FaultKind::DeleteKeys {
+            let time = self.network.time();
             let end = time.now() + lasts;
             while time.now() < end {
-                let servers = self.internet.servers().iter();
-                servers.for_each(|server| server.delete(&KEYS));
+                let servers = self.network.servers().iter();
+                servers.for_each(|server| server.delete_keys(&LOCK_KEYS));
                 tokio::time::sleep(DELETE_EVERY).await;
             }
         } else {
@@ -151,164 +161,170 @@ impl FaultInjector {
         }
     }
 
-    fn heal(&self, what: FaultKind, context: ActiveFault) {
+    fn heal(&self, what: FaultKind, context: HealingContext) {
         let RouteState {
-            longest,
-            back,
+            delay_max: longest,
+            extra_reply_delay: back,
             is_open,
             ..
-        } = CALM_WIRE;
+        } = HEALTHY_ROUTE;
         match what {
-            FaultKind::Cut {
+            FaultKind::Partition {
                 client, address, ..
-            } => self.set(client, address, |state| state.is_open = is_open),
-            FaultKind::Slow {
+            } => self.update_route(client, address, |state| state.is_open = is_open),
+            FaultKind::SlowRoute {
                 client, address, ..
-            } => self.slow(client, address, longest, back),
-            FaultKind::SlowClient { client, .. } => self.slow_all(client, longest, back),
-            FaultKind::Block(client) => self.clients[client].ambient().unblock(),
+            } => self.set_route_delay(client, address, longest, back),
+            FaultKind::SlowClient { client, .. } => {
+                self.set_all_route_delays(client, longest, back)
+            }
+            FaultKind::BlockRuntime(client) => self.clients[client].env().unblock_runtime(),
             FaultKind::Stall { .. }
             | FaultKind::LateReplies { .. }
             | FaultKind::Reset { .. }
             | FaultKind::Disconnect(_)
-            | FaultKind::Kill(_)
+            | FaultKind::KillClient(_)
             | FaultKind::StepClock(..)
             | FaultKind::SetClockBack(..)
-            | FaultKind::Delete => {}
-            FaultKind::Pause(server) => self.server(server).pause(false),
+            | FaultKind::DeleteKeys => {}
+            FaultKind::PauseServer(server) => self.server(server).set_paused(false),
             FaultKind::Crash(server, loss) => {
                 let server = self.server(server);
                 server.restart(match loss {
-                    Loss::Nothing => Data::Kept,
-                    Loss::LastSecond => server.lost_second(),
-                    Loss::Everything => Data::Wiped,
+                    DataLoss::Nothing => Data::Kept,
+                    DataLoss::LastSecond => server.data_after_power_loss(),
+                    DataLoss::Everything => Data::Wiped,
                 });
-                self.excuse(server);
+                self.tolerate_stale_keys(server);
             }
-            FaultKind::Restore(server) => {
-                if let ActiveFault::With(snapshot) = context {
+            FaultKind::RestoreBackup(server) => {
+                if let HealingContext::Backup(snapshot) = context {
                     let server = self.server(server);
                     server.crash();
                     server.restart(Data::Saved(snapshot));
-                    self.excuse(server);
+                    self.tolerate_stale_keys(server);
                 }
             }
-            FaultKind::Full(server) => self.server(server).with(|server| server.set_full(false)),
-            FaultKind::Evict(server) => self.set_policy(server, 0, "noeviction"),
-            FaultKind::Replica(server) => self.server(server).with(Server::detach_replica),
-            FaultKind::Failover { address, lag } => self.promote(address, lag, &context),
-            FaultKind::Revoke(server, command) => self.server(server).with(|server| {
+            FaultKind::OutOfMemory(server) => {
+                self.server(server).with(|server| server.set_full(false))
+            }
+            FaultKind::Evict(server) => self.set_eviction_policy(server, 0, "noeviction"),
+            FaultKind::AttachReplica(server) => self.server(server).with(Server::detach_replica),
+            FaultKind::Failover { address, lag } => {
+                self.fail_over_to_replica(address, lag, &context)
+            }
+            FaultKind::RevokeCommand(server, command) => self.server(server).with(|server| {
                 for user in server.settings_mut().users.values_mut() {
                     user.denied.remove(command);
                 }
             }),
-            FaultKind::Freeze(client) | FaultKind::StandStill(client) => {
+            FaultKind::PauseProcess(client) | FaultKind::FreezeMachine(client) => {
                 let machine = Arc::clone(&self.clients[client]);
-                let ambient = machine.ambient();
-                if let FaultKind::Freeze(_) = what {
-                    ambient.thaw();
+                let ambient = machine.env();
+                if let FaultKind::PauseProcess(_) = what {
+                    ambient.resume_process();
                 } else {
-                    ambient.thaw_machine();
+                    ambient.resume_machine();
                 }
-                self.open_wires(client, true);
+                self.set_routes_open(client, true);
                 // Varies whether the replies that arrived during the pause are read before or after
                 // the workload resumes.
-                let reads_replies_first = self.internet.time().now().as_micros().is_multiple_of(2);
+                let reads_replies_first = self.network.time().now().as_micros().is_multiple_of(2);
                 let pause = Duration::from_millis(if reads_replies_first { 2 } else { 0 });
                 tokio::spawn(async move {
                     tokio::time::sleep(pause).await;
-                    machine.ambient().wake();
+                    machine.env().wake_suspended_tasks();
                 });
             }
-            FaultKind::Swap(address) => {
-                if let ActiveFault::From(before) = context
-                    && self.internet.is_free(before)
+            FaultKind::SwapServer(address) => {
+                if let HealingContext::PreviousServer(before) = context
+                    && self.network.has_no_address(before)
                     && !self.server(before).is_replica()
                 {
-                    self.lead(address, before);
+                    self.switch_address_to_server(address, before);
                 }
             }
         }
     }
 
     /// Makes a spare server a replica of the server at `address`.
-    fn copy(&self, address: usize) -> ActiveFault {
-        let Some(spare) = self.internet.spare() else {
-            return ActiveFault::NotAtAll;
+    fn start_replica_on_spare(&self, address: usize) -> HealingContext {
+        let Some(spare) = self.network.find_spare_master() else {
+            return HealingContext::NotInjected;
         };
-        let (master, replica) = (self.internet.server_at(address), self.server(spare));
+        let (master, replica) = (self.network.server_at(address), self.server(spare));
         if ![master, replica]
             .iter()
             .all(|server| server.with(|server| server.is_up()))
         {
-            return ActiveFault::NotAtAll;
+            return HealingContext::NotInjected;
         }
-        attach_replica(master);
-        replica.follow(master, Duration::ZERO);
-        ActiveFault::Copied(spare)
+        attach_dummy_replica(master);
+        replica.replicate_from(master, Duration::ZERO);
+        HealingContext::Replica(spare)
     }
 
     /// Crashes the master and promotes its replica, which takes over the address. The old master
     /// restarts as a spare server.
-    fn promote(&self, address: usize, lag: Duration, context: &ActiveFault) {
-        let ActiveFault::Copied(number) = *context else {
+    fn fail_over_to_replica(&self, address: usize, lag: Duration, context: &HealingContext) {
+        let HealingContext::Replica(number) = *context else {
             return;
         };
-        let master = self.internet.server_at(address);
+        let master = self.network.server_at(address);
         let replica = self.server(number);
         let is_replica_ready = replica.with(|replica| replica.is_up() && replica.is_replica());
-        if !is_replica_ready || !self.internet.is_free(number) {
+        if !is_replica_ready || !self.network.has_no_address(number) {
             return;
         }
-        replica.follow(master, lag);
+        replica.replicate_from(master, lag);
         master.crash();
         replica.with(Server::promote);
-        self.lead(address, number);
+        self.switch_address_to_server(address, number);
         master.restart(Data::Kept);
     }
 
-    fn lead(&self, address: usize, server: usize) {
+    fn switch_address_to_server(&self, address: usize, server: usize) {
         // A release that is in flight may reach the wrong server.
-        self.excuse(self.internet.server_at(address));
-        self.internet.lead(address, server);
-        self.excuse(self.server(server));
+        self.tolerate_stale_keys(self.network.server_at(address));
+        self.network.disconnect_and_redirect(address, server);
+        self.tolerate_stale_keys(self.server(server));
     }
 
     /// Tells the oracle that the lock keys now on `server` may outlive their release, until their
     /// TTL expires. No client can prevent that: the server's data predates the release, or the
     /// release goes to another server.
-    fn excuse(&self, server: &SimServer) {
-        let holders = KEYS.iter().flat_map(|key| server.holders(key));
-        holders.for_each(|holder| self.oracle.excuse(holder));
+    fn tolerate_stale_keys(&self, server: &SimServer) {
+        let holders = LOCK_KEYS.iter().flat_map(|key| server.holder_tokens(key));
+        holders.for_each(|holder| self.oracle.tolerate_leftover_key(holder));
     }
 
     fn server(&self, server: usize) -> &Arc<SimServer> {
-        &self.internet.servers()[server]
+        &self.network.servers()[server]
     }
 
-    fn set(&self, client: usize, address: usize, change: impl FnOnce(&mut RouteState)) {
-        self.internet.wire((client, address)).change(change);
+    fn update_route(&self, client: usize, address: usize, change: impl FnOnce(&mut RouteState)) {
+        self.network.route((client, address)).modify(change);
     }
 
-    fn slow(&self, client: usize, address: usize, longest: Duration, back: Duration) {
-        self.set(client, address, |state| {
-            (state.longest, state.back) = (longest, back);
+    fn set_route_delay(&self, client: usize, address: usize, longest: Duration, back: Duration) {
+        self.update_route(client, address, |state| {
+            (state.delay_max, state.extra_reply_delay) = (longest, back);
         });
     }
 
     /// Sets the delays of the client's routes to all addresses.
-    fn slow_all(&self, client: usize, longest: Duration, back: Duration) {
-        let addresses = 0..self.internet.addresses();
-        addresses.for_each(|address| self.slow(client, address, longest, back));
+    fn set_all_route_delays(&self, client: usize, longest: Duration, back: Duration) {
+        let addresses = 0..self.network.address_count();
+        addresses.for_each(|address| self.set_route_delay(client, address, longest, back));
     }
 
-    fn open_wires(&self, client: usize, is_open: bool) {
-        for address in 0..self.internet.addresses() {
-            self.set(client, address, |state| state.is_open = [is_open; 2]);
+    fn set_routes_open(&self, client: usize, is_open: bool) {
+        for address in 0..self.network.address_count() {
+            self.update_route(client, address, |state| state.is_open = [is_open; 2]);
         }
     }
 
-    fn set_policy(&self, server: usize, max_memory: u64, policy: &str) {
+    fn set_eviction_policy(&self, server: usize, max_memory: u64, policy: &str) {
         self.server(server).with(|server| {
             let settings = server.settings_mut();
             settings.max_memory = max_memory;
@@ -319,7 +335,7 @@ impl FaultInjector {
 
 /// Makes `master` report a replica. No replica server exists, because clients see only what the
 /// master reports.
-fn attach_replica(master: &SimServer) {
-    let now = master.wall();
+fn attach_dummy_replica(master: &SimServer) {
+    let now = master.wall_time();
     master.with(|master| drop(master.attach_replica("of nobody", now)));
 }

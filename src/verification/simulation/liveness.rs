@@ -9,24 +9,24 @@ use std::time::Duration;
 /// nodes wait for a notified client. Two clients that want the same two locks, and were each
 /// notified for a different one, wait for that whole timeout. A waiter that is not woken sleeps for
 /// at least half a second, and so exceeds this bound.
-pub(super) const FREE_MAX: Duration = Duration::from_millis(400);
+pub(super) const FREE_TIME_MAX: Duration = Duration::from_millis(400);
 
 /// The bound of docs/architecture.md for a waiter that finds a free lock by polling: the longest
 /// poll interval, plus a second for the node timeouts and round trips after it.
-pub(super) const POLLED_WITHIN: Duration = Duration::from_secs(16);
+pub(super) const POLL_LATENCY_MAX: Duration = Duration::from_secs(16);
 
 #[derive(Default)]
-pub(super) struct Waits {
+pub(super) struct LivenessOracle {
     calm_since: Option<Duration>,
     /// The bound that replaces [`FREE_TIME_MAX`] while there are stalled waiters.
-    allowed: Option<Duration>,
-    resources: BTreeMap<String, Resource>,
+    free_time_override: Option<Duration>,
+    resources: BTreeMap<String, ResourceState>,
     waiters: BTreeMap<u64, Waiter>,
-    numbers: u64,
+    last_waiter_id: u64,
 }
 
 #[derive(Default)]
-struct Resource {
+struct ResourceState {
     holders: usize,
     free_since: Duration,
 }
@@ -35,47 +35,51 @@ struct Waiter {
     /// The resources that the waiter needs, all at the same time.
     wants: Vec<String>,
     /// A resource counts as free for this waiter while it has fewer holders than this.
-    served: usize,
+    capacity: usize,
     since: Duration,
 }
 
-impl Waits {
-    pub(super) fn begin_calm(&mut self, now: Duration) {
+impl LivenessOracle {
+    pub(super) fn begin_calm_phase(&mut self, now: Duration) {
         self.calm_since = Some(now);
     }
 
-    pub(super) fn allow(&mut self, free_max: Duration) {
-        self.allowed = Some(free_max);
+    pub(super) fn set_free_time_limit(&mut self, free_max: Duration) {
+        self.free_time_override = Some(free_max);
     }
 
     /// Returns how long a lock may stay free while it has a waiter.
-    pub(super) fn free_max(&self) -> Duration {
-        self.allowed.unwrap_or(FREE_MAX)
+    pub(super) fn free_time_limit(&self) -> Duration {
+        self.free_time_override.unwrap_or(FREE_TIME_MAX)
     }
 
-    pub(super) fn start(&mut self, wants: Vec<String>, served: usize, now: Duration) -> u64 {
-        self.numbers += 1;
+    pub(super) fn add_waiter(&mut self, wants: Vec<String>, served: usize, now: Duration) -> u64 {
+        self.last_waiter_id += 1;
         let waiter = Waiter {
             wants,
-            served,
+            capacity: served,
             since: now,
         };
-        self.waiters.insert(self.numbers, waiter);
-        self.numbers
+        self.waiters.insert(self.last_waiter_id, waiter);
+        self.last_waiter_id
     }
 
     /// Removes a waiter. Returns how long its resources have been free while it waited.
-    pub(super) fn end(&mut self, number: u64, now: Duration) -> Duration {
+    pub(super) fn remove_waiter(&mut self, number: u64, now: Duration) -> Duration {
         let waiter = self.waiters.remove(&number);
-        waiter.map_or(Duration::ZERO, |waiter| self.free_for(&waiter, now))
+        waiter.map_or(Duration::ZERO, |waiter| {
+            self.free_time_while_waiting(&waiter, now)
+        })
     }
 
     /// Records a new holder of `resources`. Returns the longest time for which a waiter for any of
     /// them could already have acquired its lock.
-    pub(super) fn taken(&mut self, resources: &[String], now: Duration) -> Duration {
+    pub(super) fn handle_acquired(&mut self, resources: &[String], now: Duration) -> Duration {
         let meets = |waiter: &&Waiter| waiter.wants.iter().any(|wanted| resources.contains(wanted));
         let waiters = self.waiters.values().filter(meets);
-        let free = waiters.map(|waiter| self.free_for(waiter, now)).max();
+        let free = waiters
+            .map(|waiter| self.free_time_while_waiting(waiter, now))
+            .max();
         for resource in resources {
             let resource = self.resources.entry(resource.clone()).or_default();
             resource.holders += 1;
@@ -85,7 +89,7 @@ impl Waits {
         free.unwrap_or_default()
     }
 
-    pub(super) fn freed(&mut self, resources: &[String], now: Duration) {
+    pub(super) fn handle_released(&mut self, resources: &[String], now: Duration) {
         for resource in resources {
             let resource = self.resources.entry(resource.clone()).or_default();
             resource.holders = resource.holders.saturating_sub(1);
@@ -95,7 +99,7 @@ impl Waits {
 
     /// Returns how long all resources of `waiter` have been free while it waited. Only time in the
     /// calm phase counts.
-    fn free_for(&self, waiter: &Waiter, now: Duration) -> Duration {
+    fn free_time_while_waiting(&self, waiter: &Waiter, now: Duration) -> Duration {
         let Some(calm_since) = self.calm_since else {
             return Duration::ZERO;
         };
@@ -103,7 +107,7 @@ impl Waits {
         let known: Vec<_> = wants
             .filter_map(|wanted| self.resources.get(wanted))
             .collect();
-        if known.iter().any(|known| known.holders >= waiter.served) {
+        if known.iter().any(|known| known.holders >= waiter.capacity) {
             return Duration::ZERO;
         }
         let since = known.iter().map(|known| known.free_since).max();

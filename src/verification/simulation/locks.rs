@@ -16,11 +16,11 @@ use crate::types::Resource;
 const PERMITS: usize = 2;
 
 /// All keys that can exist on a node while a lock is held.
-pub(super) static KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
+pub(super) static LOCK_KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let keys = RESOURCES.iter().flat_map(|name| {
         let plain = Resource::named(name);
-        let slots = plain.semaphore(0..PERMITS);
-        let slots: Vec<_> = slots.slots().iter().map(ToString::to_string).collect();
+        let slots = plain.to_semaphore(0..PERMITS);
+        let slots: Vec<_> = slots.slot_keys().iter().map(ToString::to_string).collect();
         slots.into_iter().chain([plain.key().to_owned()])
     });
     keys.collect()
@@ -28,7 +28,7 @@ pub(super) static KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
 
 /// The locking primitive, which determines what is locked and who may share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum LockKind {
     Mutex,
     /// One lock on all resources at once.
     Multi,
@@ -38,7 +38,7 @@ pub(super) enum Kind {
     Leader,
 }
 
-impl Kind {
+impl LockKind {
     pub(super) const ALL: [Self; 6] = [
         Self::Mutex,
         Self::Multi,
@@ -50,7 +50,7 @@ impl Kind {
 
     /// Returns the oracle's names for the resources that this kind of lock claims. A semaphore is a
     /// different resource than the mutex with the same name.
-    pub(super) fn wants(self, resource: &str) -> Vec<String> {
+    pub(super) fn claimed_resources(self, resource: &str) -> Vec<String> {
         match self {
             Self::Mutex | Self::Reader | Self::Writer | Self::Leader => vec![resource.to_owned()],
             Self::Multi => RESOURCES.map(str::to_owned).into(),
@@ -59,7 +59,7 @@ impl Kind {
     }
 
     /// Returns the number of holders below which a waiter of this kind must be served.
-    pub(super) fn served(self) -> usize {
+    pub(super) fn guaranteed_capacity(self) -> usize {
         match self {
             Self::Mutex | Self::Multi | Self::Reader | Self::Writer | Self::Leader => 1,
             Self::Permit => PERMITS,
@@ -71,7 +71,7 @@ impl Kind {
         if self == Self::Reader {
             usize::MAX
         } else {
-            self.served()
+            self.guaranteed_capacity()
         }
     }
 
@@ -82,22 +82,22 @@ impl Kind {
 
 /// The options with which a lock is acquired.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Terms {
+pub(super) struct AcquireOptions {
     pub(super) max_wait: Duration,
     pub(super) ttl: Duration,
     pub(super) keep_alive: bool,
     pub(super) retry: Retry,
     pub(super) max_hold: Option<Duration>,
     /// Whether to make a single attempt instead of waiting.
-    pub(super) tries: bool,
+    pub(super) is_single_attempt: bool,
 }
 
 /// Acquires a lock on `resource`, or on all resources for [`LockKind::Multi`].
-pub(super) async fn lock(
+pub(super) async fn acquire(
     redlock: &Redlock,
-    kind: Kind,
+    kind: LockKind,
     resource: &str,
-    terms: Terms,
+    terms: AcquireOptions,
 ) -> Result<HeldLock, LockError> {
     macro_rules! take {
         ($lock:expr, $take:ident, $try_take:ident) => {{
@@ -110,7 +110,7 @@ pub(super) async fn lock(
             if let Some(max_hold) = terms.max_hold {
                 lock = lock.max_hold(max_hold);
             }
-            if terms.tries {
+            if terms.is_single_attempt {
                 lock.$try_take().await
             } else {
                 lock.$take().await
@@ -118,16 +118,16 @@ pub(super) async fn lock(
         }};
     }
     Ok(match kind {
-        Kind::Mutex => HeldLock::Guard(take!(redlock.mutex(resource), lock, try_lock)?),
-        Kind::Multi => HeldLock::Guard(take!(redlock.multi(RESOURCES), lock, try_lock)?),
-        Kind::Reader => HeldLock::Guard(take!(redlock.rwlock(resource), read, try_read)?),
-        Kind::Writer => HeldLock::Writer(take!(redlock.rwlock(resource), write, try_write)?),
-        Kind::Permit => {
+        LockKind::Mutex => HeldLock::Guard(take!(redlock.mutex(resource), lock, try_lock)?),
+        LockKind::Multi => HeldLock::Guard(take!(redlock.multi(RESOURCES), lock, try_lock)?),
+        LockKind::Reader => HeldLock::Guard(take!(redlock.rwlock(resource), read, try_read)?),
+        LockKind::Writer => HeldLock::Writer(take!(redlock.rwlock(resource), write, try_write)?),
+        LockKind::Permit => {
             let semaphore = redlock.semaphore(resource, PERMITS);
             HeldLock::Guard(take!(semaphore, acquire, try_acquire)?.into())
         }
         // An election has no single-attempt variant: a candidate always waits.
-        Kind::Leader => {
+        LockKind::Leader => {
             let election = redlock.election(resource);
             HeldLock::Guard(take!(election, campaign, campaign)?.into())
         }

@@ -10,9 +10,9 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use redlock_sim::Data;
 
-use super::clients::{Client, LeaseLengths, World, operator};
-use super::faults::any_length;
-use super::locks::KEYS;
+use super::clients::{Client, LeaseLengths, World, connect_operator};
+use super::faults::log_uniform_duration;
+use super::locks::LOCK_KEYS;
 use super::mistaken_lists::MisconfiguredClient;
 use crate::config::RedlockBuilder;
 use crate::protocol::ChangeProgress;
@@ -27,16 +27,16 @@ const MISTAKE_SHARE: f64 = 0.03;
 /// The maximum number of node restarts after dead nodes were replaced.
 const RESTARTS_MAX: usize = 2;
 /// How long a node is down when the operator restarts it.
-const DOWN: Range<Duration> = Duration::from_millis(5)..Duration::from_secs(4);
+const RESTART_DOWNTIME: Range<Duration> = Duration::from_millis(5)..Duration::from_secs(4);
 /// The share of careful changes that are reverted afterwards.
-const BACK_SHARE: f64 = 0.2;
+const REVERT_SHARE: f64 = 0.2;
 /// The share of planned changes that use [`ChangeProcedure::Hurried`].
 const HURRY_SHARE: f64 = 0.4;
 /// A hurried operator draws its pause between client restarts from a range up to at least this
 /// value. Shorter pauses would cause a connection storm.
-const HURRIED_PAUSE: u64 = 3_000;
+const HURRIED_PAUSE_MAX_MS: u64 = 3_000;
 /// How often the operator polls the status of the nodes.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The step of a membership change that a client is configured for. In phase 0 the client uses the
 /// first node list, in phase 1 the first and the second, in phase 2 the second, in phase 3 the
@@ -48,14 +48,14 @@ impl MembershipPhase {
     pub(super) const FIRST: Self = Self(0);
     const FIRST_CHANGE: Self = Self(1);
 
-    fn is_change(self) -> bool {
+    fn is_joint(self) -> bool {
         !self.0.is_multiple_of(2)
     }
 }
 
 /// How the operator carries out a change of the node list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operation {
+pub(super) enum ChangeProcedure {
     /// The documented procedure: clients switch to the next list alone only after all clients of
     /// the former list are gone and the change is done.
     Careful,
@@ -73,8 +73,8 @@ pub(super) enum Operation {
 /// The successive node lists of a run. Each list contains the addresses of its nodes.
 pub(super) struct NodeLists {
     lists: Vec<Vec<usize>>,
-    pub(super) operation: Operation,
-    mistake: Option<MisconfiguredClient>,
+    pub(super) procedure: ChangeProcedure,
+    misconfigured_client: Option<MisconfiguredClient>,
 }
 
 impl NodeLists {
@@ -83,12 +83,12 @@ impl NodeLists {
     pub(super) fn draw(random: &mut StdRng, nodes: usize) -> Self {
         let first: Vec<usize> = (0..nodes).collect();
         if !random.random_bool(CHANGES_SHARE) {
-            return Self::draw_unplanned(random, first);
+            return Self::draw_without_planned_change(random, first);
         }
         let operation = if random.random_bool(HURRY_SHARE) {
-            Operation::Hurried
+            ChangeProcedure::Hurried
         } else {
-            Operation::Careful
+            ChangeProcedure::Careful
         };
         let others = match (random.random_range(0..4), nodes) {
             // Change the number of nodes.
@@ -102,25 +102,26 @@ impl NodeLists {
             (_, _) => 1..nodes + 1,
         };
         let mut lists = vec![first.clone(), others.collect()];
-        if operation == Operation::Careful && random.random_bool(BACK_SHARE) {
+        if operation == ChangeProcedure::Careful && random.random_bool(REVERT_SHARE) {
             lists.push(first);
         }
         Self {
             lists,
-            operation,
-            mistake: None,
+            procedure: operation,
+            misconfigured_client: None,
         }
     }
 
     /// Draws the lists for a seed without a planned change. Usually the list stays the same.
     /// Rarely, dead nodes are replaced or a misconfigured client connects.
-    fn draw_unplanned(random: &mut StdRng, first: Vec<usize>) -> Self {
+    fn draw_without_planned_change(random: &mut StdRng, first: Vec<usize>) -> Self {
         if !random.random_bool(REPLACEMENT_SHARE) {
             let is_mistaken = random.random_bool(MISTAKE_SHARE);
             return Self {
-                mistake: is_mistaken.then(|| MisconfiguredClient::draw(random, first.len())),
+                misconfigured_client: is_mistaken
+                    .then(|| MisconfiguredClient::draw(random, first.len())),
                 lists: vec![first],
-                operation: Operation::Careful,
+                procedure: ChangeProcedure::Careful,
             };
         }
         let nodes = first.len();
@@ -129,16 +130,16 @@ impl NodeLists {
         let new = if shrinks { 0 } else { dead };
         Self {
             lists: vec![first, (dead..nodes + new).collect()],
-            operation: Operation::Replacing,
-            mistake: None,
+            procedure: ChangeProcedure::Replacing,
+            misconfigured_client: None,
         }
     }
 
     /// Returns the addresses of the nodes that die.
-    fn dead(&self) -> Range<usize> {
-        match self.operation {
-            Operation::Replacing => 0..self.lists[1][0],
-            Operation::Careful | Operation::Hurried => 0..0,
+    fn dead_addresses(&self) -> Range<usize> {
+        match self.procedure {
+            ChangeProcedure::Replacing => 0..self.lists[1][0],
+            ChangeProcedure::Careful | ChangeProcedure::Hurried => 0..0,
         }
     }
 
@@ -147,14 +148,17 @@ impl NodeLists {
     }
 
     /// Returns the number of addresses across all lists, including the misconfigured one.
-    pub(super) fn addresses(&self) -> usize {
-        let mistaken = self.mistake.as_ref().map(MisconfiguredClient::list);
+    pub(super) fn address_count(&self) -> usize {
+        let mistaken = self
+            .misconfigured_client
+            .as_ref()
+            .map(MisconfiguredClient::list);
         let addresses = self.lists.iter().chain(mistaken).flatten();
         addresses.max().map_or(0, |last| last + 1)
     }
 
     /// Returns the largest number of nodes that is a minority of every list.
-    pub(super) fn minority(&self) -> usize {
+    pub(super) fn minority_size(&self) -> usize {
         self.lists
             .iter()
             .map(|list| (list.len() - 1) / 2)
@@ -164,35 +168,42 @@ impl NodeLists {
 
     /// Draws the time by which a change prolongs the fault phase, so that most of the change
     /// happens under faults.
-    pub(super) fn prolongs(&self, random: &mut StdRng, scale: &LeaseLengths) -> Duration {
+    pub(super) fn draw_extra_fault_time(
+        &self,
+        random: &mut StdRng,
+        scale: &LeaseLengths,
+    ) -> Duration {
         if !self.has_change() {
             return Duration::ZERO;
         }
-        any_length(random, &(scale.longest() / 2..scale.longest() * 3))
+        log_uniform_duration(
+            random,
+            &(scale.longest_max_ttl() / 2..scale.longest_max_ttl() * 3),
+        )
     }
 
-    pub(super) fn last(&self) -> MembershipPhase {
+    pub(super) fn last_phase(&self) -> MembershipPhase {
         MembershipPhase(2 * (self.lists.len() - 1))
     }
 
     /// Returns the addresses that are not on the first list.
-    pub(super) fn later(&self) -> impl Iterator<Item = usize> {
-        (0..self.addresses()).filter(|address| !self.lists[0].contains(address))
+    pub(super) fn initially_unused_addresses(&self) -> impl Iterator<Item = usize> {
+        (0..self.address_count()).filter(|address| !self.lists[0].contains(address))
     }
 
-    pub(super) fn builder(&self, phase: MembershipPhase) -> RedlockBuilder {
-        let builder = Redlock::builder().nodes(urls(&self.lists[phase.0 / 2]));
-        if phase.is_change() {
-            builder.next_nodes(urls(&self.lists[phase.0 / 2 + 1]))
+    pub(super) fn client_builder(&self, phase: MembershipPhase) -> RedlockBuilder {
+        let builder = Redlock::builder().nodes(node_urls(&self.lists[phase.0 / 2]));
+        if phase.is_joint() {
+            builder.next_nodes(node_urls(&self.lists[phase.0 / 2 + 1]))
         } else {
             builder
         }
     }
 
     /// Formats the node lists of `phase` for the log.
-    pub(super) fn text(&self, phase: MembershipPhase) -> String {
+    pub(super) fn describe_phase(&self, phase: MembershipPhase) -> String {
         let present = format!("{:?}", self.lists[phase.0 / 2]);
-        if phase.is_change() {
+        if phase.is_joint() {
             format!("{present} > {:?}", self.lists[phase.0 / 2 + 1])
         } else {
             present
@@ -200,7 +211,7 @@ impl NodeLists {
     }
 
     /// Returns whether `condition` holds for a majority of each node list of `phase`.
-    fn enough(
+    fn majority_of_each_list_satisfies(
         &self,
         phase: MembershipPhase,
         nodes: &[NodeStatus],
@@ -219,7 +230,7 @@ impl NodeLists {
     }
 }
 
-pub(super) fn urls(addresses: &[usize]) -> Vec<String> {
+pub(super) fn node_urls(addresses: &[usize]) -> Vec<String> {
     let urls = addresses
         .iter()
         .map(|address| format!("redis://n{address}"));
@@ -227,22 +238,22 @@ pub(super) fn urls(addresses: &[usize]) -> Vec<String> {
 }
 
 /// Restarts the server at an address without its data.
-pub(super) async fn restart_empty(world: &World, address: usize, random: &mut StdRng) {
+pub(super) async fn restart_without_data(world: &World, address: usize, random: &mut StdRng) {
     let text = format!("the operator restarts node {address} without its data");
     world
         .oracle
-        .handle_fault("restarted by the operator, wiped", &text);
-    let server = world.internet.server_at(address);
+        .record_fault("restarted by the operator, wiped", &text);
+    let server = world.network.server_at(address);
     server.crash();
-    tokio::time::sleep(any_length(random, &DOWN)).await;
+    tokio::time::sleep(log_uniform_duration(random, &RESTART_DOWNTIME)).await;
     server.restart(Data::Wiped);
 }
 
 /// Which nodes have to report that a change is done.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Nodes {
+enum RequiredNodes {
     /// All reachable nodes, which must include a majority of each list.
-    Reached,
+    Reachable,
     /// All nodes except the dead ones.
     All,
 }
@@ -253,7 +264,7 @@ pub(super) struct Operator {
     clients: Vec<Arc<Client>>,
     random: StdRng,
     /// The maximum pause between two client restarts.
-    pause: u64,
+    pause_max_ms: u64,
 }
 
 impl Operator {
@@ -263,167 +274,185 @@ impl Operator {
             world,
             clients,
             random,
-            pause,
+            pause_max_ms: pause,
         }
     }
 
     /// Carries out all changes of the node list, or runs the misconfigured client.
-    pub(super) async fn work(mut self) {
+    pub(super) async fn run(mut self) {
         let world = Arc::clone(&self.world);
-        let last = world.members.last();
+        let last = world.node_lists.last_phase();
         if last != MembershipPhase::FIRST {
-            let first = any_length(
+            let first = log_uniform_duration(
                 &mut self.random,
                 &(Duration::from_millis(100)..world.faults_end),
             );
             tokio::time::sleep(first / 2).await;
-            match world.members.operation {
-                Operation::Careful => {}
-                Operation::Hurried => self.hurry().await,
-                Operation::Replacing => self.lose_nodes().await,
+            match world.node_lists.procedure {
+                ChangeProcedure::Careful => {}
+                ChangeProcedure::Hurried => self.restart_clients_in_random_phases().await,
+                ChangeProcedure::Replacing => self.kill_nodes_to_be_replaced().await,
             }
             for phase in (1..=last.0).map(MembershipPhase) {
-                self.change_to(phase).await;
+                self.move_clients_to_phase(phase).await;
             }
             // Wait for all nodes: a node that missed the end of the change does not vote for
             // clients that use only the next list.
-            self.until_done(MembershipPhase(last.0 - 1), Nodes::All)
+            self.wait_until_change_is_done(MembershipPhase(last.0 - 1), RequiredNodes::All)
                 .await;
         }
-        if world.members.operation == Operation::Replacing {
+        if world.node_lists.procedure == ChangeProcedure::Replacing {
             for _ in 0..self.random.random_range(1..=RESTARTS_MAX) {
-                self.restart_node(&world.members.lists[1]).await;
+                self.restart_random_node_without_data(&world.node_lists.lists[1])
+                    .await;
             }
         }
-        if let Some(mistake) = &world.members.mistake {
+        if let Some(mistake) = &world.node_lists.misconfigured_client {
             mistake
-                .play(&world, self.clients.len(), &mut self.random)
+                .run(&world, self.clients.len(), &mut self.random)
                 .await;
         }
-        world.unchanged_since.set(Some(world.internet.time().now()));
+        world
+            .membership_stable_since
+            .set(Some(world.network.time().now()));
     }
 
     /// Kills the nodes that are to be replaced, once all nodes have recorded the complete list. In
     /// some seeds another node restarts before the change begins.
-    async fn lose_nodes(&mut self) {
+    async fn kill_nodes_to_be_replaced(&mut self) {
         let world = Arc::clone(&self.world);
-        let members = &world.members;
-        let first = operator(
+        let members = &world.node_lists;
+        let first = connect_operator(
             &world,
             self.clients.len(),
-            members.builder(MembershipPhase::FIRST),
+            members.client_builder(MembershipPhase::FIRST),
         )
         .await;
         let has_recorded_list = |node: &NodeStatus| *node.other_clients() == OtherClients::Same;
         while !first.nodes().iter().all(has_recorded_list) {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         first.shutdown().await;
-        for address in members.dead() {
+        for address in members.dead_addresses() {
             let text = format!("node {address} dies");
-            world.oracle.handle_fault("node died", &text);
-            let server = world.internet.server_at(address);
+            world.oracle.record_fault("node died", &text);
+            let server = world.network.server_at(address);
             // No release reaches these keys.
-            let holders = KEYS.iter().flat_map(|key| server.holders(key));
-            holders.for_each(|holder| world.oracle.excuse(holder));
+            let holders = LOCK_KEYS.iter().flat_map(|key| server.holder_tokens(key));
+            holders.for_each(|holder| world.oracle.tolerate_leftover_key(holder));
             server.crash();
         }
         if self.random.random_bool(0.3) {
-            self.restart_node(&members.lists[0][members.dead().end..])
-                .await;
+            self.restart_random_node_without_data(
+                &members.lists[0][members.dead_addresses().end..],
+            )
+            .await;
         }
     }
 
     /// Pauses, and then restarts a random node of `addresses` without its data.
-    async fn restart_node(&mut self, addresses: &[usize]) {
-        let longest = self.world.scale.longest();
-        tokio::time::sleep(any_length(&mut self.random, &(longest / 20..longest * 2))).await;
+    async fn restart_random_node_without_data(&mut self, addresses: &[usize]) {
+        let longest = self.world.lease_lengths.longest_max_ttl();
+        tokio::time::sleep(log_uniform_duration(
+            &mut self.random,
+            &(longest / 20..longest * 2),
+        ))
+        .await;
         let address = addresses[self.random.random_range(0..addresses.len())];
-        restart_empty(&self.world, address, &mut self.random).await;
+        restart_without_data(&self.world, address, &mut self.random).await;
     }
 
     /// Waits until the nodes have seen a client that uses both lists. Then restarts random clients
     /// with random membership phases until the faults end.
-    async fn hurry(&mut self) {
+    async fn restart_clients_in_random_phases(&mut self) {
         let world = Arc::clone(&self.world);
-        let (members, time) = (&world.members, world.internet.time());
-        let both = operator(
+        let (members, time) = (&world.node_lists, world.network.time());
+        let both = connect_operator(
             &world,
             self.clients.len(),
-            members.builder(MembershipPhase::FIRST_CHANGE),
+            members.client_builder(MembershipPhase::FIRST_CHANGE),
         )
         .await;
         let has_recorded_list = |node: &NodeStatus| node.lists().iter().any(|list| list.is_ours);
-        while !members.enough(
+        while !members.majority_of_each_list_satisfies(
             MembershipPhase::FIRST_CHANGE,
             &both.nodes(),
             has_recorded_list,
         ) && time.now() < world.faults_end
         {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         both.shutdown().await;
-        self.pause = self.pause.max(HURRIED_PAUSE);
+        self.pause_max_ms = self.pause_max_ms.max(HURRIED_PAUSE_MAX_MS);
         while time.now() < world.faults_end {
             let client = self.random.random_range(0..self.clients.len());
-            let phase = MembershipPhase(self.random.random_range(0..=members.last().0));
-            self.restart(client, phase, "in a hurry").await;
+            let phase = MembershipPhase(self.random.random_range(0..=members.last_phase().0));
+            self.restart_client(client, phase, "in a hurry").await;
         }
     }
 
     /// Restarts all clients with the node lists of `phase`. If that phase completes a change, first
     /// waits until the nodes report the change as done.
-    async fn change_to(&mut self, phase: MembershipPhase) {
-        if !phase.is_change() {
-            self.until_done(MembershipPhase(phase.0 - 1), Nodes::Reached)
+    async fn move_clients_to_phase(&mut self, phase: MembershipPhase) {
+        if !phase.is_joint() {
+            self.wait_until_change_is_done(MembershipPhase(phase.0 - 1), RequiredNodes::Reachable)
                 .await;
         }
         let mut order: Vec<_> = (0..self.clients.len()).collect();
         order.shuffle(&mut self.random);
         for client in order {
-            self.restart(client, phase, "in turn").await;
+            self.restart_client(client, phase, "in turn").await;
             if self.random.random_bool(0.5) {
-                self.clients[client].until_it_names(phase).await;
+                self.clients[client].wait_until_in_phase(phase).await;
             }
         }
         for client in &self.clients {
-            client.until_it_names(phase).await;
+            client.wait_until_in_phase(phase).await;
         }
-        if !phase.is_change() {
+        if !phase.is_joint() {
             self.world
                 .oracle
-                .handle_fault("node list changed", "all clients name the next list alone");
+                .record_fault("node list changed", "all clients name the next list alone");
         }
     }
 
-    async fn restart(&mut self, client: usize, phase: MembershipPhase, how: &str) {
-        let pause = self.random.random_range(0..self.pause);
+    async fn restart_client(&mut self, client: usize, phase: MembershipPhase, how: &str) {
+        let pause = self.random.random_range(0..self.pause_max_ms);
         tokio::time::sleep(Duration::from_millis(pause)).await;
         let World {
-            members, oracle, ..
+            node_lists: members,
+            oracle,
+            ..
         } = &*self.world;
-        let named = members.text(phase);
+        let named = members.describe_phase(phase);
         let text = format!("client {client} is to name {named}, {how}");
         let client = &self.clients[client];
-        client.prepare(phase);
+        client.set_next_phase(phase);
         if self.random.random_bool(0.5) {
-            oracle.handle_fault("client killed to name other nodes", &text);
+            oracle.record_fault("client killed to name other nodes", &text);
             client.kill();
         } else {
-            oracle.handle_fault("client asked to end to name other nodes", &text);
-            client.ask_to_end();
+            oracle.record_fault("client asked to end to name other nodes", &text);
+            client.request_shutdown();
         }
     }
 
     /// Waits until the nodes report that the change is done, as `redlock members` does.
-    async fn until_done(&self, phase: MembershipPhase, which: Nodes) {
+    async fn wait_until_change_is_done(&self, phase: MembershipPhase, which: RequiredNodes) {
         let World {
-            oracle, members, ..
+            oracle,
+            node_lists: members,
+            ..
         } = &*self.world;
-        let time = self.world.internet.time();
-        let redlock = operator(&self.world, self.clients.len(), members.builder(phase)).await;
-        let limit = time.now().max(self.world.faults_end) + self.world.scale.patience;
-        let change = members.text(phase);
+        let time = self.world.network.time();
+        let redlock = connect_operator(
+            &self.world,
+            self.clients.len(),
+            members.client_builder(phase),
+        )
+        .await;
+        let limit = time.now().max(self.world.faults_end) + self.world.lease_lengths.recovery_max;
+        let change = members.describe_phase(phase);
         let is_done = |list: &ListInUse| list.progress == Some(ChangeProgress::Done);
         let is_under_way = |list: &ListInUse| {
             list.may_hold_locks && list.progress.is_some() && !list.is_ours && !is_done(list)
@@ -436,24 +465,26 @@ impl Operator {
         loop {
             let nodes = redlock.nodes();
             let is_enough = match which {
-                Nodes::Reached => {
+                RequiredNodes::Reachable => {
                     nodes
                         .iter()
                         .all(|node| !node.is_connected() || reports_done(node))
-                        && members.enough(phase, &nodes, reports_done)
+                        && members.majority_of_each_list_satisfies(phase, &nodes, reports_done)
                 }
                 // The dead nodes are at the start of the list.
-                Nodes::All => nodes[members.dead().end..].iter().all(reports_done),
+                RequiredNodes::All => nodes[members.dead_addresses().end..]
+                    .iter()
+                    .all(reports_done),
             };
             if is_enough {
-                oracle.note(&format!("the operator: the change {change} is done"));
+                oracle.log(&format!("the operator: the change {change} is done"));
                 break;
             }
             if time.now() > limit {
-                oracle.violation(&format!("the change {change} does not end"));
+                oracle.report_violation(&format!("the change {change} does not end"));
                 break;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         redlock.shutdown().await;
     }

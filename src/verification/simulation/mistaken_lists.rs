@@ -9,14 +9,14 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::time::{sleep, sleep_until};
 
-use super::clients::{LAST_HEALED, World, operator};
-use super::faults::any_length;
-use super::membership::{MembershipPhase, restart_empty, urls};
+use super::clients::{HEALING_DELAY_MAX, World, connect_operator};
+use super::faults::log_uniform_duration;
+use super::membership::{MembershipPhase, node_urls, restart_without_data};
 use crate::Redlock;
 use crate::lock::Guard;
 
 /// How long the misconfigured client stays connected, and how long it stays away.
-const VISIT: Range<Duration> = Duration::from_millis(100)..Duration::from_secs(10);
+const CONNECT_OR_PAUSE_TIME: Range<Duration> = Duration::from_millis(100)..Duration::from_secs(10);
 /// How often the status of the nodes is polled.
 const POLL_EVERY: Duration = Duration::from_millis(250);
 
@@ -33,7 +33,7 @@ enum Timing {
     DuringFaults,
     /// The client connects after the faults, while the correct list is in use. Clients of the
     /// correct list must keep their votes.
-    BesideHolder,
+    WhileLockIsHeld,
 }
 
 impl MisconfiguredClient {
@@ -47,7 +47,7 @@ impl MisconfiguredClient {
         let timing = if random.random_bool(0.5) {
             Timing::DuringFaults
         } else {
-            Timing::BesideHolder
+            Timing::WhileLockIsHeld
         };
         Self {
             list: (0..length).collect(),
@@ -61,23 +61,34 @@ impl MisconfiguredClient {
 
     /// Runs the misconfigured client until it has disconnected for the last time. `machine` is the
     /// index of the operator's machine.
-    pub(super) async fn play(&self, world: &World, machine: usize, random: &mut StdRng) {
+    pub(super) async fn run(&self, world: &World, machine: usize, random: &mut StdRng) {
         match self.timing {
-            Timing::DuringFaults => self.come_and_go(world, machine, random).await,
-            Timing::BesideHolder => self.join_holder(world, machine, random).await,
+            Timing::DuringFaults => {
+                self.connect_and_disconnect_repeatedly(world, machine, random)
+                    .await
+            }
+            Timing::WhileLockIsHeld => {
+                self.connect_while_lock_is_held(world, machine, random)
+                    .await
+            }
         }
     }
 
-    async fn come_and_go(&self, world: &World, machine: usize, random: &mut StdRng) {
-        let time = world.internet.time();
+    async fn connect_and_disconnect_repeatedly(
+        &self,
+        world: &World,
+        machine: usize,
+        random: &mut StdRng,
+    ) {
+        let time = world.network.time();
         loop {
             if random.random_bool(0.5) {
-                sleep(any_length(random, &VISIT)).await;
+                sleep(log_uniform_duration(random, &CONNECT_OR_PAUSE_TIME)).await;
             }
             let mistaken = self.connect(world, machine).await;
-            sleep(any_length(random, &VISIT)).await;
+            sleep(log_uniform_duration(random, &CONNECT_OR_PAUSE_TIME)).await;
             mistaken.shutdown().await;
-            world.oracle.note("the mistaken client has gone");
+            world.oracle.log("the mistaken client has gone");
             if time.now() >= world.faults_end {
                 return;
             }
@@ -87,36 +98,40 @@ impl MisconfiguredClient {
     /// A service holds a lock, the misconfigured client connects, and a node restarts without data.
     /// The service must keep its lock, and a new client with the service's list must acquire
     /// another lock.
-    async fn join_holder(&self, world: &World, machine: usize, random: &mut StdRng) {
-        let time = world.internet.time();
-        sleep_until(time.at(world.faults_end + LAST_HEALED)).await;
+    async fn connect_while_lock_is_held(&self, world: &World, machine: usize, random: &mut StdRng) {
+        let time = world.network.time();
+        sleep_until(time.to_instant(world.faults_end + HEALING_DELAY_MAX)).await;
         let correct = || {
-            operator(
+            connect_operator(
                 world,
                 machine,
-                world.members.builder(MembershipPhase::FIRST),
+                world.node_lists.client_builder(MembershipPhase::FIRST),
             )
         };
         let service = correct().await;
-        let limit = time.now() + world.scale.patience;
+        let limit = time.now() + world.lease_lengths.recovery_max;
         let all_vote = || service.nodes().iter().all(|node| node.failure().is_none());
         while !all_vote() && time.now() < limit {
             sleep(POLL_EVERY).await;
         }
-        let held = lock(world, &service, "service").await;
-        sleep(world.scale.observed).await;
+        let held = acquire_or_report_violation(world, &service, "service").await;
+        sleep(world.lease_lengths.observation_window).await;
 
         let mistaken = self.connect(world, machine).await;
-        sleep(any_length(random, &VISIT)).await;
+        sleep(log_uniform_duration(random, &CONNECT_OR_PAUSE_TIME)).await;
         let shared = self.list.len().min(service.nodes().len());
-        restart_empty(world, random.random_range(0..shared), random).await;
-        sleep(any_length(random, &VISIT) + world.scale.observed).await;
+        restart_without_data(world, random.random_range(0..shared), random).await;
+        sleep(
+            log_uniform_duration(random, &CONNECT_OR_PAUSE_TIME)
+                + world.lease_lengths.observation_window,
+        )
+        .await;
 
         let job = correct().await;
-        drop(lock(world, &job, "job").await);
+        drop(acquire_or_report_violation(world, &job, "job").await);
         if let Some(Err(loss)) = held.as_ref().map(Guard::check) {
             let text = format!("a list in use has lost its votes to a later one: {loss}");
-            world.oracle.violation(&text);
+            world.oracle.report_violation(&text);
         }
         drop(held);
         for client in [job, service, mistaken] {
@@ -126,23 +141,32 @@ impl MisconfiguredClient {
 
     async fn connect(&self, world: &World, machine: usize) -> Redlock {
         let text = format!("a mistaken client names {:?}", self.list);
-        world.oracle.handle_fault("mistaken node list", &text);
-        operator(world, machine, Redlock::builder().nodes(urls(&self.list))).await
+        world.oracle.record_fault("mistaken node list", &text);
+        connect_operator(
+            world,
+            machine,
+            Redlock::builder().nodes(node_urls(&self.list)),
+        )
+        .await
     }
 }
 
 /// Acquires an uncontended lock through a client with the correct list. A failure is reported as a
 /// violation.
-async fn lock(world: &World, redlock: &Redlock, name: &str) -> Option<Guard> {
-    let ttl = Duration::from_millis(world.scale.max_ttls[0]);
+async fn acquire_or_report_violation(
+    world: &World,
+    redlock: &Redlock,
+    name: &str,
+) -> Option<Guard> {
+    let ttl = Duration::from_millis(world.lease_lengths.max_ttls[0]);
     let locked = redlock
         .lock(name)
         .ttl(ttl)
-        .max_wait(world.scale.patience)
+        .max_wait(world.lease_lengths.recovery_max)
         .await;
     if let Err(error) = &locked {
         let text = format!("the {name} of the list in use got no lock: {error}");
-        world.oracle.violation(&text);
+        world.oracle.report_violation(&text);
     }
     locked.ok()
 }

@@ -3,7 +3,7 @@
 //!
 //! Every random number comes from the seed, so a seed reproduces its run byte for byte. That holds
 //! only while no code has randomness of its own, such as `select!` without `biased`, tokio's
-//! `watch` (see [`Published`](crate::types::Published)), or the iteration order of a hash map.
+//! `watch` (see [`Watched`](crate::types::Watched)), or the iteration order of a hash map.
 //!
 //! A run has two phases, and half of the runs have a third:
 //!
@@ -56,45 +56,45 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use redlock_sim::{Persistence, Settings, Version};
 
-use crate::types::Published;
+use crate::types::Watched;
 use crate::verification::planted;
 use clients::{Client, ClientBarrier, LeaseLengths, LongerLeaseTiming, World};
 use clock::{ClientEnv, MachineClock, TrueTime};
 use fault_kind::FaultKind;
-use faults::{Faults, WorldSize};
+use faults::{FaultSchedule, WorldSize};
 use inject::FaultInjector;
-use membership::{NodeLists, Operation, Operator};
+use membership::{ChangeProcedure, NodeLists, Operator};
 use network::{RouteState, SimulatedNetwork};
 use oracle::Oracle;
 use outcome::Outcome;
 use rate_limits::RateOracle;
 use revivals::RevivalOracle;
 use stalled_waiters::Obstacle;
-use workload::Kinds;
+use workload::LockKindMix;
 
 /// The range of times at which the last fault is healed. Most runs are short, because many short
 /// runs find more bugs than a few long ones.
 const FAULTS_END: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(7);
 /// The number of clients is drawn from this list. Most runs are small, because many small runs find
 /// more bugs than a few large ones.
-const CLIENTS: [usize; 8] = [2, 2, 2, 2, 2, 3, 3, 4];
+const CLIENT_COUNTS: [usize; 8] = [2, 2, 2, 2, 2, 3, 3, 4];
 /// The share of runs with five nodes instead of three.
 const FIVE_NODES_SHARE: f64 = 0.1;
 /// The share of runs with long leases.
-const LONG_SHARE: f64 = 0.02;
+const LONG_LEASES_SHARE: f64 = 0.02;
 /// Replaces [`FAULTS_END`] in runs with long leases.
 const LONG_FAULTS_END: Range<Duration> = Duration::from_secs(10)..Duration::from_secs(50);
 /// A run that lasts longer than this is considered to hang.
-const LONGEST: Duration = Duration::from_secs(3600);
+const RUN_TIMEOUT: Duration = Duration::from_secs(3600);
 /// All lock keys must be gone this long after the clients have shut down.
-const LAST_RELEASES: Duration = Duration::from_secs(1);
+const LOCK_CLEANUP_MAX: Duration = Duration::from_secs(1);
 /// All other temporary keys and all tasks must be gone after this further time. A long wait queue
 /// expires after 50 s.
-const LEFTOVERS: Duration = Duration::from_secs(55);
+const FULL_CLEANUP_MAX: Duration = Duration::from_secs(55);
 /// The share of runs in which the nodes are declared new, so that they vote from the start.
 const DECLARED_SHARE: f64 = 0.85;
 /// The share of runs in which all nodes are new, and are addresses of the local machine.
-const HERE_SHARE: f64 = 0.15;
+const LOCALHOST_SHARE: f64 = 0.15;
 /// The share of clients that run a series of short-lived processes.
 const JOBS_SHARE: f64 = 0.15;
 /// The share of runs in which clients probe the nodes' addresses for a load balancer.
@@ -104,25 +104,25 @@ const BALANCER_SHARE: f64 = 0.03;
 /// The share of runs with a calm phase. Such a run first waits until all nodes vote again.
 const CALM_SHARE: f64 = 0.5;
 /// How often the oracle checks all leases.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The keys on the servers are checked once per this many checks of the leases.
-const LOOKS_AT_KEYS: u64 = 10;
+const LEASE_CHECKS_PER_KEY_CHECK: u64 = 10;
 /// The names of the locks that the clients contend for.
 const RESOURCES: [&str; 2] = ["r0", "r1"];
 /// The state of a route without faults.
-const CALM_WIRE: RouteState = RouteState {
-    shortest: Duration::ZERO,
-    longest: Duration::from_millis(3),
-    back: Duration::ZERO,
+const HEALTHY_ROUTE: RouteState = RouteState {
+    delay_min: Duration::ZERO,
+    delay_max: Duration::from_millis(3),
+    extra_reply_delay: Duration::ZERO,
     is_open: [true; 2],
 };
 
 /// The inputs that determine one run: the seed, the planted bug, and the faults to inject.
 #[derive(Clone, Debug)]
-struct Plan {
+struct RunConfig {
     seed: u64,
     bug: Option<planted::Fault>,
-    kept: FaultSelection,
+    faults: FaultSelection,
 }
 
 /// Which of a seed's faults are injected.
@@ -133,24 +133,24 @@ enum FaultSelection {
 }
 
 /// Runs one seed.
-fn run(plan: &Plan) -> Outcome {
+fn run_seed(plan: &RunConfig) -> Outcome {
     planted::plant(plan.bug);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()
         .expect("a runtime can be made");
-    if random_of(plan.seed, 12).random_bool(BALANCER_SHARE) {
+    if independent_rng(plan.seed, 12).random_bool(BALANCER_SHARE) {
         return runtime.block_on(balancer::simulate(plan.seed));
     }
     runtime.block_on(simulate(plan))
 }
 
-async fn simulate(plan: &Plan) -> Outcome {
+async fn simulate(plan: &RunConfig) -> Outcome {
     let mut random = StdRng::seed_from_u64(plan.seed);
     let time = TrueTime::start();
-    let scale = scale(&mut random);
-    let clients = CLIENTS[random.random_range(0..CLIENTS.len())];
+    let scale = draw_lease_lengths(&mut random);
+    let clients = CLIENT_COUNTS[random.random_range(0..CLIENT_COUNTS.len())];
     // Membership changes use a separate generator, so that they do not affect other seeds' draws.
     let mut membership_random = StdRng::seed_from_u64(plan.seed ^ 1 << 63);
     let is_large = random.random_bool(FIVE_NODES_SHARE);
@@ -158,59 +158,66 @@ async fn simulate(plan: &Plan) -> Outcome {
     let size = WorldSize {
         seed: plan.seed,
         clients,
-        addresses: members.addresses(),
-        minority: members.minority(),
+        addresses: members.address_count(),
+        minority: members.minority_size(),
         spares: random.random_range(1..=3),
-        faults_end: faults::any_length(&mut random, &scale.faults_end)
-            + members.prolongs(&mut membership_random, &scale),
-        observed: scale.observed,
+        faults_end: faults::log_uniform_duration(&mut random, &scale.faults_end)
+            + members.draw_extra_fault_time(&mut membership_random, &scale),
+        observation_window: scale.observation_window,
     };
     let spread = if random.random_bool(0.5) {
-        ClockRateSpread::Edges
+        ClockRateSpread::Extremes
     } else {
-        ClockRateSpread::Between
+        ClockRateSpread::Uniform
     };
     let versions = random.random_bool(0.5);
-    let keeps_data = members.operation != Operation::Careful;
-    let are_here = !members.has_change() && random_of(plan.seed, 24).random_bool(HERE_SHARE);
+    let keeps_data = members.procedure != ChangeProcedure::Careful;
+    let are_here =
+        !members.has_change() && independent_rng(plan.seed, 24).random_bool(LOCALHOST_SHARE);
     let server = |_| {
-        let mut settings = settings(&mut random, versions);
+        let mut settings = draw_server_settings(&mut random, versions);
         if keeps_data {
             settings.persistence = Persistence::Always;
         }
-        (settings, rate(&mut random, spread))
+        (settings, draw_clock(&mut random, spread))
     };
     let servers = (0..size.addresses + size.spares).map(server).collect();
     // The additional machine is the operator's.
-    let routes = vec![vec![CALM_WIRE; size.addresses]; size.clients + 1];
+    let routes = vec![vec![HEALTHY_ROUTE; size.addresses]; size.clients + 1];
     let internet = SimulatedNetwork::new(time, servers, size.addresses, routes, random.random());
-    if random_of(plan.seed, 20).random_bool(PROBES_SHARE) {
+    if independent_rng(plan.seed, 20).random_bool(PROBES_SHARE) {
         internet.enable_probes();
     }
-    let Faults {
+    let FaultSchedule {
         mut list,
         exclusion,
-    } = faults::draw(&mut random, size);
-    list.retain(|fault| !keeps_data || !fault.what.loses_data());
+    } = faults::random_schedule(&mut random, size);
+    list.retain(|fault| !keeps_data || !fault.kind.loses_data());
     // docs/safety.md: restoring a backup from before a change requires `redlock nodes forget`.
-    list.retain(|fault| !members.has_change() || !matches!(fault.what, FaultKind::Restore(_)));
+    list.retain(|fault| {
+        !members.has_change() || !matches!(fault.kind, FaultKind::RestoreBackup(_))
+    });
     // A local address is never redirected to another server.
     list.retain(|fault| {
-        !are_here || !matches!(fault.what, FaultKind::Swap(_) | FaultKind::Failover { .. })
+        !are_here
+            || !matches!(
+                fault.kind,
+                FaultKind::SwapServer(_) | FaultKind::Failover { .. }
+            )
     });
-    let mut left = random_of(plan.seed, 40);
+    let mut left = independent_rng(plan.seed, 40);
     let left_seed = left
-        .random_bool(unrenewed_locks::SHARE)
+        .random_bool(unrenewed_locks::UNRENEWED_SHARE)
         .then(|| left.random());
     // A client that has only a lock's token cannot detect that the acquiring machine was frozen, or
     // that a clock was stepped.
     let is_undetectable = |what| {
         matches!(
             what,
-            FaultKind::StandStill(_) | FaultKind::Freeze(_) | FaultKind::StepClock(..)
+            FaultKind::FreezeMachine(_) | FaultKind::PauseProcess(_) | FaultKind::StepClock(..)
         )
     };
-    list.retain(|fault| left_seed.is_none() || !is_undetectable(fault.what));
+    list.retain(|fault| left_seed.is_none() || !is_undetectable(fault.kind));
     // docs/safety.md: a membership change does not wait for leases of more than 20 s.
     let minority = if members.has_change() {
         usize::MAX
@@ -218,149 +225,157 @@ async fn simulate(plan: &Plan) -> Outcome {
         size.minority
     };
     let oracle = Oracle::new(Arc::clone(&internet), exclusion, minority);
-    let mut jobs = random_of(plan.seed, 16);
+    let mut jobs = independent_rng(plan.seed, 16);
     let clients: Vec<_> = (0..size.clients)
         .map(|i| {
-            let ambient = ClientEnv::new(time, rate(&mut random, spread), random.random());
+            let ambient = ClientEnv::new(time, draw_clock(&mut random, spread), random.random());
             Client::new(i, jobs.random_bool(JOBS_SHARE), ambient)
         })
         .collect();
     let world = Arc::new(World {
-        internet: Arc::clone(&internet),
+        network: Arc::clone(&internet),
         oracle: Arc::clone(&oracle),
-        storms: Arc::new(RateOracle::default()),
-        scale,
+        rate_oracle: Arc::new(RateOracle::default()),
+        lease_lengths: scale,
         faults_end: size.faults_end,
-        kinds: Kinds::draw(&mut random),
-        ends_calmly: random.random_bool(CALM_SHARE),
-        obstacle: Obstacle::draw(&mut random_of(plan.seed, 12)),
-        all: ClientBarrier::new(size.clients),
-        members,
-        are_here,
-        left_seed,
-        unchanged_since: Published::new(None),
+        kinds: LockKindMix::draw(&mut random),
+        has_calm_phase: random.random_bool(CALM_SHARE),
+        obstacle: Obstacle::draw(&mut independent_rng(plan.seed, 12)),
+        barrier: ClientBarrier::new(size.clients),
+        node_lists: members,
+        all_nodes_local: are_here,
+        unrenewed_locks_seed: left_seed,
+        membership_stable_since: Watched::new(None),
     });
     let injector = FaultInjector {
-        internet,
+        network: internet,
         clients: clients.clone(),
         oracle: Arc::clone(&oracle),
-        observed: size.observed,
+        observation_window: size.observation_window,
     };
     for (i, fault) in list.into_iter().enumerate() {
-        let text = format!("{:?} {:?}", fault.at, fault.what);
-        oracle.with_outcome(|outcome| outcome.planned.push(text));
-        let is_kept = match &plan.kept {
+        let text = format!("{:?} {:?}", fault.at, fault.kind);
+        oracle.with_outcome(|outcome| outcome.planned_faults.push(text));
+        let is_kept = match &plan.faults {
             FaultSelection::All => true,
             FaultSelection::Only(kept) => kept.contains(&i),
         };
         if is_kept {
-            tokio::spawn(injector.clone().play(fault));
+            tokio::spawn(injector.clone().inject_and_heal(fault));
         }
     }
-    let checker = tokio::spawn(look(Arc::clone(&world)));
+    let checker = tokio::spawn(check_invariants_periodically(Arc::clone(&world)));
     if random.random_bool(DECLARED_SHARE) && !are_here {
-        clients::declare(&world, size.clients, &mut random).await;
+        clients::declare_servers_new(&world, size.clients, &mut random).await;
     }
     let operator = Operator::new(Arc::clone(&world), clients.clone(), membership_random);
-    let mut tasks = vec![tokio::spawn(operator.work())];
+    let mut tasks = vec![tokio::spawn(operator.run())];
     let processes = clients.into_iter().map(|client| {
         let random = StdRng::seed_from_u64(random.random());
-        tokio::spawn(client.live(Arc::clone(&world), random))
+        tokio::spawn(client.run_processes(Arc::clone(&world), random))
     });
     tasks.extend(processes);
     for mut task in tasks {
-        match tokio::time::timeout_at(time.at(LONGEST), &mut task).await {
+        match tokio::time::timeout_at(time.to_instant(RUN_TIMEOUT), &mut task).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                oracle.violation(&format!("a client or the operator panicked: {error}"));
+                oracle.report_violation(&format!("a client or the operator panicked: {error}"));
             }
             Err(_) => {
                 task.abort();
-                oracle.violation("a client or the operator does not end");
+                oracle.report_violation("a client or the operator does not end");
             }
         }
     }
     checker.abort();
-    oracle.note(&format!("{} pieces arrived", world.internet.arrived()));
-    tell_leftovers(&world).await;
-    let (most, storms) = world.storms.take();
-    storms.iter().for_each(|storm| oracle.violation(storm));
+    oracle.log(&format!(
+        "{} pieces arrived",
+        world.network.delivered_packets()
+    ));
+    check_for_leaks(&world).await;
+    let (most, storms) = world.rate_oracle.take_results();
+    storms
+        .iter()
+        .for_each(|storm| oracle.report_violation(storm));
     Outcome {
-        most,
-        lasted: time.now(),
-        ..oracle.outcome()
+        peak_traffic: most,
+        simulated_time: time.now(),
+        ..oracle.take_outcome()
     }
 }
 
 /// Checks all leases and the keys on all servers periodically, until the task is aborted.
-async fn look(world: Arc<World>) {
+async fn check_invariants_periodically(world: Arc<World>) {
     let World {
-        internet, oracle, ..
+        network: internet,
+        oracle,
+        ..
     } = &*world;
     let servers = internet.servers();
     let mut revivals = RevivalOracle::default();
     for look in 1_u64.. {
-        tokio::time::sleep(LOOK_EVERY).await;
-        oracle.look();
-        if look % LOOKS_AT_KEYS != 0 {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        oracle.check_leases();
+        if look % LEASE_CHECKS_PER_KEY_CHECK != 0 {
             continue;
         }
-        let late = internet.take_late();
-        late.into_iter().for_each(|owner| oracle.excuse(owner));
-        let mut keys = world.locks();
+        let late = internet.take_late_acquire_tokens();
+        late.into_iter()
+            .for_each(|owner| oracle.tolerate_leftover_key(owner));
+        let mut keys = world.lock_keys_on_servers();
         // Skip replicas, which only copy the keys of their master.
         keys.retain(|(server, ..)| !servers[*server].is_replica());
         for (server, key, owner) in &keys {
-            if oracle.excludes_readers(owner) && servers[*server].is_shared(key) {
+            if oracle.excludes_readers(owner) && servers[*server].has_readers(key) {
                 let text = format!("server {server} lets readers in beside {owner}");
-                oracle.violation(&text);
+                oracle.report_violation(&text);
             }
         }
-        let back = revivals.handle_look(keys, |owner| oracle.may_be_there(owner));
-        back.iter().for_each(|text| oracle.violation(text));
+        let back = revivals.find_revived_keys(keys, |owner| oracle.is_key_allowed(owner));
+        back.iter().for_each(|text| oracle.report_violation(text));
     }
 }
 
 /// Reports what is left after all clients have shut down. Lock keys must be gone almost at once,
 /// wait queues and tasks later.
-async fn tell_leftovers(world: &World) {
+async fn check_for_leaks(world: &World) {
     let oracle = &world.oracle;
-    tokio::time::sleep(LAST_RELEASES).await;
-    for (server, key, owner) in world.locks() {
-        if !oracle.may_be_there(&owner) {
-            oracle.violation(&format!("server {server} still has {key} of {owner}"));
+    tokio::time::sleep(LOCK_CLEANUP_MAX).await;
+    for (server, key, owner) in world.lock_keys_on_servers() {
+        if !oracle.is_key_allowed(&owner) {
+            oracle.report_violation(&format!("server {server} still has {key} of {owner}"));
         }
     }
     // A killed process retries its releases for up to two lease lengths: until its last command can
     // no longer be executed, and then until a key set by that command has expired.
-    tokio::time::sleep(LEFTOVERS.max(world.scale.longest() * 2)).await;
-    for (i, server) in world.internet.servers().iter().enumerate() {
+    tokio::time::sleep(FULL_CLEANUP_MAX.max(world.lease_lengths.longest_max_ttl() * 2)).await;
+    for (i, server) in world.network.servers().iter().enumerate() {
         let mut left = server.keys();
-        left.retain(|key| !is_kept(key));
+        left.retain(|key| !is_long_lived_key(key));
         if !left.is_empty() {
-            oracle.violation(&format!("server {i} still has {left:?}"));
+            oracle.report_violation(&format!("server {i} still has {left:?}"));
         }
     }
     let runtime = tokio::runtime::Handle::current();
     let tasks = runtime.metrics().num_alive_tasks();
     if tasks > 0 {
-        oracle.violation(&format!("{tasks} tasks are left"));
+        oracle.report_violation(&format!("{tasks} tasks are left"));
     }
 }
 
 /// Returns whether nodes keep this key permanently or for ten minutes. That applies to records,
 /// fencing tokens and probe results.
-fn is_kept(key: &str) -> bool {
+fn is_long_lived_key(key: &str) -> bool {
     let name = key.strip_prefix("redlock-quorum:").unwrap_or_default();
     matches!(name, "node" | "fences" | "several") || name.starts_with("probed:")
 }
 
 /// Derives a separate generator from the seed, so that its use does not change any other draws.
-fn random_of(seed: u64, number: u32) -> StdRng {
+fn independent_rng(seed: u64, number: u32) -> StdRng {
     StdRng::seed_from_u64(seed.rotate_left(number))
 }
 
-fn scale(random: &mut StdRng) -> LeaseLengths {
+fn draw_lease_lengths(random: &mut StdRng) -> LeaseLengths {
     let differ = f64::from(u8::from(random.random_bool(0.5))) * 0.5;
     let longer = if random.random_bool(0.5) {
         LongerLeaseTiming::Later
@@ -368,34 +383,34 @@ fn scale(random: &mut StdRng) -> LeaseLengths {
         LongerLeaseTiming::FromTheStart
     };
     let to_the_end = [0.0, 0.05, 0.4][random.random_range(0..3)];
-    if random.random_bool(LONG_SHARE) {
+    if random.random_bool(LONG_LEASES_SHARE) {
         LeaseLengths {
             shortest_ttl: 2_000,
             max_ttls: [20_000, 60_000, 10_000],
-            differ,
-            longer,
+            other_max_ttl_share: differ,
+            longer_lease_timing: longer,
             longest_hold: 10_000,
-            to_the_end,
-            patience: Duration::from_secs(150),
+            hold_until_expiry_share: to_the_end,
+            recovery_max: Duration::from_secs(150),
             faults_end: LONG_FAULTS_END,
-            observed: Duration::from_secs(7),
+            observation_window: Duration::from_secs(7),
         }
     } else {
         LeaseLengths {
             shortest_ttl: 300,
             max_ttls: [3_000, 8_000, 1_000],
-            differ,
-            longer,
+            other_max_ttl_share: differ,
+            longer_lease_timing: longer,
             longest_hold: 3_000,
-            to_the_end,
-            patience: Duration::from_secs(60),
+            hold_until_expiry_share: to_the_end,
+            recovery_max: Duration::from_secs(60),
             faults_end: FAULTS_END,
-            observed: Duration::from_millis(2_500),
+            observation_window: Duration::from_millis(2_500),
         }
     }
 }
 
-fn settings(random: &mut StdRng, versions: bool) -> Settings {
+fn draw_server_settings(random: &mut StdRng, versions: bool) -> Settings {
     let persistence = match random.random_range(0..4) {
         0 => Persistence::None,
         1 => Persistence::EverySec,
@@ -423,17 +438,17 @@ fn settings(random: &mut StdRng, versions: bool) -> Settings {
 /// How the rates of clocks are drawn.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ClockRateSpread {
-    Between,
+    Uniform,
     /// The rates differ as much as allowed, because only that exposes a slightly late deadline.
-    Edges,
+    Extremes,
 }
 
 /// Draws a machine's clock. The rates of any two clocks differ by less than the drift factor, 0.01.
-fn rate(random: &mut StdRng, spread: ClockRateSpread) -> MachineClock {
+fn draw_clock(random: &mut StdRng, spread: ClockRateSpread) -> MachineClock {
     let rate = match spread {
-        ClockRateSpread::Between => random.random_range(-0.004..0.004),
-        ClockRateSpread::Edges if random.random_bool(0.5) => 0.00495,
-        ClockRateSpread::Edges => -0.00495,
+        ClockRateSpread::Uniform => random.random_range(-0.004..0.004),
+        ClockRateSpread::Extremes if random.random_bool(0.5) => 0.00495,
+        ClockRateSpread::Extremes => -0.00495,
     };
     MachineClock {
         rate: 1.0 + rate,

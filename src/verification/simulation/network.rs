@@ -16,42 +16,42 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::clock::{MachineClock, TrueTime};
 use super::rate_limits::Path;
 use super::revivals;
-use super::wire_trace::tell_wire;
+use super::wire_trace::trace_bytes;
 use crate::error::NodeFailure;
-use crate::types::Published;
+use crate::types::Watched;
 
 /// The servers, the addresses that lead to them, and the routes between clients and addresses.
 pub(super) struct SimulatedNetwork {
     time: TrueTime,
     servers: Vec<Arc<SimServer>>,
     /// For each address, the index of the server that it leads to.
-    addresses: Mutex<Vec<usize>>,
+    server_by_address: Mutex<Vec<usize>>,
     /// Whether clients probe addresses for a load balancer, as they do over TCP.
-    are_probed: AtomicBool,
-    wires: Vec<Vec<Route>>,
+    probes_enabled: AtomicBool,
+    routes: Vec<Vec<Route>>,
     random: Mutex<StdRng>,
     /// The number of packets that were delivered to servers.
-    arrived: Mutex<u64>,
+    delivered_packets: Mutex<u64>,
     /// The tokens of acquire requests that reached a server after the client had closed the
     /// connection.
-    late: Mutex<Vec<String>>,
+    late_acquire_tokens: Mutex<Vec<String>>,
 }
 
 /// The network route between one client and one address, in both directions.
-pub(super) type Route = Published<RouteState>;
+pub(super) type Route = Watched<RouteState>;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RouteState {
-    pub(super) shortest: Duration,
-    pub(super) longest: Duration,
+    pub(super) delay_min: Duration,
+    pub(super) delay_max: Duration,
     /// The additional delay from the server to the client.
-    pub(super) back: Duration,
+    pub(super) extra_reply_delay: Duration,
     /// Whether packets pass, indexed by [`TO_SERVER`] and [`TO_CLIENT`].
     pub(super) is_open: [bool; 2],
 }
 
 /// How long the servers have been running when the simulation starts.
-const UP_FOR: Duration = Duration::from_secs(3600);
+const INITIAL_UPTIME: Duration = Duration::from_secs(3600);
 
 const TO_SERVER: usize = 0;
 const TO_CLIENT: usize = 1;
@@ -64,8 +64,8 @@ pub(super) struct ClientEndpoint {
     to_server: UnboundedSender<Packet>,
     from_server: UnboundedReceiver<Vec<u8>>,
     /// The last packet that was received. The client has read it up to `read_position`.
-    arrived: Vec<u8>,
-    read: usize,
+    read_buffer: Vec<u8>,
+    read_position: usize,
 }
 
 impl ClientEndpoint {
@@ -75,17 +75,17 @@ impl ClientEndpoint {
     }
 
     pub(super) fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<()> {
-        if self.read == self.arrived.len() {
+        if self.read_position == self.read_buffer.len() {
             let Some(arrived) = ready!(self.from_server.poll_recv(cx)) else {
                 return Poll::Ready(());
             };
-            self.arrived = arrived;
-            self.read = 0;
+            self.read_buffer = arrived;
+            self.read_position = 0;
         }
-        let rest = &self.arrived[self.read..];
+        let rest = &self.read_buffer[self.read_position..];
         let length = rest.len().min(buf.remaining());
         buf.put_slice(&rest[..length]);
-        self.read += length;
+        self.read_position += length;
         Poll::Ready(())
     }
 }
@@ -95,15 +95,15 @@ pub(super) struct SimServer {
     name: String,
     server: Mutex<Server>,
     time: TrueTime,
-    rate: MachineClock,
+    clock: MachineClock,
     /// The total time by which the clock was stepped forward, and the total by which it was stepped
     /// back.
-    stepped: Mutex<[Duration; 2]>,
+    clock_steps: Mutex<[Duration; 2]>,
     /// When the server last started without data. `None` if its clock was stepped forward since.
     wiped_at: Mutex<Option<Duration>>,
-    is_running: Published<bool>,
+    is_running: Watched<bool>,
     /// The processing time per packet, and the time until which the server is busy.
-    work: Mutex<[Duration; 2]>,
+    processing: Mutex<[Duration; 2]>,
     outputs: Mutex<BTreeMap<ConnectionId, UnboundedSender<Packet>>>,
 }
 
@@ -117,69 +117,69 @@ impl SimulatedNetwork {
     ) -> Arc<Self> {
         let start = |(i, (settings, rate)): (usize, (Settings, MachineClock))| {
             let name = format!("s{i}");
-            let began = WallTime(rate.wall_micros(Duration::ZERO)).before(UP_FOR);
+            let began = WallTime(rate.wall_micros(Duration::ZERO)).before(INITIAL_UPTIME);
             Arc::new(SimServer {
                 server: Mutex::new(Server::new(&name, settings, began)),
                 name,
                 time,
-                rate,
-                stepped: Mutex::default(),
+                clock: rate,
+                clock_steps: Mutex::default(),
                 wiped_at: Mutex::default(),
-                is_running: Published::new(true),
-                work: Mutex::default(),
+                is_running: Watched::new(true),
+                processing: Mutex::default(),
                 outputs: Mutex::default(),
             })
         };
         let wires = wires.into_iter();
-        let wires = wires.map(|wires| wires.into_iter().map(Published::new).collect());
+        let wires = wires.map(|wires| wires.into_iter().map(Watched::new).collect());
         Arc::new(Self {
             time,
             servers: servers.into_iter().enumerate().map(start).collect(),
-            addresses: Mutex::new((0..addresses).collect()),
-            are_probed: AtomicBool::new(false),
-            wires: wires.collect(),
+            server_by_address: Mutex::new((0..addresses).collect()),
+            probes_enabled: AtomicBool::new(false),
+            routes: wires.collect(),
             random: Mutex::new(StdRng::seed_from_u64(seed)),
-            arrived: Mutex::new(0),
-            late: Mutex::default(),
+            delivered_packets: Mutex::new(0),
+            late_acquire_tokens: Mutex::default(),
         })
     }
 
     /// Lets clients probe addresses for a load balancer. Most runs leave this off, because a probe
     /// costs eight connections.
     pub(super) fn enable_probes(&self) {
-        self.are_probed.store(true, Ordering::Relaxed);
+        self.probes_enabled.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn are_probed(&self) -> bool {
-        self.are_probed.load(Ordering::Relaxed)
+    pub(super) fn probes_enabled(&self) -> bool {
+        self.probes_enabled.load(Ordering::Relaxed)
     }
 
-    pub(super) fn wire(&self, (client, address): Path) -> &Route {
-        &self.wires[client][address]
+    pub(super) fn route(&self, (client, address): Path) -> &Route {
+        &self.routes[client][address]
     }
 
     pub(super) fn server_at(&self, address: usize) -> &Arc<SimServer> {
-        &self.servers[self.leads_to(address)]
+        &self.servers[self.server_index_at(address)]
     }
 
     /// Returns the index of a master that no address leads to.
-    pub(super) fn spare(&self) -> Option<usize> {
+    pub(super) fn find_spare_master(&self) -> Option<usize> {
         let is_spare =
-            |server: &usize| self.is_free(*server) && !self.servers[*server].is_replica();
+            |server: &usize| self.has_no_address(*server) && !self.servers[*server].is_replica();
         (0..self.servers.len()).find(is_spare)
     }
 
     /// Whether no address leads to the server.
-    pub(super) fn is_free(&self, server: usize) -> bool {
-        !self.addresses.lock().unwrap().contains(&server)
+    pub(super) fn has_no_address(&self, server: usize) -> bool {
+        !self.server_by_address.lock().unwrap().contains(&server)
     }
 
-    pub(super) fn leads_to(&self, address: usize) -> usize {
-        self.addresses.lock().unwrap()[address]
+    pub(super) fn server_index_at(&self, address: usize) -> usize {
+        self.server_by_address.lock().unwrap()[address]
     }
 
-    pub(super) fn addresses(&self) -> usize {
-        self.addresses.lock().unwrap().len()
+    pub(super) fn address_count(&self) -> usize {
+        self.server_by_address.lock().unwrap().len()
     }
 
     pub(super) fn servers(&self) -> &[Arc<SimServer>] {
@@ -187,34 +187,34 @@ impl SimulatedNetwork {
     }
 
     /// Closes the connections of the server at `address`, and routes new connections to `server`.
-    pub(super) fn lead(&self, address: usize, server: usize) {
+    pub(super) fn disconnect_and_redirect(&self, address: usize, server: usize) {
         self.server_at(address).drop_connections();
         self.redirect(address, server);
     }
 
     /// Routes new connections to `address` to `server`. Existing connections stay open.
     pub(super) fn redirect(&self, address: usize, server: usize) {
-        self.addresses.lock().unwrap()[address] = server;
+        self.server_by_address.lock().unwrap()[address] = server;
     }
 
     /// Returns the tokens of the acquire requests that have arrived on closed connections since the
     /// last call.
-    pub(super) fn take_late(&self) -> Vec<String> {
-        std::mem::take(&mut self.late.lock().unwrap())
+    pub(super) fn take_late_acquire_tokens(&self) -> Vec<String> {
+        std::mem::take(&mut self.late_acquire_tokens.lock().unwrap())
     }
 
-    pub(super) fn arrived(&self) -> u64 {
-        *self.arrived.lock().unwrap()
+    pub(super) fn delivered_packets(&self) -> u64 {
+        *self.delivered_packets.lock().unwrap()
     }
 
     pub(super) fn time(&self) -> TrueTime {
         self.time
     }
 
-    fn delay(&self, route: &Route) -> Duration {
-        let state = route.with(|state| *state);
+    fn draw_delay(&self, route: &Route) -> Duration {
+        let state = route.read_with(|state| *state);
         let [shortest, longest] =
-            [state.shortest, state.longest].map(|delay| delay.as_micros() as u64);
+            [state.delay_min, state.delay_max].map(|delay| delay.as_micros() as u64);
         let micros = self.random.lock().unwrap().random_range(shortest..=longest);
         Duration::from_micros(micros)
     }
@@ -224,14 +224,14 @@ impl SimulatedNetwork {
         self: &Arc<Self>,
         path: Path,
     ) -> Result<ClientEndpoint, NodeFailure> {
-        let route = self.wire(path);
+        let route = self.route(path);
         for direction in [TO_SERVER, TO_CLIENT] {
-            until_open(route, direction).await;
-            tokio::time::sleep(self.delay(route)).await;
+            wait_until_open(route, direction).await;
+            tokio::time::sleep(self.draw_delay(route)).await;
         }
         let (_, address) = path;
         let server = Arc::clone(self.server_at(address));
-        let now = server.wall();
+        let now = server.wall_time();
         let id = server.with(|server| server.connect(now));
         let id = id.ok_or_else(|| NodeFailure::Unreachable {
             detail: "connection refused".into(),
@@ -240,37 +240,37 @@ impl SimulatedNetwork {
         server.outputs.lock().unwrap().insert(id, output);
         let (to_client, from_server) = unbounded_channel();
         let (to_server, from_client) = unbounded_channel();
-        tokio::spawn(Arc::clone(self).carry_down(path, outputs, to_client));
-        tokio::spawn(Arc::clone(self).carry_up(path, server, id, from_client));
+        tokio::spawn(Arc::clone(self).forward_to_client(path, outputs, to_client));
+        tokio::spawn(Arc::clone(self).forward_to_server(path, server, id, from_client));
         Ok(ClientEndpoint {
             to_server,
             from_server,
-            arrived: Vec::new(),
-            read: 0,
+            read_buffer: Vec::new(),
+            read_position: 0,
         })
     }
 
     /// Delivers the client's packets to the server in order, each after a delay. Packets in flight
     /// are delivered even after the client has closed the connection.
-    async fn carry_up(
+    async fn forward_to_server(
         self: Arc<Self>,
         path: Path,
         server: Arc<SimServer>,
         id: ConnectionId,
         mut packets: UnboundedReceiver<Packet>,
     ) {
-        let route = self.wire(path);
+        let route = self.route(path);
         let mut last = Duration::ZERO;
         while let Some((sent, bytes)) = packets.recv().await {
-            last = last.max(sent + self.delay(route));
-            tokio::time::sleep_until(self.time.at(last)).await;
-            until_open(route, TO_SERVER).await;
+            last = last.max(sent + self.draw_delay(route));
+            tokio::time::sleep_until(self.time.to_instant(last)).await;
+            wait_until_open(route, TO_SERVER).await;
             server.is_running.wait_for(|is_running| *is_running).await;
-            server.has_time().await;
-            *self.arrived.lock().unwrap() += 1;
+            server.wait_for_processing().await;
+            *self.delivered_packets.lock().unwrap() += 1;
             if packets.sender_strong_count() == 0 {
-                let late = revivals::acquired_by(&bytes);
-                self.late.lock().unwrap().extend(late);
+                let late = revivals::tokens_in_acquire_requests(&bytes);
+                self.late_acquire_tokens.lock().unwrap().extend(late);
             }
             server.receive(id, &bytes);
         }
@@ -279,51 +279,53 @@ impl SimulatedNetwork {
     }
 
     /// Delivers the server's packets to the client in order, each after a delay.
-    async fn carry_down(
+    async fn forward_to_client(
         self: Arc<Self>,
         path: Path,
         mut outputs: UnboundedReceiver<Packet>,
         to_client: UnboundedSender<Vec<u8>>,
     ) {
-        let route = self.wire(path);
+        let route = self.route(path);
         let mut last = Duration::ZERO;
         while let Some((sent, bytes)) = outputs.recv().await {
-            last = last.max(sent + self.delay(route) + route.with(|state| state.back));
-            tokio::time::sleep_until(self.time.at(last)).await;
-            until_open(route, TO_CLIENT).await;
+            last = last.max(
+                sent + self.draw_delay(route) + route.read_with(|state| state.extra_reply_delay),
+            );
+            tokio::time::sleep_until(self.time.to_instant(last)).await;
+            wait_until_open(route, TO_CLIENT).await;
             if to_client.send(bytes).is_err() {
                 return;
             }
         }
         // The server has closed the connection. The client notices only once the route is open.
-        until_open(route, TO_CLIENT).await;
+        wait_until_open(route, TO_CLIENT).await;
     }
 }
 
-async fn until_open(route: &Route, direction: usize) {
+async fn wait_until_open(route: &Route, direction: usize) {
     route.wait_for(|state| state.is_open[direction]).await;
 }
 
 impl SimServer {
     /// Makes the server process packets one at a time from now on, and take `each` per packet.
-    pub(super) fn work_for(&self, each: Duration) {
-        *self.work.lock().unwrap() = [each, Duration::ZERO];
+    pub(super) fn set_processing_time(&self, each: Duration) {
+        *self.processing.lock().unwrap() = [each, Duration::ZERO];
     }
 
-    async fn has_time(&self) {
+    async fn wait_for_processing(&self) {
         let ends = {
-            let [each, busy_until] = &mut *self.work.lock().unwrap();
+            let [each, busy_until] = &mut *self.processing.lock().unwrap();
             if each.is_zero() {
                 return;
             }
             *busy_until = self.time.now().max(*busy_until) + *each;
             *busy_until
         };
-        tokio::time::sleep_until(self.time.at(ends)).await;
+        tokio::time::sleep_until(self.time.to_instant(ends)).await;
     }
 
     pub(super) fn crash(&self) {
-        let now = self.wall();
+        let now = self.wall_time();
         self.with(|server| server.crash(now));
         self.outputs.lock().unwrap().clear();
     }
@@ -331,7 +333,7 @@ impl SimServer {
     /// Starts a new server process. If crash faults overlap, a previous process may still be
     /// running, and its connections are closed.
     pub(super) fn restart(&self, data: Data) {
-        let now = self.wall();
+        let now = self.wall_time();
         *self.wiped_at.lock().unwrap() = matches!(data, Data::Wiped).then(|| self.time.now());
         self.with(|server| server.restart(now, data));
         self.outputs.lock().unwrap().clear();
@@ -339,7 +341,7 @@ impl SimServer {
 
     /// Returns how long ago the server started without data. Returns `None` if it kept its data, or
     /// if `run_id` is not its current process.
-    pub(super) fn wiped_ago(&self, run_id: &str) -> Option<Duration> {
+    pub(super) fn time_since_wipe(&self, run_id: &str) -> Option<Duration> {
         let wiped_at = (*self.wiped_at.lock().unwrap())?;
         let is_running = self.with(|server| server.run_id() == run_id);
         is_running.then(|| self.time.now() - wiped_at)
@@ -351,7 +353,7 @@ impl SimServer {
 
     /// Returns which data survives a crash that loses unsynced writes. The server loses the last
     /// second, unless it syncs every write.
-    pub(super) fn lost_second(&self) -> Data {
+    pub(super) fn data_after_power_loss(&self) -> Data {
         match self.with(|server| server.settings_mut().persistence) {
             Persistence::Always => Data::Kept,
             Persistence::EverySec | Persistence::None => Data::LostLastSecond,
@@ -359,14 +361,14 @@ impl SimServer {
     }
 
     /// Makes this server a replica of `master`, with the data that the master had `lag` ago.
-    pub(super) fn follow(&self, master: &Self, lag: Duration) {
-        let now = master.wall();
+    pub(super) fn replicate_from(&self, master: &Self, lag: Duration) {
+        let now = master.wall_time();
         master.with(|master| self.with(|replica| replica.follow(master, lag, now)));
     }
 
     /// Deletes keys, as an operator would.
-    pub(super) fn delete(&self, keys: &[String]) {
-        let now = self.wall();
+    pub(super) fn delete_keys(&self, keys: &[String]) {
+        let now = self.wall_time();
         self.with(|server| {
             let Some(operator) = server.connect(now) else {
                 return;
@@ -381,22 +383,22 @@ impl SimServer {
 
     /// Returns the tokens under a lock's key: that of the exclusive holder, or those of all
     /// readers.
-    pub(super) fn holders(&self, key: &str) -> Vec<String> {
-        let now = self.wall();
+    pub(super) fn holder_tokens(&self, key: &str) -> Vec<String> {
+        let now = self.wall_time();
         let holders = self.with(|server| match server.text(0, key.as_bytes(), now) {
             Some(owner) => vec![owner],
             None => server.members_alive(0, key.as_bytes(), now),
         });
-        texts(&holders)
+        to_lossy_strings(&holders)
     }
 
     /// Returns whether the lock's key holds unexpired readers.
-    pub(super) fn is_shared(&self, key: &str) -> bool {
-        let now = self.wall();
+    pub(super) fn has_readers(&self, key: &str) -> bool {
+        let now = self.wall_time();
         self.with(|server| !server.members_alive(0, key.as_bytes(), now).is_empty())
     }
 
-    pub(super) fn pause(&self, is_paused: bool) {
+    pub(super) fn set_paused(&self, is_paused: bool) {
         self.is_running.set(!is_paused);
     }
 
@@ -405,8 +407,8 @@ impl SimServer {
     }
 
     pub(super) fn keys(&self) -> Vec<String> {
-        let now = self.wall();
-        texts(&self.with(|server| server.keys(0, now)))
+        let now = self.wall_time();
+        to_lossy_strings(&self.with(|server| server.keys(0, now)))
     }
 
     pub(super) fn drop_connections(&self) {
@@ -416,19 +418,19 @@ impl SimServer {
         }
     }
 
-    pub(super) fn wall(&self) -> WallTime {
-        let [ahead, back] = *self.stepped.lock().unwrap();
-        let wall = WallTime(self.rate.wall_micros(self.time.now()));
+    pub(super) fn wall_time(&self) -> WallTime {
+        let [ahead, back] = *self.clock_steps.lock().unwrap();
+        let wall = WallTime(self.clock.wall_micros(self.time.now()));
         wall.after(ahead).before(back)
     }
 
-    pub(super) fn step_clock(&self, by: Duration) {
-        self.stepped.lock().unwrap()[0] += by;
+    pub(super) fn step_clock_forward(&self, by: Duration) {
+        self.clock_steps.lock().unwrap()[0] += by;
         *self.wiped_at.lock().unwrap() = None;
     }
 
-    pub(super) fn set_clock_back(&self, by: Duration) {
-        self.stepped.lock().unwrap()[1] += by;
+    pub(super) fn step_clock_back(&self, by: Duration) {
+        self.clock_steps.lock().unwrap()[1] += by;
     }
 
     /// Passes bytes to the server, and sends the resulting output to the connections it belongs to.
@@ -438,13 +440,13 @@ impl SimServer {
         if !server.is_up() {
             return;
         }
-        server.receive(id, bytes, self.wall());
-        tell_wire(time, "->", &self.name, id, bytes);
+        server.receive(id, bytes, self.wall_time());
+        trace_bytes(time, "->", &self.name, id, bytes);
         let ready: Vec<_> = server.with_output().collect();
         let mut outputs = self.outputs.lock().unwrap();
         for id in ready {
             let bytes = server.take_output(id);
-            tell_wire(time, "<-", &self.name, id, &bytes);
+            trace_bytes(time, "<-", &self.name, id, &bytes);
             let output = outputs.get(&id);
             let is_heard = output.is_some_and(|output| output.send((time, bytes)).is_ok());
             if !is_heard || !server.is_open(id) {
@@ -454,7 +456,7 @@ impl SimServer {
     }
 }
 
-fn texts(all: &[Vec<u8>]) -> Vec<String> {
+fn to_lossy_strings(all: &[Vec<u8>]) -> Vec<String> {
     let text = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).into_owned();
     all.iter().map(text).collect()
 }

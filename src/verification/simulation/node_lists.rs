@@ -6,12 +6,12 @@ use std::time::Duration;
 use redlock_sim::{Data, Persistence, Settings};
 use tokio::time::sleep;
 
-use super::CALM_WIRE;
+use super::HEALTHY_ROUTE;
 use super::clock::{ClientEnv, MachineClock, TrueTime};
-use super::membership::urls;
+use super::membership::node_urls;
 use super::network::SimulatedNetwork;
 use super::sockets::Sockets;
-use crate::types::Published;
+use crate::types::Watched;
 use crate::{NodeFailure, Redlock, RedlockBuilder};
 
 const NODES: usize = 5;
@@ -20,7 +20,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 const SERVICE: usize = 0;
 const JOB: usize = 1;
 const OTHER: usize = 2;
-const EXACT: MachineClock = MachineClock {
+const EXACT_CLOCK: MachineClock = MachineClock {
     rate: 1.0,
     wall_offset_micros: 0,
 };
@@ -33,8 +33,8 @@ impl Deployment {
             persistence: Persistence::Always,
             ..Settings::default()
         };
-        let servers = vec![(settings, EXACT); NODES];
-        let wires = vec![vec![CALM_WIRE; NODES]; OTHER + 1];
+        let servers = vec![(settings, EXACT_CLOCK); NODES];
+        let wires = vec![vec![HEALTHY_ROUTE; NODES]; OTHER + 1];
         Self(SimulatedNetwork::new(
             TrueTime::start(),
             servers,
@@ -45,48 +45,50 @@ impl Deployment {
     }
 
     async fn connect(&self, machine: usize, builder: RedlockBuilder) -> Redlock {
-        let sendings = Arc::new(Published::new(0));
+        let sendings = Arc::new(Watched::new(0));
         let sockets = Sockets::new(&self.0, &Arc::default(), machine, sendings);
         let time = self.0.time();
-        let ambient = ClientEnv::new(time, EXACT, time.now().as_nanos() as u64);
-        let settings = builder.max_wait(MINUTE).validate().unwrap();
+        let ambient = ClientEnv::new(time, EXACT_CLOCK, time.now().as_nanos() as u64);
+        let settings = builder.max_wait(MINUTE).settings_or_first_error().unwrap();
         settings.connect_via(ambient, &sockets).await
     }
 
     /// Runs a short-lived client that must acquire its lock within a minute.
     async fn run_job(&self, nodes: &[usize]) {
-        let job = self.connect(JOB, list(nodes)).await;
+        let job = self.connect(JOB, builder_with_nodes(nodes)).await;
         job.lock("job").await.unwrap().finish().await.unwrap();
         job.shutdown().await;
     }
 
     /// Kills the nodes that are missing from `new`, and then completes the change from `old` to
     /// `new` with a client that uses both lists.
-    async fn replace(&self, old: &[usize], new: &[usize]) {
+    async fn replace_dead_nodes(&self, old: &[usize], new: &[usize]) {
         self.run_job(old).await;
         let dead = old.iter().filter(|node| !new.contains(node));
         dead.for_each(|node| self.0.server_at(*node).crash());
-        let both = self.connect(JOB, list(old).next_nodes(urls(new))).await;
+        let both = self
+            .connect(JOB, builder_with_nodes(old).next_nodes(node_urls(new)))
+            .await;
         sleep(MINUTE).await;
         both.shutdown().await;
     }
 
-    fn restart(&self, node: usize, data: Data) {
+    fn restart_node(&self, node: usize, data: Data) {
         let server = self.0.server_at(node);
         server.crash();
         server.restart(data);
     }
 
-    async fn cut_off(&self, machine: usize, node: usize, lasts: Duration) {
-        let wire = self.0.wire((machine, node));
-        wire.change(|state| state.is_open = [false; 2]);
+    async fn partition_temporarily(&self, machine: usize, node: usize, lasts: Duration) {
+        let wire = self.0.route((machine, node));
+        wire.modify(|state| state.is_open = [false; 2]);
         sleep(lasts).await;
-        wire.set(CALM_WIRE);
+        wire.set(HEALTHY_ROUTE);
     }
 }
 
-fn list(nodes: &[usize]) -> RedlockBuilder {
-    Redlock::builder().nodes(urls(nodes))
+fn builder_with_nodes(nodes: &[usize]) -> RedlockBuilder {
+    Redlock::builder().nodes(node_urls(nodes))
 }
 
 async fn assert_refused(redlock: &Redlock, expected: &NodeFailure) {
@@ -107,18 +109,18 @@ async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
         [(&[0, 1, 2], &[3, 0, 1]), (&[0, 1, 2, 3, 4], &[0, 1, 2])];
     for (old, new) in cases {
         let deployment = Deployment::new();
-        deployment.replace(old, new).await;
-        let service = deployment.connect(SERVICE, list(new)).await;
+        deployment.replace_dead_nodes(old, new).await;
+        let service = deployment.connect(SERVICE, builder_with_nodes(new)).await;
         let guard = service.lock("service").await.unwrap();
         sleep(MINUTE).await;
-        deployment.restart(new[0], Data::Wiped);
+        deployment.restart_node(new[0], Data::Wiped);
         sleep(MINUTE).await;
         guard.check().unwrap();
         deployment.run_job(new).await;
 
         let dead = old.iter().filter(|node| !new.contains(node));
-        dead.for_each(|node| deployment.restart(*node, Data::Kept));
-        let late = deployment.connect(OTHER, list(old)).await;
+        dead.for_each(|node| deployment.restart_node(*node, Data::Kept));
+        let late = deployment.connect(OTHER, builder_with_nodes(old)).await;
         sleep(MINUTE).await;
         // docs/safety.md: a late client may go unnoticed if a node of its list has lost its data.
         if !old.contains(&new[0]) {
@@ -133,11 +135,15 @@ async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
 #[tokio::test(start_paused = true)]
 async fn a_client_does_not_take_over_a_list_that_was_given_up() {
     let deployment = Deployment::new();
-    deployment.replace(&[0, 1, 2], &[0, 1, 3]).await;
-    let service = deployment.connect(SERVICE, list(&[0, 1, 3])).await;
+    deployment.replace_dead_nodes(&[0, 1, 2], &[0, 1, 3]).await;
+    let service = deployment
+        .connect(SERVICE, builder_with_nodes(&[0, 1, 3]))
+        .await;
     let guard = service.lock("service").await.unwrap();
-    deployment.restart(2, Data::Kept);
-    let _late = deployment.connect(OTHER, list(&[0, 1, 2])).await;
+    deployment.restart_node(2, Data::Kept);
+    let _late = deployment
+        .connect(OTHER, builder_with_nodes(&[0, 1, 2]))
+        .await;
     deployment.0.server_at(3).crash();
     sleep(MINUTE).await;
     guard.check().unwrap();
@@ -149,12 +155,18 @@ async fn a_client_does_not_take_over_a_list_that_was_given_up() {
 async fn a_list_in_use_keeps_its_votes_when_a_node_restarts() {
     for mistaken in [&[0, 1, 2, 3, 4][..], &[0]] {
         let deployment = Deployment::new();
-        let service = deployment.connect(SERVICE, list(&[0, 1, 2])).await;
+        let service = deployment
+            .connect(SERVICE, builder_with_nodes(&[0, 1, 2]))
+            .await;
         let guard = service.lock("service").await.unwrap();
-        let other = deployment.connect(OTHER, list(mistaken)).await;
+        let other = deployment
+            .connect(OTHER, builder_with_nodes(mistaken))
+            .await;
         sleep(MINUTE).await;
-        deployment.restart(0, Data::Wiped);
-        deployment.cut_off(SERVICE, 0, Duration::from_secs(5)).await;
+        deployment.restart_node(0, Data::Wiped);
+        deployment
+            .partition_temporarily(SERVICE, 0, Duration::from_secs(5))
+            .await;
         sleep(MINUTE).await;
         guard.check().unwrap();
         deployment.run_job(&[0, 1, 2]).await;
@@ -170,18 +182,21 @@ async fn a_list_in_use_keeps_its_votes_when_a_node_restarts() {
 #[tokio::test(start_paused = true)]
 async fn a_longer_list_refuses_only_new_clients_and_only_while_it_is_in_use() {
     let deployment = Deployment::new();
-    let single = deployment.connect(SERVICE, list(&[0])).await;
+    let single = deployment.connect(SERVICE, builder_with_nodes(&[0])).await;
     single.lock("any").await.unwrap().finish().await.unwrap();
     let later = async {
         sleep(MINUTE).await;
-        deployment.connect(OTHER, list(&[0, 1, 2])).await
+        deployment
+            .connect(OTHER, builder_with_nodes(&[0, 1, 2]))
+            .await
     };
-    let ((), longer) = tokio::join!(biased; deployment.cut_off(SERVICE, 0, MINUTE * 2), later);
+    let ((), longer) =
+        tokio::join!(biased; deployment.partition_temporarily(SERVICE, 0, MINUTE * 2), later);
     sleep(MINUTE).await;
     single.lock("any").await.unwrap().finish().await.unwrap();
     single.shutdown().await;
 
-    let job = deployment.connect(JOB, list(&[0])).await;
+    let job = deployment.connect(JOB, builder_with_nodes(&[0])).await;
     assert_refused(&job, &NodeFailure::NodesLeftOut).await;
     sleep(MINUTE).await;
     longer.shutdown().await;

@@ -16,25 +16,29 @@ const QUARANTINE_MIN: Duration = Duration::from_secs(2);
 
 /// Reports a violation if the client counts the votes of a recently wiped server. The check is
 /// repeated whenever the client learns something new about a node.
-pub(super) async fn check(world: &World, process: &Process, redlock: &Redlock) -> Infallible {
+pub(super) async fn check_votes_continuously(
+    world: &World,
+    process: &Process,
+    redlock: &Redlock,
+) -> Infallible {
     let nodes = &redlock.coordinator.nodes;
     loop {
         let version = nodes.tracker.version();
         let links = nodes.links();
         let now = nodes.now();
-        for (node, link) in nodes.ids().zip(&links) {
+        for (node, link) in nodes.node_ids().zip(&links) {
             let Ok(link) = link else { continue };
-            let mut servers = world.internet.servers().iter();
-            let wiped = servers.find_map(|server| server.wiped_ago(link.run_id()));
+            let mut servers = world.network.servers().iter();
+            let wiped = servers.find_map(|server| server.time_since_wipe(link.run_id()));
             if let Some(ago) = wiped.filter(|ago| *ago < QUARANTINE_MIN)
                 && nodes.filter.refusal_on_link(node, link, now, now).is_none()
             {
-                let owner = process.owner();
+                let owner = process.owner_label();
                 let name = nodes.node(node).name();
                 let text = format!("{owner} counts votes of {name}, which was wiped {ago:?} ago");
-                world.oracle.violation(&text);
+                world.oracle.report_violation(&text);
             }
         }
-        nodes.tracker.changed_since(version).await;
+        nodes.tracker.wait_for_change_since(version).await;
     }
 }

@@ -13,7 +13,7 @@ pub(super) type Path = (usize, usize);
 /// The maximum number of connection attempts by one process to one address within
 /// [`CONNECTS_WINDOW`]. The backoff between attempts grows to a second.
 const CONNECTS_MAX: usize = 36;
-const CONNECTS_IN: Duration = Duration::from_secs(10);
+const CONNECTS_WINDOW: Duration = Duration::from_secs(10);
 /// The maximum number of commands per second on one path. A client that polls for both locks
 /// continuously needs up to 950: three per attempt, plus a release if a node in quarantine granted
 /// the lock.
@@ -27,7 +27,7 @@ struct TrafficCounts {
     connects: BTreeMap<Path, VecDeque<Duration>>,
     /// For each path, the current second and the number of commands sent in it.
     commands: BTreeMap<Path, (u64, u64)>,
-    most: PeakTraffic,
+    peak: PeakTraffic,
     violations: Vec<String>,
 }
 
@@ -48,17 +48,20 @@ impl PeakTraffic {
 }
 
 impl RateOracle {
-    /// Counts a connection. One connection attempt may open `at_once` connections.
+    /// Counts a connection. One connection attempt may open `immediate` connections.
     pub(super) fn handle_connect(&self, path: Path, at_once: usize, now: Duration) {
         let TrafficCounts {
             connects,
-            most,
+            peak: most,
             violations,
             ..
         } = &mut *self.0.lock().unwrap();
         let times = connects.entry(path).or_default();
         times.push_back(now);
-        while times.front().is_some_and(|time| *time + CONNECTS_IN < now) {
+        while times
+            .front()
+            .is_some_and(|time| *time + CONNECTS_WINDOW < now)
+        {
             times.pop_front();
         }
         most.connects = most.connects.max(times.len());
@@ -71,7 +74,7 @@ impl RateOracle {
     }
 
     /// Resets the client's connection counts, because a new process starts with a short backoff.
-    pub(super) fn handle_started(&self, client: usize) {
+    pub(super) fn handle_process_started(&self, client: usize) {
         self.0
             .lock()
             .unwrap()
@@ -86,7 +89,7 @@ impl RateOracle {
         let commands = u64::try_from(starts).unwrap_or(u64::MAX);
         let TrafficCounts {
             commands: seen,
-            most,
+            peak: most,
             violations,
             ..
         } = &mut *self.0.lock().unwrap();
@@ -106,8 +109,8 @@ impl RateOracle {
     }
 
     /// Returns the peak traffic, and takes the violations that were recorded.
-    pub(super) fn take(&self) -> (PeakTraffic, Vec<String>) {
+    pub(super) fn take_results(&self) -> (PeakTraffic, Vec<String>) {
         let mut counts = self.0.lock().unwrap();
-        (counts.most, std::mem::take(&mut counts.violations))
+        (counts.peak, std::mem::take(&mut counts.violations))
     }
 }

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::node::is_acquire;
+use crate::node::is_acquire_script;
 
 /// The index of a server and the name of a lock.
-type Place = (usize, &'static str);
+type KeyLocation = (usize, &'static str);
 
 /// Tracks the locations of the keys of each token.
 #[derive(Default)]
@@ -15,9 +15,9 @@ pub(super) struct RevivalOracle(BTreeMap<String, KeyHistory>);
 #[derive(Default)]
 struct KeyHistory {
     /// All locations at which the key was ever seen.
-    ever: BTreeSet<Place>,
+    ever_seen: BTreeSet<KeyLocation>,
     /// The locations at which the key was seen in the last check.
-    now: BTreeSet<Place>,
+    last_seen: BTreeSet<KeyLocation>,
     /// Whether the lease had ended at the last check.
     was_over: bool,
 }
@@ -25,12 +25,12 @@ struct KeyHistory {
 impl RevivalOracle {
     /// Takes the current keys of all servers, each as server, lock and token. Returns a violation
     /// for each token whose key has reappeared, unless `may_come_back` allows that for the token.
-    pub(super) fn handle_look(
+    pub(super) fn find_revived_keys(
         &mut self,
         keys: Vec<(usize, &'static str, String)>,
         may_come_back: impl Fn(&str) -> bool,
     ) -> Vec<String> {
-        let mut present: BTreeMap<String, BTreeSet<Place>> = BTreeMap::new();
+        let mut present: BTreeMap<String, BTreeSet<KeyLocation>> = BTreeMap::new();
         for (server, lock, owner) in keys {
             present.entry(owner).or_default().insert((server, lock));
         }
@@ -38,8 +38,8 @@ impl RevivalOracle {
         for (owner, known) in &mut self.0 {
             let now = present.remove(owner).unwrap_or_default();
             let revived = now
-                .intersection(&known.ever)
-                .find(|place| !known.now.contains(place));
+                .intersection(&known.ever_seen)
+                .find(|place| !known.last_seen.contains(place));
             let is_over = !may_come_back(owner);
             if let Some((server, lock)) = revived
                 && is_over
@@ -49,15 +49,15 @@ impl RevivalOracle {
                     "server {server} has {lock} of {owner} again, whose lease is over"
                 ));
             }
-            known.ever.extend(&now);
-            (known.now, known.was_over) = (now, is_over);
+            known.ever_seen.extend(&now);
+            (known.last_seen, known.was_over) = (now, is_over);
         }
-        let new = |(owner, now): (String, BTreeSet<Place>)| {
+        let new = |(owner, now): (String, BTreeSet<KeyLocation>)| {
             (
                 owner,
                 KeyHistory {
-                    ever: now.clone(),
-                    now,
+                    ever_seen: now.clone(),
+                    last_seen: now,
                     was_over: false,
                 },
             )
@@ -70,14 +70,14 @@ impl RevivalOracle {
 /// Returns the tokens of the acquire requests in `bytes`. If such a request arrives on a connection
 /// that the client has closed, its release may have overtaken it on the next connection. The key
 /// then appears after the release, and stays until its TTL expires.
-pub(super) fn acquired_by(bytes: &[u8]) -> Vec<String> {
+pub(super) fn tokens_in_acquire_requests(bytes: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
     let mut acquires = false;
     let mut owners = Vec::new();
     for line in text.split("\r\n") {
         if line.starts_with('*') {
             acquires = false;
-        } else if line == "SET" || is_acquire(line) {
+        } else if line == "SET" || is_acquire_script(line) {
             acquires = true;
         } else if acquires
             && line

@@ -1,21 +1,21 @@
 //! Shrinking: reduces the faults of a failing seed to a small subset that still fails.
 
 use super::outcome::Outcome;
-use super::{FaultSelection, Plan, run};
+use super::{FaultSelection, RunConfig, run_seed};
 
 /// The maximum number of runs for shrinking one seed.
 const RUNS_MAX: usize = 300;
 
 /// The numbers of the faults that suffice for the failure, and the outcome of the run with them.
-pub(super) struct Shrunk {
+pub(super) struct ShrunkFailure {
     pub(super) kept: Vec<usize>,
     pub(super) outcome: Outcome,
 }
 
 /// Removes faults, first in large groups and then one by one, as long as the run still fails.
-pub(super) fn shrink(plan: &Plan, outcome: Outcome) -> Shrunk {
-    let mut best = Shrunk {
-        kept: (0..outcome.planned.len()).collect(),
+pub(super) fn shrink(plan: &RunConfig, outcome: Outcome) -> ShrunkFailure {
+    let mut best = ShrunkFailure {
+        kept: (0..outcome.planned_faults.len()).collect(),
         outcome,
     };
     let mut runs = 0;
@@ -33,9 +33,9 @@ pub(super) fn shrink(plan: &Plan, outcome: Outcome) -> Shrunk {
                 .collect();
             let kept: Vec<_> = kept.into_iter().map(|(_, fault)| *fault).collect();
             runs += 1;
-            match wrong(plan, &kept) {
+            match rerun_for_failure(plan, &kept) {
                 Some(outcome) => {
-                    best = Shrunk { kept, outcome };
+                    best = ShrunkFailure { kept, outcome };
                     is_smaller = true;
                 }
                 None => from += length,
@@ -49,11 +49,11 @@ pub(super) fn shrink(plan: &Plan, outcome: Outcome) -> Shrunk {
     best
 }
 
-fn wrong(plan: &Plan, kept: &[usize]) -> Option<Outcome> {
-    let plan = Plan {
-        kept: FaultSelection::Only(kept.to_vec()),
+fn rerun_for_failure(plan: &RunConfig, kept: &[usize]) -> Option<Outcome> {
+    let plan = RunConfig {
+        faults: FaultSelection::Only(kept.to_vec()),
         ..plan.clone()
     };
-    let outcome = run(&plan);
+    let outcome = run_seed(&plan);
     (!outcome.violations.is_empty()).then_some(outcome)
 }

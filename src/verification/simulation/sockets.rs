@@ -19,17 +19,17 @@ use crate::config::NodeUrl;
 use crate::error::NodeFailure;
 use crate::group::{Network, SideRuntime, TAKEOVERS_MAX};
 use crate::node::{Connector, OpenedStream, Stream};
-use crate::types::Published;
+use crate::types::Watched;
 
 /// The connections of one process.
 #[derive(Clone)]
-pub(super) struct Sockets(Arc<Process>);
+pub(super) struct Sockets(Arc<ProcessSockets>);
 
-struct Process {
+struct ProcessSockets {
     internet: Arc<SimulatedNetwork>,
     client: usize,
-    storms: Arc<RateOracle>,
-    sendings: Arc<Published<u64>>,
+    rate_oracle: Arc<RateOracle>,
+    write_count: Arc<Watched<u64>>,
     is_dead: AtomicBool,
     takeovers: Semaphore,
     open: Mutex<Vec<(usize, Weak<Mutex<Socket>>)>>,
@@ -37,13 +37,13 @@ struct Process {
 
 /// The client's end of a connection.
 struct Socket {
-    state: State,
+    state: SocketState,
     reader: Option<Waker>,
     /// Nothing can be read before this time.
-    deaf_until: Duration,
+    reads_blocked_until: Duration,
 }
 
-enum State {
+enum SocketState {
     Open(ClientEndpoint),
     /// Written bytes are buffered, and nothing can be read.
     Stalled(Vec<u8>),
@@ -57,14 +57,14 @@ impl Sockets {
         internet: &Arc<SimulatedNetwork>,
         storms: &Arc<RateOracle>,
         client: usize,
-        sendings: Arc<Published<u64>>,
+        sendings: Arc<Watched<u64>>,
     ) -> Self {
-        storms.handle_started(client);
-        Self(Arc::new(Process {
+        storms.handle_process_started(client);
+        Self(Arc::new(ProcessSockets {
             internet: Arc::clone(internet),
             client,
-            storms: Arc::clone(storms),
-            sendings,
+            rate_oracle: Arc::clone(storms),
+            write_count: sendings,
             is_dead: AtomicBool::new(false),
             takeovers: Semaphore::new(TAKEOVERS_MAX),
             open: Mutex::default(),
@@ -77,7 +77,7 @@ impl Sockets {
     }
 
     /// Returns the open connections to an address.
-    fn to(&self, address: usize) -> Vec<Arc<Mutex<Socket>>> {
+    fn connections_to(&self, address: usize) -> Vec<Arc<Mutex<Socket>>> {
         let open = self.0.open.lock().unwrap();
         let to_it = open.iter().filter(|(to, _)| *to == address);
         to_it.filter_map(|(_, socket)| socket.upgrade()).collect()
@@ -85,29 +85,31 @@ impl Sockets {
 
     /// Resets the connections to an address. Requests in flight still arrive, but replies in flight
     /// are lost.
-    pub(super) fn reset(&self, address: usize) {
-        self.to(address).iter().for_each(|socket| close(socket));
+    pub(super) fn reset_connections(&self, address: usize) {
+        self.connections_to(address)
+            .iter()
+            .for_each(|socket| close(socket));
     }
 
     /// Buffers all writes on the current connections to an address. The bytes are delivered after
     /// `lasts`, even if the client has dropped the connection by then.
-    pub(super) fn stall(&self, address: usize, lasts: Duration) {
-        self.stall_all(self.to(address), lasts);
+    pub(super) fn stall_connections(&self, address: usize, lasts: Duration) {
+        self.stall_sockets(self.connections_to(address), lasts);
     }
 
     /// Like [`stall_connections`](Self::stall_connections), but only for the connection that was
     /// opened last.
-    pub(super) fn stall_newest(&self, address: usize, lasts: Duration) {
-        self.stall_all(self.to(address).pop(), lasts);
+    pub(super) fn stall_newest_connection(&self, address: usize, lasts: Duration) {
+        self.stall_sockets(self.connections_to(address).pop(), lasts);
     }
 
     /// Delays the replies on the newest connection to an address for `lasts`. The client's requests
     /// still reach the server.
     pub(super) fn delay_replies(&self, address: usize, lasts: Duration) {
-        let Some(socket) = self.to(address).pop() else {
+        let Some(socket) = self.connections_to(address).pop() else {
             return;
         };
-        socket.lock().unwrap().deaf_until = self.0.internet.time().now() + lasts;
+        socket.lock().unwrap().reads_blocked_until = self.0.internet.time().now() + lasts;
         let socket = Arc::downgrade(&socket);
         tokio::spawn(async move {
             tokio::time::sleep(lasts).await;
@@ -119,28 +121,38 @@ impl Sockets {
     }
 
     /// Waits until the process writes to any connection.
-    pub(super) async fn sends(&self) {
-        let sendings = &self.0.sendings;
-        sendings.changed_since(sendings.version()).await;
+    pub(super) async fn wait_for_next_write(&self) {
+        let sendings = &self.0.write_count;
+        sendings.wait_for_change_since(sendings.version()).await;
     }
 
-    fn stall_all(&self, sockets: impl IntoIterator<Item = Arc<Mutex<Socket>>>, lasts: Duration) {
+    fn stall_sockets(
+        &self,
+        sockets: impl IntoIterator<Item = Arc<Mutex<Socket>>>,
+        lasts: Duration,
+    ) {
         for shared in sockets {
             let mut socket = shared.lock().unwrap();
-            match std::mem::replace(&mut socket.state, State::Stalled(Vec::new())) {
-                State::Open(end) => {
+            match std::mem::replace(&mut socket.state, SocketState::Stalled(Vec::new())) {
+                SocketState::Open(end) => {
                     let reader = socket.reader.take();
                     let time = self.0.internet.time();
-                    tokio::spawn(go_on(Arc::clone(&shared), end, reader, lasts, time));
+                    tokio::spawn(resume_after_stall(
+                        Arc::clone(&shared),
+                        end,
+                        reader,
+                        lasts,
+                        time,
+                    ));
                 }
-                before @ (State::Stalled(_) | State::Closed) => socket.state = before,
+                before @ (SocketState::Stalled(_) | SocketState::Closed) => socket.state = before,
             }
         }
     }
 
     /// Kills the process: closes its connections, and keeps its remaining tasks from opening new
     /// ones.
-    pub(super) fn kill(&self) {
+    pub(super) fn kill_process(&self) {
         self.0.is_dead.store(true, Ordering::Relaxed);
         let open = std::mem::take(&mut *self.0.open.lock().unwrap());
         let open = open.iter().filter_map(|(_, socket)| socket.upgrade());
@@ -149,7 +161,7 @@ impl Sockets {
 }
 
 /// Waits for `lasts`, and then ends the stall: sends the buffered bytes and wakes the reader.
-async fn go_on(
+async fn resume_after_stall(
     shared: Arc<Mutex<Socket>>,
     end: ClientEndpoint,
     reader: Option<Waker>,
@@ -158,13 +170,14 @@ async fn go_on(
 ) {
     tokio::time::sleep(lasts).await;
     let mut socket = shared.lock().unwrap();
-    if let State::Stalled(written) = std::mem::replace(&mut socket.state, State::Closed) {
+    if let SocketState::Stalled(written) = std::mem::replace(&mut socket.state, SocketState::Closed)
+    {
         if !written.is_empty() {
             // The peer may be gone.
             end.send(time.now(), &written);
         }
         if Arc::strong_count(&shared) > 1 {
-            socket.state = State::Open(end);
+            socket.state = SocketState::Open(end);
         }
         let readers = reader.into_iter().chain(socket.reader.take());
         readers.for_each(Waker::wake);
@@ -174,7 +187,7 @@ async fn go_on(
 fn close(socket: &Mutex<Socket>) {
     let mut socket = socket.lock().unwrap();
     // Keep the endpoint alive until the reader has been woken.
-    let _before = std::mem::replace(&mut socket.state, State::Closed);
+    let _before = std::mem::replace(&mut socket.state, SocketState::Closed);
     socket.reader.take().into_iter().for_each(Waker::wake);
 }
 
@@ -184,7 +197,7 @@ impl SideRuntime for Sockets {
         tokio::spawn(task);
     }
 
-    fn takeovers(&self) -> &Semaphore {
+    fn takeover_permits(&self) -> &Semaphore {
         &self.0.takeovers
     }
 }
@@ -201,22 +214,22 @@ impl Network for Sockets {
 
 /// Opens the connections of one process to one address.
 struct Dialer {
-    process: Arc<Process>,
+    process: Arc<ProcessSockets>,
     address: usize,
 }
 
 impl Connector for Dialer {
-    fn probed_address(&self) -> Option<String> {
-        let are_probed = self.process.internet.are_probed();
+    fn address_to_probe(&self) -> Option<String> {
+        let are_probed = self.process.internet.probes_enabled();
         are_probed.then(|| format!("n{}", self.address))
     }
 
     fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
         async {
-            let Process {
+            let ProcessSockets {
                 internet,
                 client,
-                storms,
+                rate_oracle: storms,
                 is_dead,
                 open,
                 ..
@@ -226,23 +239,23 @@ impl Connector for Dialer {
             }
             let path = (*client, self.address);
             // A probe opens eight further connections at once.
-            let at_once = if internet.are_probed() { 9 } else { 1 };
+            let at_once = if internet.probes_enabled() { 9 } else { 1 };
             storms.handle_connect(path, at_once, internet.time().now());
             let end = internet.connect(path).await?;
             if is_dead.load(Ordering::Relaxed) {
                 return std::future::pending().await;
             }
             let socket = Arc::new(Mutex::new(Socket {
-                state: State::Open(end),
+                state: SocketState::Open(end),
                 reader: None,
-                deaf_until: Duration::ZERO,
+                reads_blocked_until: Duration::ZERO,
             }));
             let mut open = open.lock().unwrap();
             open.retain(|(_, socket)| socket.strong_count() > 0);
             open.push((self.address, Arc::downgrade(&socket)));
             let process = Arc::clone(&self.process);
             let address = self.address;
-            let connected = Connected {
+            let connected = SimStream {
                 process,
                 address,
                 socket,
@@ -253,18 +266,18 @@ impl Connector for Dialer {
     }
 }
 
-struct Connected {
-    process: Arc<Process>,
+struct SimStream {
+    process: Arc<ProcessSockets>,
     address: usize,
     socket: Arc<Mutex<Socket>>,
 }
 
-impl Stream for Connected {
+impl Stream for SimStream {
     /// Does nothing, so bytes in flight still arrive. That is the worse case for the library.
-    fn abandon(&mut self) {}
+    fn reset_on_drop(&mut self) {}
 }
 
-impl AsyncRead for Connected {
+impl AsyncRead for SimStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -272,18 +285,18 @@ impl AsyncRead for Connected {
     ) -> Poll<io::Result<()>> {
         let mut socket = self.socket.lock().unwrap();
         socket.reader = Some(cx.waker().clone());
-        if self.process.internet.time().now() < socket.deaf_until {
+        if self.process.internet.time().now() < socket.reads_blocked_until {
             return Poll::Pending;
         }
         match &mut socket.state {
-            State::Open(end) => end.poll_read(cx, buf).map(Ok),
-            State::Stalled(_) => Poll::Pending,
-            State::Closed => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
+            SocketState::Open(end) => end.poll_read(cx, buf).map(Ok),
+            SocketState::Stalled(_) => Poll::Pending,
+            SocketState::Closed => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
         }
     }
 }
 
-impl AsyncWrite for Connected {
+impl AsyncWrite for SimStream {
     fn poll_write(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
@@ -292,26 +305,26 @@ impl AsyncWrite for Connected {
         let process = &self.process;
         let now = process.internet.time().now();
         let is_written = match &mut self.socket.lock().unwrap().state {
-            State::Open(end) => end.send(now, buf),
-            State::Stalled(written) => {
+            SocketState::Open(end) => end.send(now, buf),
+            SocketState::Stalled(written) => {
                 written.extend(buf);
                 true
             }
-            State::Closed => false,
+            SocketState::Closed => false,
         };
         if !is_written {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         let path = (process.client, self.address);
-        process.storms.handle_written(path, buf, now);
-        process.sendings.change(|sendings| *sendings += 1);
+        process.rate_oracle.handle_written(path, buf, now);
+        process.write_count.modify(|sendings| *sendings += 1);
         Poll::Ready(Ok(buf.len()))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(match self.socket.lock().unwrap().state {
-            State::Open(_) | State::Stalled(_) => Ok(()),
-            State::Closed => Err(io::ErrorKind::BrokenPipe.into()),
+            SocketState::Open(_) | SocketState::Stalled(_) => Ok(()),
+            SocketState::Closed => Err(io::ErrorKind::BrokenPipe.into()),
         })
     }
 

@@ -8,11 +8,11 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 
-use super::liveness::{FREE_MAX, POLLED_WITHIN};
+use super::liveness::{FREE_TIME_MAX, POLL_LATENCY_MAX};
 use super::network::{SimServer, SimulatedNetwork};
 
 /// For each kind of obstacle, the share of runs in which it follows the calm phase.
-const SHARE: f64 = 0.2;
+const OBSTACLE_SHARE: f64 = 0.2;
 /// The possible numbers of queue entries that a crash loop leaves per round. One script call
 /// removes at most 100.
 const DEAD_ENTRIES: [usize; 4] = [1, 10, 150, 400];
@@ -23,10 +23,10 @@ const CRASH_PAUSE: u64 = 40;
 /// The maximum number of lock futures that are not polled.
 const UNPOLLED_MAX: u32 = 3;
 /// The maximum time for which a future is polled before polling stops.
-const POLLED_FOR: u64 = 60;
+const POLL_TIME_MAX_MS: u64 = 60;
 /// The maximum delay that one stalled head causes: its longest sleep, the node timeout after that,
 /// and another node timeout for a notified client.
-const TAKEOVER_MAX: Duration = Duration::from_millis(1500);
+const STALLED_HEAD_DELAY_MAX: Duration = Duration::from_millis(1500);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Obstacle {
@@ -40,22 +40,22 @@ impl Obstacle {
     pub(super) fn draw(random: &mut StdRng) -> Option<Self> {
         let unpolled = Self::Unpolled(random.random_range(1..=UNPOLLED_MAX));
         let obstacle = [Self::CrashLoop, unpolled][random.random_range(0..2)];
-        random.random_bool(SHARE * 2.0).then_some(obstacle)
+        random.random_bool(OBSTACLE_SHARE * 2.0).then_some(obstacle)
     }
 
     /// Returns how long a lock may stay free while it has a live waiter. A future that stops in the
     /// middle of an attempt keeps its keys for `ttl`.
-    pub(super) fn free_max(self, ttl: Duration) -> Duration {
+    pub(super) fn free_time_limit(self, ttl: Duration) -> Duration {
         match self {
-            Self::CrashLoop => POLLED_WITHIN,
-            Self::Unpolled(futures) => FREE_MAX + (TAKEOVER_MAX + ttl) * futures,
+            Self::CrashLoop => POLL_LATENCY_MAX,
+            Self::Unpolled(futures) => FREE_TIME_MAX + (STALLED_HEAD_DELAY_MAX + ttl) * futures,
         }
     }
 }
 
 /// Appends entries to all queues, like those that a waiter in a crash loop leaves. No client is
 /// subscribed to their channels. Returns the number of entries added.
-pub(super) async fn crash_loop(internet: &SimulatedNetwork, random: &mut StdRng) -> u64 {
+pub(super) async fn simulate_crash_loop(internet: &SimulatedNetwork, random: &mut StdRng) -> u64 {
     let mut left = 0;
     for _ in 0..CRASH_ROUNDS {
         sleep(Duration::from_millis(random.random_range(0..CRASH_PAUSE))).await;
@@ -64,7 +64,7 @@ pub(super) async fn crash_loop(internet: &SimulatedNetwork, random: &mut StdRng)
             let mut queues = server.keys();
             queues.retain(|key| key.starts_with("redlock-quorum:queue:"));
             for queue in queues {
-                append(server, &queue, left..left + entries);
+                append_dead_queue_entries(server, &queue, left..left + entries);
                 left += entries;
             }
         }
@@ -72,8 +72,8 @@ pub(super) async fn crash_loop(internet: &SimulatedNetwork, random: &mut StdRng)
     left as u64
 }
 
-fn append(server: &SimServer, queue: &str, clients: std::ops::Range<usize>) {
-    let now = server.wall();
+fn append_dead_queue_entries(server: &SimServer, queue: &str, clients: std::ops::Range<usize>) {
+    let now = server.wall_time();
     let mut words = vec!["ZADD".to_owned(), queue.to_owned()];
     for client in clients {
         words.push(now.0.to_string());
@@ -96,12 +96,12 @@ pub(super) async fn poll_briefly<T>(
     future: Pin<&mut impl Future<Output = T>>,
     random: &mut StdRng,
 ) -> Option<T> {
-    let polled = Duration::from_millis(random.random_range(0..POLLED_FOR));
+    let polled = Duration::from_millis(random.random_range(0..POLL_TIME_MAX_MS));
     timeout(polled, future).await.ok()
 }
 
 /// Awaits a future, but stops polling it for the time `gap` soon after it has started.
-pub(super) async fn with_gap<T>(
+pub(super) async fn await_with_polling_gap<T>(
     future: impl Future<Output = T>,
     gap: Duration,
     random: &mut StdRng,

@@ -6,23 +6,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use super::outcome::Outcome;
-use super::{FaultSelection, Plan, run};
+use super::{FaultSelection, RunConfig, run_seed};
 use crate::verification::planted::Fault;
 
 /// The number of worker threads. Each simulates one seed at a time.
 const THREADS: usize = 2;
 /// A progress line is printed each time this many further seeds have run.
-const PROGRESS: u64 = 500;
+const PROGRESS_INTERVAL_SEEDS: u64 = 500;
 
 /// The aggregated results of many runs.
 pub(super) struct Summary {
     began: Instant,
-    wanted: u64,
+    seeds_requested: u64,
     seeds: u64,
     /// The sum of all outcomes, without their logs.
     pub(super) total: Outcome,
     /// The lowest failing seed, and its outcome.
-    pub(super) wrong: Option<(u64, Outcome)>,
+    pub(super) first_failure: Option<(u64, Outcome)>,
 }
 
 /// Runs `seeds` in parallel, and stops early if a seed fails.
@@ -30,19 +30,19 @@ pub(super) struct Summary {
     clippy::disallowed_methods,
     reason = "how long the computer takes, for whoever waits"
 )]
-pub(super) fn run_all(seeds: std::ops::Range<u64>, bug: Option<Fault>) -> Summary {
+pub(super) fn run_seeds_until_failure(seeds: std::ops::Range<u64>, bug: Option<Fault>) -> Summary {
     let next = AtomicU64::new(seeds.start);
     let summary = Mutex::new(Summary {
         began: Instant::now(),
-        wanted: seeds.end - seeds.start,
+        seeds_requested: seeds.end - seeds.start,
         seeds: 0,
         total: Outcome::default(),
-        wrong: None,
+        first_failure: None,
     });
     let is_after_failure = |seed: u64| {
         let summary = summary.lock().unwrap();
         summary
-            .wrong
+            .first_failure
             .as_ref()
             .is_some_and(|(wrong, _)| *wrong < seed)
     };
@@ -53,7 +53,11 @@ pub(super) fn run_all(seeds: std::ops::Range<u64>, bug: Option<Fault>) -> Summar
                 return;
             }
             let kept = FaultSelection::All;
-            let outcome = run(&Plan { seed, bug, kept });
+            let outcome = run_seed(&RunConfig {
+                seed,
+                bug,
+                faults: kept,
+            });
             summary.lock().unwrap().add(seed, outcome);
         }
     };
@@ -66,23 +70,30 @@ impl Summary {
         self.seeds += 1;
         let total = &mut self.total;
         total.leases += outcome.leases;
-        total.lasted += outcome.lasted;
-        total.longest_free = total.longest_free.max(outcome.longest_free);
-        total.most = total.most.max(outcome.most);
+        total.simulated_time += outcome.simulated_time;
+        total.longest_free_time = total.longest_free_time.max(outcome.longest_free_time);
+        total.peak_traffic = total.peak_traffic.max(outcome.peak_traffic);
         for (what, number) in &outcome.counts {
-            total.count(what, *number);
+            total.add_to_counter(what, *number);
         }
-        let is_first = self.wrong.as_ref().is_none_or(|(wrong, _)| seed < *wrong);
+        let is_first = self
+            .first_failure
+            .as_ref()
+            .is_none_or(|(wrong, _)| seed < *wrong);
         if !outcome.violations.is_empty() && is_first {
-            self.wrong = Some((seed, outcome));
+            self.first_failure = Some((seed, outcome));
         }
-        if self.seeds.is_multiple_of(PROGRESS) {
-            println!("{}", self.progress());
+        if self.seeds.is_multiple_of(PROGRESS_INTERVAL_SEEDS) {
+            println!("{}", self.progress_line());
         }
     }
 
-    fn progress(&self) -> String {
-        let Self { seeds, wanted, .. } = self;
+    fn progress_line(&self) -> String {
+        let Self {
+            seeds,
+            seeds_requested: wanted,
+            ..
+        } = self;
         let took = self.began.elapsed();
         let leases = self.total.leases;
         format!("{seeds} of {wanted} seeds in {took:.0?}, {leases} leases")
@@ -92,13 +103,13 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Outcome {
-            lasted,
-            longest_free,
-            most,
+            simulated_time: lasted,
+            longest_free_time: longest_free,
+            peak_traffic: most,
             counts,
             ..
         } = &self.total;
-        writeln!(f, "{}, {lasted:.0?} simulated", self.progress())?;
+        writeln!(f, "{}, {lasted:.0?} simulated", self.progress_line())?;
         writeln!(
             f,
             "a lock that was waited for was free for {longest_free:?} at most; at most {} connects in 10 s and {} commands in 1 s",

@@ -1,9 +1,9 @@
 //! The entry points of the simulation, for `make test` and `make sim`.
 
 use super::outcome::Outcome;
-use super::shrink::{Shrunk, shrink};
-use super::summary::run_all;
-use super::{FaultSelection, Plan, run};
+use super::shrink::{ShrunkFailure, shrink};
+use super::summary::run_seeds_until_failure;
+use super::{FaultSelection, RunConfig, run_seed};
 use crate::verification::planted::Fault;
 
 /// With the system allocator, a simulation spends a third of its time on allocation.
@@ -16,26 +16,28 @@ const SEEDS: u64 = 100;
 
 #[test]
 fn nothing_goes_wrong_whatever_happens() {
-    let bug = std::env::var("SIM_BUG").ok().map(|name| named(&name));
-    if let Some(seed) = number("SIM_SEED") {
-        return tell(&Plan {
+    let bug = std::env::var("SIM_BUG")
+        .ok()
+        .map(|name| planted_bug_by_name(&name));
+    if let Some(seed) = number_from_env("SIM_SEED") {
+        return replay_and_print(&RunConfig {
             seed,
             bug,
-            kept: kept(),
+            faults: fault_selection_from_env(),
         });
     }
     let (from, seeds) = (
-        number("SIM_FROM").unwrap_or(0),
-        number("SIM_SEEDS").unwrap_or(SEEDS),
+        number_from_env("SIM_FROM").unwrap_or(0),
+        number_from_env("SIM_SEEDS").unwrap_or(SEEDS),
     );
-    let mut sum = run_all(from..from + seeds, bug);
+    let mut sum = run_seeds_until_failure(from..from + seeds, bug);
     println!("{sum}");
-    if let Some((seed, outcome)) = sum.wrong.take() {
-        tell_shrunk(
-            &Plan {
+    if let Some((seed, outcome)) = sum.first_failure.take() {
+        shrink_and_panic(
+            &RunConfig {
                 seed,
                 bug,
-                kept: FaultSelection::All,
+                faults: FaultSelection::All,
             },
             outcome,
         );
@@ -47,13 +49,13 @@ fn nothing_goes_wrong_whatever_happens() {
 /// Two runs of the same seed produce identical logs.
 #[test]
 fn a_seed_is_the_same_run_again() {
-    for seed in 0..number("SIM_SEEDS").unwrap_or(1) {
-        let plan = Plan {
+    for seed in 0..number_from_env("SIM_SEEDS").unwrap_or(1) {
+        let plan = RunConfig {
             seed,
             bug: None,
-            kept: FaultSelection::All,
+            faults: FaultSelection::All,
         };
-        assert_eq!(run(&plan).log, run(&plan).log, "seed {seed}");
+        assert_eq!(run_seed(&plan).log, run_seed(&plan).log, "seed {seed}");
     }
 }
 
@@ -62,20 +64,22 @@ fn a_seed_is_the_same_run_again() {
 #[test]
 fn planted_bugs_are_found() {
     let few = [Fault::NoQuarantine];
-    let (bugs, limit) = match number("SIM_BUGS") {
+    let (bugs, limit) = match number_from_env("SIM_BUGS") {
         Some(limit) => (&Fault::ALL[..], limit),
         None => (&few[..], 200),
     };
     let mut missed = Vec::new();
     for bug in bugs {
-        let wrong = run_all(0..limit, Some(*bug)).wrong;
+        let wrong = run_seeds_until_failure(0..limit, Some(*bug)).first_failure;
         let name = format!("{bug:?}");
         match &wrong {
             Some((seed, outcome)) => {
                 let seeds = seed + 1;
                 println!("{name:<22} {seeds:>6} seeds: {}", outcome.violations[0]);
                 assert!(
-                    run_all(*seed..seeds, None).wrong.is_none(),
+                    run_seeds_until_failure(*seed..seeds, None)
+                        .first_failure
+                        .is_none(),
                     "seed {seed} goes wrong without {name} as well"
                 );
             }
@@ -89,9 +93,9 @@ fn planted_bugs_are_found() {
 }
 
 /// Runs one seed and prints its faults and its log. Panics if the run has a violation.
-fn tell(plan: &Plan) {
-    let outcome = run(plan);
-    for (i, fault) in outcome.planned.iter().enumerate() {
+fn replay_and_print(plan: &RunConfig) {
+    let outcome = run_seed(plan);
+    for (i, fault) in outcome.planned_faults.iter().enumerate() {
         println!("fault {i}: {fault}");
     }
     println!("{}", outcome.log.join("\n"));
@@ -100,10 +104,10 @@ fn tell(plan: &Plan) {
 
 /// Shrinks a failing seed to the fewest faults that still fail, and prints the log of that run.
 /// Then panics with the command that replays it.
-fn tell_shrunk(plan: &Plan, outcome: Outcome) {
-    let (faults, violations) = (outcome.planned.len(), outcome.violations.clone());
+fn shrink_and_panic(plan: &RunConfig, outcome: Outcome) {
+    let (faults, violations) = (outcome.planned_faults.len(), outcome.violations.clone());
     println!("seed {} goes wrong: {violations:#?}", plan.seed);
-    let Shrunk { kept, outcome } = shrink(plan, outcome);
+    let ShrunkFailure { kept, outcome } = shrink(plan, outcome);
     println!("{}", outcome.log.join("\n"));
     let list: Vec<_> = kept.iter().map(ToString::to_string).collect();
     panic!(
@@ -121,7 +125,7 @@ fn tell_shrunk(plan: &Plan, outcome: Outcome) {
 }
 
 /// Returns the faults that `SIM_FAULTS` selects, as set by `make sim FAULTS=3,5`.
-fn kept() -> FaultSelection {
+fn fault_selection_from_env() -> FaultSelection {
     match std::env::var("SIM_FAULTS") {
         Ok(list) if !list.is_empty() => FaultSelection::Only(
             list.split(',')
@@ -132,14 +136,14 @@ fn kept() -> FaultSelection {
     }
 }
 
-fn named(name: &str) -> Fault {
+fn planted_bug_by_name(name: &str) -> Fault {
     let bug = Fault::ALL
         .into_iter()
         .find(|bug| format!("{bug:?}") == name);
     bug.expect("SIM_BUG is the name of a planted bug")
 }
 
-pub(super) fn number(variable: &str) -> Option<u64> {
+pub(super) fn number_from_env(variable: &str) -> Option<u64> {
     std::env::var(variable)
         .ok()
         .and_then(|text| text.parse().ok())

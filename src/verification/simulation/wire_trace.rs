@@ -6,7 +6,7 @@ use std::time::Duration;
 use redlock_sim::ConnectionId;
 
 /// Prints bytes that a server reads or writes, if `SIM_WIRE` is set.
-pub(super) fn tell_wire(time: Duration, way: &str, server: &str, id: ConnectionId, bytes: &[u8]) {
+pub(super) fn trace_bytes(time: Duration, way: &str, server: &str, id: ConnectionId, bytes: &[u8]) {
     static IS_WANTED: LazyLock<bool> = LazyLock::new(|| std::env::var_os("SIM_WIRE").is_some());
     if *IS_WANTED {
         println!(

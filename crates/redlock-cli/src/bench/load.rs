@@ -10,12 +10,12 @@ use redlock_quorum::{CancellationToken, LockError};
 use tokio::task::JoinSet;
 
 /// Precision of the histograms, in significant digits.
-const DIGITS: u8 = 3;
+const SIGNIFICANT_DIGITS: u8 = 3;
 /// How long a task waits for a lock before it counts a failure. Equals the client's default.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// A running set of benchmark tasks. Dropping it aborts the tasks, which releases their locks.
-pub(super) struct Load {
+pub(super) struct LoadGenerator {
     tasks: JoinSet<()>,
     stop: CancellationToken,
     tally: Arc<Mutex<Tally>>,
@@ -41,7 +41,7 @@ pub(super) struct Tally {
     pub(super) unreleased: u64,
 }
 
-impl Load {
+impl LoadGenerator {
     pub(super) fn start(mutexes: Vec<redlock_quorum::Mutex>) -> Result<Self, Failure> {
         let stop = CancellationToken::new();
         let tally = Arc::new(Mutex::new(Tally::new()?));
@@ -51,7 +51,10 @@ impl Load {
             let tally = Arc::clone(&tally);
             tasks.spawn(async move {
                 let mutex = mutex.max_wait(MAX_WAIT);
-                while let Some(()) = stop.run_until_cancelled(cycle(&mutex, &tally)).await {}
+                while let Some(()) = stop
+                    .run_until_cancelled(acquire_and_release(&mutex, &tally))
+                    .await
+                {}
             });
         }
         Ok(Self {
@@ -62,29 +65,33 @@ impl Load {
         })
     }
 
-    pub(super) fn locks(&self) -> u64 {
-        locked(&self.tally).lock.len()
+    pub(super) fn acquired_count(&self) -> u64 {
+        lock_tally(&self.tally).lock.len()
     }
 
     /// Stops the tasks, and waits until they have ended.
-    pub(super) async fn end(mut self) -> Measurements {
+    pub(super) async fn stop(mut self) -> Measurements {
         let elapsed = clock::since(self.started);
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
-        let tally = locked(&self.tally).clone();
+        let tally = lock_tally(&self.tally).clone();
         Measurements { tally, elapsed }
     }
 }
 
 impl Measurements {
-    pub(super) fn failed(&self) -> u64 {
-        self.tally.failures().iter().map(|(_, count)| count).sum()
+    pub(super) fn failure_count(&self) -> u64 {
+        self.tally
+            .failure_counts()
+            .iter()
+            .map(|(_, count)| count)
+            .sum()
     }
 }
 
 impl Tally {
     /// Returns the name and the count of each kind of failure.
-    pub(super) fn failures(&self) -> [(&'static str, u64); 5] {
+    pub(super) fn failure_counts(&self) -> [(&'static str, u64); 5] {
         [
             ("contended", self.contended),
             ("no_quorum", self.no_quorum),
@@ -95,8 +102,9 @@ impl Tally {
     }
 
     fn new() -> Result<Self, Failure> {
-        let histogram =
-            || Histogram::new(DIGITS).map_err(|error| Failure::Internal(error.to_string()));
+        let histogram = || {
+            Histogram::new(SIGNIFICANT_DIGITS).map_err(|error| Failure::Internal(error.to_string()))
+        };
         Ok(Self {
             lock: histogram()?,
             release: histogram()?,
@@ -111,19 +119,19 @@ impl Tally {
 
 /// Acquires and releases the lock once, and records both latencies. If the future is dropped in
 /// between, the guard releases the lock.
-async fn cycle(mutex: &redlock_quorum::Mutex, tally: &Mutex<Tally>) {
+async fn acquire_and_release(mutex: &redlock_quorum::Mutex, tally: &Mutex<Tally>) {
     let started = clock::now();
     let guard = match mutex.lock().await {
         Ok(guard) => guard,
-        Err(error) => return count_error(&error, &mut locked(tally)),
+        Err(error) => return count_error(&error, &mut lock_tally(tally)),
     };
     let taken = clock::now();
     let released = guard.release().await;
     let ended = clock::now();
-    let mut tally = locked(tally);
-    record(&mut tally.lock, taken - started);
+    let mut tally = lock_tally(tally);
+    record_latency(&mut tally.lock, taken - started);
     match released {
-        Ok(_) => record(&mut tally.release, ended - taken),
+        Ok(_) => record_latency(&mut tally.release, ended - taken),
         Err(_) => tally.unreleased += 1,
     }
 }
@@ -142,12 +150,12 @@ fn count_error(error: &LockError, tally: &mut Tally) {
     }
 }
 
-fn record(histogram: &mut Histogram<u64>, nanos: u64) {
+fn record_latency(histogram: &mut Histogram<u64>, nanos: u64) {
     // The histogram grows on demand; only a duration of centuries would be too large.
     let _ = histogram.record(nanos);
 }
 
 /// Locks the tally. Poisoning is ignored, because a panicking task cannot leave it half-written.
-fn locked(tally: &Mutex<Tally>) -> MutexGuard<'_, Tally> {
+fn lock_tally(tally: &Mutex<Tally>) -> MutexGuard<'_, Tally> {
     tally.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -11,7 +11,7 @@ use redlock_console::signals::{ENDING, Signals};
 use redlock_console::{Exit, Failure, Report};
 use redlock_quorum::{Mutex, Redlock, SettingsError};
 
-use load::Load;
+use load::LoadGenerator;
 
 use crate::progress;
 
@@ -44,7 +44,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     nodes: NodeArgs,
     /// How long to measure: 100ms to 10m.
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_bench_duration)]
     duration: Duration,
     /// How many tasks run at a time: 1 to 1000.
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = |text: &str| count(text, TASKS_MAX))]
@@ -64,7 +64,7 @@ enum Keys {
     Same,
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn parse_bench_duration(text: &str) -> Result<Duration, String> {
     duration_of(text, DURATION_MIN..=DURATION_MAX, "must be 100ms to 10m")
 }
 
@@ -79,17 +79,17 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     let settings = checked(nodes.builder())?;
     let mut signals = Signals::listen(&ENDING)?;
     let redlock = settings.clone().connect().await;
-    let mutexes = mutexes(&redlock, tasks, keys)?;
+    let mutexes = create_mutexes(&redlock, tasks, keys)?;
     // Try one lock first: if the nodes grant nothing, there is nothing to measure.
     if let Some(mutex) = mutexes.first() {
         mutex.try_lock().await?.release().await.ok();
     }
-    let load = Load::start(mutexes)?;
+    let load = LoadGenerator::start(mutexes)?;
     let ended = tokio::select! {
-        () = progress::show_for(duration, report, || format!("{} locks", load.locks())) => None,
+        () = progress::show_bar_for(duration, report, || format!("{} locks", load.acquired_count())) => None,
         signal = signals.next() => Some(signal),
     };
-    let measured = load.end().await;
+    let measured = load.stop().await;
     // Waits for the releases that are still in flight.
     redlock.shutdown().await;
     let plan = result::Parameters {
@@ -104,13 +104,17 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     )?;
     Ok(match ended {
         Some(signal) => Exit::by_signal(signal),
-        None if measured.failed() > 0 => Exit::UNCLEAN,
+        None if measured.failure_count() > 0 => Exit::UNCLEAN,
         None => Exit::SUCCESS,
     })
 }
 
 /// Creates one mutex for each task.
-fn mutexes(redlock: &Redlock, tasks: usize, keys: Keys) -> Result<Vec<Mutex>, SettingsError> {
+fn create_mutexes(
+    redlock: &Redlock,
+    tasks: usize,
+    keys: Keys,
+) -> Result<Vec<Mutex>, SettingsError> {
     let system = rustix::system::uname();
     let host = system.nodename().to_string_lossy();
     let pid = std::process::id();

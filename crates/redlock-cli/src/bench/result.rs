@@ -35,7 +35,9 @@ pub(super) fn as_text(measured: &Measurements, parameters: Parameters, medium: M
     let mut table = Table::new(&header);
     for (step, histogram) in [("lock", &tally.lock), ("release", &tally.release)] {
         let mut row = vec![plain(&step)];
-        row.extend(PERCENTILES.map(|(_, _, share)| plain(&short(quantile(histogram, share)))));
+        row.extend(
+            PERCENTILES.map(|(_, _, share)| plain(&short(latency_at_quantile(histogram, share)))),
+        );
         table.row(row);
     }
     let mut text = table.render(medium);
@@ -52,13 +54,13 @@ pub(super) fn as_text(measured: &Measurements, parameters: Parameters, medium: M
     };
     let summary = format!(
         "{:.0} locks a second: {} in {} by {whose}, on {nodes} nodes of which {needed} have to agree",
-        per_second(measured),
+        locks_per_second(measured),
         tally.lock.len(),
         short(*elapsed)
     );
     let _ = writeln!(text, "\n{}", medium.fill("", &summary));
     let failed: Vec<_> = tally
-        .failures()
+        .failure_counts()
         .into_iter()
         .filter(|(_, count)| *count > 0)
         .map(|(what, count)| format!("{count} {}", what.replace('_', " ")))
@@ -80,7 +82,7 @@ pub(super) fn as_json(measured: &Measurements, parameters: Parameters) -> Value 
         Keys::Same => "same",
     };
     let failures: serde_json::Map<_, _> = tally
-        .failures()
+        .failure_counts()
         .into_iter()
         .map(|(what, count)| (what.to_owned(), count.into()))
         .collect();
@@ -90,24 +92,28 @@ pub(super) fn as_json(measured: &Measurements, parameters: Parameters) -> Value 
         "keys": keys,
         "elapsed_ms": millis(*elapsed),
         "locks": tally.lock.len(),
-        "locks_per_second": per_second(measured),
-        "lock": percentiles(&tally.lock),
-        "release": percentiles(&tally.release),
+        "locks_per_second": locks_per_second(measured),
+        "lock": percentiles_as_json(&tally.lock),
+        "release": percentiles_as_json(&tally.release),
         "failures": failures,
     })
 }
 
-fn percentiles(histogram: &Histogram<u64>) -> Value {
-    let values = PERCENTILES
-        .map(|(_, name, share)| (name.to_owned(), millis(quantile(histogram, share)).into()));
+fn percentiles_as_json(histogram: &Histogram<u64>) -> Value {
+    let values = PERCENTILES.map(|(_, name, share)| {
+        (
+            name.to_owned(),
+            millis(latency_at_quantile(histogram, share)).into(),
+        )
+    });
     values.into_iter().collect::<serde_json::Map<_, _>>().into()
 }
 
-fn quantile(histogram: &Histogram<u64>, share: f64) -> Duration {
+fn latency_at_quantile(histogram: &Histogram<u64>, share: f64) -> Duration {
     Duration::from_nanos(histogram.value_at_quantile(share))
 }
 
-fn per_second(measured: &Measurements) -> f64 {
+fn locks_per_second(measured: &Measurements) -> f64 {
     #[expect(clippy::cast_precision_loss, reason = "a number to look at")]
     let locks = measured.tally.lock.len() as f64;
     locks / measured.elapsed.as_secs_f64().max(f64::MIN_POSITIVE)

@@ -12,20 +12,20 @@ const RECOMMENDED_MAX_CLIENTS: u64 = 3000;
 pub(super) fn findings(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
     nodes.iter().filter_map(|node| {
         let allowed = node.facts.as_ref().and_then(NodeFacts::max_clients);
-        finding(&node.name, node.measured.as_ref()?.clients, allowed)
+        check_client_count(&node.name, node.measured.as_ref()?.clients, allowed)
     })
 }
 
-fn finding(node: &str, clients: u64, allowed: Option<u64>) -> Option<Finding> {
+fn check_client_count(node: &str, clients: u64, allowed: Option<u64>) -> Option<Finding> {
     let nodes = vec![node.to_owned()];
-    if let Some(allowed) = allowed.filter(|allowed| is_near(clients, *allowed)) {
+    if let Some(allowed) = allowed.filter(|allowed| is_near_limit(clients, *allowed)) {
         return Some(problem(
             nodes,
             format!("it has {clients} connections, and refuses more than {allowed} (maxclients)"),
             "Raise maxclients, and with it the limit of open files. CLIENT LIST shows who is connected.",
         ));
     }
-    is_near(clients, RECOMMENDED_MAX_CLIENTS).then(|| {
+    is_near_limit(clients, RECOMMENDED_MAX_CLIENTS).then(|| {
         note(
             nodes,
             format!(
@@ -38,7 +38,7 @@ fn finding(node: &str, clients: u64, allowed: Option<u64>) -> Option<Finding> {
 
 /// Whether `clients` is at least 80 % of `limit`. The rest is headroom for a rollout, in which old
 /// and new processes run side by side.
-fn is_near(clients: u64, limit: u64) -> bool {
+fn is_near_limit(clients: u64, limit: u64) -> bool {
     clients >= limit - limit / 5
 }
 

@@ -10,7 +10,7 @@ use crate::node_report::SurveyedNode;
 
 /// The largest offset for which the advice is to slew the clock instead of stepping it. NTP slews
 /// it away within minutes to hours: by default, chrony slews by up to 8 %, and ntpd by 0.05 %.
-const SLEWED_MAX: Duration = Duration::from_secs(2);
+const SLEWABLE_OFFSET_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the findings about clock offsets. `skew` is the local clock's distance from the nodes'
 /// clocks, and is only given if it is too large to acquire a lock.
@@ -30,7 +30,7 @@ pub(super) fn findings(
     let mut findings = Vec::from_iter(skewed);
     // While the nodes agree with each other, the local offset is harmless until it exceeds
     // `max_clock_skew`.
-    if clocks.iter().any(|clock| clock.is_away_from(median)) {
+    if clocks.iter().any(|clock| clock.deviates_from(median)) {
         findings.extend(outlier_findings(&clocks, settings));
     }
     findings
@@ -56,13 +56,13 @@ fn outlier_findings(clocks: &[Clock<'_>], settings: &Settings) -> Vec<Finding> {
     let common = ClockGroup::most_common(clocks);
     let outliers = clocks
         .iter()
-        .filter(|clock| clock.is_away_from(common.offset));
+        .filter(|clock| clock.deviates_from(common.offset));
     // A tie: equally many clocks agree on a different time.
-    let is_disputed = outliers
-        .clone()
-        .any(|clock| ClockGroup::agreeing_with(clocks, clock.offset).clocks() == common.clocks());
+    let is_disputed = outliers.clone().any(|clock| {
+        ClockGroup::agreeing_with(clocks, clock.offset).clock_count() == common.clock_count()
+    });
     let finding = |clock: &Clock<'_>| {
-        let apart = clock.distance(common.offset);
+        let apart = clock.distance_from(common.offset);
         let side = if clock.offset > common.offset {
             "ahead of"
         } else {
@@ -90,7 +90,7 @@ fn outlier_findings(clocks: &[Clock<'_>], settings: &Settings) -> Vec<Finding> {
 }
 
 fn correction_advice(apart: Duration) -> &'static str {
-    if apart <= SLEWED_MAX {
+    if apart <= SLEWABLE_OFFSET_MAX {
         "Slew its clock instead of stepping it, and use NTP; a clock_drift_floor above the difference covers a step, but shortens \
          every lease by as much."
     } else {
@@ -116,15 +116,15 @@ impl<'a> Clock<'a> {
         Some(Self {
             node,
             offset: measured.clock_offset_micros,
-            tolerance: settings.clock_drift() + node.round_trip().unwrap_or_default(),
+            tolerance: settings.clock_drift() + node.median_round_trip().unwrap_or_default(),
         })
     }
 
-    fn is_away_from(&self, offset: i64) -> bool {
-        self.distance(offset) > self.tolerance
+    fn deviates_from(&self, offset: i64) -> bool {
+        self.distance_from(offset) > self.tolerance
     }
 
-    fn distance(&self, offset: i64) -> Duration {
+    fn distance_from(&self, offset: i64) -> Duration {
         Duration::from_micros(self.offset.abs_diff(offset))
     }
 }
@@ -141,10 +141,10 @@ impl ClockGroup {
     /// Returns the largest group of agreeing clocks. The local clock's group wins a tie.
     fn most_common(clocks: &[Clock<'_>]) -> Self {
         let ours = Self::agreeing_with(clocks, 0);
-        let others = clocks.iter().filter(|clock| clock.is_away_from(0));
+        let others = clocks.iter().filter(|clock| clock.deviates_from(0));
         let others = others.map(|clock| Self::agreeing_with(clocks, clock.offset));
         others.fold(ours, |most, next| {
-            if next.clocks() > most.clocks() {
+            if next.clock_count() > most.clock_count() {
                 next
             } else {
                 most
@@ -153,7 +153,7 @@ impl ClockGroup {
     }
 
     fn agreeing_with(clocks: &[Clock<'_>], offset: i64) -> Self {
-        let nodes = clocks.iter().filter(|clock| !clock.is_away_from(offset));
+        let nodes = clocks.iter().filter(|clock| !clock.deviates_from(offset));
         Self {
             offset,
             is_ours: offset == 0,
@@ -161,7 +161,7 @@ impl ClockGroup {
         }
     }
 
-    fn clocks(&self) -> usize {
+    fn clock_count(&self) -> usize {
         self.nodes + usize::from(self.is_ours)
     }
 

@@ -7,7 +7,7 @@ use redlock_console::output::short;
 use redlock_quorum::{Persistence, Settings, TlsCause};
 
 use super::{client_limit, settings_checks};
-use crate::node_lists::{PossiblyMovedNodes, with_names};
+use crate::node_lists::{PossiblyMovedNodes, format_list_with_names};
 use crate::node_report::{ExpiringCertificate, SurveyedNode};
 use crate::run::conflicting_lists::ConflictingList;
 
@@ -46,7 +46,7 @@ pub(super) fn note(nodes: Vec<String>, what: String, advice: impl Into<String>) 
 }
 
 /// Returns all findings, with problems before notes.
-pub(super) fn collect(
+pub(super) fn collect_findings(
     nodes: &[SurveyedNode],
     others: &[ConflictingList],
     moved: Option<PossiblyMovedNodes>,
@@ -54,7 +54,7 @@ pub(super) fn collect(
     longest_max_ttl: Duration,
     skew: Option<Duration>,
 ) -> Vec<Finding> {
-    let mut findings: Vec<_> = nodes.iter().filter_map(lost_vote).collect();
+    let mut findings: Vec<_> = nodes.iter().filter_map(lost_vote_finding).collect();
     findings.extend(
         others
             .iter()
@@ -67,10 +67,10 @@ pub(super) fn collect(
             PossiblyMovedNodes::ADVICE,
         )
     }));
-    findings.extend(expiring_certificates(nodes));
-    findings.extend(eviction(nodes));
+    findings.extend(expiring_certificate_findings(nodes));
+    findings.extend(eviction_finding(nodes));
     findings.extend(durability_findings(nodes, settings.quarantine()));
-    findings.extend(no_write_permission(nodes));
+    findings.extend(no_write_permission_finding(nodes));
     findings.extend(settings_checks::findings(
         nodes,
         settings,
@@ -82,11 +82,11 @@ pub(super) fn collect(
     findings
 }
 
-fn names<'a>(nodes: impl IntoIterator<Item = &'a SurveyedNode>) -> Vec<String> {
+fn node_names<'a>(nodes: impl IntoIterator<Item = &'a SurveyedNode>) -> Vec<String> {
     nodes.into_iter().map(|node| node.name.clone()).collect()
 }
 
-fn lost_vote(node: &SurveyedNode) -> Option<Finding> {
+fn lost_vote_finding(node: &SurveyedNode) -> Option<Finding> {
     let failure = node.failure.as_ref()?;
     let what = match (&node.master, node.resolved_addresses()) {
         (Some(master), _) => format!("{failure}. Its master is {master} now"),
@@ -97,7 +97,7 @@ fn lost_vote(node: &SurveyedNode) -> Option<Finding> {
 }
 
 /// Returns a finding for each node whose connection relies on a certificate that expires soon.
-fn expiring_certificates(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
+fn expiring_certificate_findings(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
     nodes.iter().filter_map(|node| {
         let ExpiringCertificate { is_ours, left } = node.expiring?;
         let (whose, advice) = if is_ours {
@@ -122,7 +122,7 @@ fn expiring_certificates(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding
 /// Returns the finding for a conflicting node list of other clients. Such a list either allows two
 /// holders of one lock, or denies our list its votes.
 fn conflicting_list_finding(other: &ConflictingList, nodes: &[SurveyedNode]) -> Finding {
-    let theirs = with_names(&other.list, |id| {
+    let theirs = format_list_with_names(&other.list, |id| {
         let mut known = nodes.iter();
         let node = known.find(|node| node.id.as_deref() == Some(id))?;
         Some(&node.name)
@@ -154,7 +154,7 @@ fn conflicting_list_finding(other: &ConflictingList, nodes: &[SurveyedNode]) -> 
          two clients hold one lock"
     );
     let same = format!("{} redlock members names them.", other.advice());
-    let elsewhere = differently_resolved_names(&other.list, nodes);
+    let elsewhere = describe_differently_resolved_names(&other.list, nodes);
     if elsewhere.is_empty() {
         return problem(other.nodes.clone(), what, same);
     }
@@ -171,7 +171,7 @@ fn conflicting_list_finding(other: &ConflictingList, nodes: &[SurveyedNode]) -> 
 /// Describes the addresses that our node names resolve to, for each node that `list` replaces with
 /// a different server. The other clients may be configured with the same host names, which resolve
 /// differently for them.
-fn differently_resolved_names(list: &str, nodes: &[SurveyedNode]) -> Vec<String> {
+fn describe_differently_resolved_names(list: &str, nodes: &[SurveyedNode]) -> Vec<String> {
     let (_, ids) = list.split_once(" of ").unwrap_or_default();
     let ids: Vec<_> = ids.split(' ').collect();
     let is_as_long = ids.len() == nodes.len();
@@ -191,8 +191,12 @@ fn differently_resolved_names(list: &str, nodes: &[SurveyedNode]) -> Vec<String>
 
 /// Returns a finding for nodes that may evict keys and vote nevertheless. Only
 /// `dangerous_allow_eviction` lets such a node vote.
-fn eviction(nodes: &[SurveyedNode]) -> Option<Finding> {
-    let evicting = names(nodes.iter().filter(|node| node.votes() && node.may_evict()));
+fn eviction_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
+    let evicting = node_names(
+        nodes
+            .iter()
+            .filter(|node| node.is_voting() && node.may_evict()),
+    );
     (!evicting.is_empty()).then(|| {
         problem(
             evicting,
@@ -206,7 +210,7 @@ fn durability_findings(nodes: &[SurveyedNode], quarantine: Duration) -> Vec<Find
     let of = |wanted| {
         nodes
             .iter()
-            .filter(move |node| node.votes() && node.persistence() == Some(wanted))
+            .filter(move |node| node.is_voting() && node.persistence() == Some(wanted))
             // No persistence setting protects against a failover.
             .filter(|node| !node.may_fail_over())
     };
@@ -215,7 +219,7 @@ fn durability_findings(nodes: &[SurveyedNode], quarantine: Duration) -> Vec<Find
         quarantine => format!("each restart costs it its vote for {}", short(quarantine)),
     };
     let mut findings = Vec::new();
-    let weak = names(of(Persistence::Weak));
+    let weak = node_names(of(Persistence::Weak));
     if !weak.is_empty() {
         findings.push(note(
             weak,
@@ -225,7 +229,7 @@ fn durability_findings(nodes: &[SurveyedNode], quarantine: Duration) -> Vec<Find
              io-threads 1.",
         ));
     }
-    let silent = names(of(Persistence::NotTold));
+    let silent = node_names(of(Persistence::NotTold));
     if !silent.is_empty() {
         findings.push(note(
             silent,
@@ -239,12 +243,12 @@ fn durability_findings(nodes: &[SurveyedNode], quarantine: Duration) -> Vec<Find
 
 /// Returns a note for the nodes on which this Redis user may not write, so that no lock could be
 /// tried. Applies to monitoring users, and to users with an incomplete ACL rule.
-fn no_write_permission(nodes: &[SurveyedNode]) -> Option<Finding> {
+fn no_write_permission_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
     let may_not_write = |node: &&SurveyedNode| {
         let measured = node.measured.as_ref();
         measured.is_some_and(|measured| measured.write.is_none())
     };
-    let nodes = names(nodes.iter().filter(may_not_write));
+    let nodes = node_names(nodes.iter().filter(may_not_write));
     (!nodes.is_empty()).then(|| {
         note(
             nodes,

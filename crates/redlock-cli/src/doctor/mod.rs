@@ -18,7 +18,7 @@ use serde_json::Value;
 use findings::{Finding, Severity};
 
 use crate::node_lists::PossiblyMovedNodes;
-use crate::node_report::{self, SurveyedNode, are_quorum};
+use crate::node_report::{self, SurveyedNode, form_quorum};
 use crate::run::conflicting_lists;
 use crate::watch::{View, WatchArgs};
 
@@ -61,7 +61,7 @@ pub(crate) struct Args {
 }
 
 /// Clock rates with a larger uncertainty are discarded as meaningless. The limit is a tenth of the
-/// default `clock_drift_factor`.
+/// default `judge_clock_drift_factor`.
 const UNCERTAINTY_MAX_PPM: f64 = 1000.0;
 /// Upper bound of `--sample`. Clock rates vary with temperature, so a longer sample would not be
 /// more accurate.
@@ -82,7 +82,7 @@ enum Health {
 
 /// The quorum status: how many nodes are configured, how many must grant, and how many vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Quorum {
+struct QuorumStatus {
     nodes: usize,
     needed: usize,
     /// Whether the node list is being changed, so that a lock needs a quorum of each list.
@@ -93,11 +93,11 @@ struct Quorum {
     /// How many more nodes may fail.
     spare: usize,
     /// The reason why this host cannot acquire locks although the nodes vote, if there is one.
-    obstacle: Option<Obstacle>,
+    obstacle: Option<LockObstacle>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Obstacle {
+enum LockObstacle {
     /// The local clock is too far from the nodes' clocks to get a fencing token.
     Clock,
     /// `redlock run` refuses to start, because other clients use other nodes.
@@ -108,7 +108,7 @@ enum Obstacle {
 struct Diagnosis {
     nodes: Vec<SurveyedNode>,
     findings: Vec<Finding>,
-    quorum: Quorum,
+    quorum: QuorumStatus,
     health: Health,
 }
 
@@ -122,7 +122,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     } = args;
     let settings = checked(nodes.builder().only_looks())?;
     if prometheus {
-        let examined = examine(&settings, sample).await;
+        let examined = run_health_check(&settings, sample).await;
         let Diagnosis {
             nodes,
             findings,
@@ -132,19 +132,19 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
         output::print(&prometheus::as_gauges(nodes, findings, *quorum))?;
         return Ok(examined.exit());
     }
-    let look = async || Ok(examine(&settings, sample).await);
-    watch.show(format, look).await
+    let look = async || Ok(run_health_check(&settings, sample).await);
+    watch.show_once_or_watch(format, look).await
 }
 
 /// Runs one health check. Each check connects a new client, because a client reads a node's facts
 /// when it connects.
-async fn examine(settings: &Settings, sample: Duration) -> Diagnosis {
+async fn run_health_check(settings: &Settings, sample: Duration) -> Diagnosis {
     let redlock = settings.clone().connect().await;
     let earlier = redlock.survey().await;
     tokio::time::sleep(sample).await;
     let surveys = redlock.survey().await;
     let mut nodes: Vec<_> = earlier.iter().map(SurveyedNode::with_baseline).collect();
-    node_report::add(&mut nodes, &surveys, settings.node_timeout());
+    node_report::add_surveys(&mut nodes, &surveys, settings.node_timeout());
     for measured in nodes.iter_mut().filter_map(|node| node.measured.as_mut()) {
         let rate = measured.clock_rate.take();
         measured.clock_rate = rate.filter(|rate| rate.uncertainty_ppm <= UNCERTAINTY_MAX_PPM);
@@ -153,26 +153,28 @@ async fn examine(settings: &Settings, sample: Duration) -> Diagnosis {
         Err(LockError::ClockSkew { skew, .. }) => Some(skew),
         Ok(()) | Err(_) => None,
     };
-    let others = conflicting_lists::in_use(&redlock.nodes(), settings);
+    let others = conflicting_lists::active_conflicting_lists(&redlock.nodes(), settings);
     let moved = PossiblyMovedNodes::detect(&redlock.nodes());
     let longest = redlock.longest_max_ttl();
-    let findings = findings::collect(&nodes, &others, moved, settings, longest, skew);
-    let voting = nodes.iter().filter(|node| node.votes()).count();
+    let findings = findings::collect_findings(&nodes, &others, moved, settings, longest, skew);
+    let voting = nodes.iter().filter(|node| node.is_voting()).count();
     let lost = settings.nodes() - voting;
-    let quorum = Quorum {
+    let quorum = QuorumStatus {
         nodes: settings.nodes(),
         needed: settings.quorum(),
         has_two_lists: settings.changes_nodes(),
         voting,
-        is_met: are_quorum(&nodes, settings, SurveyedNode::votes),
+        is_met: form_quorum(&nodes, settings, SurveyedNode::is_voting),
         spare: settings.tolerated_failures().saturating_sub(lost),
         obstacle: match skew {
-            Some(_) => Some(Obstacle::Clock),
-            None if others.iter().any(|other| other.keeps_ours_out) => Some(Obstacle::OtherLists),
+            Some(_) => Some(LockObstacle::Clock),
+            None if others.iter().any(|other| other.keeps_ours_out) => {
+                Some(LockObstacle::OtherLists)
+            }
             None if !conflicting_lists::conflicting_nodes(&redlock.nodes(), settings)
                 .is_empty() =>
             {
-                Some(Obstacle::OtherLists)
+                Some(LockObstacle::OtherLists)
             }
             None => None,
         },
@@ -210,10 +212,10 @@ impl View for Diagnosis {
     }
 }
 
-impl Quorum {
+impl QuorumStatus {
     /// Whether a client on this host can acquire a lock.
     fn can_lock(self) -> bool {
-        self.is_met && self.obstacle != Some(Obstacle::Clock)
+        self.is_met && self.obstacle != Some(LockObstacle::Clock)
     }
 
     fn health(self, findings: &[Finding]) -> Health {

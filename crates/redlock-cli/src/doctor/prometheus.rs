@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use super::Quorum;
+use super::QuorumStatus;
 use super::findings::{Finding, Severity};
-use crate::node_report::{State, SurveyedNode};
-use crate::prometheus::{escaped, write_gauge_header};
+use crate::node_report::{SurveyedNode, VotingState};
+use crate::prometheus::{escape_label_value, write_gauge_header};
 
 /// Reads a gauge's value from a node. Returns `None` if the value is unknown.
 type NodeGauge = fn(&SurveyedNode) -> Option<f64>;
@@ -15,15 +15,15 @@ const NODE_GAUGES: [(&str, &str, NodeGauge); 6] = [
     (
         "node_votes",
         "1 if the vote of the node counts, else 0",
-        |node| Some(flag(node.votes())),
+        |node| Some(bool_as_gauge(node.is_voting())),
     ),
     (
         "quarantine_seconds",
         "How long the node has no vote because it may have forgotten locks",
         |node| match node.state() {
-            State::Quarantined(left) => Some(left.as_secs_f64()),
-            State::Votes | State::Late => Some(0.0),
-            State::Refused | State::Unreachable => None,
+            VotingState::Quarantined(left) => Some(left.as_secs_f64()),
+            VotingState::Votes | VotingState::Late => Some(0.0),
+            VotingState::Refused | VotingState::Unreachable => None,
         },
     ),
     (
@@ -45,7 +45,7 @@ const NODE_GAUGES: [(&str, &str, NodeGauge); 6] = [
     (
         "round_trip_seconds",
         "The median round trip to the node",
-        |node| Some(node.round_trip()?.as_secs_f64()),
+        |node| Some(node.median_round_trip()?.as_secs_f64()),
     ),
     (
         "write_seconds",
@@ -54,7 +54,11 @@ const NODE_GAUGES: [(&str, &str, NodeGauge); 6] = [
     ),
 ];
 
-pub(super) fn as_gauges(nodes: &[SurveyedNode], findings: &[Finding], quorum: Quorum) -> String {
+pub(super) fn as_gauges(
+    nodes: &[SurveyedNode],
+    findings: &[Finding],
+    quorum: QuorumStatus,
+) -> String {
     let problems = findings
         .iter()
         .filter(|finding| finding.severity == Severity::Problem)
@@ -86,13 +90,13 @@ pub(super) fn as_gauges(nodes: &[SurveyedNode], findings: &[Finding], quorum: Qu
             let _ = writeln!(
                 text,
                 "redlock_doctor_{name}{{node=\"{}\"}} {value}",
-                escaped(&node.name)
+                escape_label_value(&node.name)
             );
         }
     }
     text
 }
 
-fn flag(is_so: bool) -> f64 {
+fn bool_as_gauge(is_so: bool) -> f64 {
     f64::from(u8::from(is_so))
 }

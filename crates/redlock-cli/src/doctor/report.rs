@@ -8,8 +8,8 @@ use redlock_quorum::NodeFacts;
 use serde_json::{Value, json};
 
 use super::findings::{Finding, Severity};
-use super::{Health, Obstacle, Quorum};
-use crate::node_report::{Measurements, State, SurveyedNode, format_clock_rate};
+use super::{Health, LockObstacle, QuorumStatus};
+use crate::node_report::{Measurements, SurveyedNode, VotingState, format_clock_rate};
 
 /// How many leading characters of a run id are shown: enough to distinguish two ids.
 const RUN_ID_CHARS: usize = 8;
@@ -21,12 +21,12 @@ const HEADER: [&str; 13] = [
 pub(super) fn as_text(
     nodes: &[SurveyedNode],
     findings: &[Finding],
-    quorum: Quorum,
+    quorum: QuorumStatus,
     health: Health,
     medium: Medium,
 ) -> String {
     let mut table = Table::new(&HEADER);
-    nodes.iter().for_each(|node| table.row(row(node)));
+    nodes.iter().for_each(|node| table.row(node_row(node)));
     let mut text = table.render(medium);
     text.push('\n');
     for (i, finding) in findings.iter().enumerate() {
@@ -64,14 +64,14 @@ pub(super) fn as_text(
     let _ = writeln!(
         text,
         "{}",
-        medium.paragraph(word, tone, &verdict(nodes, quorum))
+        medium.paragraph(word, tone, &closing_summary(nodes, quorum))
     );
     text
 }
 
 /// Returns the closing sentence: whether locks can be acquired, and how many more nodes may fail.
-fn verdict(nodes: &[SurveyedNode], quorum: Quorum) -> String {
-    let Quorum {
+fn closing_summary(nodes: &[SurveyedNode], quorum: QuorumStatus) -> String {
+    let QuorumStatus {
         nodes: all,
         needed,
         has_two_lists,
@@ -86,10 +86,10 @@ fn verdict(nodes: &[SurveyedNode], quorum: Quorum) -> String {
         format!("{voting} of {all} nodes vote, {needed} have to agree")
     };
     match (is_met, obstacle) {
-        (true, Some(Obstacle::Clock)) => {
+        (true, Some(LockObstacle::Clock)) => {
             return format!("{vote}; this host can take no lock before its clock is right");
         }
-        (true, Some(Obstacle::OtherLists)) => {
+        (true, Some(LockObstacle::OtherLists)) => {
             return format!(
                 "{vote}; `redlock run` refuses to start, because other clients use other nodes or another quorum"
             );
@@ -97,17 +97,22 @@ fn verdict(nodes: &[SurveyedNode], quorum: Quorum) -> String {
         (true, None) | (false, _) => {}
     }
     match spare {
-        _ if !is_met => match time_to_recovery(nodes, needed.saturating_sub(voting).max(1)) {
+        _ if !is_met => match time_until_quorum(nodes, needed.saturating_sub(voting).max(1)) {
             // The text says "this host", because other hosts may reach more nodes or have other
             // settings.
             Some(left) => format!(
                 "{vote}; this host can take no lock for another {}",
                 short(left)
             ),
-            None if nodes.iter().any(|node| node.state() == State::Unreachable) => format!(
-                "{vote}; this host can take no lock. If the unreachable nodes are gone for good, see \
+            None if nodes
+                .iter()
+                .any(|node| node.state() == VotingState::Unreachable) =>
+            {
+                format!(
+                    "{vote}; this host can take no lock. If the unreachable nodes are gone for good, see \
                  docs/operations.md, \"Most nodes are lost\""
-            ),
+                )
+            }
             None => format!("{vote}; this host can take no lock"),
         },
         0 => format!("{vote}; locks can be taken, but not if another node is lost"),
@@ -118,19 +123,22 @@ fn verdict(nodes: &[SurveyedNode], quorum: Quorum) -> String {
 
 /// Returns the time until `missing` nodes have left quarantine, or `None` if fewer nodes than that
 /// are quarantined.
-fn time_to_recovery(nodes: &[SurveyedNode], missing: usize) -> Option<Duration> {
+fn time_until_quorum(nodes: &[SurveyedNode], missing: usize) -> Option<Duration> {
     let mut left: Vec<_> = nodes
         .iter()
         .filter_map(|node| match node.state() {
-            State::Quarantined(left) => Some(left),
-            State::Votes | State::Refused | State::Late | State::Unreachable => None,
+            VotingState::Quarantined(left) => Some(left),
+            VotingState::Votes
+            | VotingState::Refused
+            | VotingState::Late
+            | VotingState::Unreachable => None,
         })
         .collect();
     left.sort_unstable();
     left.get(missing - 1).copied()
 }
 
-fn row(node: &SurveyedNode) -> Vec<(String, Tone)> {
+fn node_row(node: &SurveyedNode) -> Vec<(String, Tone)> {
     let facts = node.facts.as_ref();
     let measured = node.measured.as_ref();
     let role = |facts: &NodeFacts| match &node.master {
@@ -146,20 +154,20 @@ fn row(node: &SurveyedNode) -> Vec<(String, Tone)> {
         facts.map(|facts| format!("{} {}", facts.software(), facts.version())),
         facts.map(|facts| facts.run_id().chars().take(RUN_ID_CHARS).collect()),
         facts.map(|facts| setting(facts.uptime())),
-        node.durability(),
-        facts.map(eviction),
-        measured.map(|measured| offset(measured.clock_offset_micros)),
+        node.describe_durability(),
+        facts.map(format_eviction_policy),
+        measured.map(|measured| format_clock_offset(measured.clock_offset_micros)),
         measured.map(clock_rate),
-        node.round_trip().map(short),
+        node.median_round_trip().map(short),
         measured.map(|measured| short(measured.p99)),
         measured.map(|measured| measured.clients.to_string()),
     ];
-    let mut row = vec![plain(&node.name), node.state().cell()];
+    let mut row = vec![plain(&node.name), node.state().table_cell()];
     row.extend(cells.map(known));
     row
 }
 
-fn eviction(facts: &NodeFacts) -> String {
+fn format_eviction_policy(facts: &NodeFacts) -> String {
     if facts.max_memory() == 0 {
         "no limit".to_owned()
     } else {
@@ -167,7 +175,7 @@ fn eviction(facts: &NodeFacts) -> String {
     }
 }
 
-fn offset(micros: i64) -> String {
+fn format_clock_offset(micros: i64) -> String {
     let sign = if micros < 0 { '-' } else { '+' };
     format!(
         "{sign}{}",
@@ -178,7 +186,7 @@ fn offset(micros: i64) -> String {
 pub(super) fn as_json(
     nodes: &[SurveyedNode],
     findings: &[Finding],
-    quorum: Quorum,
+    quorum: QuorumStatus,
     health: Health,
 ) -> Value {
     let health = match health {
@@ -202,16 +210,16 @@ pub(super) fn as_json(
 
 fn node_as_json(node: &SurveyedNode) -> Value {
     let (state, quarantine) = match node.state() {
-        State::Votes => ("votes", None),
-        State::Quarantined(left) => ("quarantined", Some(millis(left))),
-        State::Refused => ("refused", None),
-        State::Late => ("late", None),
-        State::Unreachable => ("unreachable", None),
+        VotingState::Votes => ("votes", None),
+        VotingState::Quarantined(left) => ("quarantined", Some(millis(left))),
+        VotingState::Refused => ("refused", None),
+        VotingState::Late => ("late", None),
+        VotingState::Unreachable => ("unreachable", None),
     };
     let facts = node.facts.as_ref();
     let measured = node.measured.as_ref().map(|measured| {
         json!({
-            "round_trip_median_ms": node.round_trip().map(millis),
+            "round_trip_median_ms": node.median_round_trip().map(millis),
             "round_trip_p99_ms": millis(measured.p99),
             "clock_offset_us": measured.clock_offset_micros,
             "clock_rate_ppm": measured.clock_rate.map(|rate| rate.ppm),

@@ -14,7 +14,7 @@ use crate::tune::rules::{self, ROUND_TRIPS_IN_TTL, Verdict};
 
 /// Returns the findings about the settings.
 ///
-/// `longest_max_ttl` is the largest `max_ttl` among all clients. `skew` is the local clock's
+/// `longest_max_ttl` is the largest `judge_max_ttl` among all clients. `skew` is the local clock's
 /// distance from the nodes' clocks, and is only given if it is too large to acquire a lock.
 pub(super) fn findings(
     nodes: &[SurveyedNode],
@@ -24,14 +24,14 @@ pub(super) fn findings(
 ) -> Vec<Finding> {
     let mut findings = clocks::findings(nodes, settings, skew);
     findings.extend(clock_rate_findings(nodes, settings));
-    findings.extend(restart_guard_disabled(settings));
-    findings.extend(clock_guard_disabled(settings));
-    findings.extend(slow_round_trips(nodes, settings));
-    findings.extend(slow_writes(nodes, settings));
-    findings.extend(longer_max_ttl(settings, longest_max_ttl));
+    findings.extend(disabled_restart_guard_finding(settings));
+    findings.extend(disabled_clock_guard_finding(settings));
+    findings.extend(slow_round_trip_findings(nodes, settings));
+    findings.extend(slow_write_findings(nodes, settings));
+    findings.extend(longer_max_ttl_finding(settings, longest_max_ttl));
     // During a membership change there are two node lists, so the total count is meaningless.
     if !settings.changes_nodes() {
-        findings.extend(number_of_nodes(nodes));
+        findings.extend(node_count_finding(nodes));
     }
     findings
 }
@@ -63,7 +63,7 @@ fn clock_rate_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Findi
     nodes.iter().filter_map(finding).collect()
 }
 
-fn restart_guard_disabled(settings: &Settings) -> Option<Finding> {
+fn disabled_restart_guard_finding(settings: &Settings) -> Option<Finding> {
     settings.quarantine().is_zero().then(|| {
         note(
             Vec::new(),
@@ -73,7 +73,7 @@ fn restart_guard_disabled(settings: &Settings) -> Option<Finding> {
     })
 }
 
-fn clock_guard_disabled(settings: &Settings) -> Option<Finding> {
+fn disabled_clock_guard_finding(settings: &Settings) -> Option<Finding> {
     let is_off = value_of(settings, "dangerous_no_clock_guard") == "true";
     is_off.then(|| {
         note(
@@ -84,10 +84,10 @@ fn clock_guard_disabled(settings: &Settings) -> Option<Finding> {
     })
 }
 
-fn slow_round_trips(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
+fn slow_round_trip_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
     let measured = nodes
         .iter()
-        .filter(|node| node.votes())
+        .filter(|node| node.is_voting())
         .filter_map(|node| Some((node, node.measured.as_ref()?.p99)));
     let mut measured: Vec<_> = measured.collect();
     measured.sort_by_key(|(_, p99)| *p99);
@@ -100,7 +100,7 @@ fn slow_round_trips(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding>
     };
     let mut findings = Vec::new();
     let mut node_timeout = settings.node_timeout();
-    if let Verdict::Unsafe(proposal) = rules::node_timeout(node_timeout, p99) {
+    if let Verdict::Unsafe(proposal) = rules::judge_node_timeout(node_timeout, p99) {
         let severity = if p99 < node_timeout {
             Severity::Note
         } else {
@@ -121,7 +121,7 @@ fn slow_round_trips(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding>
     let ttl = settings.ttl();
     let shortest = rules::shortest_ttl(node_timeout, p99);
     if p99 * ROUND_TRIPS_IN_TTL > ttl
-        && let Verdict::Unsafe(proposal) = rules::ttl(ttl, shortest)
+        && let Verdict::Unsafe(proposal) = rules::judge_ttl(ttl, shortest)
     {
         findings.push(note(
             vec![slowest.name.clone()],
@@ -136,9 +136,9 @@ fn slow_round_trips(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding>
     findings
 }
 
-/// Returns findings for nodes whose writes take longer than `node_timeout`, so that their grants
+/// Returns findings for nodes whose writes take longer than `judge_node_timeout`, so that their grants
 /// arrive too late.
-fn slow_writes(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
+fn slow_write_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
     let late = [
         (VoteTimeliness::TooLate, "its votes come too late"),
         (
@@ -147,11 +147,11 @@ fn slow_writes(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
         ),
     ];
     late.into_iter()
-        .filter_map(|(pace, effect)| slow_writes_of(nodes, settings, pace, effect))
+        .filter_map(|(pace, effect)| slow_write_finding(nodes, settings, pace, effect))
         .collect()
 }
 
-fn slow_writes_of(
+fn slow_write_finding(
     nodes: &[SurveyedNode],
     settings: &Settings,
     pace: VoteTimeliness,
@@ -176,7 +176,7 @@ fn slow_writes_of(
             short(longest),
             setting(node_timeout)
         ),
-        match rules::node_timeout(node_timeout, longest) {
+        match rules::judge_node_timeout(node_timeout, longest) {
             Verdict::Keep => {
                 "See what keeps its disk busy, because appendfsync always waits for it.".to_owned()
             }
@@ -188,7 +188,7 @@ fn slow_writes_of(
     ))
 }
 
-fn longer_max_ttl(settings: &Settings, longest: Duration) -> Option<Finding> {
+fn longer_max_ttl_finding(settings: &Settings, longest: Duration) -> Option<Finding> {
     let ours = settings.max_ttl();
     (longest > ours).then(|| {
         note(
@@ -205,7 +205,7 @@ fn longer_max_ttl(settings: &Settings, longest: Duration) -> Option<Finding> {
     })
 }
 
-fn number_of_nodes(nodes: &[SurveyedNode]) -> Option<Finding> {
+fn node_count_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
     let is_duplicate =
         |node: &SurveyedNode| matches!(node.failure, Some(NodeFailure::Duplicate { .. }));
     // Users may have listed every member of a Redis Cluster, although the cluster is one node.

@@ -2,7 +2,7 @@ use super::*;
 
 #[test]
 fn the_table_names_only_subcommands_that_exist() {
-    let mut tool = crate::command_line();
+    let mut tool = crate::build_clap_command();
     // Fails if the command line does not hold together.
     tool.build();
     for name in TABLE

@@ -2,7 +2,7 @@ use super::*;
 
 #[test]
 fn each_subcommand_is_in_one_group_in_a_line_that_fits() {
-    let tool = crate::command_line();
+    let tool = crate::build_clap_command();
     let shown = tool.get_subcommands().filter(|one| !one.is_hide_set());
     let shown: Vec<_> = shown.map(Command::get_name).collect();
     let mut named = GROUPS.map(|(_, names)| names).concat();

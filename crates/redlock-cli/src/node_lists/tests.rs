@@ -8,9 +8,9 @@ fn lists_are_told_by_the_names_of_nodes() {
             .find(|(known, _)| *known == id)
             .map(|(_, name)| name)
     };
-    assert_eq!(with_names("2 of 1 2", name), "2 of 2: a, b");
+    assert_eq!(format_list_with_names("2 of 1 2", name), "2 of 2: a, b");
     assert_eq!(
-        with_names("2 of 1 2 > 2 of 2 7 ~", name),
+        format_list_with_names("2 of 1 2 > 2 of 2 7 ~", name),
         "2 of 2: a, b, then 2 of 3: b, one that is none of yours, id 7, one not met"
     );
 }

@@ -4,12 +4,14 @@ use super::*;
 fn the_bar_grows_to_its_end_and_no_further() {
     let seconds = Duration::from_secs;
     assert_eq!(
-        line(seconds(5), seconds(10), "7 locks"),
+        format_bar_line(seconds(5), seconds(10), "7 locks"),
         format!(
             "[{}{}] 5.0 s of 10s, 7 locks",
             "=".repeat(15),
             " ".repeat(15)
         )
     );
-    assert!(line(seconds(20), seconds(10), "").starts_with(&format!("[{}]", "=".repeat(30))));
+    assert!(
+        format_bar_line(seconds(20), seconds(10), "").starts_with(&format!("[{}]", "=".repeat(30)))
+    );
 }

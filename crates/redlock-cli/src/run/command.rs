@@ -22,13 +22,13 @@ use super::exec;
 use super::guardian::GuardianConfig;
 use super::guardian_protocol::{Channel, FromGuardian, ToGuardian};
 use super::platform::{
-    GROUP_OUTSIDE_NAMESPACE, is_peer, process, remove_socket, socket_address, socket_name,
-    this_program,
+    GROUP_OUTSIDE_NAMESPACE, is_trusted_peer, own_executable_command, random_socket_name,
+    read_process, remove_socket, socket_address,
 };
 use super::reaper::{Reaped, Reaper};
 
 /// An environment variable for the command, as (name, value). The name begins with [`PREFIX`].
-pub(super) type Variable = (&'static str, String);
+pub(super) type EnvVariable = (&'static str, String);
 
 /// The prefix of the environment variables that are set for the command. If the command is itself a
 /// client of this library, it interprets an unknown variable with this prefix as a setting.
@@ -37,15 +37,15 @@ const PREFIX: &str = "REDLOCK_";
 const ALIAS_PREFIX: &str = "REDLOCKRUN_";
 
 /// The environment variable that holds the lock's resource name.
-const RESOURCE: &str = "REDLOCK_RESOURCE";
+const RESOURCE_VARIABLE: &str = "REDLOCK_RESOURCE";
 /// The environment variable that holds the fencing token. A store can use the token to reject a
 /// command whose lock another owner has acquired since.
-const FENCING_TOKEN: &str = "REDLOCK_FENCING_TOKEN";
+const FENCING_TOKEN_VARIABLE: &str = "REDLOCK_FENCING_TOKEN";
 
 /// How long the guardian may take to start and connect, even on a busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// Extra time for the guardian after the command should have ended. The guardian is then killed.
-const GUARDIAN_DELAY: Duration = Duration::from_secs(2);
+const GUARDIAN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// The policy for terminating the command and its descendants.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -61,14 +61,14 @@ pub(super) struct TerminationPolicy {
 impl TerminationPolicy {
     /// The longest time that terminating the command and its descendants can take.
     pub(super) fn max_duration(self) -> Duration {
-        self.kill_after + KILL_TIMEOUT + GUARDIAN_DELAY
+        self.kill_after + KILL_TIMEOUT + GUARDIAN_GRACE_PERIOD
     }
 }
 
 /// A handle to the running command and its guardian process.
 #[derive(Debug)]
 pub(super) struct Command {
-    wire: Channel,
+    channel: Channel,
     /// The socket that receives the error number if `exec` of the command fails.
     listener: net::UnixListener,
     socket: String,
@@ -88,7 +88,7 @@ impl Command {
     pub(super) async fn start(
         command: &[OsString],
         guard: &Guard,
-        variables: &[Variable],
+        variables: &[EnvVariable],
         ending: TerminationPolicy,
         reaper: &mut Reaper,
     ) -> Result<Self, Failure> {
@@ -97,26 +97,26 @@ impl Command {
             .first()
             .ok_or(Failure::Usage("no command given after `--`"))?
             .clone();
-        let descendants = Descendants::new(None, Descendants::children());
-        let socket = socket_name()?;
+        let descendants = Descendants::new(None, Descendants::own_children());
+        let socket = random_socket_name()?;
         let listener =
             socket_address(&socket).and_then(|address| net::UnixListener::bind_addr(&address));
         let listener = listener.map_err(failed)?;
         let group = File::open("/dev/tty").ok().map(|_| getpgrp().as_raw());
         let config = GuardianConfig {
             group,
-            lease_until: lease_until(guard),
+            lease_until: lease_deadline_nanos(guard),
             ending,
         };
         // Numbers and flags can always be serialized.
         let config = serde_json::to_string(&config).unwrap_or_default();
-        let mut guardian = this_program().map_err(failed)?;
+        let mut guardian = own_executable_command().map_err(failed)?;
         guardian.args(["run-guardian", "--socket", &socket]);
         guardian.args(["--charge", &config, "--"]);
         guardian.args(command);
         let about_lock = [
-            (RESOURCE, guard.resource().to_owned()),
-            (FENCING_TOKEN, guard.fencing_token().to_string()),
+            (RESOURCE_VARIABLE, guard.resource().to_owned()),
+            (FENCING_TOKEN_VARIABLE, guard.fencing_token().to_string()),
         ];
         for (name, value) in about_lock.iter().chain(variables) {
             guardian
@@ -138,11 +138,13 @@ impl Command {
             guardian.process_group(0);
         }
         let guardian = Pid::from_child(&guardian.spawn().map_err(failed)?);
-        let stream = accept(&listener, guardian, reaper).await.map_err(failed)?;
+        let stream = accept_guardian(&listener, guardian, reaper)
+            .await
+            .map_err(failed)?;
         let pid = None;
         let reaped = None;
         Ok(Self {
-            wire: Channel::new(stream),
+            channel: Channel::new(stream),
             listener,
             socket,
             program,
@@ -155,8 +157,8 @@ impl Command {
     }
 
     /// Receives the guardian's next message, or `None` if the guardian was killed. Cancel safe.
-    pub(super) async fn next(&mut self) -> Option<FromGuardian> {
-        let message = self.wire.next().await;
+    pub(super) async fn next_guardian_message(&mut self) -> Option<FromGuardian> {
+        let message = self.channel.receive().await;
         if let Some(FromGuardian::Started(pid)) = message {
             self.pid = Pid::from_raw(pid);
         }
@@ -164,7 +166,7 @@ impl Command {
     }
 
     /// Returns the failure if the process ended because the command could not be executed.
-    pub(super) fn failure(&self) -> Option<Failure> {
+    pub(super) fn exec_failure(&self) -> Option<Failure> {
         let source = exec::receive_exec_error(&self.listener)?;
         Some(Failure::Command {
             program: self.program.clone(),
@@ -176,24 +178,28 @@ impl Command {
     pub(super) async fn forward_signal(&mut self, signal: Signal) {
         // Some commands, such as `timeout`, create their own process group, which terminal signals
         // do not reach.
-        let command = self.pid.and_then(|pid| process(pid.as_raw_nonzero().get()));
+        let command = self
+            .pid
+            .and_then(|pid| read_process(pid.as_raw_nonzero().get()));
         let is_reached = command.is_none_or(|command| command.group == getpgrp().as_raw());
-        match origin(signal) {
-            Origin::Terminal if is_reached => {}
-            Origin::Terminal | Origin::Process => {
-                self.wire.send(&ToGuardian::Signal(signal.as_raw())).await;
+        match guess_signal_origin(signal) {
+            SignalOrigin::Terminal if is_reached => {}
+            SignalOrigin::Terminal | SignalOrigin::Process => {
+                self.channel
+                    .send(&ToGuardian::Signal(signal.as_raw()))
+                    .await;
             }
         }
     }
 
     pub(super) async fn terminate(&mut self) {
-        self.wire.send(&ToGuardian::End).await;
+        self.channel.send(&ToGuardian::End).await;
     }
 
     pub(super) async fn send_deadline(&mut self, guard: &Guard) {
         if guard.is_valid() {
-            self.wire
-                .send(&ToGuardian::LeaseUntil(lease_until(guard)))
+            self.channel
+                .send(&ToGuardian::LeaseUntil(lease_deadline_nanos(guard)))
                 .await;
         }
     }
@@ -204,7 +210,7 @@ impl Command {
     }
 
     /// Reaps the children that have ended.
-    pub(super) fn reap(&mut self) {
+    pub(super) fn reap_children(&mut self) {
         while let Reaped::Ended(pid, status) = Reaper::try_reap() {
             if Some(pid) == self.pid {
                 self.reaped = Some(status);
@@ -215,7 +221,7 @@ impl Command {
     /// Terminates the descendants that a killed guardian has left behind. The kernel has already
     /// killed the command itself. Returns the command's status and the processes that could not be
     /// killed.
-    pub(super) async fn end_without_guardian(
+    pub(super) async fn terminate_without_guardian(
         &mut self,
         reaper: &mut Reaper,
     ) -> (ExitStatus, Vec<String>) {
@@ -229,11 +235,11 @@ impl Command {
         };
         // Once the guardian has exited, the command is reparented to us, and we can reap its
         // status.
-        let _ = timeout(GUARDIAN_DELAY, async {
-            self.reap();
+        let _ = timeout(GUARDIAN_GRACE_PERIOD, async {
+            self.reap_children();
             while self.reaped.is_none() {
-                reaper.until_changed().await;
-                self.reap();
+                reaper.wait_for_child_exit().await;
+                self.reap_children();
             }
         })
         .await;
@@ -251,7 +257,7 @@ impl Drop for Command {
 }
 
 /// Accepts the guardian's connection. Fails if the guardian exits without connecting, or times out.
-async fn accept(
+async fn accept_guardian(
     listener: &net::UnixListener,
     guardian: Pid,
     reaper: &mut Reaper,
@@ -263,11 +269,11 @@ async fn accept(
             tokio::select! {
                 accepted = accepts.accept() => {
                     let (stream, _) = accepted?;
-                    if is_peer(&stream, Some(guardian)) {
+                    if is_trusted_peer(&stream, Some(guardian)) {
                         return Ok(stream);
                     }
                 }
-                () = reaper.until_changed() => {
+                () = reaper.wait_for_child_exit() => {
                     while let Reaped::Ended(pid, status) = Reaper::try_reap() {
                         if pid == guardian {
                             let status = ExitStatus::from_raw(status);
@@ -289,7 +295,7 @@ async fn accept(
 /// from the connection.
 fn accept_pending(listener: &net::UnixListener, guardian: Pid) -> io::Result<Option<UnixStream>> {
     while let Ok((stream, _)) = listener.accept() {
-        if is_peer(&stream, Some(guardian)) {
+        if is_trusted_peer(&stream, Some(guardian)) {
             stream.set_nonblocking(true)?;
             return Ok(Some(UnixStream::from_std(stream)?));
         }
@@ -297,12 +303,12 @@ fn accept_pending(listener: &net::UnixListener, guardian: Pid) -> io::Result<Opt
     Ok(None)
 }
 
-fn lease_until(guard: &Guard) -> u64 {
+fn lease_deadline_nanos(guard: &Guard) -> u64 {
     clock::now().saturating_add(clock::nanos(guard.remaining()))
 }
 
 /// The origin of a signal.
-enum Origin {
+enum SignalOrigin {
     /// The keyboard. The terminal sends the signal to the whole foreground process group.
     Terminal,
     /// Another process, which has signalled only this one.
@@ -312,17 +318,17 @@ enum Origin {
 /// Guesses where a signal came from. The terminal sends keyboard signals to its whole foreground
 /// process group. A signal does not carry its origin, so SIGINT and SIGQUIT count as keyboard
 /// signals whenever this process is in the foreground.
-fn origin(signal: Signal) -> Origin {
+fn guess_signal_origin(signal: Signal) -> SignalOrigin {
     if signal != Signal::INT && signal != Signal::QUIT {
-        return Origin::Process;
+        return SignalOrigin::Process;
     }
     // Opening fails without a controlling terminal.
     let foreground = File::open("/dev/tty")
         .ok()
         .and_then(|terminal| tcgetpgrp(&terminal).ok());
     if foreground == Some(getpgrp()) {
-        Origin::Terminal
+        SignalOrigin::Terminal
     } else {
-        Origin::Process
+        SignalOrigin::Process
     }
 }

@@ -11,8 +11,8 @@ use redlock_quorum::{
 use tokio::time::{sleep, timeout};
 
 use super::options::Client;
-use crate::node_lists::{OtherListClients, display_list};
-use crate::node_report::are_quorum;
+use crate::node_lists::{OtherListClients, format_node_list};
+use crate::node_report::form_quorum;
 
 /// How often to check whether every node has reported the other clients' node lists.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -27,13 +27,13 @@ pub(super) enum ConflictPolicy {
     Allowed,
 }
 
-/// Checks for conflicting node lists. First waits for at most `node_timeout` until every node has
+/// Checks for conflicting node lists. First waits for at most `judge_node_timeout` until every node has
 /// reported what other clients use. Nodes that are down are not waited for.
 ///
 /// # Errors
 ///
 /// [`Failure::OtherLists`] if other clients use a conflicting node list, and that is not allowed.
-pub(super) async fn check(client: &Client) -> Result<(), Failure> {
+pub(super) async fn check_no_conflict(client: &Client) -> Result<(), Failure> {
     let Client {
         redlock, settings, ..
     } = client;
@@ -55,7 +55,7 @@ pub(super) async fn check(client: &Client) -> Result<(), Failure> {
         return Ok(());
     }
     match client.other_lists {
-        ConflictPolicy::Refused => Err(refusal(redlock, different).await),
+        ConflictPolicy::Refused => Err(conflict_failure(redlock, different).await),
         ConflictPolicy::Allowed => {
             client.report.notice(format_args!(
                 "warning: other clients use {} together with other nodes or another quorum, so their locks and ours may not \
@@ -77,7 +77,7 @@ pub(super) fn check_not_subset(redlock: &Redlock) -> Result<(), Failure> {
     let mut lists = nodes.iter().flat_map(NodeStatus::lists);
     match lists.find(|list| list.keeps_ours_out) {
         Some(whole) => Err(Failure::NodesLeftOut {
-            list: display_list(&whole.list, &nodes),
+            list: format_node_list(&whole.list, &nodes),
         }),
         None => Ok(()),
     }
@@ -111,13 +111,16 @@ impl ConflictingList {
 
 /// Returns the other clients' node lists that currently allow two holders of one lock, or that deny
 /// our list its votes.
-pub(crate) fn in_use(nodes: &[NodeStatus], settings: &Settings) -> Vec<ConflictingList> {
+pub(crate) fn active_conflicting_lists(
+    nodes: &[NodeStatus],
+    settings: &Settings,
+) -> Vec<ConflictingList> {
     let mut found: Vec<ConflictingList> = Vec::new();
     for node in nodes {
         let lists = node.lists().iter();
         for list in lists.filter(|list| list.progress.is_none()) {
             let is_missed =
-                list.misses_ours && !is_harmless(&list.list, nodes, settings, has_lost_state);
+                list.misses_ours && !is_list_harmless(&list.list, nodes, settings, has_lost_state);
             if !is_missed && !list.keeps_ours_out {
                 continue;
             }
@@ -127,7 +130,7 @@ pub(crate) fn in_use(nodes: &[NodeStatus], settings: &Settings) -> Vec<Conflicti
                 None => found.push(ConflictingList {
                     list: list.list.clone(),
                     nodes: vec![name],
-                    was_first: began_first(list, node),
+                    was_first: is_older_than_our_list(list, node),
                     keeps_ours_out: list.keeps_ours_out,
                 }),
             }
@@ -137,7 +140,7 @@ pub(crate) fn in_use(nodes: &[NodeStatus], settings: &Settings) -> Vec<Conflicti
 }
 
 /// Whether `node` has had `list` in its record for longer than our list.
-fn began_first(list: &ListInUse, node: &NodeStatus) -> bool {
+fn is_older_than_our_list(list: &ListInUse, node: &NodeStatus) -> bool {
     let ours = node.lists().iter().find(|known| known.is_ours);
     ours.is_none_or(|ours| ours.begun < list.begun)
 }
@@ -152,15 +155,15 @@ pub(super) async fn wait_for_conflict(client: &Client) -> Failure {
         }
         let nodes = client.redlock.nodes();
         let different = conflicting_nodes(&nodes, &client.settings);
-        let is_possible = are_quorum(&nodes, &client.settings, |node| !is_in_dispute(node));
+        let is_possible = form_quorum(&nodes, &client.settings, |node| !is_in_dispute(node));
         let is_refused = client.other_lists == ConflictPolicy::Refused;
         if is_refused && !is_possible && !different.is_empty() {
-            return refusal(&client.redlock, different).await;
+            return conflict_failure(&client.redlock, different).await;
         }
     }
 }
 
-async fn refusal(redlock: &Redlock, nodes: Vec<String>) -> Failure {
+async fn conflict_failure(redlock: &Redlock, nodes: Vec<String>) -> Failure {
     let clients = OtherListClients::from_client_lists(&redlock.clients().await).describe();
     Failure::OtherLists { nodes, clients }
 }
@@ -169,7 +172,9 @@ async fn refusal(redlock: &Redlock, nodes: Vec<String>) -> Failure {
 /// this client did, with a different node list or quorum, so their locks may not exclude ours.
 pub(crate) fn conflicting_nodes(nodes: &[NodeStatus], settings: &Settings) -> Vec<String> {
     let differ = |node: &&NodeStatus| match node.other_clients() {
-        OtherClients::Different(theirs) => !is_harmless(theirs, nodes, settings, is_in_quarantine),
+        OtherClients::Different(theirs) => {
+            !is_list_harmless(theirs, nodes, settings, is_in_quarantine)
+        }
         OtherClients::Unknown | OtherClients::Same | _ => false,
     };
     nodes
@@ -185,7 +190,7 @@ pub(crate) fn conflicting_nodes(nodes: &[NodeStatus], settings: &Settings) -> Ve
 /// A node that was wiped or replaced gets a new id, so our own earlier node list looks like a
 /// foreign one. The node's vote does not count during its quarantine, so each of our quorums still
 /// shares a node with each of theirs.
-fn is_harmless(
+fn is_list_harmless(
     theirs: &str,
     nodes: &[NodeStatus],
     settings: &Settings,

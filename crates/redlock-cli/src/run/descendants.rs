@@ -8,7 +8,7 @@ use rustix::process::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::platform::{Process, processes};
+use super::platform::{Process, list_processes};
 
 /// The polling interval while processes are being terminated.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -32,9 +32,9 @@ impl Descendants {
 
     /// Returns the current children of this process. It inherits children when a script replaces
     /// itself with `exec redlock run`.
-    pub(super) fn children() -> HashSet<Pid> {
+    pub(super) fn own_children() -> HashSet<Pid> {
         let us = getpid().as_raw_nonzero().get();
-        processes()
+        list_processes()
             .into_iter()
             .filter(|process| process.parent == us)
             .map(|process| process.pid)
@@ -42,8 +42,8 @@ impl Descendants {
     }
 
     /// Returns the descendants that are running, which excludes zombies.
-    fn members(&self) -> Vec<Process> {
-        let all = processes();
+    fn running_processes(&self) -> Vec<Process> {
+        let all = list_processes();
         let mut found: HashSet<i32> = HashSet::from([getpid().as_raw_nonzero().get()]);
         loop {
             let before = found.len();
@@ -68,17 +68,17 @@ impl Descendants {
     }
 
     /// Returns the running descendants, each formatted as `name (pid)`.
-    pub(super) fn names(&self) -> Vec<String> {
+    pub(super) fn running_names(&self) -> Vec<String> {
         let name =
             |process: &Process| format!("{} ({})", process.name, process.pid.as_raw_nonzero());
-        self.members().iter().map(name).collect()
+        self.running_processes().iter().map(name).collect()
     }
 
     /// Sends a signal to all descendants. The process group is signalled in one system call, so
     /// that none of its members can escape by forking. Processes of another user cannot be
     /// signalled, and are skipped.
-    pub(super) fn signal(&self, signal: Signal) {
-        let members = self.members();
+    pub(super) fn signal_all(&self, signal: Signal) {
+        let members = self.running_processes();
         let in_group = |process: &Process| {
             self.group.map(|group| group.as_raw_nonzero().get()) == Some(process.group)
         };
@@ -96,16 +96,16 @@ impl Descendants {
     /// Sends SIGTERM to all descendants, and SIGCONT so that stopped ones handle it. Call this only
     /// once, so that processes started for cleanup are spared.
     pub(super) fn terminate(&self) {
-        self.signal(Signal::TERM);
-        self.signal(Signal::CONT);
+        self.signal_all(Signal::TERM);
+        self.signal_all(Signal::CONT);
     }
 
-    pub(super) fn is_gone(&self) -> bool {
+    pub(super) fn have_all_exited(&self) -> bool {
         let is_group_gone = || {
             self.group
                 .is_none_or(|group| test_kill_process_group(group).is_err())
         };
-        self.members().is_empty() && (cfg!(target_os = "linux") || is_group_gone())
+        self.running_processes().is_empty() && (cfg!(target_os = "linux") || is_group_gone())
     }
 
     /// Sends SIGTERM, and SIGKILL after `kill_after`, and waits until no descendant is left.
@@ -114,15 +114,15 @@ impl Descendants {
         self.terminate();
         let kill_at = now() + kill_after;
         loop {
-            if self.is_gone() {
+            if self.have_all_exited() {
                 return Vec::new();
             }
             let now = now();
             if now >= kill_at + KILL_TIMEOUT {
-                return self.names();
+                return self.running_names();
             }
             if now >= kill_at {
-                self.signal(Signal::KILL);
+                self.signal_all(Signal::KILL);
             }
             sleep(POLL_INTERVAL).await;
         }

@@ -11,11 +11,11 @@ use redlock_console::{Exit, Failure, Report};
 use rustix::process::Signal;
 
 use super::job::{Job, MinimumHold};
-use super::locks::Kind;
-use super::nested::{EnclosingLocks, HELD};
-use super::options::{Client, CommonArgs, Events};
+use super::locks::LockKind;
+use super::nested::{EnclosingLocks, HELD_LOCKS_VARIABLE};
+use super::options::{Client, CommonArgs, ProcessEvents};
 use super::{conflicting_lists, help, outage};
-use crate::holders::OTHER_DATA;
+use crate::holders::OTHER_DATA_ADVICE;
 
 /// The options of `redlock elect`. Has no `Debug`, because URLs hold passwords.
 #[derive(clap::Args)]
@@ -44,14 +44,17 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         name,
         command,
     } = args;
-    let work = async |client: &Client, events: &mut Events| {
+    let work = async |client: &Client, events: &mut ProcessEvents| {
         let mut election = client.redlock.election(&name)?;
         if let Some(value) = value {
             election = election.value(value);
         }
-        let held = EnclosingLocks::of(client, Kind::Exclusive);
-        held.check(std::slice::from_ref(&name), Exit::CONTENDED)?;
-        let variables = [(HELD, held.env_value_with(std::slice::from_ref(&name)))];
+        let held = EnclosingLocks::of(client, LockKind::Exclusive);
+        held.check_not_held_by_ancestor(std::slice::from_ref(&name), Exit::CONTENDED)?;
+        let variables = [(
+            HELD_LOCKS_VARIABLE,
+            held.env_value_with(std::slice::from_ref(&name)),
+        )];
         let has_terminal = File::open("/dev/tty").is_ok();
         loop {
             let elected = async {
@@ -59,9 +62,9 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
                     leadership = election.campaign() => leadership?,
                     // Runs concurrently with the campaign, which a node that drops packets would
                     // otherwise delay.
-                    never = report_other_data(client, &name) => match never {},
+                    never = report_blocking_application_data(client, &name) => match never {},
                 };
-                conflicting_lists::check(client).await?;
+                conflicting_lists::check_no_conflict(client).await?;
                 Ok::<_, Failure>(leadership)
             };
             let leadership = tokio::select! {
@@ -92,11 +95,11 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
 }
 
 /// Reports once if application data under the lock's key blocks all candidates. Never returns.
-async fn report_other_data(client: &Client, name: &str) -> Infallible {
+async fn report_blocking_application_data(client: &Client, name: &str) -> Infallible {
     let inspection = client.redlock.inspect(name).await;
     if inspection.is_ok_and(|inspection| inspection.is_other_data()) {
         client.report.notice(format_args!(
-            "{name:?} is no lock: {OTHER_DATA}\nWaiting until the key is gone"
+            "{name:?} is no lock: {OTHER_DATA_ADVICE}\nWaiting until the key is gone"
         ));
     }
     pending().await
@@ -110,7 +113,7 @@ async fn report_other_data(client: &Client, name: &str) -> Infallible {
 ///
 /// `has_terminal` must be sampled at startup, because the terminal is already gone when SIGHUP
 /// arrives.
-async fn next_terminating_signal(events: &mut Events, has_terminal: bool) -> Signal {
+async fn next_terminating_signal(events: &mut ProcessEvents, has_terminal: bool) -> Signal {
     loop {
         let signal = events.next_terminating_signal().await;
         let is_for_the_command = match signal {

@@ -11,11 +11,11 @@ use std::time::Duration;
 use redlock_console::{Exit, Failure};
 use rustix::process::{Pid, getppid};
 
-use super::platform::{die_with_parent, is_peer, socket_address};
+use super::platform::{die_with_parent, is_trusted_peer, socket_address};
 
 /// Timeout for reading the error number. The read should not block, because the number is written
 /// right after connecting.
-const READ_LIMIT: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The variables in which systemd names the process that receives its sockets and the process that
 /// must send watchdog pings.
@@ -78,11 +78,11 @@ fn send_exec_error(socket: &str, error: &io::Error) -> io::Result<()> {
 /// reason.
 pub(super) fn receive_exec_error(listener: &UnixListener) -> Option<io::Error> {
     while let Ok((mut stream, _)) = listener.accept() {
-        if !is_peer(&stream, None) {
+        if !is_trusted_peer(&stream, None) {
             continue;
         }
         let _ = stream.set_nonblocking(false);
-        let _ = stream.set_read_timeout(Some(READ_LIMIT));
+        let _ = stream.set_read_timeout(Some(READ_TIMEOUT));
         let mut number = String::new();
         let _ = stream.read_to_string(&mut number);
         if let Ok(number) = number.parse::<i32>() {

@@ -23,7 +23,8 @@ use super::command::TerminationPolicy;
 use super::descendants::{Descendants, KILL_TIMEOUT, POLL_INTERVAL, now};
 use super::guardian_protocol::{Channel, FromGuardian, ToGuardian};
 use super::platform::{
-    GROUP_OUTSIDE_NAMESPACE, adopt_orphans, children_of_shell, socket_address, this_program,
+    GROUP_OUTSIDE_NAMESPACE, adopt_orphans, children_of_shell, own_executable_command,
+    socket_address,
 };
 use super::reaper::{Reaped, Reaper};
 
@@ -67,7 +68,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     let _handlers = Signals::listen(ALL)?;
     adopt_orphans();
     let mut wire = Channel::new(connect(&args.socket).map_err(failed)?);
-    let command = match start(&args) {
+    let command = match spawn_command(&args) {
         Ok(command) => command,
         Err(error) => {
             wire.send(&FromGuardian::NotStarted(
@@ -79,7 +80,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     };
     // Close our copies of the standard streams, so that readers of the command's pipes see EOF when
     // the command exits.
-    let _ = close_streams();
+    let _ = close_standard_streams();
     wire.send(&FromGuardian::Started(command.as_raw_nonzero().get()))
         .await;
     let descendants = Descendants::new(
@@ -87,11 +88,11 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
         HashSet::new(),
     );
     let guardian = Guardian {
-        charge: args.charge,
+        config: args.charge,
         wire,
         descendants,
         command: Some(command),
-        state: State::Runs,
+        state: State::Running,
         kill_at: None,
         parent: Parent::Lives,
     };
@@ -105,8 +106,8 @@ fn connect(socket: &str) -> io::Result<UnixStream> {
     UnixStream::from_std(stream)
 }
 
-fn start(args: &Args) -> io::Result<Pid> {
-    let mut command = this_program()?;
+fn spawn_command(args: &Args) -> io::Result<Pid> {
+    let mut command = own_executable_command()?;
     command
         .args(["run-exec", "--socket", &args.socket, "--parent"])
         .arg(getpid().as_raw_nonzero().to_string());
@@ -118,7 +119,7 @@ fn start(args: &Args) -> io::Result<Pid> {
     Ok(Pid::from_child(&command.spawn()?))
 }
 
-fn close_streams() -> io::Result<()> {
+fn close_standard_streams() -> io::Result<()> {
     let null = File::options().read(true).write(true).open("/dev/null")?;
     dup2_stdin(&null)?;
     dup2_stdout(&null)?;
@@ -127,7 +128,7 @@ fn close_streams() -> io::Result<()> {
 }
 
 struct Guardian {
-    charge: GuardianConfig,
+    config: GuardianConfig,
     wire: Channel,
     descendants: Descendants,
     /// The command's pid. `None` once the command has been reaped, because the pid may then be
@@ -142,11 +143,11 @@ struct Guardian {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    Runs,
+    Running,
     /// The command has exited by itself. Its descendants have until this instant to exit too.
-    Lingers(Instant),
+    Lingering(Instant),
     /// The command and its descendants have been sent SIGTERM.
-    Ending,
+    Terminating,
 }
 
 /// Whether the `redlock run` process is still alive.
@@ -169,15 +170,15 @@ impl Guardian {
             if let LoopControl::Exit = self.reap_children().await {
                 return;
             }
-            self.read_pending_orders().await;
+            self.read_pending_messages().await;
             if let LoopControl::Exit = self.handle_timers(now()).await {
                 return;
             }
             let pause = self.time_to_next_event(now());
             let Self { wire, parent, .. } = &mut self;
             tokio::select! {
-                () = reaper.until_changed() => {}
-                message = wire.next(), if *parent == Parent::Lives => self.handle_order(message),
+                () = reaper.wait_for_child_exit() => {}
+                message = wire.receive(), if *parent == Parent::Lives => self.handle_message(message),
                 () = sleep(pause) => {}
             }
         }
@@ -185,13 +186,13 @@ impl Guardian {
 
     /// If the lease appears to have expired, reads the messages that arrived while this process was
     /// paused. They may contain a later deadline.
-    async fn read_pending_orders(&mut self) {
+    async fn read_pending_messages(&mut self) {
         while self.parent == Parent::Lives
-            && self.state != State::Ending
-            && clock::now() >= self.charge.lease_until
-            && let Ok(message) = timeout(POLL_INTERVAL, self.wire.next()).await
+            && self.state != State::Terminating
+            && clock::now() >= self.config.lease_until
+            && let Ok(message) = timeout(POLL_INTERVAL, self.wire.receive()).await
         {
-            self.handle_order(message);
+            self.handle_message(message);
         }
     }
 
@@ -201,18 +202,18 @@ impl Guardian {
                 Reaped::Ended(pid, status) if Some(pid) == self.command => {
                     self.command = None;
                     self.wire.send(&FromGuardian::Ended(status)).await;
-                    if self.state == State::Runs {
-                        if self.charge.ending.leave_running {
+                    if self.state == State::Running {
+                        if self.config.ending.leave_running {
                             return LoopControl::Exit;
                         }
-                        self.state = State::Lingers(now() + LINGER);
+                        self.state = State::Lingering(now() + LINGER);
                     }
                 }
                 Reaped::Ended(..) => {}
-                Reaped::NoneNow => return LoopControl::Continue,
+                Reaped::NoneExited => return LoopControl::Continue,
                 // Only on Linux are orphaned descendants reparented to us.
                 Reaped::Childless
-                    if cfg!(not(target_os = "linux")) && !self.descendants.is_gone() =>
+                    if cfg!(not(target_os = "linux")) && !self.descendants.have_all_exited() =>
                 {
                     return LoopControl::Continue;
                 }
@@ -229,33 +230,33 @@ impl Guardian {
         if let Some(kill_at) = self.kill_at.filter(|kill_at| now >= *kill_at) {
             if now >= kill_at + KILL_TIMEOUT {
                 self.wire
-                    .send(&FromGuardian::Stuck(self.descendants.names()))
+                    .send(&FromGuardian::Stuck(self.descendants.running_names()))
                     .await;
                 return LoopControl::Exit;
             }
-            self.descendants.signal(Signal::KILL);
+            self.descendants.signal_all(Signal::KILL);
             return LoopControl::Continue;
         }
         match self.state {
-            State::Runs | State::Lingers(_) if clock::now() >= self.charge.lease_until => {
-                self.terminate(now, self.charge.ending.kill_after);
+            State::Running | State::Lingering(_) if clock::now() >= self.config.lease_until => {
+                self.terminate(now, self.config.ending.kill_after);
             }
-            State::Lingers(until) if now >= until => {
+            State::Lingering(until) if now >= until => {
                 self.wire
-                    .send(&FromGuardian::Left(self.descendants.names()))
+                    .send(&FromGuardian::Left(self.descendants.running_names()))
                     .await;
-                self.terminate(now, self.charge.ending.kill_after);
+                self.terminate(now, self.config.ending.kill_after);
             }
-            State::Runs | State::Lingers(_) | State::Ending => {}
+            State::Running | State::Lingering(_) | State::Terminating => {}
         }
         LoopControl::Continue
     }
 
-    fn handle_order(&mut self, message: Option<ToGuardian>) {
+    fn handle_message(&mut self, message: Option<ToGuardian>) {
         let now = now();
         match message {
-            Some(ToGuardian::LeaseUntil(until)) => self.charge.lease_until = until,
-            Some(ToGuardian::End) => self.terminate(now, self.charge.ending.kill_after),
+            Some(ToGuardian::LeaseUntil(until)) => self.config.lease_until = until,
+            Some(ToGuardian::End) => self.terminate(now, self.config.ending.kill_after),
             Some(ToGuardian::Signal(number)) => {
                 if let Some(signal) = Signal::from_named_raw(number) {
                     self.forward_signal(signal, now);
@@ -265,8 +266,8 @@ impl Guardian {
                 self.parent = Parent::Died;
                 // The lease will not be renewed any more, so kill the command by its deadline.
                 let left =
-                    Duration::from_nanos(self.charge.lease_until.saturating_sub(clock::now()));
-                self.terminate(now, self.charge.ending.kill_after.min(left));
+                    Duration::from_nanos(self.config.lease_until.saturating_sub(clock::now()));
+                self.terminate(now, self.config.ending.kill_after.min(left));
             }
         }
     }
@@ -289,20 +290,20 @@ impl Guardian {
                 let _ = kill_process(process, signal);
             }
         }
-        if signal == Signal::TERM && self.charge.ending.limit_passed_on {
-            self.kill_by(now + self.charge.ending.kill_after);
+        if signal == Signal::TERM && self.config.ending.limit_passed_on {
+            self.schedule_kill_by(now + self.config.ending.kill_after);
         }
     }
 
     fn terminate(&mut self, now: Instant, kill_after: Duration) {
-        self.kill_by(now + kill_after);
-        if self.state != State::Ending {
+        self.schedule_kill_by(now + kill_after);
+        if self.state != State::Terminating {
             self.descendants.terminate();
-            self.state = State::Ending;
+            self.state = State::Terminating;
         }
     }
 
-    fn kill_by(&mut self, at: Instant) {
+    fn schedule_kill_by(&mut self, at: Instant) {
         let earlier = self.kill_at.unwrap_or(at);
         self.kill_at = Some(at.min(earlier));
     }
@@ -310,13 +311,13 @@ impl Guardian {
     /// Returns how long to sleep until the next timed event.
     fn time_to_next_event(&self, now: Instant) -> Duration {
         let until = |at: Instant| at.saturating_duration_since(now);
-        let lease = Duration::from_nanos(self.charge.lease_until.saturating_sub(clock::now()))
+        let lease = Duration::from_nanos(self.config.lease_until.saturating_sub(clock::now()))
             .min(LEASE_CHECK_INTERVAL);
         let next = match self.state {
             // Poll, because outside Linux we are not notified when an orphan exits.
-            State::Ending => POLL_INTERVAL,
-            State::Lingers(at) => until(at).min(lease),
-            State::Runs => lease,
+            State::Terminating => POLL_INTERVAL,
+            State::Lingering(at) => until(at).min(lease),
+            State::Running => lease,
         };
         let kill = self.kill_at.map(|at| until(at).max(POLL_INTERVAL));
         kill.map_or(next, |kill| kill.min(next))

@@ -63,7 +63,7 @@ impl Channel {
     }
 
     /// Receives the next message, or `None` if the peer has died. Cancel safe.
-    pub(super) async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {
+    pub(super) async fn receive<T: DeserializeOwned>(&mut self) -> Option<T> {
         let line = self.lines.next_line().await;
         let message = line.and_then(|line| line.ok_or_else(|| io::ErrorKind::UnexpectedEof.into()));
         message

@@ -14,12 +14,12 @@ use redlock_quorum::{ExtendError, Guard, Loss, Released};
 use rustix::process::Signal;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::command::{Command, Variable};
+use super::command::{Command, EnvVariable};
 use super::descendants::now;
 use super::guardian_protocol::FromGuardian;
-use super::options::{Client, Events};
+use super::options::{Client, ProcessEvents};
 use super::platform::adopt_orphans;
-use super::terminal::Terminal;
+use super::terminal::SavedTerminalModes;
 
 /// How many times per TTL the lease deadline is sent to the guardian. For comparison, the lease is
 /// renewed after a third of the TTL.
@@ -59,13 +59,13 @@ impl Job<'_> {
     pub(super) async fn run(
         self,
         command: &[OsString],
-        variables: &[Variable],
-        events: &mut Events,
+        variables: &[EnvVariable],
+        events: &mut ProcessEvents,
     ) -> Result<Exit, Failure> {
         // If the guardian is killed, the command's descendants become our children.
         adopt_orphans();
         let ending = self.client.ending;
-        let terminal = Terminal::save();
+        let terminal = SavedTerminalModes::save();
         let reaper = &mut events.reaper;
         let mut command = Command::start(command, &self.guard, variables, ending, reaper).await?;
         let CommandOutcome {
@@ -73,7 +73,7 @@ impl Job<'_> {
             loss,
             was_signalled,
         } = self.wait_for_exit(&mut command, events).await?;
-        if let Some(failure) = command.failure() {
+        if let Some(failure) = command.exec_failure() {
             return Err(failure);
         }
         if let Some(terminal) = terminal
@@ -84,7 +84,7 @@ impl Job<'_> {
         // After a suspend, the command's exit and the lease's expiry may be noticed at the same
         // time.
         if loss.is_some() || !self.guard.is_valid() {
-            return Err(self.lost(status, loss.as_ref()));
+            return Err(self.lock_lost_failure(status, loss.as_ref()));
         }
         // Report a possible OOM kill, which the kernel only writes to its own log.
         if Exit::of_command(status) == Exit::by_signal(Signal::KILL) && !was_signalled {
@@ -97,18 +97,18 @@ impl Job<'_> {
             after_failure,
         } = self.minimum_hold;
         if at_least.is_zero() || !(status.success() || after_failure) {
-            return self.release(status).await;
+            return self.release_lock(status).await;
         }
-        self.leave(status).await
+        self.leave_lock_to_expire(status).await
     }
 
     /// Waits until the command and its descendants have exited, or have proved impossible to kill.
     async fn wait_for_exit(
         &self,
         command: &mut Command,
-        events: &mut Events,
+        events: &mut ProcessEvents,
     ) -> Result<CommandOutcome, Failure> {
-        let Events {
+        let ProcessEvents {
             signals,
             reaper,
             is_ending,
@@ -126,7 +126,7 @@ impl Job<'_> {
         loop {
             tokio::select! {
                 biased;
-                message = command.next() => match message {
+                message = command.next_guardian_message() => match message {
                     Some(FromGuardian::Started(_)) => {}
                     Some(FromGuardian::NotStarted(number)) => {
                         let source = io::Error::from_raw_os_error(number);
@@ -146,7 +146,7 @@ impl Job<'_> {
                         break;
                     }
                     None => {
-                        let (status, stuck) = command.end_without_guardian(reaper).await;
+                        let (status, stuck) = command.terminate_without_guardian(reaper).await;
                         ended = ended.or(Some(status));
                         *is_ending |= !stuck.is_empty();
                         self.report_unkillable(&stuck);
@@ -164,7 +164,7 @@ impl Job<'_> {
                     command.forward_signal(signal).await;
                 }
                 _ = tick.tick() => command.send_deadline(&self.guard).await,
-                () = reaper.until_changed() => command.reap(),
+                () = reaper.wait_for_child_exit() => command.reap_children(),
                 () = patience.as_mut() => {
                     command.kill_guardian();
                     patience.as_mut().reset(now() + FOR_EVER);
@@ -198,7 +198,7 @@ impl Job<'_> {
         }
     }
 
-    fn lost(&self, command: ExitStatus, loss: Option<&Loss>) -> Failure {
+    fn lock_lost_failure(&self, command: ExitStatus, loss: Option<&Loss>) -> Failure {
         let key = self.guard.resource().to_owned();
         Failure::LockLost {
             key,
@@ -209,7 +209,7 @@ impl Job<'_> {
 
     /// Stops renewing the lock, and leaves its keys on the nodes until `--hold-at-least` has
     /// elapsed.
-    async fn leave(self, status: ExitStatus) -> Result<Exit, Failure> {
+    async fn leave_lock_to_expire(self, status: ExitStatus) -> Result<Exit, Failure> {
         let Self {
             guard,
             minimum_hold: MinimumHold { at_least, .. },
@@ -236,7 +236,7 @@ impl Job<'_> {
         Ok(exit)
     }
 
-    async fn release(self, status: ExitStatus) -> Result<Exit, Failure> {
+    async fn release_lock(self, status: ExitStatus) -> Result<Exit, Failure> {
         let was_held = self.guard.is_valid();
         let Self { guard, client, .. } = self;
         let key = guard.resource().to_owned();

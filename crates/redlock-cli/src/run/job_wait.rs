@@ -11,22 +11,22 @@ use redlock_quorum::{LockError, Redlock};
 use tokio::time::Instant;
 
 use super::descendants::now;
-use super::locks::{AcquiredLock, Locks};
+use super::locks::{AcquiredLock, LockHandle};
 use super::skipped::SAME_RUN_DIVISOR;
 
 /// The wait ends at least this long before `--hold-at-least` has elapsed. Another host may have
 /// started this much earlier, and acquired the lock just before the quorum was lost. That host's
 /// lock would then expire this much earlier too.
-const MARGIN: Duration = Duration::from_secs(1);
+const START_SKEW_MARGIN: Duration = Duration::from_secs(1);
 /// How long the hosts contend once the quorum is back: long enough for one of them to win even if
 /// their first attempts collide.
-const CONTEND_FOR: Duration = Duration::from_secs(1);
+const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
 /// The minimum remaining time for another attempt. With less, the attempt would only report a
 /// timeout.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 
 /// The time limits for acquiring a job's lock.
-pub(super) struct JobWait {
+pub(super) struct JobWaitPolicy {
     /// When this run began.
     pub(super) began: Instant,
     pub(super) hold_at_least: Duration,
@@ -35,14 +35,16 @@ pub(super) struct JobWait {
     pub(super) node_timeout: Duration,
 }
 
-impl JobWait {
+impl JobWaitPolicy {
     pub(super) async fn lock(
         &self,
         redlock: &Redlock,
-        locks: &Locks,
+        locks: &LockHandle,
     ) -> Result<AcquiredLock, LockError> {
         let if_contended = self.max_wait.min(self.hold_at_least / SAME_RUN_DIVISOR);
-        let longest = self.max_wait.min(self.hold_at_least.saturating_sub(MARGIN));
+        let longest = self
+            .max_wait
+            .min(self.hold_at_least.saturating_sub(START_SKEW_MARGIN));
         let mut last = match locks.lock(if_contended).await {
             Err(LockError::Timeout { last, .. })
                 if !last.is_contended() && longest > if_contended =>
@@ -51,7 +53,7 @@ impl JobWait {
             }
             ended => return ended,
         };
-        let round = CONTEND_FOR + self.node_timeout;
+        let round = CONTENTION_PERIOD + self.node_timeout;
         let left = || longest.saturating_sub(now() - self.began);
         let waited = loop {
             // If the quorum does not come back, the last round reports why.

@@ -11,7 +11,7 @@ use crate::holders;
 
 /// The kind of lock that the command line asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum LockKind {
     /// An exclusive lock on all keys or none.
     Exclusive,
     /// A read lock on one key.
@@ -20,7 +20,7 @@ pub(super) enum Kind {
     Slots(usize),
 }
 
-impl Kind {
+impl LockKind {
     pub(super) fn of(shared: bool, slots: Option<usize>, keys: &[String]) -> Result<Self, Failure> {
         match (shared, slots, keys) {
             (false, None, _) => Ok(Self::Exclusive),
@@ -36,7 +36,7 @@ impl Kind {
 
 /// The library's lock handle for the requested kind of lock.
 #[derive(Clone)]
-pub(super) enum Locks {
+pub(super) enum LockHandle {
     One(Mutex),
     Several(Multi),
     Reader(RwLock),
@@ -49,17 +49,17 @@ pub(super) struct AcquiredLock {
     pub(super) slot: Option<usize>,
 }
 
-impl Locks {
+impl LockHandle {
     pub(super) fn new(
         redlock: &Redlock,
-        kind: Kind,
+        kind: LockKind,
         keys: &[String],
     ) -> Result<Self, SettingsError> {
         match (kind, keys) {
-            (Kind::Shared, [key]) => redlock.rwlock(key).map(Self::Reader),
-            (Kind::Slots(slots), [key]) => redlock.semaphore(key, slots).map(Self::Slot),
-            (Kind::Exclusive, [key]) => redlock.mutex(key).map(Self::One),
-            (Kind::Exclusive | Kind::Shared | Kind::Slots(_), keys) => {
+            (LockKind::Shared, [key]) => redlock.rwlock(key).map(Self::Reader),
+            (LockKind::Slots(slots), [key]) => redlock.semaphore(key, slots).map(Self::Slot),
+            (LockKind::Exclusive, [key]) => redlock.mutex(key).map(Self::One),
+            (LockKind::Exclusive | LockKind::Shared | LockKind::Slots(_), keys) => {
                 redlock.multi(keys).map(Self::Several)
             }
         }

@@ -26,14 +26,14 @@ use redlock_console::settings::{after_help, duration};
 use redlock_console::{Exit, Failure, Report, clock};
 
 use self::job::{Job, MinimumHold};
-use self::job_wait::JobWait;
-use self::locks::{AcquiredLock, Kind, Locks};
-use self::nested::{EnclosingLocks, HELD};
-use self::options::{Client, CommonArgs, Events};
+use self::job_wait::JobWaitPolicy;
+use self::locks::{AcquiredLock, LockHandle, LockKind};
+use self::nested::{EnclosingLocks, HELD_LOCKS_VARIABLE};
+use self::options::{Client, CommonArgs, ProcessEvents};
 use self::skipped::SkipContext;
 
 /// The environment variable that holds the semaphore slot number.
-const SLOT: &str = "REDLOCK_SLOT";
+const SLOT_VARIABLE: &str = "REDLOCK_SLOT";
 
 /// The options of `redlock run`. Has no `Debug`, because URLs hold passwords.
 #[derive(clap::Args)]
@@ -87,7 +87,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         keys,
         command,
     } = args;
-    let kind = Kind::of(shared, slots, &keys)?;
+    let kind = LockKind::of(shared, slots, &keys)?;
     let skipping = SkipContext {
         exit: conflict_exit_code.map_or(Exit::CONTENDED, Exit::chosen),
         hold_at_least,
@@ -97,16 +97,16 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     let began = descendants::now();
     // If a skipped run exits with success, the user expects only one of the hosts to run the job.
     let job_hold = hold_at_least.filter(|_| skipping.exit == Exit::SUCCESS);
-    let work = async |client: &Client, events: &mut Events| {
+    let work = async |client: &Client, events: &mut ProcessEvents| {
         let redlock = &client.redlock;
-        let locks = Locks::new(redlock, kind, &keys)?;
+        let locks = LockHandle::new(redlock, kind, &keys)?;
         let held = EnclosingLocks::of(client, kind);
-        held.check(&keys, skipping.exit)?;
+        held.check_not_held_by_ancestor(&keys, skipping.exit)?;
         let taken = async {
             let taken = if no_wait {
                 locks.try_lock(redlock, &keys).await
             } else if let Some(hold_at_least) = job_hold {
-                let wait = JobWait {
+                let wait = JobWaitPolicy {
                     began,
                     hold_at_least,
                     max_wait: client.settings.max_wait(),
@@ -118,9 +118,13 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
             };
             let taken = match taken {
                 Ok(taken) => taken,
-                Err(error) => return Err(skipping.failure(redlock, kind, &keys, error).await),
+                Err(error) => {
+                    return Err(skipping
+                        .failure_from_error(redlock, kind, &keys, error)
+                        .await);
+                }
             };
-            conflicting_lists::check(client).await?;
+            conflicting_lists::check_no_conflict(client).await?;
             Ok(taken)
         };
         let AcquiredLock { guard, slot } = tokio::select! {
@@ -130,8 +134,8 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
             failure = conflicting_lists::wait_for_conflict(client) => return Err(failure),
             never = outage::report_outages(client) => match never {},
         };
-        let mut variables = vec![(HELD, held.env_value_with(&keys))];
-        variables.extend(slot.map(|slot| (SLOT, slot.to_string())));
+        let mut variables = vec![(HELD_LOCKS_VARIABLE, held.env_value_with(&keys))];
+        variables.extend(slot.map(|slot| (SLOT_VARIABLE, slot.to_string())));
         let job = Job {
             guard,
             minimum_hold: MinimumHold {

@@ -5,23 +5,23 @@ use redlock_console::{Exit, Failure};
 use redlock_quorum::NodeStatus;
 use serde::{Deserialize, Serialize};
 
-use super::locks::Kind;
+use super::locks::LockKind;
 use super::options::Client;
-use super::platform::process;
+use super::platform::read_process;
 
 /// The environment variable that lists, as JSON, the locks of all enclosing `redlock run`
 /// processes.
-pub(super) const HELD: &str = "REDLOCK_HELD";
+pub(super) const HELD_LOCKS_VARIABLE: &str = "REDLOCK_HELD";
 
 /// The maximum number of ancestors to visit. No real process tree is this deep.
-const DEPTH: usize = 1000;
+const ANCESTORS_MAX: usize = 1000;
 
 /// The locks of the enclosing `redlock run` processes, with the client and lock kind to compare
 /// them against.
 pub(super) struct EnclosingLocks<'a> {
     above: Vec<Lock>,
     client: &'a Client,
-    kind: Kind,
+    kind: LockKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,8 +36,8 @@ struct Lock {
 }
 
 impl<'a> EnclosingLocks<'a> {
-    pub(super) fn of(client: &'a Client, kind: Kind) -> Self {
-        let above = std::env::var(HELD)
+    pub(super) fn of(client: &'a Client, kind: LockKind) -> Self {
+        let above = std::env::var(HELD_LOCKS_VARIABLE)
             .ok()
             .and_then(|held| serde_json::from_str(&held).ok());
         Self {
@@ -54,10 +54,14 @@ impl<'a> EnclosingLocks<'a> {
     /// [`Failure::Nested`] if an ancestor holds one of `keys` on one of our nodes. A process that
     /// merely reuses the pid does not count. Neither does a finished run whose environment a daemon
     /// has inherited.
-    pub(super) fn check(&self, keys: &[String], exit: Exit) -> Result<(), Failure> {
-        let nodes = self.nodes();
+    pub(super) fn check_not_held_by_ancestor(
+        &self,
+        keys: &[String],
+        exit: Exit,
+    ) -> Result<(), Failure> {
+        let nodes = self.node_names_and_ids();
         for key in keys {
-            let ours = self.name(key);
+            let ours = self.qualified_key(key);
             let is_same = |lock: &&Lock| {
                 lock.key == ours && lock.nodes.iter().any(|node| nodes.contains(node))
             };
@@ -81,19 +85,19 @@ impl<'a> EnclosingLocks<'a> {
     /// `keys`.
     pub(super) fn env_value_with(&self, keys: &[String]) -> String {
         let pid = i32::try_from(std::process::id()).unwrap_or_default();
-        let started = process(pid).map_or(0, |process| process.started);
+        let started = read_process(pid).map_or(0, |process| process.started);
         let mut held = self.above.clone();
         held.extend(keys.iter().map(|key| Lock {
             pid,
             started,
-            nodes: self.nodes(),
-            key: self.name(key),
+            nodes: self.node_names_and_ids(),
+            key: self.qualified_key(key),
         }));
         // Strings and numbers can always be serialized.
         serde_json::to_string(&held).unwrap_or_default()
     }
 
-    fn nodes(&self) -> Vec<String> {
+    fn node_names_and_ids(&self) -> Vec<String> {
         let nodes = self.client.redlock.nodes();
         let names = nodes.iter().map(|node| node.name().to_owned());
         names
@@ -101,11 +105,11 @@ impl<'a> EnclosingLocks<'a> {
             .collect()
     }
 
-    fn name(&self, key: &str) -> String {
+    fn qualified_key(&self, key: &str) -> String {
         // A semaphore is distinct from the mutex of the same name. No mutex may have this prefix.
         let slots = match self.kind {
-            Kind::Slots(_) => "redlock-quorum:slot:",
-            Kind::Exclusive | Kind::Shared => "",
+            LockKind::Slots(_) => "redlock-quorum:slot:",
+            LockKind::Exclusive | LockKind::Shared => "",
         };
         format!("{slots}{}{key}", self.client.settings.key_prefix())
     }
@@ -113,12 +117,12 @@ impl<'a> EnclosingLocks<'a> {
 
 fn is_held_by_ancestor(lock: &Lock) -> bool {
     let mut pid = i32::try_from(std::process::id()).unwrap_or_default();
-    for _ in 0..DEPTH {
-        let Some(process) = process(pid) else {
+    for _ in 0..ANCESTORS_MAX {
+        let Some(process) = read_process(pid) else {
             return false;
         };
         if process.parent == lock.pid {
-            return super::platform::process(lock.pid)
+            return super::platform::read_process(lock.pid)
                 .is_some_and(|parent| parent.started == lock.started);
         }
         pid = process.parent;

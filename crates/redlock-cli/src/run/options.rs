@@ -53,7 +53,7 @@ pub(super) struct Client {
 }
 
 /// The process's event sources: signals and exiting children.
-pub(super) struct Events {
+pub(super) struct ProcessEvents {
     pub(super) signals: Signals,
     pub(super) reaper: Reaper,
     /// Whether no further command may start, because SIGINT or SIGTERM was received, or because a
@@ -61,13 +61,13 @@ pub(super) struct Events {
     pub(super) is_ending: bool,
 }
 
-impl Events {
+impl ProcessEvents {
     /// Waits for a signal that terminates redlock while no command is running. Reaps orphans in the
     /// meantime. Cancel safe.
     pub(super) async fn next_terminating_signal(&mut self) -> Signal {
         tokio::select! {
             signal = self.signals.next_ending() => signal,
-            never = self.reaper.reap_all() => match never {},
+            never = self.reaper.reap_forever() => match never {},
         }
     }
 }
@@ -83,7 +83,7 @@ impl CommonArgs {
         self,
         wait: Option<Duration>,
         report: Report,
-        work: impl AsyncFnOnce(&Client, &mut Events) -> Result<Exit, Failure>,
+        work: impl AsyncFnOnce(&Client, &mut ProcessEvents) -> Result<Exit, Failure>,
     ) -> Result<Exit, Failure> {
         let ending = TerminationPolicy {
             kill_after: self.kill_after.unwrap_or(KILL_AFTER),
@@ -95,8 +95,8 @@ impl CommonArgs {
         } else {
             ConflictPolicy::Refused
         };
-        let settings = self.settings(wait)?;
-        let mut events = Events {
+        let settings = self.into_settings(wait)?;
+        let mut events = ProcessEvents {
             signals: Signals::listen(ALL)?,
             // Start reaping before the client connects: SIGCHLD may be ignored, and as PID 1 of a
             // container, redlock is the parent of all orphans.
@@ -120,12 +120,12 @@ impl CommonArgs {
         };
         tokio::select! {
             () = client.redlock.shutdown() => {}
-            never = events.reaper.reap_all() => match never {},
+            never = events.reaper.reap_forever() => match never {},
         }
         result
     }
 
-    fn settings(self, wait: Option<Duration>) -> Result<Settings, Failure> {
+    fn into_settings(self, wait: Option<Duration>) -> Result<Settings, Failure> {
         // Always renew automatically, because the command cannot extend the lock itself.
         let mut builder = self.nodes.builder().keep_alive(true);
         if let Some(ttl) = self.ttl {
@@ -137,7 +137,7 @@ impl CommonArgs {
         if let Some(wait) = wait {
             builder = builder.max_wait(wait);
         }
-        // Never raise `max_ttl` silently, because that would lengthen the quarantine for all
+        // Never raise `judge_max_ttl` silently, because that would lengthen the quarantine for all
         // clients.
         let is_too_long = |mistake: &SettingsError| {
             matches!(

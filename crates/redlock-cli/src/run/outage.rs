@@ -8,7 +8,7 @@ use redlock_quorum::{NodeFailure, NodeStatus, Settings};
 use tokio::time::sleep;
 
 use super::options::Client;
-use crate::node_report::{affects_only_new_clients, are_quorum};
+use crate::node_report::{affects_only_new_clients, form_quorum};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of consecutive failed checks that count as an outage. Together they take longer than
@@ -64,9 +64,9 @@ impl QuorumAvailability {
         let votes = |node: &NodeStatus| node.failure().is_none_or(affects_only_new_clients);
         let is_quarantined =
             |node: &NodeStatus| node.failure().and_then(NodeFailure::quarantine).is_some();
-        if are_quorum(nodes, settings, votes) {
+        if form_quorum(nodes, settings, votes) {
             Self::Now
-        } else if are_quorum(nodes, settings, |node| votes(node) || is_quarantined(node)) {
+        } else if form_quorum(nodes, settings, |node| votes(node) || is_quarantined(node)) {
             Self::Soon
         } else {
             Self::Never

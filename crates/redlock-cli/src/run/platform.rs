@@ -23,7 +23,7 @@ const SHELLS: [&str; 10] = [
 ];
 
 /// Generates a random name for the socket to which the guardian and `run-exec` connect.
-pub(super) fn socket_name() -> Result<String, Failure> {
+pub(super) fn random_socket_name() -> Result<String, Failure> {
     let random = SysRng.try_next_u32().map_err(io::Error::other);
     let random = random.map_err(Failure::refused("draw a name for the guardian's socket"))?;
     Ok(format!("redlock-run-{}-{random:08x}", std::process::id()))
@@ -50,7 +50,7 @@ pub(super) fn remove_socket(name: &str) {
 
 /// Whether the socket's peer runs as our user and, if `pid` is given, is that process.
 #[cfg(target_os = "linux")]
-pub(super) fn is_peer(stream: &impl AsFd, pid: Option<Pid>) -> bool {
+pub(super) fn is_trusted_peer(stream: &impl AsFd, pid: Option<Pid>) -> bool {
     let Ok(peer) = rustix::net::sockopt::socket_peercred(stream) else {
         return false;
     };
@@ -58,13 +58,13 @@ pub(super) fn is_peer(stream: &impl AsFd, pid: Option<Pid>) -> bool {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn is_peer(_: &impl AsFd, _: Option<Pid>) -> bool {
+pub(super) fn is_trusted_peer(_: &impl AsFd, _: Option<Pid>) -> bool {
     true
 }
 
 /// Returns a `Command` that runs this executable. On Linux this works even if the file has been
 /// replaced since startup.
-pub(super) fn this_program() -> io::Result<Command> {
+pub(super) fn own_executable_command() -> io::Result<Command> {
     use std::os::unix::process::CommandExt as _;
     let path = if cfg!(target_os = "linux") {
         PathBuf::from("/proc/self/exe")
@@ -108,18 +108,18 @@ pub(super) struct Process {
 }
 
 /// Returns all visible processes, or none on systems without `/proc`.
-pub(super) fn processes() -> Vec<Process> {
+pub(super) fn list_processes() -> Vec<Process> {
     let Ok(entries) = std::fs::read_dir("/proc") else {
         return Vec::new();
     };
     entries
         .flatten()
-        .filter_map(|entry| process(entry.file_name().to_str()?.parse().ok()?))
+        .filter_map(|entry| read_process(entry.file_name().to_str()?.parse().ok()?))
         .collect()
 }
 
-pub(super) fn process(pid: i32) -> Option<Process> {
-    parse(&String::from_utf8_lossy(
+pub(super) fn read_process(pid: i32) -> Option<Process> {
+    parse_proc_stat(&String::from_utf8_lossy(
         &std::fs::read(format!("/proc/{pid}/stat")).ok()?,
     ))
 }
@@ -132,7 +132,7 @@ pub(super) fn children_of_shell(pid: Pid) -> Vec<Pid> {
     if !is_shell(&String::from_utf8_lossy(&command_line)) {
         return Vec::new();
     }
-    let all = processes().into_iter();
+    let all = list_processes().into_iter();
     let children = all.filter(|process| process.parent == pid && !process.is_zombie);
     children.map(|process| process.pid).collect()
 }
@@ -147,7 +147,7 @@ fn is_shell(command_line: &str) -> bool {
 
 /// Parses `/proc/PID/stat`. The process name is between the first and the last parenthesis, and may
 /// contain any character.
-fn parse(stat: &str) -> Option<Process> {
+fn parse_proc_stat(stat: &str) -> Option<Process> {
     let (pid, rest) = stat.split_once(" (")?;
     let (name, rest) = rest.rsplit_once(") ")?;
     let fields: Vec<&str> = rest.split(' ').collect();

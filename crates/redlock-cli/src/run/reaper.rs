@@ -24,7 +24,7 @@ pub(super) enum Reaped {
     /// The child with this pid has exited with this raw wait status.
     Ended(Pid, i32),
     /// Children exist, but none has exited.
-    NoneNow,
+    NoneExited,
     /// There is no child.
     Childless,
 }
@@ -44,7 +44,7 @@ impl Reaper {
         loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) => return Reaped::Ended(pid, status.as_raw()),
-                Ok(None) => return Reaped::NoneNow,
+                Ok(None) => return Reaped::NoneExited,
                 Err(Errno::INTR) => {}
                 Err(_) => return Reaped::Childless,
             }
@@ -52,15 +52,15 @@ impl Reaper {
     }
 
     /// Waits until a child may have exited. Cancel safe.
-    pub(super) async fn until_changed(&mut self) {
+    pub(super) async fn wait_for_child_exit(&mut self) {
         let _ = timeout(POLL_INTERVAL, self.0.recv()).await;
     }
 
     /// Reaps children, and never returns. Cancel safe.
-    pub(super) async fn reap_all(&mut self) -> Infallible {
+    pub(super) async fn reap_forever(&mut self) -> Infallible {
         loop {
             while let Reaped::Ended(..) = Self::try_reap() {}
-            self.until_changed().await;
+            self.wait_for_child_exit().await;
         }
     }
 }

@@ -7,7 +7,7 @@ use redlock_console::output::{setting, short};
 use redlock_console::{Audience, Exit, Failure, clock, quote};
 use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
 
-use super::locks::Kind;
+use super::locks::LockKind;
 use crate::holders;
 
 /// Runs on two hosts count as the same scheduled run if their start times differ by no more than
@@ -27,7 +27,7 @@ pub(super) struct SkipContext {
 }
 
 impl SkipContext {
-    fn same_run(&self) -> Option<Duration> {
+    fn same_run_window(&self) -> Option<Duration> {
         self.hold_at_least.map(|time| time / SAME_RUN_DIVISOR)
     }
 
@@ -36,15 +36,15 @@ impl SkipContext {
     fn is_of_earlier_run(&self, holder: &Holder) -> bool {
         let held = holder.held().unwrap_or_default();
         let before = held.saturating_sub(clock::since(self.began));
-        self.same_run().is_some_and(|same| before > same)
+        self.same_run_window().is_some_and(|same| before > same)
     }
 
     /// Converts the error of a failed attempt into a [`Failure`]. If another owner holds the lock,
     /// the message names that owner where possible.
-    pub(super) async fn failure(
+    pub(super) async fn failure_from_error(
         &self,
         redlock: &Redlock,
-        kind: Kind,
+        kind: LockKind,
         keys: &[String],
         error: LockError,
     ) -> Failure {
@@ -58,27 +58,31 @@ impl SkipContext {
         if let Some(data) = found.iter().find(|lock| lock.is_other_data()) {
             return Failure::OtherData {
                 key: data.resource().to_owned(),
-                what: holders::OTHER_DATA,
+                what: holders::OTHER_DATA_ADVICE,
                 exit: self.exit,
             };
         }
-        let blocker = self.blocker(kind, &found);
+        let blocker = self.select_blocker(kind, &found);
         let text = match &blocker {
             Some(Blocker {
-                holder, freed_by, ..
+                holder,
+                break_command: freed_by,
+                ..
             }) if holder.ended().is_some() => format!(
                 "{}; nothing was run. To run it again now: `{freed_by}`, and then this command without --hold-at-least",
                 describe_holders(kind, &found, taken)
             ),
             Some(Blocker {
-                holder, freed_by, ..
+                holder,
+                break_command: freed_by,
+                ..
             }) if holder.remaining().is_none() => format!(
                 "{}; nothing was run. If it is data of an application, give the lock another name. Otherwise `{freed_by}` removes it",
                 describe_holders(kind, &found, taken)
             ),
             Some(Blocker {
                 holder,
-                freed_by,
+                break_command: freed_by,
                 is_of_earlier_run: true,
             }) => format!(
                 "is held by {}, and has been for {}; nothing was run. If the command there hangs, `{freed_by}` ends it. The \
@@ -110,22 +114,26 @@ impl SkipContext {
     }
 
     /// Selects the holder to report, preferring one that belongs to an earlier scheduled run.
-    fn blocker(&self, kind: Kind, found: &[Inspection]) -> Option<Blocker> {
+    fn select_blocker(&self, kind: LockKind, found: &[Inspection]) -> Option<Blocker> {
         let mut blockers: Vec<Blocker> = Vec::new();
         for (number, lock) in found.iter().enumerate() {
             let option = match kind {
-                Kind::Slots(_) => format!("--slot {number} "),
-                Kind::Shared | Kind::Exclusive if is_held_by_readers(lock) => {
+                LockKind::Slots(_) => format!("--slot {number} "),
+                LockKind::Shared | LockKind::Exclusive if is_held_by_readers(lock) => {
                     "--readers ".to_owned()
                 }
-                Kind::Shared | Kind::Exclusive => String::new(),
+                LockKind::Shared | LockKind::Exclusive => String::new(),
             };
             let name = quote(lock.resource());
-            blockers.extend(holders::of(lock).into_iter().map(|holder| Blocker {
-                is_of_earlier_run: self.is_of_earlier_run(&holder),
-                freed_by: format!("redlock break {}{option}{name}", self.config),
-                holder,
-            }));
+            blockers.extend(
+                holders::current_holders(lock)
+                    .into_iter()
+                    .map(|holder| Blocker {
+                        is_of_earlier_run: self.is_of_earlier_run(&holder),
+                        break_command: format!("redlock break {}{option}{name}", self.config),
+                        holder,
+                    }),
+            );
         }
         blockers.sort_by_key(|blocker| !blocker.is_of_earlier_run);
         blockers.into_iter().next()
@@ -137,14 +145,14 @@ struct Blocker {
     holder: Holder,
     is_of_earlier_run: bool,
     /// The `redlock break` command line that removes this holder.
-    freed_by: String,
+    break_command: String,
 }
 
 /// Inspects the requested locks or slots. Omits any that cannot be inspected.
-async fn inspect_locks(redlock: &Redlock, kind: Kind, keys: &[String]) -> Vec<Inspection> {
+async fn inspect_locks(redlock: &Redlock, kind: LockKind, keys: &[String]) -> Vec<Inspection> {
     let mut found = Vec::new();
     for key in keys {
-        if let Kind::Slots(slots) = kind {
+        if let LockKind::Slots(slots) = kind {
             found.extend(
                 redlock
                     .inspect_semaphore(key, slots)
@@ -163,14 +171,17 @@ fn is_held_by_readers(lock: &Inspection) -> bool {
 }
 
 /// Describes the holders in a phrase that follows the lock's name, such as "is held by ...".
-fn describe_holders(kind: Kind, found: &[Inspection], taken: &[Taken]) -> String {
+fn describe_holders(kind: LockKind, found: &[Inspection], taken: &[Taken]) -> String {
     let another = || "is held by another owner".to_owned();
     match (kind, found) {
-        (Kind::Slots(slots), _) => format!("is held {slots} times, by {}", holders::owners(found)),
-        (Kind::Exclusive | Kind::Shared, [lock]) => {
+        (LockKind::Slots(slots), _) => format!(
+            "is held {slots} times, by {}",
+            holders::format_owners(found)
+        ),
+        (LockKind::Exclusive | LockKind::Shared, [lock]) => {
             match (holders::describe_holder(lock), lock.state()) {
                 // Readers do not block other readers, so a waiting writer must be the cause.
-                (Some(description), LockState::HeldByReaders(_)) if kind == Kind::Shared => {
+                (Some(description), LockState::HeldByReaders(_)) if kind == LockKind::Shared => {
                     description + ", and wanted by a writer, who comes first"
                 }
                 (Some(description), _) => description,
@@ -179,10 +190,10 @@ fn describe_holders(kind: Kind, found: &[Inspection], taken: &[Taken]) -> String
             }
         }
         // With several keys, the nodes' replies name the keys that are held.
-        (Kind::Exclusive | Kind::Shared, _) if !taken.is_empty() => {
+        (LockKind::Exclusive | LockKind::Shared, _) if !taken.is_empty() => {
             let taken: Vec<_> = taken.iter().map(ToString::to_string).collect();
             format!("is taken: {}", taken.join(", "))
         }
-        (Kind::Exclusive | Kind::Shared, _) => another(),
+        (LockKind::Exclusive | LockKind::Shared, _) => another(),
     }
 }

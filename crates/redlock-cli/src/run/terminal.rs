@@ -7,12 +7,12 @@ use rustix::process::getpgrp;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr};
 
 /// The controlling terminal, with the modes that it had before the command started.
-pub(super) struct Terminal {
+pub(super) struct SavedTerminalModes {
     file: File,
     modes: Termios,
 }
 
-impl Terminal {
+impl SavedTerminalModes {
     /// Saves the current modes. Returns `None` if there is no terminal.
     pub(super) fn save() -> Option<Self> {
         let file = File::open("/dev/tty").ok()?;

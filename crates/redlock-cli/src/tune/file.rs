@@ -11,7 +11,7 @@ use toml_edit::{DocumentMut, TomlError, value};
 use super::proposals::{Proposal, Value};
 
 /// Checks that the file is writable and is valid TOML. Called before the measurement starts.
-pub(super) fn check(path: &Path) -> Result<(), Failure> {
+pub(super) fn check_writable_toml(path: &Path) -> Result<(), Failure> {
     File::options()
         .write(true)
         .open(path)
@@ -19,7 +19,7 @@ pub(super) fn check(path: &Path) -> Result<(), Failure> {
     read_and_edit(path, &[]).map(drop)
 }
 
-pub(super) fn write(path: &Path, proposals: &[Proposal]) -> Result<(), Failure> {
+pub(super) fn write_proposals(path: &Path, proposals: &[Proposal]) -> Result<(), Failure> {
     let text = read_and_edit(path, proposals)?;
     overwrite(path, text.as_bytes()).map_err(Failure::refused("write the settings file"))
 }
@@ -40,11 +40,11 @@ fn overwrite(path: &Path, text: &[u8]) -> io::Result<()> {
 
 fn read_and_edit(path: &Path, proposals: &[Proposal]) -> Result<String, Failure> {
     let text = fs::read_to_string(path).map_err(Failure::refused("read the settings file"))?;
-    let text = edited(
+    let text = apply_to_toml(
         &text,
         proposals
             .iter()
-            .map(|proposal| (proposal.setting, proposal.proposed())),
+            .map(|proposal| (proposal.setting, proposal.proposed_value())),
     );
     text.map_err(io::Error::other)
         .map_err(Failure::refused("change the settings file"))
@@ -54,7 +54,7 @@ fn read_and_edit(path: &Path, proposals: &[Proposal]) -> Result<String, Failure>
 /// endings.
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
-fn edited<'a>(
+fn apply_to_toml<'a>(
     text: &str,
     values: impl Iterator<Item = (&'a str, Value)>,
 ) -> Result<String, TomlError> {

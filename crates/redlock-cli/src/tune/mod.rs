@@ -31,7 +31,7 @@ const DURATION_MAX: Duration = Duration::from_secs(3600);
 const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// The pause between two surveys, which keeps the load on production nodes low. Each survey sends
 /// about sixty small requests.
-const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_BETWEEN_SURVEYS: Duration = Duration::from_millis(100);
 
 const ABOUT: &str = "\
 Measure the nodes, and propose settings for them
@@ -57,7 +57,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     nodes: NodeArgs,
     /// How long to measure: 1s to 1h.
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_tune_duration)]
     duration: Duration,
     /// Write the proposals into this settings file, which is also read as --config is.
     #[arg(long, value_name = "FILE")]
@@ -72,7 +72,7 @@ pub(crate) struct Args {
     format: Format,
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn parse_tune_duration(text: &str) -> Result<Duration, String> {
     duration_of(text, DURATION_MIN..=DURATION_MAX, "must be 1s to 1h")
 }
 
@@ -93,7 +93,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         ));
     }
     if let Some(path) = &write {
-        file::check(path)?;
+        file::check_writable_toml(path)?;
     }
     let in_use = value_of(&settings, "connect_timeout");
     let in_use = humantime::parse_duration(&in_use).unwrap_or_default();
@@ -102,7 +102,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         .connect_timeout(in_use.max(CONNECT_TIMEOUT_MIN));
     let patient = checked(patient)?;
     let redlock = patient.connect().await;
-    let nodes = measure(&redlock, settings.node_timeout(), duration, report).await;
+    let nodes = survey_repeatedly(&redlock, settings.node_timeout(), duration, report).await;
     let Some(proposals) = proposals::propose(&settings, &nodes) else {
         let failures = nodes.iter().filter_map(|node| {
             Some(format!(
@@ -125,15 +125,22 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         let plot = Plot::new(&nodes, &proposals).as_svg();
         fs::write(path, plot).map_err(Failure::refused("write the plot"))?;
     }
-    let new: Vec<_> = proposals.into_iter().filter(Proposal::is_new).collect();
+    let new: Vec<_> = proposals
+        .into_iter()
+        .filter(Proposal::changes_value)
+        .collect();
     if let Some(path) = write {
         // Validate first: a proposal may conflict with a setting that is not tuned, such as
         // `min_validity`.
         let flag = |builder: redlock_quorum::RedlockBuilder, new: &Proposal| {
-            builder.flag("the proposal", new.setting, &new.proposed().to_string())
+            builder.flag(
+                "the proposal",
+                new.setting,
+                &new.proposed_value().to_string(),
+            )
         };
         checked(new.iter().fold(builder, flag))?;
-        file::write(&path, &new)?;
+        file::write_proposals(&path, &new)?;
         for Proposal {
             setting, origin, ..
         } in &new
@@ -153,7 +160,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
 }
 
 /// Surveys the nodes repeatedly for `duration`, and at least once.
-async fn measure(
+async fn survey_repeatedly(
     redlock: &Redlock,
     node_timeout: Duration,
     duration: Duration,
@@ -162,21 +169,21 @@ async fn measure(
     let nodes = RefCell::new(Vec::new());
     let survey = async || {
         let surveys = redlock.survey().await;
-        node_report::add(&mut nodes.borrow_mut(), &surveys, node_timeout);
+        node_report::add_surveys(&mut nodes.borrow_mut(), &surveys, node_timeout);
     };
     let measuring = async {
         loop {
             survey().await;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(PAUSE_BETWEEN_SURVEYS).await;
         }
     };
     let done = || {
         let nodes = nodes.borrow();
-        let votes = nodes.iter().map(|node| node.vote_times().len());
+        let votes = nodes.iter().map(|node| node.vote_latency_samples().len());
         format!("{} votes of each node", votes.min().unwrap_or(0))
     };
     tokio::select! {
-        () = progress::show_for(duration, report, done) => {}
+        () = progress::show_bar_for(duration, report, done) => {}
         () = measuring => {}
     }
     if nodes.borrow().is_empty() {

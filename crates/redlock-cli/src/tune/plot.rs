@@ -28,8 +28,8 @@ const LEFT: f64 = 160.0;
 const RIGHT: f64 = 880.0;
 const TOP: f64 = 120.0;
 /// The line height of the limits' labels. Each label has its own line.
-const LINE: f64 = 15.0;
-const ROW: f64 = 44.0;
+const LABEL_LINE_HEIGHT: f64 = 15.0;
+const ROW_HEIGHT: f64 = 44.0;
 const COLUMNS: usize = 180;
 
 pub(super) struct Plot<'a> {
@@ -49,7 +49,7 @@ impl<'a> Plot<'a> {
     pub(super) fn new(nodes: &'a [SurveyedNode], proposals: &[Proposal]) -> Self {
         let limit = |(name, letter): (&'static str, char)| {
             let proposal = proposals.iter().find(|proposal| proposal.setting == name)?;
-            match (proposal.in_use, proposal.proposed()) {
+            match (proposal.in_use, proposal.proposed_value()) {
                 (Value::Time(in_use), Value::Time(proposed)) => Some(Limit {
                     name,
                     letter,
@@ -98,7 +98,7 @@ impl<'a> Plot<'a> {
     /// Returns the histogram of a node's vote latencies, scaled so that the highest column is 1.
     fn histogram(&self, node: &SurveyedNode, columns: usize) -> Vec<f64> {
         let mut counts = vec![0_u32; columns];
-        for vote in node.vote_times() {
+        for vote in node.vote_latency_samples() {
             counts[self.column(*vote, columns)] += 1;
         }
         let most = f64::from(counts.iter().copied().max().unwrap_or(0).max(1));
@@ -172,7 +172,7 @@ impl<'a> Plot<'a> {
 
     pub(super) fn as_svg(&self) -> String {
         #[expect(clippy::cast_precision_loss, reason = "a few dozen nodes")]
-        let bottom = TOP + ROW * self.nodes.len() as f64;
+        let bottom = TOP + ROW_HEIGHT * self.nodes.len() as f64;
         let x = |time| LEFT + self.position(time) * (RIGHT - LEFT);
         let title = "How long votes take, and the time limits";
         let mut picture = Picture::new(WIDTH, bottom + 40.0, LEFT, title);
@@ -188,7 +188,7 @@ impl<'a> Plot<'a> {
         }
         let width = (RIGHT - LEFT) / COLUMNS as f64;
         for (row, node) in self.nodes.iter().enumerate() {
-            let foot = TOP + ROW * (row as f64 + 1.0) - 4.0;
+            let foot = TOP + ROW_HEIGHT * (row as f64 + 1.0) - 4.0;
             picture.text(LEFT - 10.0, foot, Anchor::End, "#000", &node.name);
             let mut path = String::new();
             for (column, share) in self
@@ -198,7 +198,7 @@ impl<'a> Plot<'a> {
                 .filter(|(_, share)| *share > 0.0)
             {
                 let left = LEFT + width * column as f64;
-                let top = (ROW - 10.0) * share;
+                let top = (ROW_HEIGHT - 10.0) * share;
                 let _ = write!(path, "M{left:.1} {foot:.1}v-{top:.1}h{width:.1}v{top:.1}z");
             }
             picture.area(&path, "#0072b2");
@@ -219,7 +219,7 @@ impl<'a> Plot<'a> {
         );
         for (i, (name, time, colour, what)) in lines.enumerate() {
             let x = x(*time);
-            let y = TOP - 6.0 - LINE * i as f64;
+            let y = TOP - 6.0 - LABEL_LINE_HEIGHT * i as f64;
             picture.line(&format!("M{x:.1} {y:.1}V{bottom}"), colour, 2);
             let text = format!("{name} {}{what}", setting(*time));
             picture.text(x - 5.0, y, Anchor::End, colour, text);

@@ -8,7 +8,7 @@ use redlock_console::output::{setting, short};
 use redlock_console::settings::value_of;
 use redlock_quorum::{Persistence, SettingOrigin, Settings};
 
-use super::rules::{self, Restarts, Verdict};
+use super::rules::{self, RestartEffect, Verdict};
 use crate::node_report::SurveyedNode;
 
 /// The latency percentile on which proposals are based. The output calls it "at times".
@@ -36,12 +36,12 @@ pub(super) enum Value {
 }
 
 impl Proposal {
-    pub(super) fn is_new(&self) -> bool {
+    pub(super) fn changes_value(&self) -> bool {
         self.verdict != Verdict::Keep
     }
 
-    pub(super) fn proposed(&self) -> Value {
-        self.verdict.or(self.in_use)
+    pub(super) fn proposed_value(&self) -> Value {
+        self.verdict.proposed_or(self.in_use)
     }
 }
 
@@ -58,9 +58,9 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     let vote = format!("a vote of {slowest_node} takes {} at times", short(slowest));
     let forgetful = non_durable_nodes(settings, nodes);
     let restarts = if forgetful.is_empty() {
-        Restarts::AreFree
+        RestartEffect::AreFree
     } else {
-        Restarts::CostVotes
+        RestartEffect::CostVotes
     };
     let apart = nodes
         .iter()
@@ -73,7 +73,11 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     };
     let in_use = settings.node_timeout();
     let node_timeout = proposals.add(
-        ("node_timeout", in_use, rules::node_timeout(in_use, slowest)),
+        (
+            "node_timeout",
+            in_use,
+            rules::judge_node_timeout(in_use, slowest),
+        ),
         format!("{vote}; later votes are lost, and a node that hangs is waited for"),
         |value| {
             format!(
@@ -87,7 +91,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         (
             "connect_timeout",
             in_use,
-            rules::connect_timeout(in_use, slowest),
+            rules::judge_connect_timeout(in_use, slowest),
         ),
         format!("{vote}, and connecting takes several times as long"),
         |value| {
@@ -100,7 +104,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     let in_use = settings.ttl();
     let shortest = rules::shortest_ttl(node_timeout, of_quorum);
     let ttl = proposals.add(
-        ("ttl", in_use, rules::ttl(in_use, shortest)),
+        ("ttl", in_use, rules::judge_ttl(in_use, shortest)),
         format!(
             "a lease of {} outlasts a connection that hangs and is replaced",
             short(shortest)
@@ -114,12 +118,16 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     );
     let in_use = settings.max_ttl();
     proposals.add(
-        ("max_ttl", in_use, rules::max_ttl(in_use, ttl, restarts)),
+        (
+            "max_ttl",
+            in_use,
+            rules::judge_max_ttl(in_use, ttl, restarts),
+        ),
         match restarts {
-            Restarts::AreFree => {
+            RestartEffect::AreFree => {
                 "a node that lost its data has no vote for a little longer than this".to_owned()
             }
-            Restarts::CostVotes => {
+            RestartEffect::CostVotes => {
                 format!(
                     "each restart costs {} the vote for a little longer than this",
                     forgetful.join(", ")
@@ -140,20 +148,20 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         (
             "clock_drift_factor",
             in_use,
-            rules::clock_drift_factor(in_use, apart),
+            rules::judge_clock_drift_factor(in_use, apart),
         ),
         format!(
             "clocks certainly ran apart by {} %, and may be slewed by more",
-            percent(apart)
+            to_percent(apart)
         ),
-        |value| format!("each lease is shorter by {} %", percent(value)),
+        |value| format!("each lease is shorter by {} %", to_percent(value)),
     );
     let in_use = proposals.duration_setting("clock_drift_floor");
     proposals.add(
         (
             "clock_drift_floor",
             in_use,
-            rules::clock_drift_floor(in_use, ttl),
+            rules::judge_clock_drift_floor(in_use, ttl),
         ),
         "Redis counts in milliseconds, and a node whose clock was stepped has no vote".to_owned(),
         |value| format!("each lease is shorter by {}", setting(value)),
@@ -161,7 +169,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     let in_use = settings.quorum();
     let all = settings.nodes();
     proposals.add(
-        ("quorum", in_use, rules::quorum(in_use, all)),
+        ("quorum", in_use, rules::judge_quorum(in_use, all)),
         format!("with {in_use} of {all} nodes, {} may be lost", all - in_use),
         |value| format!("a lock waits for the fastest {value} nodes"),
     );
@@ -188,7 +196,7 @@ fn min_rate_difference(node: &SurveyedNode) -> Option<f64> {
     Some((rate.ppm.abs() - rate.uncertainty_ppm).max(0.0) / 1e6)
 }
 
-fn percent(share: f64) -> f64 {
+fn to_percent(share: f64) -> f64 {
     (share * 1e5).round() / 1e3
 }
 
@@ -206,7 +214,7 @@ impl Proposals<'_> {
         reason: String,
         cost: impl FnOnce(T) -> String,
     ) -> T {
-        let value = verdict.or(in_use);
+        let value = verdict.proposed_or(in_use);
         let found = self
             .settings
             .effective()

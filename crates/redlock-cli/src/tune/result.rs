@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::plot::Plot;
 use super::proposals::{Proposal, TAIL_PERCENTILE};
-use super::rules::{QuorumSize, Verdict, quorums};
+use super::rules::{QuorumSize, Verdict, quorum_trade_offs};
 use crate::node_report::{SurveyedNode, format_clock_rate};
 
 pub(super) fn as_text(
@@ -69,12 +69,12 @@ fn node_table(nodes: &[SurveyedNode]) -> Table {
     for node in nodes {
         let cells = [
             Some(node.name.clone()),
-            node.round_trip().map(short),
+            node.median_round_trip().map(short),
             node.vote_latency(50).map(short),
             node.vote_latency(90).map(short),
             node.vote_latency(TAIL_PERCENTILE).map(short),
             node.vote_latency(100).map(short),
-            node.durability(),
+            node.describe_durability(),
             node.clock_rate().map(format_clock_rate),
         ];
         table.row(cells.map(known).to_vec());
@@ -90,8 +90,8 @@ fn settings_table(proposals: &[Proposal]) -> Table {
             plain(&proposal.setting),
             plain(&proposal.in_use),
             (
-                proposal.proposed().to_string(),
-                if proposal.is_new() {
+                proposal.proposed_value().to_string(),
+                if proposal.changes_value() {
                     Tone::Strong
                 } else {
                     Tone::Faint
@@ -112,7 +112,7 @@ fn verdict_label(verdict: Verdict<super::proposals::Value>) -> (&'static str, To
 }
 
 fn quorum_sizes(settings: &Settings, nodes: &[SurveyedNode]) -> Vec<QuorumSize> {
-    quorums(
+    quorum_trade_offs(
         settings.nodes(),
         nodes
             .iter()
@@ -161,8 +161,8 @@ pub(super) fn as_json(
             "failure": node.survey_failure.as_ref().map(ToString::to_string),
             "durable": node.is_durable(),
             "appendfsync": node.facts.as_ref().and_then(NodeFacts::append_fsync),
-            "round_trip_median_ms": node.round_trip().map(millis),
-            "votes": node.vote_times().len(),
+            "round_trip_median_ms": node.median_round_trip().map(millis),
+            "votes": node.vote_latency_samples().len(),
             "vote_median_ms": node.vote_latency(50).map(millis),
             "vote_p90_ms": node.vote_latency(90).map(millis),
             "vote_p99_ms": node.vote_latency(TAIL_PERCENTILE).map(millis),
@@ -175,7 +175,7 @@ pub(super) fn as_json(
         json!({
             "setting": proposal.setting,
             "in_use": proposal.in_use.to_string(),
-            "proposal": proposal.proposed().to_string(),
+            "proposal": proposal.proposed_value().to_string(),
             "verdict": verdict_label(proposal.verdict).0,
             "reason": proposal.reason,
             "cost": proposal.cost,

@@ -18,8 +18,8 @@ pub(crate) enum Verdict<T> {
 }
 
 impl<T> Verdict<T> {
-    /// Returns the proposed value, or `in_use` if the verdict is to keep it.
-    pub(crate) fn or(self, in_use: T) -> T {
+    /// Returns the proposed value, or `active_conflicting_lists` if the verdict is to keep it.
+    pub(crate) fn proposed_or(self, in_use: T) -> T {
         match self {
             Self::Keep => in_use,
             Self::Unsafe(proposal) | Self::Wasteful(proposal) => proposal,
@@ -46,33 +46,38 @@ pub(crate) const ROUND_TRIPS_IN_TTL: u32 = 100;
 /// six round trips, one of which is a write.
 const VOTES_IN_CONNECT_TIMEOUT: u32 = 10;
 /// The time after which TCP retransmits a lost packet of a new connection.
-const LOST_PACKET: Duration = Duration::from_secs(1);
+const TCP_RETRANSMIT_DELAY: Duration = Duration::from_secs(1);
 /// How many node timeouts it takes to recover from a stall: four until the client abandons the
 /// connection, and one for the reply on the next connection.
 const NODE_TIMEOUTS_TO_RECOVER: u32 = 5;
-/// The smallest safe `clock_drift_factor`. Both ntpd and adjtime slew a clock by up to 0.05 %, and
+/// The smallest safe `judge_clock_drift_factor`. Both ntpd and adjtime slew a clock by up to 0.05 %, and
 /// two clocks may be slewed in opposite directions.
-const DRIFT_LEAST: f64 = 0.001;
-/// The largest `clock_drift_factor` that is proposed. The setting must be below 0.1.
-const DRIFT_MOST: f64 = 0.09;
-/// `clock_drift_floor` is wasteful if it exceeds the TTL divided by this number. Users set such a
+const DRIFT_FACTOR_MIN: f64 = 0.001;
+/// The largest `judge_clock_drift_factor` that is proposed. The setting must be below 0.1.
+const DRIFT_FACTOR_MAX: f64 = 0.09;
+/// `judge_clock_drift_floor` is wasteful if it exceeds the TTL divided by this number. Users set such a
 /// large value to cover clock steps, but a node loses its vote after a step anyway.
 const FLOORS_IN_TTL: u32 = 20;
 
 /// Returns the default of a duration setting. No proposed time limit is below its default, because
 /// machines pause occasionally, and a short measurement misses that.
-fn default(name: &str) -> Duration {
-    humantime::parse_duration(&default_text(name)).unwrap_or_default()
+fn default_duration(name: &str) -> Duration {
+    humantime::parse_duration(&default_setting_text(name)).unwrap_or_default()
 }
 
-fn default_text(name: &str) -> String {
+fn default_setting_text(name: &str) -> String {
     let setting = Setting::all().find(|setting| setting.name() == name);
     setting.map(Setting::default_text).unwrap_or_default()
 }
 
-/// Judges the current value `in_use`. It is unsafe if it is below `least`, and wasteful if it
+/// Judges the current value `active_conflicting_lists`. It is unsafe if it is below `least`, and wasteful if it
 /// exceeds `proposal` multiplied by `waste`. Otherwise it is kept.
-fn judge(in_use: Duration, least: Duration, proposal: Duration, waste: u32) -> Verdict<Duration> {
+fn judge_duration(
+    in_use: Duration,
+    least: Duration,
+    proposal: Duration,
+    waste: u32,
+) -> Verdict<Duration> {
     match () {
         () if in_use < least => Verdict::Unsafe(proposal),
         () if in_use > proposal * waste => Verdict::Wasteful(proposal),
@@ -80,28 +85,28 @@ fn judge(in_use: Duration, least: Duration, proposal: Duration, waste: u32) -> V
     }
 }
 
-/// Judges `node_timeout`. `slowest` is the 99th percentile vote latency of the slowest node, whose
+/// Judges `judge_node_timeout`. `slowest` is the 99th percentile vote latency of the slowest node, whose
 /// vote is needed when other nodes fail.
-pub(crate) fn node_timeout(in_use: Duration, slowest: Duration) -> Verdict<Duration> {
+pub(crate) fn judge_node_timeout(in_use: Duration, slowest: Duration) -> Verdict<Duration> {
     // Cap at a quarter of the longest lease that every quarantine outlasts.
-    let most = default("max_ttl") / 4;
+    let most = default_duration("max_ttl") / 4;
     let least = (slowest * ROUND_TRIPS_IN_NODE_TIMEOUT).min(most);
-    let proposal = rounded_up(least * 3 / 2).max(default("node_timeout"));
-    judge(in_use, least, proposal.min(most), 4)
+    let proposal = round_up_to_two_digits(least * 3 / 2).max(default_duration("node_timeout"));
+    judge_duration(in_use, least, proposal.min(most), 4)
 }
 
-pub(super) fn connect_timeout(in_use: Duration, slowest: Duration) -> Verdict<Duration> {
+pub(super) fn judge_connect_timeout(in_use: Duration, slowest: Duration) -> Verdict<Duration> {
     let least = slowest * VOTES_IN_CONNECT_TIMEOUT;
-    judge(
+    judge_duration(
         in_use,
         least,
-        rounded_up(least * 2).max(default("connect_timeout")),
+        round_up_to_two_digits(least * 2).max(default_duration("connect_timeout")),
         10,
     )
 }
 
 /// Rounds up to two significant digits of milliseconds, as a person would write the value.
-fn rounded_up(duration: Duration) -> Duration {
+fn round_up_to_two_digits(duration: Duration) -> Duration {
     let millis = u64::try_from(duration.as_millis())
         .unwrap_or(u64::MAX)
         .saturating_add(1);
@@ -117,50 +122,54 @@ fn rounded_up(duration: Duration) -> Duration {
 /// A renewal starts after a third of the TTL, and the connections may stall from then on.
 /// `of_quorum` is the vote latency of the slowest node in the fastest quorum.
 pub(crate) fn shortest_ttl(node_timeout: Duration, of_quorum: Duration) -> Duration {
-    let recovery = node_timeout * NODE_TIMEOUTS_TO_RECOVER + LOST_PACKET;
+    let recovery = node_timeout * NODE_TIMEOUTS_TO_RECOVER + TCP_RETRANSMIT_DELAY;
     (recovery * 3 / 2).max(of_quorum * ROUND_TRIPS_IN_TTL)
 }
 
-pub(crate) fn ttl(in_use: Duration, shortest: Duration) -> Verdict<Duration> {
+pub(crate) fn judge_ttl(in_use: Duration, shortest: Duration) -> Verdict<Duration> {
     // With a longer TTL, two clients could hold the lock after nodes have lost their data.
-    let most = default("max_ttl");
-    let proposal = rounded_up(shortest * 3 / 2).max(default("ttl"));
-    judge(in_use, shortest.min(most), proposal.min(most), 4)
+    let most = default_duration("max_ttl");
+    let proposal = round_up_to_two_digits(shortest * 3 / 2).max(default_duration("ttl"));
+    judge_duration(in_use, shortest.min(most), proposal.min(most), 4)
 }
 
-/// Whether a restart can put a node in quarantine, which lasts slightly longer than `max_ttl`.
+/// Whether a restart can put a node in quarantine, which lasts slightly longer than `judge_max_ttl`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Restarts {
+pub(super) enum RestartEffect {
     AreFree,
     CostVotes,
 }
 
-pub(super) fn max_ttl(in_use: Duration, ttl: Duration, restarts: Restarts) -> Verdict<Duration> {
+pub(super) fn judge_max_ttl(
+    in_use: Duration,
+    ttl: Duration,
+    restarts: RestartEffect,
+) -> Verdict<Duration> {
     match restarts {
         _ if in_use < ttl => Verdict::Unsafe(ttl),
-        Restarts::CostVotes if in_use > ttl => Verdict::Wasteful(ttl),
-        Restarts::CostVotes | Restarts::AreFree => Verdict::Keep,
+        RestartEffect::CostVotes if in_use > ttl => Verdict::Wasteful(ttl),
+        RestartEffect::CostVotes | RestartEffect::AreFree => Verdict::Keep,
     }
 }
 
-/// Judges `clock_drift_factor`. `apart` is a lower bound on the relative difference between the
+/// Judges `judge_clock_drift_factor`. `apart` is a lower bound on the relative difference between the
 /// rates of a node's clock and the local clock.
-pub(super) fn clock_drift_factor(in_use: f64, apart: f64) -> Verdict<f64> {
-    if in_use >= DRIFT_LEAST.max(apart * 2.0) {
+pub(super) fn judge_clock_drift_factor(in_use: f64, apart: f64) -> Verdict<f64> {
+    if in_use >= DRIFT_FACTOR_MIN.max(apart * 2.0) {
         return Verdict::Keep;
     }
     let proposal = (apart * 3.0 * 1000.0).ceil() / 1000.0;
-    let default = default_text("clock_drift_factor");
-    let default = default.parse().unwrap_or(DRIFT_LEAST);
-    match proposal.clamp(default, DRIFT_MOST) {
+    let default = default_setting_text("clock_drift_factor");
+    let default = default.parse().unwrap_or(DRIFT_FACTOR_MIN);
+    match proposal.clamp(default, DRIFT_FACTOR_MAX) {
         // No valid factor is large enough, so the clock itself has to be fixed.
         proposal if proposal <= in_use => Verdict::Keep,
         proposal => Verdict::Unsafe(proposal),
     }
 }
 
-pub(super) fn clock_drift_floor(in_use: Duration, ttl: Duration) -> Verdict<Duration> {
-    let default = default("clock_drift_floor");
+pub(super) fn judge_clock_drift_floor(in_use: Duration, ttl: Duration) -> Verdict<Duration> {
+    let default = default_duration("clock_drift_floor");
     match () {
         () if in_use < default => Verdict::Unsafe(default),
         () if in_use > ttl / FLOORS_IN_TTL => Verdict::Wasteful(default),
@@ -169,7 +178,7 @@ pub(super) fn clock_drift_floor(in_use: Duration, ttl: Duration) -> Verdict<Dura
 }
 
 /// Judges `quorum`. A quorum above a majority is accepted as long as it tolerates one node failure.
-pub(super) fn quorum(in_use: usize, nodes: usize) -> Verdict<usize> {
+pub(super) fn judge_quorum(in_use: usize, nodes: usize) -> Verdict<usize> {
     if nodes >= 3 && in_use == nodes {
         Verdict::Wasteful(nodes / 2 + 1)
     } else {
@@ -193,7 +202,7 @@ pub(super) struct QuorumSize {
 
 /// Returns the trade-offs of every valid quorum size for `nodes` nodes. `votes` holds the vote
 /// latency of each measured node.
-pub(super) fn quorums(nodes: usize, mut votes: Vec<Duration>) -> Vec<QuorumSize> {
+pub(super) fn quorum_trade_offs(nodes: usize, mut votes: Vec<Duration>) -> Vec<QuorumSize> {
     votes.sort_unstable();
     let size = |needed: usize| QuorumSize {
         needed,

@@ -3,12 +3,12 @@ use super::*;
 #[test]
 fn a_full_row_keeps_its_last_character() {
     let drawn = "\u{1b}[Habc\nd\u{1b}[K\n\u{1b}[K\n\u{1b}[J";
-    assert_eq!(screen("abc\nd\n\n", 3, 9), drawn);
+    assert_eq!(render_screen("abc\nd\n\n", 3, 9), drawn);
 }
 
 #[test]
 fn a_screen_is_never_higher_than_the_terminal() {
-    let drawn = |text, rows| screen(text, 10, rows).replace("\u{1b}[K", "");
+    let drawn = |text, rows| render_screen(text, 10, rows).replace("\u{1b}[K", "");
     assert_eq!(drawn("a\nb\nc", 4), "\u{1b}[Ha\nb\nc\n\u{1b}[J");
     let cut = "\u{1b}[Ha\n... 2 lines ...\nd\n\u{1b}[J";
     assert_eq!(drawn("a\nb\nc\nd", 4), cut);

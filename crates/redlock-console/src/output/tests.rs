@@ -52,7 +52,14 @@ fn a_table_that_is_too_wide_goes_on_below() {
 /// The bug: each line contained one word.
 #[test]
 fn a_terminal_without_a_size_has_a_usual_one() {
-    assert_eq!((width(0), width(1), width(132)), (80, 1, 132));
+    assert_eq!(
+        (
+            width_or_default(0),
+            width_or_default(1),
+            width_or_default(132)
+        ),
+        (80, 1, 132)
+    );
 }
 
 #[test]

@@ -46,7 +46,7 @@ pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exi
         report.notice(format_args!("{name}:"));
         let before = verdicts.len();
         let keep = |report_data: ReportData<'_>| {
-            verdicts.push(report_data.json());
+            verdicts.push(report_data.as_json());
             Ok(())
         };
         exit = Box::pin(super::run_once(&args, store, report, keep)).await?;
@@ -78,8 +78,8 @@ pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exi
 }
 
 /// The kinds of violation in which a lock had too many holders.
-const HELD_TWICE: [&str; 2] = ["overlap", "too_many"];
-const STALE_WRITE: [&str; 1] = ["stale_write"];
+const TOO_MANY_HOLDERS_KINDS: [&str; 2] = ["overlap", "too_many"];
+const STALE_WRITE_KINDS: [&str; 1] = ["stale_write"];
 
 /// Formats one cell of the comparison table from a run's JSON verdict.
 type CellFormatter = fn(&Value) -> String;
@@ -93,13 +93,13 @@ fn comparison_table(plain: &Value, ours: &Value) -> String {
     );
     let rows: [(&str, CellFormatter); 6] = [
         ("two held one lock", |verdict| {
-            format_times(violations(verdict, &HELD_TWICE).count() as u64)
+            format_occurrences(violations_of_kinds(verdict, &TOO_MANY_HOLDERS_KINDS).count() as u64)
         }),
         ("a late write replaced a newer one", |verdict| {
-            format_times(violations(verdict, &STALE_WRITE).count() as u64)
+            format_occurrences(violations_of_kinds(verdict, &STALE_WRITE_KINDS).count() as u64)
         }),
         ("the store refused a late write", |verdict| {
-            format_times(verdict["counts"]["stale_writes"].as_u64().unwrap_or(0))
+            format_occurrences(verdict["counts"]["stale_writes"].as_u64().unwrap_or(0))
         }),
         ("locks", |verdict| verdict["counts"]["sections"].to_string()),
         ("locks were available", |verdict| {
@@ -115,8 +115,8 @@ fn comparison_table(plain: &Value, ours: &Value) -> String {
         let _ = writeln!(text, "  {name:<36}{:<20}{}", value(plain), value(ours));
     }
     for (name, verdict) in [(PLAIN_NAME, plain), (OUR_NAME, ours)] {
-        for kinds in [&HELD_TWICE[..], &STALE_WRITE] {
-            let first = violations(verdict, kinds)
+        for kinds in [&TOO_MANY_HOLDERS_KINDS[..], &STALE_WRITE_KINDS] {
+            let first = violations_of_kinds(verdict, kinds)
                 .min_by(|one, other| violation_time(one).total_cmp(&violation_time(other)));
             if let Some(first) = first {
                 let _ = writeln!(
@@ -167,7 +167,10 @@ fn string_field(verdict: &Value, field: &str) -> String {
     verdict[field].as_str().unwrap_or_default().to_owned()
 }
 
-fn violations<'a>(verdict: &'a Value, kinds: &'a [&str]) -> impl Iterator<Item = &'a Value> {
+fn violations_of_kinds<'a>(
+    verdict: &'a Value,
+    kinds: &'a [&str],
+) -> impl Iterator<Item = &'a Value> {
     let lists = ["violations", "excused"]
         .into_iter()
         .filter_map(|list| verdict[list].as_array());
@@ -182,7 +185,7 @@ fn violation_time(violation: &Value) -> f64 {
     violation["at"].as_f64().unwrap_or(f64::INFINITY)
 }
 
-fn format_times(number: u64) -> String {
+fn format_occurrences(number: u64) -> String {
     match number {
         0 => "never".to_owned(),
         1 => "once".to_owned(),

@@ -17,8 +17,8 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::client_processes::URLS;
-use super::event::{EventKind, LEADER, MissReason, Sharing, resource_name};
-use super::event_writer::{ReportedLease, emit, emit_at};
+use super::event::{ELECTION_RESOURCE, EventKind, MissReason, Sharing, resource_name};
+use super::event_writer::{ReportedLease, emit_event, emit_event_at};
 use super::scenario::Workload;
 use super::shared_counter::Counter;
 use super::workload::NextLock;
@@ -71,7 +71,7 @@ pub struct Args {
 
 impl Args {
     /// Builds and validates the client's settings.
-    fn settings(&mut self) -> Result<Settings, Failure> {
+    fn build_settings(&mut self) -> Result<Settings, Failure> {
         let nodes = std::mem::take(&mut self.nodes);
         // All clients use the same node names, even if their proxies differ, because the names
         // determine which node hosts a wait queue.
@@ -101,7 +101,7 @@ impl Args {
 /// Fails if the settings are invalid, or if a call to the operating system fails.
 pub async fn run(mut args: Args) -> Result<Exit, Failure> {
     resume_on_parent_death()?;
-    let settings = args.settings()?;
+    let settings = args.build_settings()?;
     let redlock = settings.clone().connect().await;
     // A job is too short-lived to watch the nodes or the leader.
     let watches = args.work.lead_one_in > 0;
@@ -119,7 +119,7 @@ pub async fn run(mut args: Args) -> Result<Exit, Failure> {
         counter,
         args,
     };
-    emit(EventKind::Ready);
+    emit_event(EventKind::Ready);
     let watch = async {
         match &watched {
             Some(redlock) => tokio::join!(watch_nodes(redlock), async {
@@ -170,9 +170,9 @@ impl Client {
             if self.args.without_lock {
                 self.run_section_without_lock(&next).await;
             } else {
-                self.run_section(&next).await;
+                self.run_critical_section(&next).await;
             }
-            let rest = self.rng.up_to(self.args.work.rest);
+            let rest = self.rng.duration_up_to(self.args.work.rest);
             sleep(if self.args.is_job {
                 rest.max(JOB_PAUSE_MIN)
             } else {
@@ -182,9 +182,9 @@ impl Client {
         }
     }
 
-    async fn run_section(&mut self, next: &NextLock) {
+    async fn run_critical_section(&mut self, next: &NextLock) {
         let (guard, slot) = loop {
-            emit(next.attempt_event());
+            emit_event(next.attempt_event());
             if self.args.is_job {
                 // Shut the previous job's client down in the background, so that it does not delay
                 // this job.
@@ -192,9 +192,9 @@ impl Client {
                     std::mem::replace(&mut self.redlock, self.settings.clone().connect().await);
                 tokio::spawn(async move { before.shutdown().await });
             }
-            match next.lock(&self.redlock).await {
+            match next.acquire(&self.redlock).await {
                 Ok(won) => break won,
-                Err(error) => emit(lock_error_event(&error)),
+                Err(error) => emit_event(lock_error_event(&error)),
             }
         };
         // Declared after the guard and therefore dropped before it, so the end of the hold is
@@ -209,7 +209,7 @@ impl Client {
             Ok(()) => {
                 reported.report_changes(&guard);
                 if self.counter.is_none() && next.sharing == Sharing::Exclusive {
-                    self.final_write(&guard, &mut reported).await;
+                    self.write_at_end_of_hold(&guard, &mut reported).await;
                 }
                 drop(reported);
                 release(guard).await;
@@ -226,13 +226,13 @@ impl Client {
 
     /// Performs the write that ends a hold, if the lease is still valid. After that check, the
     /// write reaches the store even if the lease is lost in the meantime.
-    async fn final_write(&mut self, guard: &Guard, reported: &mut ReportedLease) {
+    async fn write_at_end_of_hold(&mut self, guard: &Guard, reported: &mut ReportedLease) {
         if guard.is_valid() {
             let write_takes = self.args.work.write_takes;
             if !write_takes.is_zero() {
                 // Skew the delay towards zero, so that fast writes overtake the occasional slow
                 // one.
-                let share = self.rng.between(0.0, 1.0).powi(3);
+                let share = self.rng.f64_between(0.0, 1.0).powi(3);
                 reported
                     .report_changes_for(write_takes.mul_f64(share), guard)
                     .await;
@@ -244,10 +244,10 @@ impl Client {
     /// Runs one critical section without acquiring the lock, but reports it as a regular hold.
     async fn run_section_without_lock(&self, next: &NextLock) {
         let Some(counter) = &self.counter else { return };
-        emit(next.attempt_event());
+        emit_event(next.attempt_event());
         let at = clock::now();
         let ttl = clock::nanos(self.settings.ttl());
-        emit_at(
+        emit_event_at(
             at,
             EventKind::Acquired {
                 deadline: at + ttl,
@@ -257,7 +257,7 @@ impl Client {
             },
         );
         increment_counter(counter, next.hold, || true).await;
-        emit(EventKind::Released);
+        emit_event(EventKind::Released);
     }
 }
 
@@ -276,9 +276,9 @@ async fn increment_counter(counter: &Counter, hold: Duration, is_valid: impl Fn(
         counter.write(read + 1).map(|()| Some(read))
     });
     match raised {
-        Ok(Some(read)) => emit(EventKind::Counted { read }),
+        Ok(Some(read)) => emit_event(EventKind::Counted { read }),
         Ok(None) => {}
-        Err(error) => emit(EventKind::Failed {
+        Err(error) => emit_event(EventKind::Failed {
             error: format!("the shared file: {error}"),
         }),
     }
@@ -288,11 +288,11 @@ async fn release(guard: Guard) {
     match guard.release().await {
         Ok(_) => {}
         Err(ReleaseError::Unconfirmed { votes, .. }) => {
-            emit(EventKind::Unconfirmed {
+            emit_event(EventKind::Unconfirmed {
                 failures: UnavailableNode::of_votes(&votes),
             });
         }
-        Err(error) => emit(EventKind::Failed {
+        Err(error) => emit_event(EventKind::Failed {
             error: error.to_string(),
         }),
     }
@@ -332,7 +332,7 @@ async fn work_under_lock(
 async fn write_to_store(acks: &mut mpsc::Receiver<()>) {
     // Discard acknowledgements of earlier writes that were cancelled by the loss of a lease.
     while acks.try_recv().is_ok() {}
-    emit(EventKind::Write);
+    emit_event(EventKind::Write);
     // A closed channel means that the parent has closed stdin or exited.
     let _ = acks.recv().await;
 }
@@ -377,7 +377,7 @@ async fn watch_nodes(redlock: &Redlock) {
     let mut known = Vec::new();
     loop {
         known = UnavailableNode::wait_for_change(redlock, &known, CHECK_INTERVAL).await;
-        emit(EventKind::Nodes {
+        emit_event(EventKind::Nodes {
             lost: known.clone(),
         });
     }
@@ -385,13 +385,13 @@ async fn watch_nodes(redlock: &Redlock) {
 
 /// Reports each change of leader, or nothing if the election cannot be created. Never returns.
 async fn watch_leader(redlock: &Redlock) {
-    let Ok(election) = redlock.election(resource_name(LEADER)) else {
+    let Ok(election) = redlock.election(resource_name(ELECTION_RESOURCE)) else {
         return pending().await;
     };
     let mut watch = election.watch();
     loop {
         let leader = watch.changed().await;
-        emit(EventKind::Leader {
+        emit_event(EventKind::Leader {
             term: leader.map(|leader| leader.term().get()),
         });
     }

@@ -73,7 +73,7 @@ impl ClientProcesses {
         let program = std::env::current_exe().map_err(Failure::refused(START_OPERATION))?;
         let (sender, receiver) = mpsc::channel(MESSAGE_CAPACITY);
         let clients = arguments.iter().map(|_| ClientProcess::default()).collect();
-        let urls = (0..arguments.len()).map(|client| targets.urls(client).join(" "));
+        let urls = (0..arguments.len()).map(|client| targets.urls_for_client(client).join(" "));
         let mut processes = Self {
             program,
             urls: urls.collect(),
@@ -98,7 +98,12 @@ impl ClientProcesses {
         let mut child = Command::new(&self.program)
             .arg("chaos-client")
             .args(&self.arguments[client])
-            .args(["--owner", &owner(client, life), "--seed", &seed.to_string()])
+            .args([
+                "--owner",
+                &format_owner_label(client, life),
+                "--seed",
+                &seed.to_string(),
+            ])
             // URLs may contain passwords, so they are not passed as arguments, which every user of
             // the machine can read.
             .env(URLS, &self.urls[client])
@@ -125,7 +130,7 @@ impl ClientProcesses {
     }
 
     /// Waits for the next message from any client process. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Option<ClientMessage> {
+    pub(crate) async fn next_message(&mut self) -> Option<ClientMessage> {
         self.receiver.recv().await
     }
 
@@ -152,16 +157,18 @@ impl ClientProcesses {
     }
 
     /// Applies a fault to a client by sending the corresponding signal to its process.
-    pub(crate) fn apply(&self, client: usize, fault: ClientFault) -> std::io::Result<()> {
-        self.id(client).map_or(Ok(()), |id| fault.apply_to(id))
+    pub(crate) fn apply_fault(&self, client: usize, fault: ClientFault) -> std::io::Result<()> {
+        self.process_id(client)
+            .map_or(Ok(()), |id| fault.apply_to(id))
     }
 
-    pub(crate) fn heal(&self, client: usize, fault: ClientFault) -> std::io::Result<()> {
-        self.id(client).map_or(Ok(()), |id| fault.heal_of(id))
+    pub(crate) fn heal_fault(&self, client: usize, fault: ClientFault) -> std::io::Result<()> {
+        self.process_id(client)
+            .map_or(Ok(()), |id| fault.heal_of(id))
     }
 
     /// Returns the client's process id, or `None` once the process has been reaped.
-    fn id(&self, client: usize) -> Option<u32> {
+    fn process_id(&self, client: usize) -> Option<u32> {
         self.clients[client].child.as_ref().and_then(Child::id)
     }
 
@@ -179,7 +186,7 @@ impl ClientProcesses {
     }
 
     /// Closes the stdin of all client processes, which makes them shut down.
-    pub(crate) fn stop(&mut self) {
+    pub(crate) fn request_shutdown(&mut self) {
         for child in self
             .clients
             .iter_mut()
@@ -197,7 +204,7 @@ impl ClientProcesses {
 
 /// Returns the owner label of a client's process number `life`. The values of that process's lock
 /// keys begin with this label.
-pub(crate) fn owner(client: usize, life: usize) -> String {
+pub(crate) fn format_owner_label(client: usize, life: usize) -> String {
     format!("client-{client}.{life}")
 }
 

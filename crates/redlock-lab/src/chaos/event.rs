@@ -105,20 +105,20 @@ pub(crate) enum MissReason {
 pub(crate) const FIRST_LONG_RESOURCE: usize = 1000;
 
 /// The number of the only resource in a run that increments the shared counter.
-pub(crate) const COUNTER: usize = 2 * FIRST_LONG_RESOURCE;
+pub(crate) const COUNTER_RESOURCE: usize = 2 * FIRST_LONG_RESOURCE;
 
 /// The resource number of the semaphore.
-pub(crate) const SLOTS: usize = 3 * FIRST_LONG_RESOURCE;
+pub(crate) const SEMAPHORE_RESOURCE: usize = 3 * FIRST_LONG_RESOURCE;
 
 /// The resource number of the leader election.
-pub(crate) const LEADER: usize = SLOTS + 1;
+pub(crate) const ELECTION_RESOURCE: usize = SEMAPHORE_RESOURCE + 1;
 
 /// Returns the lock name for a resource number.
 pub(crate) fn resource_name(resource: usize) -> String {
     match resource {
-        COUNTER => "demo:counter".to_owned(),
-        SLOTS => "chaos:slots".to_owned(),
-        LEADER => "chaos:leader".to_owned(),
+        COUNTER_RESOURCE => "demo:counter".to_owned(),
+        SEMAPHORE_RESOURCE => "chaos:slots".to_owned(),
+        ELECTION_RESOURCE => "chaos:leader".to_owned(),
         FIRST_LONG_RESOURCE.. => format!("chaos:long-{}", resource - FIRST_LONG_RESOURCE),
         _ => format!("chaos:{resource}"),
     }

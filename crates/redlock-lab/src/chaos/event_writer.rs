@@ -26,9 +26,9 @@ pub(super) struct ReportedLease {
 enum State {
     Held,
     /// The lease has expired, but the guard has not signalled a loss yet.
-    Over,
+    Expired,
     /// The loss of the lease has been reported.
-    Ended,
+    LossReported,
 }
 
 impl ReportedLease {
@@ -36,7 +36,7 @@ impl ReportedLease {
         let (at, left) = sample_validity(guard);
         let fencing_token = guard.fencing_token().get();
         let token = guard.token().to_owned();
-        emit_at(
+        emit_event_at(
             at,
             EventKind::Acquired {
                 deadline: at + left,
@@ -56,14 +56,14 @@ impl ReportedLease {
         let (at, left) = sample_validity(guard);
         match (self.state, left) {
             (State::Held, 0) => {
-                emit_at(at, EventKind::Over);
-                self.state = State::Over;
+                emit_event_at(at, EventKind::Over);
+                self.state = State::Expired;
             }
-            (State::Over | State::Ended, 0) => {}
+            (State::Expired | State::LossReported, 0) => {}
             (State::Held, left) if at + left <= self.deadline + RENEWAL_THRESHOLD => {}
-            (State::Held | State::Over | State::Ended, left) => {
+            (State::Held | State::Expired | State::LossReported, left) => {
                 self.deadline = at + left;
-                emit_at(
+                emit_event_at(
                     at,
                     EventKind::Renewed {
                         deadline: self.deadline,
@@ -82,7 +82,7 @@ impl ReportedLease {
         loop {
             tokio::select! {
                 biased;
-                loss = guard.lost(), if self.state != State::Ended => self.report_loss(&loss),
+                loss = guard.lost(), if self.state != State::LossReported => self.report_loss(&loss),
                 () = &mut ended => return,
                 _ = looks.tick() => self.report_changes(guard),
             }
@@ -90,17 +90,17 @@ impl ReportedLease {
     }
 
     pub(super) fn report_loss(&mut self, loss: &Loss) {
-        emit(EventKind::Lost {
+        emit_event(EventKind::Lost {
             why: loss.to_string(),
         });
-        self.state = State::Ended;
+        self.state = State::LossReported;
     }
 }
 
 impl Drop for ReportedLease {
     fn drop(&mut self) {
-        if self.state != State::Ended {
-            emit(EventKind::Released);
+        if self.state != State::LossReported {
+            emit_event(EventKind::Released);
         }
     }
 }
@@ -114,13 +114,13 @@ fn sample_validity(guard: &Guard) -> (u64, u64) {
     (before, clock::nanos(guard.remaining()))
 }
 
-pub(super) fn emit(what: EventKind) {
-    emit_at(clock::now(), what);
+pub(super) fn emit_event(what: EventKind) {
+    emit_event_at(clock::now(), what);
 }
 
 /// Writes an event to stdout immediately and in a single write, which blocks for microseconds. A
 /// buffered line would be lost if the process were killed.
-pub(super) fn emit_at(at: u64, what: EventKind) {
+pub(super) fn emit_event_at(at: u64, what: EventKind) {
     let Ok(mut line) = serde_json::to_string(&Event { at, what }) else {
         return;
     };

@@ -15,24 +15,24 @@ use super::targets::{self, ObservedKey};
 
 /// How long releases may take to arrive after the clients have exited. The limit is capped at a
 /// third of the TTL, because a leaked key has to be seen before it expires.
-const KEYS_LIMIT: Duration = Duration::from_secs(2);
-const KEYS_INTERVAL: Duration = Duration::from_millis(50);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+const SCAN_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the lock keys that are still on a node after [`RELEASE_TIMEOUT`], except keys of killed
 /// clients and of an earlier run.
-pub(crate) async fn find(
+pub(crate) async fn find_leftover_keys(
     run: &Run,
     keys: &[String],
     former: &BTreeSet<String>,
     log: &RunLog,
 ) -> Result<Vec<LeftKey>, String> {
     let began_at = clock::now();
-    let limit = KEYS_LIMIT.min(run.promise.ttl / 3);
+    let limit = RELEASE_TIMEOUT.min(run.guarantees.ttl / 3);
     // Skip nodes with a recent fault: after an interrupt, the clients may have exited before they
     // reconnected to such a node.
     let ended = began_at..began_at;
-    let reached =
-        (0..run.targets.count()).filter(|node| !was_node_faulty(log, &run.promise, *node, &ended));
+    let reached = (0..run.targets.node_count())
+        .filter(|node| !was_node_faulty(log, &run.guarantees, *node, &ended));
     loop {
         let nodes = reached.clone().collect();
         let found = targets::read_keys(&run.targets, nodes, keys.to_vec()).await?;
@@ -53,6 +53,6 @@ pub(crate) async fn find(
         if left.is_empty() || clock::since(began_at) >= limit {
             return Ok(left);
         }
-        sleep(KEYS_INTERVAL).await;
+        sleep(SCAN_INTERVAL).await;
     }
 }

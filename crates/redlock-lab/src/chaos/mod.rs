@@ -34,11 +34,11 @@ use redlock_console::{Exit, Failure, Report, clock, mask_passwords, output, quot
 use redlock_quorum::{NodeFailure, NodeOptions, RedlockBuilder};
 
 use self::fenced_store::FencedStore;
-use self::judge::{Finding, Guarantees, Judgement, judge};
+use self::judge::{Guarantees, Judgement, RunVerdict, judge_run};
 use self::progress::Progress;
 use self::report::ReportData;
 use self::run_log::RunLog;
-use self::runner::{Ending, Runner, Setup};
+use self::runner::{RunEnd, Runner, Setup};
 use self::scenario::{BUILT_IN, CLIENTS_MAX, Overrides, Scenario};
 use self::targets::{NodeSource, Targets};
 use self::user_program::Program;
@@ -64,7 +64,7 @@ Examples:
 
 /// The options of `redlock chaos`. Has no `Debug`, because URLs hold passwords.
 #[derive(Clone, clap::Args)]
-#[command(about = "Subject nodes and clients to faults, and judge what clients saw", long_about = ABOUT, after_long_help = more_help())]
+#[command(about = "Subject nodes and clients to faults, and judge what clients saw", long_about = ABOUT, after_long_help = after_help_text())]
 pub struct Args {
     /// `local` starts its own masters. `docker` uses the containers of `make docker-up`; `docker:NAME,NAME`
     /// and `compose:PROJECT` those of anybody, which are killed, restarted and paused, and keep their data. A
@@ -86,7 +86,7 @@ pub struct Args {
     #[arg(long)]
     list: bool,
     /// Duration with faults: 90s or 10m [default: as the scenario says].
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_run_duration)]
     duration: Option<Duration>,
     /// Number of clients, each a process [default: as the scenario says].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=CLIENTS_MAX as u64))]
@@ -108,7 +108,7 @@ pub struct Args {
     #[arg(long, value_name = "SETTING=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
     /// Count it as wrong if locks were available for a smaller part of the time, in percent.
-    #[arg(long, value_name = "PERCENT", value_parser = percent)]
+    #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     min_availability: Option<f64>,
     /// Count it as wrong if a lock that was wanted could not be had for longer.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
@@ -128,7 +128,7 @@ pub struct Args {
     command: Vec<OsString>,
 }
 
-fn percent(text: &str) -> Result<f64, String> {
+fn parse_percent(text: &str) -> Result<f64, String> {
     let percent = text
         .trim_end_matches('%')
         .parse()
@@ -142,13 +142,13 @@ const EARLIER_LOCKS_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to wait for the locks of an earlier run to expire: longer than the default TTL.
 const EARLIER_LOCKS_TIMEOUT: Duration = Duration::from_secs(30);
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn parse_run_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text)
         .map_err(|error| error.to_string())
         .and_then(scenario::check_duration)
 }
 
-fn more_help() -> String {
+fn after_help_text() -> String {
     let ready = BUILT_IN.map(|(name, _)| name).join(", ");
     after_help(&format!(
         "{EXAMPLES}\n\nReady scenarios: {ready}.\nAll other sources override the settings of a scenario."
@@ -163,7 +163,7 @@ fn more_help() -> String {
 /// not an error: it is reported through the exit code.
 pub async fn run(mut args: Args, report: Report) -> Result<Exit, Failure> {
     if args.list {
-        return list_scenarios();
+        return print_built_in_scenarios();
     }
     args.config = args.config.or_else(file_of_environment);
     if args.against_plain {
@@ -188,7 +188,7 @@ async fn run_once(
     let seed = args.seed.map_or_else(crate::seed::random_seed, Ok)?;
     let kind = NodeSource::parse(&args.nodes)?;
     let given = Overrides {
-        nodes: kind.nodes().or_else(|| node_names_from_config(args)),
+        nodes: kind.node_names().or_else(|| node_names_from_config(args)),
         clients: args
             .clients
             .map(|clients| usize::try_from(clients).unwrap_or(1)),
@@ -196,14 +196,14 @@ async fn run_once(
         without: args.without.clone(),
     };
     let mut scenario = Scenario::load(&args.scenario, &given)?;
-    let mut builder = self::builder(args, &kind, &scenario);
+    let mut builder = self::placeholder_settings_builder(args, &kind, &scenario);
     let mistakes = builder.clone().settings().err();
     if mistakes.iter().flatten().any(|one| one.setting() == "ttl") {
         // A scenario sets a short `max_ttl` to keep quarantines short. Drop that setting, because
         // the user may have chosen a longer `ttl`.
         let settings = &mut scenario.settings;
         settings.retain(|assignment| assignment.setting != "max_ttl");
-        builder = self::builder(args, &kind, &scenario);
+        builder = self::placeholder_settings_builder(args, &kind, &scenario);
     }
     let settings = checked(builder.clone())?;
     if let NodeSource::Containers(names) = &kind
@@ -214,7 +214,7 @@ async fn run_once(
         return Ok(Exit::UNCLEAN);
     }
     let targets = open_targets(&kind, &scenario, usize::from(!args.command.is_empty())).await?;
-    for dropped in targets.filter_unsupported_faults(&mut scenario)? {
+    for dropped in targets.remove_unsupported_faults(&mut scenario)? {
         report.notice(format_args!("left out: {dropped}"));
     }
     if kind != NodeSource::Local {
@@ -222,16 +222,16 @@ async fn run_once(
     }
     let command = args.repeat_command(&kind, &scenario, seed);
     let run = Run::new(kind, scenario, &settings, seed, targets, command);
-    let mut setup = args.setup(&run)?;
+    let mut setup = args.prepare_setup(&run)?;
     setup.earlier_values = tokio::select! {
-        former = run.await_earlier_locks(&setup.keys, report) => former,
+        former = run.wait_for_earlier_locks_to_expire(&setup.keys, report) => former,
         signal = signals.next() => return Ok(Exit::by_signal(signal)),
     };
     let (log, ending) = run.execute(setup, store, &mut signals, report).await?;
-    if let Ending::Abandoned(signal) = ending {
+    if let RunEnd::Abandoned(signal) = ending {
         return Ok(Exit::by_signal(signal));
     }
-    let mut judgement = judge(&log, &run.promise, &run.scenario);
+    let mut judgement = judge_run(&log, &run.guarantees, &run.scenario);
     judgement
         .failures
         .extend(args.missed_thresholds(&judgement));
@@ -243,17 +243,17 @@ async fn run_once(
     let written = args
         .report
         .as_ref()
-        .map(|directory| report_data.write(directory));
+        .map(|directory| report_data.write_files(directory));
     // Report the verdict even if the files could not be written, for example on a full disk.
     on_result(report_data)?;
     written
         .transpose()
         .map_err(Failure::refused("write the report"))?;
-    Ok(match (judgement.finding(), ending) {
-        (Finding::Violated, _) => Exit::UNCLEAN,
-        (_, Ending::Interrupted(signal) | Ending::Abandoned(signal)) => Exit::by_signal(signal),
-        (Finding::Clean, Ending::Completed) => Exit::SUCCESS,
-        (Finding::Inconclusive, Ending::Completed) => Exit::INCONCLUSIVE,
+    Ok(match (judgement.verdict(), ending) {
+        (RunVerdict::Violated, _) => Exit::UNCLEAN,
+        (_, RunEnd::Interrupted(signal) | RunEnd::Abandoned(signal)) => Exit::by_signal(signal),
+        (RunVerdict::Clean, RunEnd::Completed) => Exit::SUCCESS,
+        (RunVerdict::Inconclusive, RunEnd::Completed) => Exit::INCONCLUSIVE,
     })
 }
 
@@ -276,7 +276,7 @@ async fn warn_of_unusable_nodes(
     targets: &Targets,
     report: Report,
 ) {
-    let named = targets.urls(0).into_iter().zip(&scenario.nodes);
+    let named = targets.urls_for_client(0).into_iter().zip(&scenario.nodes);
     let nodes = named.map(|(url, name)| NodeOptions::new(url).name(name));
     // An invalid node name or URL is reported later by the clients.
     let Ok(redlock) = builder.nodes(nodes).only_looks().connect().await else {
@@ -314,11 +314,11 @@ pub(crate) async fn open_targets(
 
 /// The fixed inputs of a run: its scenario, seed, nodes and settings.
 pub(crate) struct Run {
-    pub(crate) kind: NodeSource,
+    pub(crate) node_source: NodeSource,
     pub(crate) scenario: Scenario,
     pub(crate) seed: u64,
     pub(crate) targets: Arc<Targets>,
-    pub(crate) promise: Guarantees,
+    pub(crate) guarantees: Guarantees,
     /// The settings that differ from the defaults, except the node list.
     settings: Vec<(String, String)>,
     /// The command line that repeats the run, with passwords removed.
@@ -336,9 +336,9 @@ impl Run {
     ) -> Self {
         let longest = scenario.work.hold.max(scenario.work.long_hold);
         Self {
-            promise: Guarantees::of(settings, longest),
+            guarantees: Guarantees::of(settings, longest),
             settings: explicit_settings(settings),
-            kind,
+            node_source: kind,
             scenario,
             seed,
             targets,
@@ -354,20 +354,20 @@ impl Run {
         store: FencedStore,
         signals: &mut Signals,
         report: Report,
-    ) -> Result<(RunLog, Ending), Failure> {
+    ) -> Result<(RunLog, RunEnd), Failure> {
         let progress = Progress::new(report, self.scenario.duration);
         let mut runner = Runner::new(self, setup, progress);
         runner.log.store = store;
         let mut outcome = runner.run_fault_phase(signals).await;
         let abandoned = {
-            let mut closing = pin!(runner.close());
+            let mut closing = pin!(runner.finish_run());
             loop {
                 tokio::select! {
                     () = &mut closing => break None,
                     signal = signals.next() => match outcome {
                         // The first signal arrived during the clean-up. Only a second one aborts
                         // the clean-up.
-                        Ok(Ending::Completed) => outcome = Ok(Ending::Interrupted(signal)),
+                        Ok(RunEnd::Completed) => outcome = Ok(RunEnd::Interrupted(signal)),
                         _ => break Some(signal),
                     },
                 }
@@ -377,10 +377,10 @@ impl Run {
             report.notice(
                 "interrupted again: there is no verdict, and nodes that are not local may not be healed",
             );
-            return Ok((runner.log, Ending::Abandoned(signal)));
+            return Ok((runner.log, RunEnd::Abandoned(signal)));
         }
         let ending = outcome?;
-        if let Ending::Interrupted(_) = ending {
+        if let RunEnd::Interrupted(_) = ending {
             report.notice("interrupted: the verdict covers the time until now");
         }
         Ok((runner.log, ending))
@@ -389,12 +389,16 @@ impl Run {
     /// Waits until the locks left by an earlier, killed run have expired, because they would block
     /// this run's clients. Returns the values of the keys that outlast the wait, so that they are
     /// not counted as leaks of this run.
-    async fn await_earlier_locks(&self, keys: &[String], report: Report) -> BTreeSet<String> {
+    async fn wait_for_earlier_locks_to_expire(
+        &self,
+        keys: &[String],
+        report: Report,
+    ) -> BTreeSet<String> {
         let began = clock::now();
         let mut is_told = false;
         loop {
-            let nodes = (0..self.targets.count()).collect();
-            let found = match self.kind {
+            let nodes = (0..self.targets.node_count()).collect();
+            let found = match self.node_source {
                 NodeSource::Local => return BTreeSet::new(),
                 NodeSource::Docker | NodeSource::Containers(_) | NodeSource::Urls(_) => {
                     targets::read_keys(&self.targets, nodes, keys.to_vec()).await
@@ -414,12 +418,12 @@ impl Run {
 }
 
 impl Args {
-    fn setup(&self, run: &Run) -> Result<Setup, Failure> {
+    fn prepare_setup(&self, run: &Run) -> Result<Setup, Failure> {
         let clients = run.scenario.clients;
         let arguments = (0..clients).map(|client| self.client_arguments(run, client));
         let mut setup = Setup {
             arguments: arguments.collect(),
-            keys: lock_keys(&run.promise.key_prefix, run.scenario.work),
+            keys: lock_keys(&run.guarantees.key_prefix, run.scenario.work),
             ..Setup::default()
         };
         if let Some(directory) = &self.report {
@@ -430,7 +434,7 @@ impl Args {
         if !self.command.is_empty() {
             setup.program = Some(Program::new(
                 self.command.clone(),
-                run.targets.urls(clients),
+                run.targets.urls_for_client(clients),
             ));
         }
         Ok(setup)
@@ -438,7 +442,7 @@ impl Args {
 
     /// Returns the command-line arguments of one client process.
     fn client_arguments(&self, run: &Run, client: usize) -> Vec<OsString> {
-        let mut arguments = work_arguments(&run.scenario, client);
+        let mut arguments = client_scenario_arguments(&run.scenario, client);
         if let Some(file) = &self.config {
             arguments.extend(["--config".into(), file.into()]);
         }
@@ -451,9 +455,9 @@ impl Args {
     /// Prints the verdict.
     fn print_verdict(&self, report_data: ReportData<'_>) -> Result<(), Failure> {
         if self.json {
-            return output::print_json(&report_data.json());
+            return output::print_json(&report_data.as_json());
         }
-        output::print(&report_data.text())?;
+        output::print(&report_data.as_text())?;
         match &self.report {
             Some(directory) => output::print(&format!(
                 "report: {}\n",
@@ -534,9 +538,9 @@ impl Args {
 
 /// Returns the command-line arguments that pass the scenario's settings, node names and workload to
 /// a client process.
-pub(crate) fn work_arguments(scenario: &Scenario, client: usize) -> Vec<OsString> {
+pub(crate) fn client_scenario_arguments(scenario: &Scenario, client: usize) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = Vec::new();
-    for scenario::Assignment { setting, value, .. } in &scenario.settings {
+    for scenario::SettingAssignment { setting, value, .. } in &scenario.settings {
         arguments.extend(["--default".into(), format!("{setting}={value}").into()]);
     }
     for name in &scenario.nodes {
@@ -556,7 +560,11 @@ pub(crate) fn work_arguments(scenario: &Scenario, client: usize) -> Vec<OsString
 
 /// Returns a builder with the clients' settings. It has the right number of nodes but placeholder
 /// URLs, because the nodes are started only after the settings have been validated.
-fn builder(args: &Args, kind: &NodeSource, scenario: &Scenario) -> RedlockBuilder {
+fn placeholder_settings_builder(
+    args: &Args,
+    kind: &NodeSource,
+    scenario: &Scenario,
+) -> RedlockBuilder {
     let url = |node: usize| match kind {
         // A container may use TLS. One TLS URL keeps TLS settings from being rejected.
         NodeSource::Containers(_) if node == 1 => "rediss://127.0.0.1:1".to_owned(),
@@ -568,7 +576,7 @@ fn builder(args: &Args, kind: &NodeSource, scenario: &Scenario) -> RedlockBuilde
         }
     };
     let nodes: Vec<String> = (1..=scenario.nodes.len()).map(url).collect();
-    let mut builder = scenario.builder();
+    let mut builder = scenario.client_builder();
     if let Some(file) = &args.config {
         builder = builder.file(file);
     }
@@ -590,7 +598,11 @@ fn node_names_from_config(args: &Args) -> Option<Vec<String>> {
         .next_nodes([] as [NodeOptions; 0])
         .settings()
         .ok()?;
-    Some((0..settings.nodes()).map(scenario::local_name).collect())
+    Some(
+        (0..settings.nodes())
+            .map(scenario::local_node_name)
+            .collect(),
+    )
 }
 
 /// Returns the settings that were set explicitly, for the report. The node list is omitted because
@@ -604,7 +616,7 @@ fn explicit_settings(settings: &redlock_quorum::Settings) -> Vec<(String, String
         .collect()
 }
 
-fn list_scenarios() -> Result<Exit, Failure> {
+fn print_built_in_scenarios() -> Result<Exit, Failure> {
     let mut text = String::new();
     for (name, _) in BUILT_IN {
         let Scenario { about, .. } = Scenario::load(name, &Overrides::default())?;
@@ -616,11 +628,13 @@ fn list_scenarios() -> Result<Exit, Failure> {
 
 fn lock_keys(prefix: &str, work: scenario::Workload) -> Vec<String> {
     let long = (event::FIRST_LONG_RESOURCE..).take(work.long_resources);
-    let all = (0..work.resources).chain(long).chain([event::LEADER]);
+    let all = (0..work.resources)
+        .chain(long)
+        .chain([event::ELECTION_RESOURCE]);
     let slots = (0..work.slots).map(|slot| {
         format!(
             "redlock-quorum:slot:{slot}:{prefix}{}",
-            event::resource_name(event::SLOTS)
+            event::resource_name(event::SEMAPHORE_RESOURCE)
         )
     });
     all.map(|resource| format!("{prefix}{}", event::resource_name(resource)))

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use redlock_testing::{ClientFault, Clients, Data, Nemesis};
 
-use super::scenario::{Count, Fault, FaultKind, Scenario, Timing, Victims, faults_end};
+use super::scenario::{Fault, FaultKind, Scenario, Timing, VictimCount, Victims, fault_phase_end};
 use redlock_testing::support::Random;
 
 /// How long a victim still counts as faulty after healing, when further random faults are chosen.
@@ -24,15 +24,15 @@ pub(crate) struct PlannedFault {
     pub(crate) at: Duration,
     /// When the fault is healed, or `None` if it needs no healing.
     pub(crate) until: Option<Duration>,
-    pub(crate) act: FaultAction,
+    pub(crate) action: FaultAction,
     /// The name of the fault in the scenario file.
     pub(crate) name: &'static str,
-    pub(crate) origin: Origin,
+    pub(crate) origin: FaultOrigin,
 }
 
 /// The part of the scenario that a fault comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum FaultOrigin {
     /// A scheduled fault: its index in the scenario, and the index of the repetition.
     Scheduled {
         fault: usize,
@@ -49,13 +49,17 @@ pub(crate) enum FaultAction {
 
 /// How many random faults are drawn to find one with an available victim. If all draws fail, no
 /// fault is planned for that moment.
-const DRAWS: u32 = 8;
+const DRAW_ATTEMPTS_MAX: u32 = 8;
 
 /// Plans all faults of a run, sorted by start time. `quarantine` is how long a node's votes do not
 /// count after it has lost its data.
-pub(crate) fn draw(scenario: &Scenario, quarantine: Duration, seed: u64) -> Vec<PlannedFault> {
+pub(crate) fn plan_faults(
+    scenario: &Scenario,
+    quarantine: Duration,
+    seed: u64,
+) -> Vec<PlannedFault> {
     let mut planner = Planner {
-        end: faults_end(scenario.duration),
+        end: fault_phase_end(scenario.duration),
         quarantine,
         rng: Random::new(seed),
         nodes: vec![FaultyPeriods::default(); scenario.nodes.len()],
@@ -63,14 +67,14 @@ pub(crate) fn draw(scenario: &Scenario, quarantine: Duration, seed: u64) -> Vec<
         planned: Vec::new(),
     };
     for (number, fault) in scenario.faults.iter().enumerate() {
-        planner.schedule(number, fault);
+        planner.plan_scheduled_fault(number, fault);
     }
     if let Some(random) = &scenario.random {
-        planner.draw_random(random);
+        planner.plan_random_faults(random);
     }
     planner
         .planned
-        .retain(|planned| !scenario.excludes(planned.name));
+        .retain(|planned| !scenario.excludes_fault(planned.name));
     planner.planned.sort_by_key(|planned| planned.at);
     planner.planned
 }
@@ -170,7 +174,7 @@ impl Planner {
         }
     }
 
-    fn schedule(&mut self, number: usize, fault: &Fault) {
+    fn plan_scheduled_fault(&mut self, number: usize, fault: &Fault) {
         let (mut at, every) = match fault.timing {
             Timing::Once { at } => (at, None),
             Timing::Repeated { at, every } => (at, Some(every)),
@@ -179,12 +183,12 @@ impl Planner {
         let mut repetition = 0;
         while at < self.end && self.planned.len() < FAULTS_MAX {
             let period = self.draw_period(fault, at);
-            let victims = self.victims(fault, repetition, &period);
-            let origin = Origin::Scheduled {
+            let victims = self.choose_victims(fault, repetition, &period);
+            let origin = FaultOrigin::Scheduled {
                 fault: number,
                 repetition,
             };
-            self.plan(fault, origin, period, &victims);
+            self.add_fault_for_victims(fault, origin, period, &victims);
             repetition += 1;
             match every {
                 Some(every) => at += every.draw(&mut self.rng),
@@ -193,7 +197,7 @@ impl Planner {
         }
     }
 
-    fn draw_random(&mut self, random: &super::scenario::RandomFaults) {
+    fn plan_random_faults(&mut self, random: &super::scenario::RandomFaults) {
         let weights: u64 = random
             .faults
             .iter()
@@ -203,7 +207,7 @@ impl Planner {
         let most_nodes = random.nodes.resolve(self.nodes.len());
         let most_clients = random.clients.resolve(self.clients.len());
         while at < self.end && self.planned.len() < FAULTS_MAX {
-            for _ in 0..DRAWS {
+            for _ in 0..DRAW_ATTEMPTS_MAX {
                 let mut drawn = self.rng.below(weights.max(1));
                 let fault = random.faults.iter().find(|(weight, _)| {
                     let found = drawn < u64::from(*weight);
@@ -225,10 +229,10 @@ impl Planner {
                         most_nodes.saturating_sub(count_faulty(&self.nodes, &period))
                     }
                 };
-                let mut victims = self.victims(fault, 0, &period);
+                let mut victims = self.choose_victims(fault, 0, &period);
                 victims.truncate(room);
                 if !victims.is_empty() {
-                    self.plan(fault, Origin::Random, period, &victims);
+                    self.add_fault_for_victims(fault, FaultOrigin::Random, period, &victims);
                     break;
                 }
             }
@@ -247,7 +251,7 @@ impl Planner {
 
     /// Chooses the victims of a fault among the nodes or clients that are healthy throughout
     /// `period`. Returns fewer than the fault asks for if too few are healthy.
-    fn victims(
+    fn choose_victims(
         &mut self,
         fault: &Fault,
         repetition: usize,
@@ -260,7 +264,7 @@ impl Planner {
             .collect();
         match &fault.victims {
             Victims::Listed(these) => free.into_iter().filter(|one| these.contains(one)).collect(),
-            Victims::Drawn(Count::Next) => free
+            Victims::Drawn(VictimCount::Rotating) => free
                 .into_iter()
                 .filter(|one| *one == repetition % all)
                 .collect(),
@@ -274,7 +278,13 @@ impl Planner {
     }
 
     /// Adds a fault to the plan for each of its victims. All victims are healed at the same time.
-    fn plan(&mut self, fault: &Fault, origin: Origin, period: Range<Duration>, victims: &[usize]) {
+    fn add_fault_for_victims(
+        &mut self,
+        fault: &Fault,
+        origin: FaultOrigin,
+        period: Range<Duration>,
+        victims: &[usize],
+    ) {
         if victims.is_empty() {
             return;
         }
@@ -293,8 +303,8 @@ impl Planner {
         };
         let aftermath = match origin {
             // For scheduled faults, the scenario alone decides when the next fault follows.
-            Origin::Scheduled { .. } => Duration::ZERO,
-            Origin::Random => self.recovery_time(&fault.kind),
+            FaultOrigin::Scheduled { .. } => Duration::ZERO,
+            FaultOrigin::Random => self.recovery_time(&fault.kind),
         };
         let name = fault.name;
         let busy = at..period.end + aftermath;
@@ -325,7 +335,7 @@ impl Planner {
             let planned = acts.into_iter().map(|act| PlannedFault {
                 at,
                 until,
-                act,
+                action: act,
                 name,
                 origin,
             });

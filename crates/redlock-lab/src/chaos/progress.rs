@@ -45,7 +45,7 @@ impl Progress {
         }
     }
 
-    fn line(&mut self, text: &str, log: &RunLog) {
+    fn print_timestamped_line(&mut self, text: &str, log: &RunLog) {
         let at = clock::since(log.began_at).as_secs_f64();
         match self.style {
             Style::Quiet => {}
@@ -55,7 +55,7 @@ impl Progress {
     }
 
     /// Prints or redraws the status line, if an update is due.
-    pub(super) fn tick(&mut self, log: &RunLog) {
+    pub(super) fn update_status_if_due(&mut self, log: &RunLog) {
         let interval = match self.style {
             Style::Quiet => return,
             Style::Lines => LINE_INTERVAL,
@@ -96,29 +96,33 @@ impl Progress {
         };
         format!(
             "{seconds:>6.1}{all} s  {} locks, {} faults, {} of them now",
-            log.section_count(),
+            log.acquired_lock_count(),
             log.faults.len(),
             broken.count(),
         )
     }
 
     /// Prints that the fault at `index` in the log has taken effect.
-    pub(super) fn fault_applied(&mut self, log: &RunLog, index: usize) {
+    pub(super) fn print_fault_applied(&mut self, log: &RunLog, index: usize) {
         let applied = &log.faults[index];
-        self.line(&log.describe(&applied.act, applied.name), log);
+        self.print_timestamped_line(&log.describe_fault(&applied.action, applied.name), log);
     }
 
     /// Prints that the fault at `index` in the log has been healed.
-    pub(super) fn fault_healed(&mut self, log: &RunLog, index: usize) {
+    pub(super) fn print_fault_healed(&mut self, log: &RunLog, index: usize) {
         let applied = &log.faults[index];
-        self.line(
-            &format!("{} healed ({})", log.victim(&applied.act), applied.name),
+        self.print_timestamped_line(
+            &format!(
+                "{} healed ({})",
+                log.victim_name(&applied.action),
+                applied.name
+            ),
             log,
         );
     }
 
     /// Clears the status line on a terminal.
-    pub(super) fn end(&mut self) {
+    pub(super) fn clear_status_line(&mut self) {
         if self.style == Style::Terminal {
             stderr::say(format!("\r{CLEAR}").into_bytes());
         }

@@ -11,7 +11,7 @@ use redlock_testing::history::{Answer, LeftKey};
 use super::client_processes;
 use super::event::{Event, EventKind, MissReason, Sharing};
 use super::fenced_store::FencedStore;
-use super::plan::{FaultAction, Origin, PlannedFault};
+use super::plan::{FaultAction, FaultOrigin, PlannedFault};
 use crate::unavailable_nodes::UnavailableNode;
 
 /// Everything that was recorded during one run.
@@ -47,10 +47,10 @@ pub(crate) struct RunLog {
 /// A fault that has been applied to a node or a client.
 #[derive(Debug, Clone)]
 pub(crate) struct AppliedFault {
-    pub(crate) act: FaultAction,
+    pub(crate) action: FaultAction,
     /// The name of the fault in the scenario file.
     pub(crate) name: &'static str,
-    pub(crate) origin: Origin,
+    pub(crate) origin: FaultOrigin,
     /// When the runner started to apply the fault.
     pub(crate) at: u64,
     /// When the fault had taken effect.
@@ -64,7 +64,7 @@ pub(crate) struct AppliedFault {
 pub(crate) struct ClientLog {
     /// For each process of the client, when it was killed. `None` if the process is still running
     /// or exited normally.
-    pub(crate) lives: Vec<Option<u64>>,
+    pub(crate) kill_times: Vec<Option<u64>>,
     pub(crate) holds: Vec<Hold>,
     pub(crate) waits: Vec<FailedWait>,
     /// Each change of the set of unavailable nodes: its time and the new set.
@@ -138,7 +138,7 @@ pub(crate) struct Hold {
     /// this hold.
     pub(crate) counter_read: Option<u64>,
     /// When the guard first reported that the lease had ended.
-    pub(crate) over_at: Option<u64>,
+    pub(crate) expiry_reported_at: Option<u64>,
     /// When the guard reported the lease as valid again after it had ended, which is a violation.
     pub(crate) valid_again_at: Option<u64>,
 }
@@ -167,20 +167,20 @@ pub(crate) struct FailedWait {
     pub(crate) wanted_at: u64,
     pub(crate) from: u64,
     pub(crate) until: u64,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: WaitOutcome,
     /// The nodes that failed to vote, with the reasons.
     pub(crate) failures: Vec<UnavailableNode>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum WaitOutcome {
     Missed(MissReason),
     /// The call did not finish, because the client was killed or the run ended.
     CutShort,
 }
 
 impl Hold {
-    pub(crate) fn ended_at(&self) -> Option<u64> {
+    pub(crate) fn reported_end(&self) -> Option<u64> {
         match self.end {
             HoldEnd::Open => None,
             HoldEnd::Released { at } | HoldEnd::Lost { at, .. } => Some(at),
@@ -188,8 +188,8 @@ impl Hold {
     }
 
     /// Returns when the hold ended: at its deadline or at its reported end, whichever is earlier.
-    pub(crate) fn until(&self) -> u64 {
-        self.ended_at()
+    pub(crate) fn effective_end(&self) -> u64 {
+        self.reported_end()
             .map_or(self.deadline, |end| end.min(self.deadline))
     }
 }
@@ -261,15 +261,15 @@ impl RunLog {
                             token: token.clone(),
                             end: HoldEnd::Open,
                             counter_read: None,
-                            over_at: None,
+                            expiry_reported_at: None,
                             valid_again_at: None,
                         }),
                 );
             }
             EventKind::Renewed { deadline } => {
-                for hold in log.last_holds() {
+                for hold in log.holds_of_last_lock() {
                     match hold.end {
-                        HoldEnd::Open if hold.over_at.is_none() => {
+                        HoldEnd::Open if hold.expiry_reported_at.is_none() => {
                             hold.deadline = hold.deadline.max(deadline);
                             hold.renewals += 1;
                         }
@@ -281,18 +281,21 @@ impl RunLog {
             }
             EventKind::Missed { why, failures } => {
                 if let Some(wanted) = log.wanted.clone() {
-                    log.waits
-                        .extend(wanted.waits(at, Outcome::Missed(why), &failures));
+                    log.waits.extend(wanted.to_failed_waits(
+                        at,
+                        WaitOutcome::Missed(why),
+                        &failures,
+                    ));
                 }
             }
             EventKind::Over => {
-                for hold in log.last_holds() {
-                    hold.over_at.get_or_insert(at);
+                for hold in log.holds_of_last_lock() {
+                    hold.expiry_reported_at.get_or_insert(at);
                 }
             }
             EventKind::Lost { why } => {
-                for hold in log.last_holds() {
-                    hold.over_at.get_or_insert(at);
+                for hold in log.holds_of_last_lock() {
+                    hold.expiry_reported_at.get_or_insert(at);
                     hold.end = HoldEnd::Lost {
                         at,
                         why: why.clone(),
@@ -302,7 +305,7 @@ impl RunLog {
             EventKind::Released => {
                 // This never overwrites a loss: after reporting a loss, a client reports no
                 // release.
-                for hold in log.last_holds() {
+                for hold in log.holds_of_last_lock() {
                     hold.end = HoldEnd::Released { at };
                 }
             }
@@ -312,7 +315,7 @@ impl RunLog {
                     self.increments += 1;
                 }
             }
-            EventKind::Write => self.write(client, at, now),
+            EventKind::Write => self.write_to_store(client, at, now),
             EventKind::Unconfirmed { failures } => log.unconfirmed.push(failures),
             EventKind::Leader { term } => log.leaders.extend(term.map(|term| (life, at, term))),
             EventKind::Nodes { lost } => log.lost_nodes.push((at, lost)),
@@ -324,8 +327,8 @@ impl RunLog {
 
     /// Sends one write to the store for each resource of the client's current lock, and records the
     /// results.
-    fn write(&mut self, client: usize, sent_at: u64, now: u64) {
-        for hold in self.clients[client].last_holds() {
+    fn write_to_store(&mut self, client: usize, sent_at: u64, now: u64) {
+        for hold in self.clients[client].holds_of_last_lock() {
             self.writes.push(StoreWrite {
                 client,
                 life: hold.life,
@@ -343,7 +346,8 @@ impl RunLog {
     pub(crate) fn handle_process_exit(&mut self, client: usize, now: u64) {
         let log = &mut self.clients[client];
         if let Some(wanted) = log.wanted.take() {
-            log.waits.extend(wanted.waits(now, Outcome::CutShort, &[]));
+            log.waits
+                .extend(wanted.to_failed_waits(now, WaitOutcome::CutShort, &[]));
         }
     }
 
@@ -362,10 +366,13 @@ impl RunLog {
         now: u64,
     ) -> usize {
         let PlannedFault {
-            act, name, origin, ..
+            action: act,
+            name,
+            origin,
+            ..
         } = planned.clone();
         self.faults.push(AppliedFault {
-            act,
+            action: act,
             name,
             origin,
             at,
@@ -375,7 +382,7 @@ impl RunLog {
         self.faults.len() - 1
     }
 
-    pub(crate) fn handle_healed(&mut self, index: usize, now: u64) {
+    pub(crate) fn handle_fault_healed(&mut self, index: usize, now: u64) {
         if let Some(applied) = self.faults.get_mut(index) {
             applied.healed_at = Some(now);
         }
@@ -383,7 +390,7 @@ impl RunLog {
 
     /// Describes a fault as a sentence without a full stop, using the victim's display name and the
     /// fault's name in the scenario.
-    pub(crate) fn describe(&self, act: &FaultAction, name: &str) -> String {
+    pub(crate) fn describe_fault(&self, act: &FaultAction, name: &str) -> String {
         let what = match act {
             FaultAction::Node { nemesis, .. } => nemesis.to_string(),
             FaultAction::Client { fault, .. } => match fault {
@@ -391,10 +398,10 @@ impl RunLog {
                 ClientFault::Kill => "killed".to_owned(),
             },
         };
-        format!("{} {what} ({name})", self.victim(act))
+        format!("{} {what} ({name})", self.victim_name(act))
     }
 
-    pub(crate) fn victim(&self, act: &FaultAction) -> String {
+    pub(crate) fn victim_name(&self, act: &FaultAction) -> String {
         match act {
             FaultAction::Node { node, .. } => self.node_name(*node),
             FaultAction::Client { client, .. } => format!("client {client}"),
@@ -414,7 +421,7 @@ impl RunLog {
         self.node_name(node).trim_start_matches("node ").to_owned()
     }
 
-    pub(crate) fn section_count(&self) -> usize {
+    pub(crate) fn acquired_lock_count(&self) -> usize {
         self.holds().filter(|hold| hold.resource_index == 0).count()
     }
 
@@ -422,10 +429,10 @@ impl RunLog {
     /// begin.
     pub(crate) fn why_not_ready(&self) -> Option<String> {
         let mut clients = self.clients.iter();
-        if let Some(client) = clients.position(|client| client.lives.is_empty()) {
+        if let Some(client) = clients.position(|client| client.kill_times.is_empty()) {
             return Some(format!("client {client} was not ready"));
         }
-        (self.section_count() == 0).then(|| "nobody had a lock".to_owned())
+        (self.acquired_lock_count() == 0).then(|| "nobody had a lock".to_owned())
     }
 
     /// Records that a key was seen on a node by the scan that started at `began`. The start of the
@@ -449,7 +456,7 @@ impl RunLog {
         let is_hit = |node: &usize| {
             self.faults.iter().any(|applied| {
                 applied.healed_at.is_none()
-                    && matches!(&applied.act, FaultAction::Node { node: victim, .. } if victim == node)
+                    && matches!(&applied.action, FaultAction::Node { node: victim, .. } if victim == node)
             })
         };
         (0..count).filter(|node| !is_hit(node)).collect()
@@ -513,19 +520,19 @@ impl RunLog {
 impl ClientLog {
     /// Returns the entry of `lives` for this process, and creates it if it is missing.
     fn kill_time_entry(&mut self, life: usize) -> &mut Option<u64> {
-        let lives = self.lives.len().max(life);
-        self.lives.resize(lives, None);
-        &mut self.lives[life - 1]
+        let lives = self.kill_times.len().max(life);
+        self.kill_times.resize(lives, None);
+        &mut self.kill_times[life - 1]
     }
 
     fn killed_at(&self, life: usize) -> Option<u64> {
-        *self.lives.get(life.checked_sub(1)?)?
+        *self.kill_times.get(life.checked_sub(1)?)?
     }
 
     /// Returns when the hold ended or its process was killed, whichever is earlier.
-    pub(crate) fn alive_until(&self, hold: &Hold) -> u64 {
+    pub(crate) fn hold_end_or_kill_time(&self, hold: &Hold) -> u64 {
         let killed_at = self.killed_at(hold.life);
-        hold.until().min(killed_at.unwrap_or(u64::MAX))
+        hold.effective_end().min(killed_at.unwrap_or(u64::MAX))
     }
 
     pub(crate) fn want_periods(&self) -> impl Iterator<Item = WantPeriod> {
@@ -537,7 +544,7 @@ impl ClientLog {
         let in_vain = self
             .waits
             .iter()
-            .filter(|wait| wait.outcome == Outcome::CutShort);
+            .filter(|wait| wait.outcome == WaitOutcome::CutShort);
         won.chain(in_vain.map(|wait| WantPeriod {
             resource: wait.resource,
             from: wait.wanted_at,
@@ -546,7 +553,7 @@ impl ClientLog {
     }
 
     /// Returns the holds of the client's most recent lock, one per resource.
-    fn last_holds(&mut self) -> &mut [Hold] {
+    fn holds_of_last_lock(&mut self) -> &mut [Hold] {
         let first = self.holds.len() - self.last_lock_size;
         &mut self.holds[first..]
     }
@@ -555,10 +562,10 @@ impl ClientLog {
 impl PendingLock {
     /// Converts the most recent call, which did not acquire the lock, into one [`FailedWait`] per
     /// resource.
-    fn waits(
+    fn to_failed_waits(
         self,
         until: u64,
-        outcome: Outcome,
+        outcome: WaitOutcome,
         failures: &[UnavailableNode],
     ) -> impl Iterator<Item = FailedWait> {
         let Self {

@@ -21,7 +21,7 @@ use super::event::EventKind;
 use super::plan::{self, FaultAction, PlannedFault};
 use super::progress::Progress;
 use super::run_log::RunLog;
-use super::scenario::faults_end;
+use super::scenario::fault_phase_end;
 use super::targets::{self, ObservedKey};
 use super::user_program::Program;
 use super::{Run, leftover_keys};
@@ -31,9 +31,9 @@ const TICK: Duration = Duration::from_millis(20);
 /// How often the nodes are scanned for lock keys while the clients work.
 const KEY_SCAN_INTERVAL: Duration = Duration::from_millis(250);
 /// How long clients may take to connect at startup.
-const READY_LIMIT: Duration = Duration::from_secs(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long clients may take to release their locks and exit.
-const STOP_LIMIT: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The inputs of a run that do not come from the scenario.
 #[derive(Default)]
@@ -42,7 +42,7 @@ pub(crate) struct Setup {
     pub(crate) arguments: Vec<Vec<OsString>>,
     /// The amount of work that the clients must complete, in addition to running for the scenario's
     /// duration.
-    pub(crate) goal: Goal,
+    pub(crate) goal: IncrementGoal,
     /// The Redis keys of the locks, which are scanned for leaks.
     pub(crate) keys: Vec<String>,
     /// The values that these keys already had before the run. They do not count as leaks.
@@ -56,7 +56,7 @@ pub(crate) struct Setup {
 /// How many times the shared counter must be incremented before the run ends, even if that exceeds
 /// the run's duration. The counts are 0 for a run without the shared counter.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Goal {
+pub(crate) struct IncrementGoal {
     pub(crate) sections: usize,
     /// The number of increments required after the last fault has been healed.
     pub(crate) sections_after_healing: usize,
@@ -88,7 +88,7 @@ pub(crate) struct Runner<'a> {
 
 /// How a run ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum RunEnd {
     /// The run reached its planned end, or stopped early on a failure that is recorded in the log.
     Completed,
     Interrupted(Signal),
@@ -147,7 +147,7 @@ impl<'a> Runner<'a> {
     pub(crate) async fn run_fault_phase(
         &mut self,
         signals: &mut Signals,
-    ) -> Result<Ending, Failure> {
+    ) -> Result<RunEnd, Failure> {
         let failed = Failure::refused("write the history");
         if let Some(path) = &self.setup.history {
             self.history = Some(std::io::BufWriter::new(
@@ -155,9 +155,11 @@ impl<'a> Runner<'a> {
             ));
         }
         let Run {
-            scenario, promise, ..
+            scenario,
+            guarantees: promise,
+            ..
         } = self.run;
-        let plan = plan::draw(scenario, promise.quarantine, self.run.seed);
+        let plan = plan::plan_faults(scenario, promise.quarantine, self.run.seed);
         let mut plan = plan.into_iter().peekable();
         self.log.started_at = clock::now();
         self.processes = Some(ClientProcesses::start(
@@ -169,15 +171,15 @@ impl<'a> Runner<'a> {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let event = tokio::select! {
-                event = self.next(&mut ticks) => event,
-                signal = signals.next() => return Ok(Ending::Interrupted(signal)),
+                event = self.next_event(&mut ticks) => event,
+                signal = signals.next() => return Ok(RunEnd::Interrupted(signal)),
             };
-            self.handle(event).await;
-            self.progress.tick(&self.log);
+            self.handle_event(event).await;
+            self.progress.update_status_if_due(&self.log);
             self.enforce_time_limit();
             if self.log.began_at == 0 {
                 // Nodes that were not declared as new start in quarantine.
-                let limit = READY_LIMIT + promise.quarantine;
+                let limit = READY_TIMEOUT + promise.quarantine;
                 let Some(unready) = self.log.why_not_ready() else {
                     self.log.began_at = clock::now();
                     if let Some(program) = &mut self.setup.program {
@@ -191,7 +193,7 @@ impl<'a> Runner<'a> {
                     self.log.abort_reasons.push(reason);
                 }
                 if is_late || !self.log.errors.is_empty() {
-                    return Ok(Ending::Completed);
+                    return Ok(RunEnd::Completed);
                 }
                 continue;
             }
@@ -199,8 +201,8 @@ impl<'a> Runner<'a> {
             while let Some(planned) = plan.next_if(|planned| planned.at <= elapsed) {
                 self.due.push(planned);
             }
-            self.apply_due(elapsed);
-            self.heal_due(elapsed);
+            self.apply_due_faults(elapsed);
+            self.heal_due_faults(elapsed);
             self.scan_keys_if_due();
             self.log
                 .errors
@@ -208,13 +210,13 @@ impl<'a> Runner<'a> {
             let is_done =
                 elapsed >= scenario.duration && self.log.increments >= self.setup.goal.sections;
             if is_done || !self.log.errors.is_empty() {
-                return Ok(Ending::Completed);
+                return Ok(RunEnd::Completed);
             }
         }
     }
 
     fn enforce_time_limit(&mut self) {
-        let Goal {
+        let IncrementGoal {
             sections, limit, ..
         } = self.setup.goal;
         let Some(limit) = limit.filter(|limit| clock::since(self.log.started_at) > *limit) else {
@@ -234,16 +236,16 @@ impl<'a> Runner<'a> {
     /// Finishes the run: heals the remaining faults, lets the clients work until each has acquired
     /// a lock again or the progress bound has passed, shuts the clients down, and scans for leaked
     /// keys.
-    pub(crate) async fn close(&mut self) {
+    pub(crate) async fn finish_run(&mut self) {
         let mut ticks = interval(TICK);
-        self.heal_due(Duration::MAX);
+        self.heal_due_faults(Duration::MAX);
         while !(self.tasks.is_empty() && self.killed.is_empty()) {
-            self.step(&mut ticks).await;
-            self.heal_due(Duration::MAX);
+            self.process_next_event(&mut ticks).await;
+            self.heal_due_faults(Duration::MAX);
         }
         self.log.healed_at = clock::now();
         if self.log.began_at > 0 && self.log.errors.is_empty() {
-            self.recover(&mut ticks).await;
+            self.wait_for_recovery(&mut ticks).await;
         }
         if self.log.began_at == 0 {
             self.log.began_at = self.log.started_at;
@@ -264,7 +266,7 @@ impl<'a> Runner<'a> {
                 earlier_values: former,
                 ..
             } = &self.setup;
-            match leftover_keys::find(self.run, keys, former, &self.log).await {
+            match leftover_keys::find_leftover_keys(self.run, keys, former, &self.log).await {
                 Ok(left) => self.log.leftover_keys = left,
                 Err(error) => self
                     .log
@@ -282,15 +284,15 @@ impl<'a> Runner<'a> {
                 .errors
                 .push(format!("the history could not be written: {error}"));
         }
-        self.progress.end();
+        self.progress.clear_status_line();
     }
 
     /// Waits until every client has reconnected to all nodes and acquired a lock, and the goal is
     /// reached. Gives up after the progress bound.
-    async fn recover(&mut self, ticks: &mut tokio::time::Interval) {
+    async fn wait_for_recovery(&mut self, ticks: &mut tokio::time::Interval) {
         let healed_at = self.log.healed_at;
         let goal = self.setup.goal;
-        let bound = self.run.promise.progress_bound;
+        let bound = self.run.guarantees.progress_bound;
         let counted = self.log.increments;
         let is_well = |log: &RunLog| {
             log.have_all_acquired_since(healed_at)
@@ -298,7 +300,7 @@ impl<'a> Runner<'a> {
                 && log.increments - counted >= goal.sections_after_healing
         };
         while !is_well(&self.log) && clock::since(healed_at) <= bound {
-            self.step(ticks).await;
+            self.process_next_event(ticks).await;
         }
         let afterwards = self.log.increments - counted;
         if afterwards < goal.sections_after_healing {
@@ -316,17 +318,17 @@ impl<'a> Runner<'a> {
         }
     }
 
-    async fn step(&mut self, ticks: &mut tokio::time::Interval) {
-        let event = self.next(ticks).await;
-        self.handle(event).await;
-        self.progress.tick(&self.log);
+    async fn process_next_event(&mut self, ticks: &mut tokio::time::Interval) {
+        let event = self.next_event(ticks).await;
+        self.handle_event(event).await;
+        self.progress.update_status_if_due(&self.log);
     }
 
     /// Waits for the next client message, finished task or tick. Cancel safe.
-    async fn next(&mut self, ticks: &mut tokio::time::Interval) -> LoopEvent {
+    async fn next_event(&mut self, ticks: &mut tokio::time::Interval) -> LoopEvent {
         let message = async {
             match &mut self.processes {
-                Some(processes) => processes.next().await,
+                Some(processes) => processes.next_message().await,
                 None => pending().await,
             }
         };
@@ -340,7 +342,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    async fn handle(&mut self, event: LoopEvent) {
+    async fn handle_event(&mut self, event: LoopEvent) {
         match event {
             LoopEvent::Message(message) => self.handle_message(message).await,
             LoopEvent::Done(done) => self.handle_task_result(done),
@@ -403,11 +405,11 @@ impl<'a> Runner<'a> {
                 result: Ok(()),
             } => {
                 let fault_index = self.log.handle_fault_applied(&planned, at, now);
-                self.progress.fault_applied(&self.log, fault_index);
+                self.progress.print_fault_applied(&self.log, fault_index);
                 match planned.until {
                     None => {
-                        self.log.handle_healed(fault_index, now);
-                        self.mark_finished(&planned.act);
+                        self.log.handle_fault_healed(fault_index, now);
+                        self.mark_fault_finished(&planned.action);
                     }
                     Some(until) => self.healings.push((fault_index, until)),
                 }
@@ -417,16 +419,16 @@ impl<'a> Runner<'a> {
                 result: Err(error),
                 ..
             } => {
-                let trouble = self.log.describe(&planned.act, planned.name);
+                let trouble = self.log.describe_fault(&planned.action, planned.name);
                 self.log.errors.push(format!("{trouble}: {error}"));
             }
             TaskResult::Healed {
                 fault_index,
                 result: Ok(()),
             } => {
-                self.log.handle_healed(fault_index, now);
-                self.mark_finished(&self.log.faults[fault_index].act.clone());
-                self.progress.fault_healed(&self.log, fault_index);
+                self.log.handle_fault_healed(fault_index, now);
+                self.mark_fault_finished(&self.log.faults[fault_index].action.clone());
+                self.progress.print_fault_healed(&self.log, fault_index);
             }
             TaskResult::KeysScanned { began, found } => {
                 self.scanned_at = Some(now);
@@ -444,7 +446,7 @@ impl<'a> Runner<'a> {
                 result: Err(error),
             } => {
                 let fault = &self.log.faults[fault_index];
-                let act = self.log.describe(&fault.act, fault.name);
+                let act = self.log.describe_fault(&fault.action, fault.name);
                 self.log
                     .errors
                     .push(format!("{act}, and could not be healed: {error}"));
@@ -461,7 +463,7 @@ impl<'a> Runner<'a> {
         }
         let targets = Arc::clone(&self.run.targets);
         let keys = self.setup.keys.clone();
-        let nodes = self.log.healthy_nodes(targets.count());
+        let nodes = self.log.healthy_nodes(targets.node_count());
         self.tasks.spawn(async move {
             let began = clock::now();
             TaskResult::KeysScanned {
@@ -476,20 +478,20 @@ impl<'a> Runner<'a> {
         let Some(processes) = &mut self.processes else {
             return;
         };
-        processes.stop();
+        processes.request_shutdown();
         let all_ended = async {
             while self
                 .processes
                 .as_ref()
                 .is_some_and(ClientProcesses::is_any_alive)
             {
-                self.step(ticks).await;
+                self.process_next_event(ticks).await;
             }
         };
-        if timeout(STOP_LIMIT, all_ended).await.is_err() {
-            self.log
-                .errors
-                .push(format!("the clients did not finish within {STOP_LIMIT:?}"));
+        if timeout(STOP_TIMEOUT, all_ended).await.is_err() {
+            self.log.errors.push(format!(
+                "the clients did not finish within {STOP_TIMEOUT:?}"
+            ));
         }
         self.processes = None;
     }
@@ -500,25 +502,25 @@ impl Runner<'_> {
     /// Starts the due faults that do not conflict with an active fault, and postpones the others.
     /// For example, Docker takes a second to restart a container, and that node's next fault has to
     /// wait.
-    fn apply_due(&mut self, elapsed: Duration) {
-        let end = faults_end(self.run.scenario.duration);
+    fn apply_due_faults(&mut self, elapsed: Duration) {
+        let end = fault_phase_end(self.run.scenario.duration);
         for planned in std::mem::take(&mut self.due) {
             if self
                 .under_way
                 .iter()
-                .any(|act| act.conflicts_with(&planned.act))
+                .any(|act| act.conflicts_with(&planned.action))
             {
                 if elapsed < end {
                     self.due.push(planned);
                 }
             } else {
-                self.under_way.push(planned.act.clone());
+                self.under_way.push(planned.action.clone());
                 self.apply_fault(planned.postponed_to(elapsed, end));
             }
         }
     }
 
-    fn mark_finished(&mut self, act: &FaultAction) {
+    fn mark_fault_finished(&mut self, act: &FaultAction) {
         if let Some(over) = self.under_way.iter().position(|under_way| under_way == act) {
             self.under_way.swap_remove(over);
         }
@@ -527,11 +529,11 @@ impl Runner<'_> {
     /// Starts to apply one fault.
     fn apply_fault(&mut self, planned: PlannedFault) {
         let at = clock::now();
-        match planned.act.clone() {
+        match planned.action.clone() {
             FaultAction::Node { node, nemesis } => {
                 let targets = Arc::clone(&self.run.targets);
                 self.tasks.spawn(async move {
-                    let result = targets::apply(&targets, node, nemesis).await;
+                    let result = targets::apply_node_fault(&targets, node, nemesis).await;
                     TaskResult::Applied {
                         planned,
                         at,
@@ -544,7 +546,7 @@ impl Runner<'_> {
                     return;
                 };
                 let result = processes
-                    .apply(client, fault)
+                    .apply_fault(client, fault)
                     .map_err(|error| error.to_string());
                 if fault == ClientFault::Kill {
                     self.log
@@ -561,19 +563,19 @@ impl Runner<'_> {
     }
 
     /// Starts to heal the faults whose end is due.
-    fn heal_due(&mut self, elapsed: Duration) {
+    fn heal_due_faults(&mut self, elapsed: Duration) {
         let (due, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.healings)
             .into_iter()
             .partition(|(_, until)| *until <= elapsed);
         self.healings = later;
         for (fault_index, until) in due {
-            match self.log.faults[fault_index].act.clone() {
+            match self.log.faults[fault_index].action.clone() {
                 FaultAction::Node { node, nemesis } => {
                     let targets = Arc::clone(&self.run.targets);
                     self.tasks.spawn(async move {
                         TaskResult::Healed {
                             fault_index,
-                            result: targets::heal(&targets, node, nemesis).await,
+                            result: targets::heal_node_fault(&targets, node, nemesis).await,
                         }
                     });
                 }
@@ -583,7 +585,7 @@ impl Runner<'_> {
                     };
                     let result = match fault {
                         ClientFault::Pause => processes
-                            .heal(client, fault)
+                            .heal_fault(client, fault)
                             .map_err(|error| error.to_string()),
                         ClientFault::Kill if processes.is_alive(client) => {
                             // The killed process has not been reaped, because its pipe has not been

@@ -64,7 +64,7 @@ impl NodeSource {
 
     /// Returns the display names of the nodes: container names, or host and port for nodes given by
     /// URL. Returns `None` for local nodes, because the scenario determines their number and names.
-    pub(crate) fn nodes(&self) -> Option<Vec<String>> {
+    pub(crate) fn node_names(&self) -> Option<Vec<String>> {
         let name = |url: &String| {
             let host = url.rsplit('@').next().unwrap_or_default();
             host.trim_start_matches("redis://")
@@ -90,7 +90,7 @@ impl Targets {
         let mut directory = None;
         let nodes: Box<dyn Nodes> = match kind {
             NodeSource::Local => {
-                let cluster = start_local(scenario)?;
+                let cluster = start_local_cluster(scenario)?;
                 directory = Some(cluster.directory().to_owned());
                 Box::new(cluster)
             }
@@ -99,7 +99,7 @@ impl Targets {
                 let password = env::var("REDLOCK_PASSWORD").ok();
                 Box::new(DockerNodes::of_others(names, password.as_deref())?)
             }
-            NodeSource::Urls(urls) => Box::new(remote(urls)?),
+            NodeSource::Urls(urls) => Box::new(attach_remote_nodes(urls)?),
         };
         let members = match kind {
             NodeSource::Local | NodeSource::Docker => Vec::new(),
@@ -109,7 +109,8 @@ impl Targets {
         };
         // A container's address may change on restart. The proxies follow it to the new address.
         let needs_proxies = matches!(kind, NodeSource::Containers(_))
-            || nemeses(scenario).any(|nemesis| nodes.check(&nemesis) == Err(Refusal::NoProxy));
+            || node_and_network_faults(scenario)
+                .any(|nemesis| nodes.check(&nemesis) == Err(Refusal::NoProxy));
         let way = if needs_proxies {
             Routing::Linked(Linked::new(nodes, clients)?)
         } else {
@@ -117,7 +118,7 @@ impl Targets {
         };
         Ok(Self {
             routing: way,
-            names: kind.nodes().unwrap_or_default(),
+            names: kind.node_names().unwrap_or_default(),
             directory,
             cluster_members: members,
         })
@@ -129,7 +130,7 @@ impl Targets {
     /// # Errors
     ///
     /// Fails with a list of all scheduled faults that cannot be applied to these nodes.
-    pub(crate) fn filter_unsupported_faults(
+    pub(crate) fn remove_unsupported_faults(
         &self,
         scenario: &mut Scenario,
     ) -> Result<Vec<String>, Failure> {
@@ -191,16 +192,16 @@ impl Targets {
 
     /// Returns the data directory of the local nodes. The directory is removed together with the
     /// nodes.
-    pub(crate) fn directory(&self) -> Option<&Path> {
+    pub(crate) fn data_directory(&self) -> Option<&Path> {
         self.directory.as_deref()
     }
 
-    pub(crate) fn count(&self) -> usize {
+    pub(crate) fn node_count(&self) -> usize {
         self.nodes().count()
     }
 
     /// Returns the URLs through which a client reaches the nodes.
-    pub(crate) fn urls(&self, client: usize) -> Vec<String> {
+    pub(crate) fn urls_for_client(&self, client: usize) -> Vec<String> {
         match &self.routing {
             Routing::Direct(nodes) => (0..nodes.count())
                 .map(|node| nodes.node_url(node))
@@ -230,23 +231,23 @@ impl Targets {
 }
 
 /// Applies a fault to a node, on a blocking thread.
-pub(crate) async fn apply(
+pub(crate) async fn apply_node_fault(
     targets: &Arc<Targets>,
     node: usize,
     nemesis: Nemesis,
 ) -> Result<(), String> {
-    blocking(targets, move |nodes| nodes.apply(node, &nemesis)).await
+    run_on_blocking_thread(targets, move |nodes| nodes.apply(node, &nemesis)).await
 }
 
-pub(crate) async fn heal(
+pub(crate) async fn heal_node_fault(
     targets: &Arc<Targets>,
     node: usize,
     nemesis: Nemesis,
 ) -> Result<(), String> {
-    blocking(targets, move |nodes| nodes.heal(node, &nemesis)).await
+    run_on_blocking_thread(targets, move |nodes| nodes.heal(node, &nemesis)).await
 }
 
-async fn blocking<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
+async fn run_on_blocking_thread<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
     targets: &Arc<Targets>,
     work: impl FnOnce(&dyn Nodes) -> Result<T, E> + Send + 'static,
 ) -> Result<T, String> {
@@ -290,7 +291,7 @@ pub(crate) async fn read_keys(
         !targets.cluster_members.contains(node)
             && !targets.nodes().node_url(*node).starts_with("rediss:")
     });
-    blocking(targets, move |nodes| {
+    run_on_blocking_thread(targets, move |nodes| {
         let count = keys.len().to_string();
         let command: Vec<&str> = ["EVAL", READ_KEYS_SCRIPT, &count]
             .into_iter()
@@ -336,7 +337,7 @@ pub(crate) struct ObservedKey {
 
 /// Returns a handle on the nodes at these URLs. Like the clients, it uses the credentials from the
 /// environment for URLs that contain none.
-fn remote(urls: &[String]) -> Result<RemoteNodes, ClusterError> {
+fn attach_remote_nodes(urls: &[String]) -> Result<RemoteNodes, ClusterError> {
     let nodes = RemoteNodes::new(urls)?;
     Ok(match env::var("REDLOCK_PASSWORD") {
         Ok(password) => nodes.login(env::var("REDLOCK_USERNAME").ok().as_deref(), &password),
@@ -353,7 +354,7 @@ fn is_cluster_member(nodes: &dyn Nodes, node: usize) -> bool {
         .is_some_and(|text| text.contains("cluster_enabled:1"))
 }
 
-fn start_local(scenario: &Scenario) -> Result<LocalCluster, ClusterError> {
+fn start_local_cluster(scenario: &Scenario) -> Result<LocalCluster, ClusterError> {
     let builder = LocalCluster::builder()
         .nodes(scenario.nodes.len())
         .durability(scenario.durability);
@@ -363,7 +364,7 @@ fn start_local(scenario: &Scenario) -> Result<LocalCluster, ClusterError> {
             Nemesis::ClockStep { .. } | Nemesis::ClockRate { .. }
         )
     };
-    if !nemeses(scenario).any(|nemesis| is_clock(&nemesis)) {
+    if !node_and_network_faults(scenario).any(|nemesis| is_clock(&nemesis)) {
         return builder.start();
     }
     match builder.clone().adjustable_clocks().start() {
@@ -377,9 +378,9 @@ fn start_local(scenario: &Scenario) -> Result<LocalCluster, ClusterError> {
 }
 
 /// Returns the node and network faults of a scenario, except the excluded ones.
-fn nemeses(scenario: &Scenario) -> impl Iterator<Item = Nemesis> {
+fn node_and_network_faults(scenario: &Scenario) -> impl Iterator<Item = Nemesis> {
     let faults = scenario.all_faults();
-    let played = faults.filter(|fault| !scenario.excludes(fault.name));
+    let played = faults.filter(|fault| !scenario.excludes_fault(fault.name));
     played.filter_map(|fault| match &fault.kind {
         FaultKind::Node(nemesis) => Some(nemesis.clone()),
         FaultKind::Route { link, .. } => Some(Nemesis::Link {

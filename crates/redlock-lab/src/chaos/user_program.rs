@@ -12,7 +12,7 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 /// How long the program may take to exit after SIGTERM.
-const END_LIMIT: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The user's program, which is started once and stopped at the end of the run. Dropping this value
 /// kills the program and its children.
@@ -68,15 +68,15 @@ impl Program {
         if let Some(trouble) = self.poll_failure() {
             return Some(trouble);
         }
-        let group = group(self.child.as_ref()?);
-        signal(group, Signal::TERM);
-        let ended = timeout(END_LIMIT, self.child.as_mut()?.wait()).await;
+        let group = process_group_of(self.child.as_ref()?);
+        signal_group(group, Signal::TERM);
+        let ended = timeout(EXIT_TIMEOUT, self.child.as_mut()?.wait()).await;
         // The program's children may still be running.
-        signal(group, Signal::KILL);
+        signal_group(group, Signal::KILL);
         self.child = None;
         let Ok(ended) = ended else {
             return Some(format!(
-                "{} did not end within {END_LIMIT:?} of SIGTERM",
+                "{} did not end within {EXIT_TIMEOUT:?} of SIGTERM",
                 self.name()
             ));
         };
@@ -101,18 +101,18 @@ impl Program {
 impl Drop for Program {
     fn drop(&mut self) {
         if let Some(child) = &self.child {
-            signal(group(child), Signal::KILL);
+            signal_group(process_group_of(child), Signal::KILL);
         }
     }
 }
 
 /// Returns the program's process group, or `None` once the program has been reaped, because its id
 /// may then be reused.
-fn group(child: &Child) -> Option<Pid> {
+fn process_group_of(child: &Child) -> Option<Pid> {
     Pid::from_raw(child.id()?.cast_signed())
 }
 
-fn signal(group: Option<Pid>, signal: Signal) {
+fn signal_group(group: Option<Pid>, signal: Signal) {
     // An error only means that no process is left in the group.
     let _ = group.map(|group| kill_process_group(group, signal));
 }

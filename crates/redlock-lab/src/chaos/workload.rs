@@ -6,7 +6,8 @@ use redlock_quorum::{Guard, LockError, Redlock};
 
 use super::client::Args;
 use super::event::{
-    COUNTER, EventKind, FIRST_LONG_RESOURCE, LEADER, SLOTS, Sharing, resource_name,
+    COUNTER_RESOURCE, ELECTION_RESOURCE, EventKind, FIRST_LONG_RESOURCE, SEMAPHORE_RESOURCE,
+    Sharing, resource_name,
 };
 use redlock_testing::support::Random;
 
@@ -41,9 +42,9 @@ impl NextLock {
         };
         let resource = rng.index(count);
         let (resources, sharing) = match () {
-            () if args.counter.is_some() => (vec![COUNTER], Sharing::Exclusive),
-            () if is_leader => (vec![LEADER], Sharing::Exclusive),
-            () if is_slot => (vec![SLOTS], Sharing::Slots(work.slots)),
+            () if args.counter.is_some() => (vec![COUNTER_RESOURCE], Sharing::Exclusive),
+            () if is_leader => (vec![ELECTION_RESOURCE], Sharing::Exclusive),
+            () if is_slot => (vec![SEMAPHORE_RESOURCE], Sharing::Slots(work.slots)),
             () if is_shared => (vec![first + resource], Sharing::Shared),
             () if is_double && !is_long && count > 1 => {
                 let other = (resource + 1 + rng.index(count - 1)) % count;
@@ -54,8 +55,8 @@ impl NextLock {
         Self {
             resources,
             sharing,
-            hold: rng.up_to(hold),
-            ttl: ttl(work.shortest_ttl, longest, rng),
+            hold: rng.duration_up_to(hold),
+            ttl: draw_ttl(work.shortest_ttl, longest, rng),
         }
     }
 
@@ -67,13 +68,13 @@ impl NextLock {
     }
 
     /// Acquires the lock. For a semaphore, also returns the acquired slot.
-    pub(super) async fn lock(
+    pub(super) async fn acquire(
         &self,
         redlock: &Redlock,
     ) -> Result<(Guard, Option<usize>), LockError> {
         let names: Vec<String> = self.resources.iter().copied().map(resource_name).collect();
         let guard = match (self.sharing, &names[..]) {
-            (Sharing::Exclusive, [name]) if self.resources == [LEADER] => redlock
+            (Sharing::Exclusive, [name]) if self.resources == [ELECTION_RESOURCE] => redlock
                 .election(name)?
                 .ttl(self.ttl)
                 .max_wait(CAMPAIGN_TIMEOUT)
@@ -101,11 +102,11 @@ impl NextLock {
 
 /// Draws a TTL between `shortest` and `longest`, log-uniformly: each order of magnitude is equally
 /// likely.
-fn ttl(shortest: Duration, longest: Duration, rng: &mut Random) -> Duration {
+fn draw_ttl(shortest: Duration, longest: Duration, rng: &mut Random) -> Duration {
     if shortest.is_zero() || shortest >= longest {
         return longest;
     }
-    let exponent = rng.between(
+    let exponent = rng.f64_between(
         0.0,
         longest.as_secs_f64().log2() - shortest.as_secs_f64().log2(),
     );

@@ -13,15 +13,15 @@ use redlock_console::{Exit, Failure, Report, clock, output, stderr};
 use redlock_quorum::Settings;
 
 use self::result::CounterHistory;
-use crate::chaos::event::{COUNTER, resource_name};
+use crate::chaos::event::{COUNTER_RESOURCE, resource_name};
 use crate::chaos::fenced_store::FencedStore;
-use crate::chaos::judge::{Finding, judge};
+use crate::chaos::judge::{RunVerdict, judge_run};
 use crate::chaos::report::ReportData;
-use crate::chaos::runner::{Ending, Goal, Setup};
+use crate::chaos::runner::{IncrementGoal, RunEnd, Setup};
 use crate::chaos::scenario::Scenario;
 use crate::chaos::shared_counter::Counter;
 use crate::chaos::targets::NodeSource;
-use crate::chaos::{Run, open_targets, work_arguments};
+use crate::chaos::{Run, client_scenario_arguments, open_targets};
 use crate::seed;
 
 /// The maximum number of nodes that the library supports.
@@ -69,16 +69,16 @@ pub struct Args {
     time_limit: u64,
 }
 
-const LIMITS: &str = "
+const LIMITATIONS_NOTE: &str = "
 It does not prove that a holder can never be too late: a program that is paused between
 its last check and its write may write after its lease. docs/safety.md says what remains.
 ";
 
-const WITHOUT_LOCK: &str = "
+const WITHOUT_LOCK_NOTE: &str = "
 This was without the lock: what is wrong above is what the lock prevents.
 ";
 
-const NEXT: &str = "
+const NEXT_STEPS: &str = "
 See the checks fail:        redlock demo --without-lock
 Break more, and longer:     redlock chaos
 Masters to try it with:     redlock dev
@@ -96,11 +96,14 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     let mut signals = Signals::listen(&ENDING)?;
     let started_at = clock::now();
     let seed = args.seed.map_or_else(seed::random_seed, Ok)?;
-    let scenario = scenario::draw(to_usize(args.nodes), to_usize(args.workers), seed);
-    let settings = settings(&scenario)?;
-    report.notice(args.about());
+    let scenario = scenario::draw_scenario(to_usize(args.nodes), to_usize(args.workers), seed);
+    let settings = demo_settings(&scenario)?;
+    report.notice(args.describe_demo());
     let targets = open_targets(&NodeSource::Local, &scenario, 0).await?;
-    let file = targets.directory().unwrap_or(Path::new("")).join("counter");
+    let file = targets
+        .data_directory()
+        .unwrap_or(Path::new(""))
+        .join("counter");
     let counter = Counter::create(&file).map_err(Failure::refused("create the shared file"))?;
     let command = args.repeat_command(seed);
     let run = Run::new(
@@ -112,7 +115,7 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         command,
     );
     let arguments = (0..run.scenario.clients).map(|worker| {
-        let mut arguments = work_arguments(&run.scenario, worker);
+        let mut arguments = client_scenario_arguments(&run.scenario, worker);
         arguments.extend(["--defaults-alone".into(), "--counter".into()]);
         arguments.push(file.clone().into());
         arguments.extend(args.without_lock.then(|| "--without-lock".into()));
@@ -120,8 +123,8 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     });
     let setup = Setup {
         arguments: arguments.collect(),
-        keys: vec![resource_name(COUNTER)],
-        goal: Goal {
+        keys: vec![resource_name(COUNTER_RESOURCE)],
+        goal: IncrementGoal {
             sections: to_usize(args.sections),
             sections_after_healing: to_usize(args.sections).div_ceil(AFTER_HEALING_DIVISOR),
             limit: Some(Duration::from_secs(args.time_limit)),
@@ -130,13 +133,13 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     };
     let store = FencedStore::default();
     let (log, ending) = run.execute(setup, store, &mut signals, report).await?;
-    if let Ending::Abandoned(signal) = ending {
+    if let RunEnd::Abandoned(signal) = ending {
         return Ok(Exit::by_signal(signal));
     }
     let growth = counter
         .read()
         .map_err(Failure::refused("read the shared file"))?;
-    let mut judgement = judge(&log, &run.promise, &run.scenario);
+    let mut judgement = judge_run(&log, &run.guarantees, &run.scenario);
     let counted = CounterHistory::of(&log, growth);
     counted.add_failures_to(&mut judgement);
     let report_data = ReportData {
@@ -144,27 +147,27 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         log: &log,
         judgement: &judgement,
     };
-    let text = args.text(report_data);
+    let text = args.format_result(report_data);
     if args.json {
         stderr::say(text.into_bytes());
-        let urls = run.targets.urls(0);
+        let urls = run.targets.urls_for_client(0);
         let addresses: Vec<String> = urls.iter().map(|url| url.replace("redis://", "")).collect();
-        let mut object = counted.json(&log, &judgement, &addresses);
+        let mut object = counted.as_json(&log, &judgement, &addresses);
         object["seed"] = seed.into();
         object["elapsed_ms"] = (clock::since(started_at).as_millis() as u64).into();
         output::print(&format!("{object}\n"))?;
     } else {
         output::print(&text)?;
     }
-    Ok(match (judgement.finding(), ending) {
-        (_, Ending::Interrupted(signal) | Ending::Abandoned(signal)) => Exit::by_signal(signal),
-        (Finding::Clean, Ending::Completed) => Exit::SUCCESS,
-        (Finding::Inconclusive | Finding::Violated, Ending::Completed) => Exit::UNCLEAN,
+    Ok(match (judgement.verdict(), ending) {
+        (_, RunEnd::Interrupted(signal) | RunEnd::Abandoned(signal)) => Exit::by_signal(signal),
+        (RunVerdict::Clean, RunEnd::Completed) => Exit::SUCCESS,
+        (RunVerdict::Inconclusive | RunVerdict::Violated, RunEnd::Completed) => Exit::UNCLEAN,
     })
 }
 
 impl Args {
-    fn about(&self) -> String {
+    fn describe_demo(&self) -> String {
         let Self { nodes, workers, .. } = self;
         let lock = if self.without_lock {
             "without a lock"
@@ -193,21 +196,21 @@ impl Args {
         command
     }
 
-    fn text(&self, report_data: ReportData<'_>) -> String {
+    fn format_result(&self, report_data: ReportData<'_>) -> String {
         let limits = if self.without_lock {
-            WITHOUT_LOCK
+            WITHOUT_LOCK_NOTE
         } else {
-            LIMITS
+            LIMITATIONS_NOTE
         };
-        format!("{}{limits}{NEXT}", report_data.text())
+        format!("{}{limits}{NEXT_STEPS}", report_data.as_text())
     }
 }
 
 /// Returns the demo's settings. Settings from the environment are ignored, because they are meant
 /// for other nodes.
-fn settings(scenario: &Scenario) -> Result<Settings, Failure> {
+fn demo_settings(scenario: &Scenario) -> Result<Settings, Failure> {
     let nodes = (1..=scenario.nodes.len()).map(|node| format!("redis://127.0.0.1:{node}"));
-    checked(scenario.builder().nodes(nodes))
+    checked(scenario.client_builder().nodes(nodes))
 }
 
 /// Converts a command-line number to `usize`, saturating. Realistic values are far below the limit

@@ -7,7 +7,7 @@ use redlock_testing::Nemesis;
 use redlock_testing::history::Violation;
 use serde_json::{Value, json};
 
-use crate::chaos::judge::{Finding, Judgement};
+use crate::chaos::judge::{Judgement, RunVerdict};
 use crate::chaos::plan::FaultAction;
 use crate::chaos::run_log::{AppliedFault, Hold, HoldEnd, RunLog};
 use crate::unavailable_nodes::UnavailableNode;
@@ -105,7 +105,12 @@ impl CounterHistory {
     }
 
     /// Returns the `--json` object, except the seed and the elapsed time, which the caller adds.
-    pub(super) fn json(&self, log: &RunLog, judgement: &Judgement, addresses: &[String]) -> Value {
+    pub(super) fn as_json(
+        &self,
+        log: &RunLog,
+        judgement: &Judgement,
+        addresses: &[String],
+    ) -> Value {
         let mut ends: Vec<u64> = self
             .increments
             .iter()
@@ -121,7 +126,7 @@ impl CounterHistory {
         let failures: Vec<Value> = addresses
             .iter()
             .enumerate()
-            .map(|(node, name)| failures(log, node, name))
+            .map(|(node, name)| node_failures_as_json(log, node, name))
             .collect();
         json!({
             "verdict": verdict_summary(judgement),
@@ -131,10 +136,10 @@ impl CounterHistory {
             "leftover_keys": left.count(),
             "written_twice": self.written_twice,
             "out_of_order": self.out_of_order,
-            "lost_leases": log.holds().filter(|hold| has_lost(hold)).count(),
+            "lost_leases": log.holds().filter(|hold| skipped_write_after_loss(hold)).count(),
             "sections_after_healing": after_healing.count(),
             "longest_gap_ms": longest_gap.unwrap_or(0) / 1_000_000,
-            "faults": faults(log),
+            "faults": fault_events_as_json(log),
             "failures": failures,
             "nodes": addresses.len(),
             "workers": log.clients.len(),
@@ -154,19 +159,19 @@ fn is_overlap(violation: &Violation) -> bool {
 fn increment_of(hold: &Hold) -> Option<Increment> {
     Some(Increment {
         acquired_at: hold.acquired_at,
-        ended_at: hold.ended_at().unwrap_or(hold.deadline),
+        ended_at: hold.reported_end().unwrap_or(hold.deadline),
         read: hold.counter_read?,
     })
 }
 
 /// Whether a critical section skipped its write because its lease had ended.
-fn has_lost(hold: &Hold) -> bool {
+fn skipped_write_after_loss(hold: &Hold) -> bool {
     hold.counter_read.is_none()
-        && (matches!(hold.end, HoldEnd::Lost { .. }) || hold.over_at.is_some())
+        && (matches!(hold.end, HoldEnd::Lost { .. }) || hold.expiry_reported_at.is_some())
 }
 
 fn verdict_summary(judgement: &Judgement) -> String {
-    if judgement.finding() == Finding::Clean {
+    if judgement.verdict() == RunVerdict::Clean {
         return "clean".to_owned();
     }
     let wrong = judgement.failures.iter().chain(&judgement.untested);
@@ -175,10 +180,10 @@ fn verdict_summary(judgement: &Judgement) -> String {
 }
 
 /// Returns the start and the healing of each node fault as JSON events, sorted by time.
-fn faults(log: &RunLog) -> Vec<Value> {
+fn fault_events_as_json(log: &RunLog) -> Vec<Value> {
     let mut faults = Vec::new();
     for AppliedFault {
-        act,
+        action: act,
         applied_at,
         healed_at,
         ..
@@ -205,7 +210,7 @@ fn faults(log: &RunLog) -> Vec<Value> {
 
 /// Summarises one node's failures as JSON, by reason: how many workers ever found the node
 /// unavailable, and how often the node failed to vote on an acquisition or a release.
-fn failures(log: &RunLog, node: usize, name: &str) -> Value {
+fn node_failures_as_json(log: &RunLog, node: usize, name: &str) -> Value {
     let mut workers: BTreeMap<&str, u64> = BTreeMap::new();
     let mut votes: BTreeMap<&str, u64> = BTreeMap::new();
     for client in &log.clients {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use redlock_testing::{Data, Durability, Nemesis};
 
 use crate::chaos::scenario::{
-    Assignment, DurationRange, Fault, FaultKind, Position, Scenario, Timing, Victims, Workload,
-    local_name,
+    DurationRange, Fault, FaultKind, Position, Scenario, SettingAssignment, Timing, Victims,
+    Workload, local_node_name,
 };
 use redlock_testing::support::Random;
 
@@ -45,12 +45,12 @@ const REST_MAX: Duration = Duration::from_millis(5);
 
 /// Draws the demo's scenario from the seed. The two faults overlap if that leaves a quorum, and
 /// otherwise follow one another.
-pub(super) fn draw(nodes: usize, workers: usize, seed: u64) -> Scenario {
+pub(super) fn draw_scenario(nodes: usize, workers: usize, seed: u64) -> Scenario {
     let mut rng = Random::new(seed);
-    let first_at = seconds(&mut rng, FIRST_FAULT_AT);
-    let first_lasts = seconds(&mut rng, FAULT_SECONDS);
-    let later = seconds(&mut rng, SECOND_FAULT_DELAY);
-    let second_lasts = seconds(&mut rng, FAULT_SECONDS);
+    let first_at = draw_duration(&mut rng, FIRST_FAULT_AT);
+    let first_lasts = draw_duration(&mut rng, FAULT_SECONDS);
+    let later = draw_duration(&mut rng, SECOND_FAULT_DELAY);
+    let second_lasts = draw_duration(&mut rng, FAULT_SECONDS);
     let spare = nodes - (nodes / 2 + 1);
     let second_at = if spare < 2 {
         first_at + first_lasts + PAUSE_BETWEEN_FAULTS
@@ -72,7 +72,7 @@ pub(super) fn draw(nodes: usize, workers: usize, seed: u64) -> Scenario {
         about:
             "Clients raise a counter under one lock while a node is killed and another one paused."
                 .to_owned(),
-        nodes: (0..nodes).map(local_name).collect(),
+        nodes: (0..nodes).map(local_node_name).collect(),
         durability: Durability::default(),
         duration: end + end / FAULT_FREE_DIVISOR,
         clients: workers,
@@ -88,29 +88,29 @@ pub(super) fn draw(nodes: usize, workers: usize, seed: u64) -> Scenario {
             jobs: 0,
             ..Workload::default()
         },
-        settings: SETTINGS.map(assignment).to_vec(),
+        settings: SETTINGS.map(setting_assignment).to_vec(),
         faults: vec![
-            fault(one, first, first_at, first_lasts),
-            fault(other, (first + further) % nodes, second_at, second_lasts),
+            scheduled_node_fault(one, first, first_at, first_lasts),
+            scheduled_node_fault(other, (first + further) % nodes, second_at, second_lasts),
         ],
         random: None,
         without: Vec::new(),
     }
 }
 
-fn seconds(rng: &mut Random, (low, high): (f64, f64)) -> Duration {
-    Duration::from_secs_f64(rng.between(low, high))
+fn draw_duration(rng: &mut Random, (low, high): (f64, f64)) -> Duration {
+    Duration::from_secs_f64(rng.f64_between(low, high))
 }
 
-fn assignment((setting, value): (&str, &str)) -> Assignment {
-    Assignment {
+fn setting_assignment((setting, value): (&str, &str)) -> SettingAssignment {
+    SettingAssignment {
         setting: setting.to_owned(),
         value: value.to_owned(),
         position: Position::default(),
     }
 }
 
-fn fault(
+fn scheduled_node_fault(
     (name, nemesis): (&'static str, Nemesis),
     node: usize,
     at: Duration,

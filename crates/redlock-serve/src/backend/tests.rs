@@ -3,21 +3,21 @@ use std::net::Ipv4Addr;
 use redlock_quorum::testing::InProcessCluster;
 
 use super::*;
-use crate::{Options, Shared};
+use crate::{Options, ServerState};
 
 /// The lock `job` for a client of a new server.
-async fn job(cluster: &InProcessCluster) -> Lock {
+async fn job(cluster: &InProcessCluster) -> LockHandle {
     let client = Client {
-        server: Shared::new(cluster.connect().await, Options::default()),
-        connection: 1,
+        server: ServerState::new(cluster.connect().await, Options::default()),
+        connection_id: 1,
         host: Ipv4Addr::LOCALHOST.into(),
     };
-    client.lock(b"job").unwrap()
+    client.lock_handle(b"job").unwrap()
 }
 
-async fn is_done(lock: &Lock, command: &str) -> bool {
+async fn is_done(lock: &LockHandle, command: &str) -> bool {
     let request = command.split(' ').map(Vec::from).collect();
-    [Ok(Reply::ok()), Ok(Reply::Int(1))].contains(&lock.run(&request).await)
+    [Ok(Reply::ok()), Ok(Reply::Int(1))].contains(&lock.run_command(&request).await)
 }
 
 /// The bug: the host's entry stayed after the release. Names that were used once pushed out the lock of a late
@@ -27,9 +27,12 @@ async fn a_released_lock_takes_no_room_from_those_that_are_held() {
     let cluster = InProcessCluster::new();
     let lock = job(&cluster).await;
     assert!(is_done(&lock, "SET job me NX EX 5").await);
-    assert!(lock.last_of_host().is_some());
+    assert!(lock.host_last_lock().is_some());
     assert!(is_done(&lock, "DEL job").await);
-    assert_eq!([lock.last(), lock.last_of_host()], [None, None]);
+    assert_eq!(
+        [lock.connection_last_lock(), lock.host_last_lock()],
+        [None, None]
+    );
 }
 
 /// The bug: only a release ended an outage. A server whose clients let their locks run out said at its end that too
@@ -39,7 +42,7 @@ async fn a_lock_that_is_taken_shows_that_an_outage_is_over() {
     let cluster = InProcessCluster::new();
     let lock = job(&cluster).await;
     let long_ago = now().checked_sub(Duration::from_secs(5)).unwrap();
-    lock.locks().unconfirmed.add("asked", long_ago);
+    lock.backend().unconfirmed.add("asked", long_ago);
     assert!(is_done(&lock, "SET job me NX EX 5").await);
-    assert!(lock.locks().unconfirmed.names().is_empty());
+    assert!(lock.backend().unconfirmed.names().is_empty());
 }

@@ -19,7 +19,7 @@ async fn commands_wait_for_each_other_but_not_for_silent_nodes() {
             tokio::time::sleep(takes).await;
             running.set(running.get() - 1);
         };
-        join_all((0..20 * COMMANDS_MAX).map(|_| pace.run(command()))).await;
+        join_all((0..20 * COMMANDS_MAX).map(|_| pace.run_with_permit(command()))).await;
         assert_eq!(seen.get(), most, "{takes:?}");
     }
 }

@@ -34,7 +34,7 @@ async fn a_command_waits_only_for_earlier_ones_about_its_lock() {
 
 fn begun(names: &[&str], reply: impl Future<Output = Reply> + Send + 'static) -> StartedCommand {
     StartedCommand {
-        names: names.iter().map(|name| name.as_bytes().to_vec()).collect(),
+        lock_names: names.iter().map(|name| name.as_bytes().to_vec()).collect(),
         reply: reply.boxed(),
     }
 }

@@ -9,12 +9,12 @@ fn each_connection_has_its_own_last_locks_and_old_ones_are_forgotten() {
     let (locks, until) = (LastLocks::default(), Instant::now());
     let lock = |token: &str| LastLock {
         token: token.to_owned(),
-        until,
+        expires_at: until,
     };
     locks.put(LockUser::Connection(1), "k", lock("a"));
     locks.put(LockUser::Connection(2), "k", lock("b"));
     locks.put(LockUser::Connection(1), "k", lock("c"));
-    locks.forget_ended(LockUser::Connection(1), "k", &lock("a"));
+    locks.forget_if_unchanged(LockUser::Connection(1), "k", &lock("a"));
     assert_eq!(locks.get(LockUser::Connection(1), "k"), Some(lock("c")));
     for name in 0..3 * GENERATION_SIZE {
         locks.put(LockUser::Connection(3), &name.to_string(), lock("d"));

@@ -1,20 +1,20 @@
 //! Hash commands. Fields are returned sorted by name, which differs from a real server.
 
-use crate::errors::{WRONG_TYPE, error};
+use crate::errors::{WRONG_TYPE, error_reply};
 use crate::keyspace::{Entry, Fields, Value};
-use crate::state::{Call, State};
+use crate::state::{CommandCall, State};
 use redlock_resp::Reply;
 
-pub(super) fn hmget(state: &mut State, call: &Call<'_>) -> Reply {
-    read(state, call, |fields| {
+pub(super) fn hmget(state: &mut State, call: &CommandCall<'_>) -> Reply {
+    read_hash(state, call, |fields| {
         let names = call.arguments[2..].iter();
         let values = names.map(|name| Reply::of(fields.get(&name[..])));
         Reply::Array(values.collect())
     })
 }
 
-pub(super) fn hgetall(state: &mut State, call: &Call<'_>) -> Reply {
-    read(state, call, |fields| {
+pub(super) fn hgetall(state: &mut State, call: &CommandCall<'_>) -> Reply {
+    read_hash(state, call, |fields| {
         let pairs = fields
             .iter()
             .map(|(name, value)| (Reply::of(Some(name)), Reply::of(Some(value))));
@@ -22,8 +22,8 @@ pub(super) fn hgetall(state: &mut State, call: &Call<'_>) -> Reply {
     })
 }
 
-pub(super) fn hset(state: &mut State, call: &Call<'_>) -> Reply {
-    write(state, call, |fields| {
+pub(super) fn hset(state: &mut State, call: &CommandCall<'_>) -> Reply {
+    modify_hash(state, call, |fields| {
         let pairs = call.arguments[2..].chunks_exact(2);
         let new = pairs.filter(|pair| {
             let before = fields.insert(pair[0][..].into(), pair[1][..].into());
@@ -33,8 +33,8 @@ pub(super) fn hset(state: &mut State, call: &Call<'_>) -> Reply {
     })
 }
 
-pub(super) fn hdel(state: &mut State, call: &Call<'_>) -> Reply {
-    write(state, call, |fields| {
+pub(super) fn hdel(state: &mut State, call: &CommandCall<'_>) -> Reply {
+    modify_hash(state, call, |fields| {
         let names = call.arguments[2..].iter();
         names
             .filter(|name| fields.remove(&name[..]).is_some())
@@ -42,21 +42,29 @@ pub(super) fn hdel(state: &mut State, call: &Call<'_>) -> Reply {
     })
 }
 
-fn read(state: &mut State, call: &Call<'_>, read: impl FnOnce(&Fields) -> Reply) -> Reply {
-    match state.value(call, 1) {
+fn read_hash(
+    state: &mut State,
+    call: &CommandCall<'_>,
+    read: impl FnOnce(&Fields) -> Reply,
+) -> Reply {
+    match state.value_of_key_argument(call, 1) {
         None => read(&Fields::new()),
         Some(Value::Hash(fields)) => read(fields),
-        Some(Value::Text(_) | Value::Sorted(_)) => error(WRONG_TYPE),
+        Some(Value::Text(_) | Value::SortedSet(_)) => error_reply(WRONG_TYPE),
     }
 }
 
-fn write(state: &mut State, call: &Call<'_>, write: impl FnOnce(&mut Fields) -> usize) -> Reply {
+fn modify_hash(
+    state: &mut State,
+    call: &CommandCall<'_>,
+    write: impl FnOnce(&mut Fields) -> usize,
+) -> Reply {
     let db_key = call.db_key(state, 1);
-    state.keyspace.change(&db_key, call.now, |entry| {
+    state.keyspace.modify_entry(&db_key, call.now, |entry| {
         let entry = entry.get_or_insert_with(|| Entry::new(Value::Hash(Fields::new())));
         match &mut entry.value {
             Value::Hash(fields) => Reply::count(write(fields)),
-            Value::Text(_) | Value::Sorted(_) => error(WRONG_TYPE),
+            Value::Text(_) | Value::SortedSet(_) => error_reply(WRONG_TYPE),
         }
     })
 }

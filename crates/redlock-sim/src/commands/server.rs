@@ -1,9 +1,9 @@
 //! Connection, introspection and Pub/Sub commands.
 
-use super::keys::matches;
-use crate::errors::{error, not_simulated};
+use super::keys::matches_glob;
+use crate::errors::{error_reply, not_simulated};
 use crate::settings::Persistence;
-use crate::state::{Call, State};
+use crate::state::{CommandCall, State};
 use crate::time::WallTime;
 use crate::version::Version;
 use redlock_resp::{Protocol, Reply, number};
@@ -12,7 +12,7 @@ use redlock_resp::{Protocol, Reply, number};
 const DATABASES: usize = 16;
 
 /// `HELLO`. Supports only RESP3, and accepts any password.
-pub(super) fn hello(state: &mut State, call: &Call<'_>) -> Reply {
+pub(super) fn hello(state: &mut State, call: &CommandCall<'_>) -> Reply {
     if call.argument(1) != b"3" {
         return not_simulated("HELLO but for RESP3");
     }
@@ -24,55 +24,55 @@ pub(super) fn hello(state: &mut State, call: &Call<'_>) -> Reply {
     Reply::Map(vec![mode])
 }
 
-pub(super) fn select(state: &mut State, call: &Call<'_>) -> Reply {
+pub(super) fn select(state: &mut State, call: &CommandCall<'_>) -> Reply {
     let db = number(call.argument(1)).and_then(|db| usize::try_from(db).ok());
     match db.filter(|db| *db < DATABASES) {
         Some(db) => {
             state.connection(call.caller).db = db;
             Reply::ok()
         }
-        None => error("ERR DB index is out of range"),
+        None => error_reply("ERR DB index is out of range"),
     }
 }
 
-pub(super) fn ping(_: &mut State, call: &Call<'_>) -> Reply {
+pub(super) fn ping(_: &mut State, call: &CommandCall<'_>) -> Reply {
     Reply::Bulk(call.argument(1).to_vec())
 }
 
-pub(super) fn publish(state: &mut State, call: &Call<'_>) -> Reply {
+pub(super) fn publish(state: &mut State, call: &CommandCall<'_>) -> Reply {
     Reply::count(state.publish(call.caller, call.argument(1), call.argument(2)))
 }
 
-pub(super) fn subscribe(state: &mut State, call: &Call<'_>) -> Reply {
+pub(super) fn subscribe(state: &mut State, call: &CommandCall<'_>) -> Reply {
     let channels = &mut state.connection(call.caller).channels;
     let pushes = call.arguments[1..].iter().map(|channel| {
         channels.insert(channel.clone());
-        subscription("subscribe", channel, channels.len())
+        subscription_reply("subscribe", channel, channels.len())
     });
     Reply::Several(pushes.collect())
 }
 
-pub(super) fn unsubscribe(state: &mut State, call: &Call<'_>) -> Reply {
+pub(super) fn unsubscribe(state: &mut State, call: &CommandCall<'_>) -> Reply {
     let channels = &mut state.connection(call.caller).channels;
     let pushes = call.arguments[1..].iter().map(|channel| {
         channels.remove(channel);
-        subscription("unsubscribe", channel, channels.len())
+        subscription_reply("unsubscribe", channel, channels.len())
     });
     Reply::Several(pushes.collect())
 }
 
-fn subscription(kind: &str, channel: &[u8], count: usize) -> Reply {
+fn subscription_reply(kind: &str, channel: &[u8], count: usize) -> Reply {
     let channel = Reply::Bulk(channel.to_vec());
     Reply::Push(vec![Reply::text(kind), channel, Reply::count(count)])
 }
 
-pub(super) fn time(_: &mut State, call: &Call<'_>) -> Reply {
+pub(super) fn time(_: &mut State, call: &CommandCall<'_>) -> Reply {
     let WallTime(micros) = call.now;
     let parts = [micros / 1_000_000, micros % 1_000_000];
     Reply::Array(parts.map(|part| Reply::text(&part.to_string())).into())
 }
 
-pub(super) fn config(state: &mut State, call: &Call<'_>) -> Reply {
+pub(super) fn config(state: &mut State, call: &CommandCall<'_>) -> Reply {
     if call.lowercase_argument(1) != "get" {
         return not_simulated("CONFIG but GET");
     }
@@ -83,13 +83,13 @@ pub(super) fn config(state: &mut State, call: &Call<'_>) -> Reply {
     let options = [("appendfsync", sync), ("no-appendfsync-on-rewrite", "no")];
     let wanted = options
         .into_iter()
-        .filter(|(name, _)| matches(call.argument(2), name.as_bytes()));
+        .filter(|(name, _)| matches_glob(call.argument(2), name.as_bytes()));
     let pairs = wanted.map(|(name, value)| (Reply::text(name), Reply::text(value)));
     Reply::Map(pairs.collect())
 }
 
 /// `INFO`. Returns the fields that the library reads, regardless of the requested sections.
-pub(super) fn info(state: &mut State, call: &Call<'_>) -> Reply {
+pub(super) fn info(state: &mut State, call: &CommandCall<'_>) -> Reply {
     let State {
         settings,
         process,

@@ -1,27 +1,28 @@
 //! String commands: `SET`, `GET` and `MGET`.
 
-use crate::errors::{NOT_AN_INTEGER, WRONG_TYPE, error, not_simulated};
+use crate::errors::{NOT_AN_INTEGER, WRONG_TYPE, error_reply, not_simulated};
 use crate::keyspace::{Entry, Value};
-use crate::state::{Call, State};
+use crate::state::{CommandCall, State};
 use redlock_resp::{Reply, number};
 
-pub(super) fn get(state: &mut State, call: &Call<'_>) -> Reply {
-    match state.value(call, 1) {
+pub(super) fn get(state: &mut State, call: &CommandCall<'_>) -> Reply {
+    match state.value_of_key_argument(call, 1) {
         None => Reply::Nil,
         Some(Value::Text(text)) => Reply::Bulk(text.clone()),
-        Some(Value::Hash(_) | Value::Sorted(_)) => error(WRONG_TYPE),
+        Some(Value::Hash(_) | Value::SortedSet(_)) => error_reply(WRONG_TYPE),
     }
 }
 
-pub(super) fn mget(state: &mut State, call: &Call<'_>) -> Reply {
-    let values = (1..call.arguments.len()).map(|index| match state.value(call, index) {
-        Some(Value::Text(text)) => Reply::Bulk(text.clone()),
-        None | Some(Value::Hash(_) | Value::Sorted(_)) => Reply::Nil,
-    });
+pub(super) fn mget(state: &mut State, call: &CommandCall<'_>) -> Reply {
+    let values =
+        (1..call.arguments.len()).map(|index| match state.value_of_key_argument(call, index) {
+            Some(Value::Text(text)) => Reply::Bulk(text.clone()),
+            None | Some(Value::Hash(_) | Value::SortedSet(_)) => Reply::Nil,
+        });
     Reply::Array(values.collect())
 }
 
-pub(super) fn set(state: &mut State, call: &Call<'_>) -> Reply {
+pub(super) fn set(state: &mut State, call: &CommandCall<'_>) -> Reply {
     let mut is_only_new = false;
     let mut expires = None;
     let mut index = 3;
@@ -31,10 +32,10 @@ pub(super) fn set(state: &mut State, call: &Call<'_>) -> Reply {
             "px" => {
                 index += 1;
                 let Some(ttl) = number(call.argument(index)) else {
-                    return error(NOT_AN_INTEGER);
+                    return error_reply(NOT_AN_INTEGER);
                 };
                 if ttl <= 0 {
-                    return error("ERR invalid expire time in 'set' command");
+                    return error_reply("ERR invalid expire time in 'set' command");
                 }
                 expires = Some(call.now.millis() + ttl);
             }
@@ -43,7 +44,7 @@ pub(super) fn set(state: &mut State, call: &Call<'_>) -> Reply {
         index += 1;
     }
     let db_key = call.db_key(state, 1);
-    state.keyspace.change(&db_key, call.now, |entry| {
+    state.keyspace.modify_entry(&db_key, call.now, |entry| {
         if is_only_new && entry.is_some() {
             return Reply::Nil;
         }

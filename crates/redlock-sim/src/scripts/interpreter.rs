@@ -11,11 +11,11 @@ use std::rc::Rc;
 use mlua::{ChunkMode, Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value};
 use redlock_resp::{Reply, lua as values};
 
-use crate::commands::{self, Sender};
+use crate::commands::{self, CommandSource};
 use crate::connection::ConnectionId;
-use crate::errors::error;
+use crate::errors::error_reply;
 use crate::settings::Settings;
-use crate::state::{Call, State};
+use crate::state::{CommandCall, State};
 use crate::time::WallTime;
 use crate::version::Version;
 
@@ -48,13 +48,13 @@ pub(super) fn run(
     text: &[u8],
     words: [&[Vec<u8>]; 2],
     state: &mut State,
-    call: &Call<'_>,
+    call: &CommandCall<'_>,
 ) -> Reply {
     let answer = INTERPRETER.with(|interpreter| interpreter.run(hash, text, words, state, call));
     answer.unwrap_or_else(|lua_error| {
         let message = error_text(&lua_error);
         // Redis 6.2 wraps the errors of commands.
-        error(if state.settings.version == Version::Redis6 {
+        error_reply(if state.settings.version == Version::Redis6 {
             format!("ERR Error running script (call to f_{hash}): @user_script: 1: -{message}")
         } else {
             message
@@ -75,7 +75,8 @@ impl Interpreter {
             now,
             has_written: false,
         }));
-        lua.globals().raw_set("redis", redis(&lua, &running)?)?;
+        lua.globals()
+            .raw_set("redis", create_redis_table(&lua, &running)?)?;
         // Remove `math.random`, because the state of C's generator is shared by the whole process.
         let guard = "
             math.random, math.randomseed = nil, nil
@@ -99,11 +100,13 @@ impl Interpreter {
         text: &[u8],
         [keys, arguments]: [&[Vec<u8>]; 2],
         state: &mut State,
-        call: &Call<'_>,
+        call: &CommandCall<'_>,
     ) -> mlua::Result<Reply> {
-        let script = self.script(hash, text)?;
+        let script = self.compile_cached(hash, text)?;
         for (name, words) in [("KEYS", keys), ("ARGV", arguments)] {
-            self.lua.globals().raw_set(name, list(&self.lua, words)?)?;
+            self.lua
+                .globals()
+                .raw_set(name, create_string_array(&self.lua, words)?)?;
         }
         let swap_state = |state: &mut State| {
             let mut running = self.running.borrow_mut();
@@ -118,7 +121,7 @@ impl Interpreter {
         values::from_lua(&answer?)
     }
 
-    fn script(&self, hash: &str, text: &[u8]) -> mlua::Result<Function> {
+    fn compile_cached(&self, hash: &str, text: &[u8]) -> mlua::Result<Function> {
         let mut compiled = self.compiled.borrow_mut();
         if let Some(script) = compiled.get(hash) {
             return Ok(script.clone());
@@ -137,7 +140,7 @@ impl Interpreter {
     }
 }
 
-fn list(lua: &Lua, words: &[Vec<u8>]) -> mlua::Result<Table> {
+fn create_string_array(lua: &Lua, words: &[Vec<u8>]) -> mlua::Result<Table> {
     let texts = words.iter().map(|word| std::str::from_utf8(word));
     match texts.collect::<Result<Vec<_>, _>>() {
         // This is the fast path: `mlua` pushes a `&str` directly, but creates a handle for each
@@ -148,11 +151,11 @@ fn list(lua: &Lua, words: &[Vec<u8>]) -> mlua::Result<Table> {
 }
 
 /// Builds the Lua table `redis`, with `call` and `pcall`.
-fn redis(lua: &Lua, running: &Rc<RefCell<ScriptContext>>) -> mlua::Result<Table> {
+fn create_redis_table(lua: &Lua, running: &Rc<RefCell<ScriptContext>>) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
     let context = Rc::clone(running);
     let call = move |lua: &Lua, arguments| {
-        let reply = context.borrow_mut().command(arguments);
+        let reply = context.borrow_mut().run_command(arguments);
         if let Reply::Error(text) = reply {
             return Err(mlua::Error::runtime(text));
         }
@@ -160,27 +163,32 @@ fn redis(lua: &Lua, running: &Rc<RefCell<ScriptContext>>) -> mlua::Result<Table>
     };
     redis.raw_set("call", lua.create_function(call)?)?;
     let context = Rc::clone(running);
-    let pcall =
-        move |lua: &Lua, arguments| values::to_lua(lua, &context.borrow_mut().command(arguments));
+    let pcall = move |lua: &Lua, arguments| {
+        values::to_lua(lua, &context.borrow_mut().run_command(arguments))
+    };
     redis.raw_set("pcall", lua.create_function(pcall)?)?;
     Ok(redis)
 }
 
 impl ScriptContext {
     /// Executes a Redis command on behalf of the script.
-    fn command(&mut self, arguments: MultiValue) -> Reply {
+    fn run_command(&mut self, arguments: MultiValue) -> Reply {
         let Some(arguments) = values::arguments(arguments) else {
-            return error("ERR Lua redis lib command arguments must be strings or integers");
+            return error_reply("ERR Lua redis lib command arguments must be strings or integers");
         };
-        let call = Call {
+        let call = CommandCall {
             caller: self.caller,
             arguments: &arguments,
             now: self.now,
         };
         let has_written = self.has_written;
-        let reply = commands::run(&mut self.state, &call, Sender::Script { has_written });
+        let reply = commands::run_command(
+            &mut self.state,
+            &call,
+            CommandSource::Script { has_written },
+        );
         let is_done = !matches!(reply, Reply::Error(_));
-        self.has_written |= is_done && commands::writes(&call.lowercase_argument(0));
+        self.has_written |= is_done && commands::is_write_command(&call.lowercase_argument(0));
         reply
     }
 }

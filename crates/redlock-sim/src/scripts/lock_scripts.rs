@@ -45,13 +45,13 @@ fn acquire_many(redis: &mut Redis<'_>) -> Reply {
     let [ttl, count, tokens @ ..] = redis.arguments else {
         return Reply::Nil;
     };
-    let count = usize::try_from(number(count)).unwrap_or(1);
+    let count = usize::try_from(parse_integer_part(count)).unwrap_or(1);
     let mut answers = Vec::new();
     for (keys, token) in redis.keys.chunks(count).zip(tokens) {
         let mut taken = Vec::new();
         for (i, key) in (1..).zip(keys) {
             if exists(redis, key) && !is_owned_by(redis, key, token) {
-                let owner = get_string(redis, key).or_else(|| reader(redis, key));
+                let owner = get_string(redis, key).or_else(|| last_expiring_reader(redis, key));
                 taken.extend([Reply::Int(i), Reply::Bulk(owner.unwrap_or_default())]);
             }
         }
@@ -70,7 +70,7 @@ fn acquire_many(redis: &mut Redis<'_>) -> Reply {
 /// `token`.
 fn set_or_extend(redis: &mut Redis<'_>, key: &[u8], token: &[u8], ttl: &[u8]) {
     if exists(redis, key) {
-        prolong(redis, key, number(ttl));
+        raise_ttl_to(redis, key, parse_integer_part(ttl));
     } else {
         redis.call(&[b"SET", key, token, b"PX", ttl]);
     }
@@ -80,23 +80,23 @@ fn acquire_shared(redis: &mut Redis<'_>) -> Reply {
     let [ttl, precedence, ..] = redis.arguments else {
         return Reply::Nil;
     };
-    let now = millis(redis);
-    let ttl = number(ttl);
+    let now = now_millis(redis);
+    let ttl = parse_integer_part(ttl);
     batch_reply(map_keys(redis, 2, |redis, key, token, intent| {
         if exists(redis, key) {
             if last_reader(redis, key).is_none() {
                 let owner = get_string(redis, key).unwrap_or_default();
                 return Reply::Array(vec![Reply::Int(1), Reply::Bulk(owner)]);
             }
-            redis.call(&[b"ZREMRANGEBYSCORE", key, b"-inf", &digits(now)]);
+            redis.call(&[b"ZREMRANGEBYSCORE", key, b"-inf", &format_integer(now)]);
         }
         let is_new =
             precedence.is_empty() && call_for_strings(redis, &[b"ZSCORE", key, token]).is_empty();
         if is_new && exists(redis, intent) {
             return Reply::Int(0);
         }
-        redis.call(&[b"ZADD", key, b"GT", &digits(now + ttl + 1), token]);
-        prolong(redis, key, ttl);
+        redis.call(&[b"ZADD", key, b"GT", &format_integer(now + ttl + 1), token]);
+        raise_ttl_to(redis, key, ttl);
         Reply::Int(1)
     }))
 }
@@ -105,7 +105,7 @@ fn acquire_slot(redis: &mut Redis<'_>) -> Reply {
     let [ttl, slots, tokens @ ..] = redis.arguments else {
         return Reply::Nil;
     };
-    let count = number(slots);
+    let count = parse_integer_part(slots);
     let mut answers = Vec::new();
     for (keys, token) in redis.keys.chunks(2).zip(tokens) {
         let semaphore = &keys[0];
@@ -115,11 +115,17 @@ fn acquire_slot(redis: &mut Redis<'_>) -> Reply {
             continue;
         }
         set_or_extend(redis, slot, token, ttl);
-        let largest = get_string(redis, semaphore).as_deref().map_or(0, number);
+        let largest = get_string(redis, semaphore)
+            .as_deref()
+            .map_or(0, parse_integer_part);
         if largest < count {
             redis.call(&[b"SET", semaphore, slots, b"PX", ttl]);
-        } else if largest == count && pttl(redis, semaphore) < number(ttl) {
-            pexpire(redis, semaphore, number(ttl) + number(ttl) / 8);
+        } else if largest == count && pttl(redis, semaphore) < parse_integer_part(ttl) {
+            pexpire(
+                redis,
+                semaphore,
+                parse_integer_part(ttl) + parse_integer_part(ttl) / 8,
+            );
         }
         answers.push(Reply::Int(1));
     }
@@ -144,7 +150,7 @@ fn extend(redis: &mut Redis<'_>) -> Reply {
     Reply::Bulk(map_keys(redis, 0, |redis, key, owner, ttl| {
         let is_ours = is_owned_by(redis, key, owner);
         if is_ours {
-            prolong(redis, key, number(ttl));
+            raise_ttl_to(redis, key, parse_integer_part(ttl));
         }
         if is_ours || ttl.starts_with(b"+") {
             b'1'
@@ -155,20 +161,20 @@ fn extend(redis: &mut Redis<'_>) -> Reply {
 }
 
 fn extend_shared(redis: &mut Redis<'_>) -> Reply {
-    let now = millis(redis);
+    let now = now_millis(redis);
     Reply::Bulk(map_keys(redis, 0, |redis, key, token, ttl| {
-        let mut ttl = number(ttl);
+        let mut ttl = parse_integer_part(ttl);
         if is_owned_by(redis, key, token) {
             ttl = ttl.max(pttl(redis, key));
             redis.call(&[b"DEL", key]);
         } else if call_for_strings(redis, &[b"ZSCORE", key, token])
             .first()
-            .is_none_or(|until| number(until) <= now)
+            .is_none_or(|until| parse_integer_part(until) <= now)
         {
             return b'0';
         }
-        redis.call(&[b"ZADD", key, b"GT", &digits(now + ttl + 1), token]);
-        prolong(redis, key, ttl);
+        redis.call(&[b"ZADD", key, b"GT", &format_integer(now + ttl + 1), token]);
+        raise_ttl_to(redis, key, ttl);
         b'1'
     }))
 }
@@ -178,15 +184,20 @@ fn leave_taken(redis: &mut Redis<'_>) -> Reply {
         return Reply::Nil;
     };
     let (keys, semaphore) = redis.keys.split_at(redis.keys.len() - slots.len());
-    let now = millis(redis);
+    let now = now_millis(redis);
     let mut leave = |key: &Vec<u8>| {
         if is_owned_by(redis, key, owner) {
             redis.call(&[b"SET", key, stays, b"PX", ttl]);
         } else if call_for_strings(redis, &[b"ZSCORE", key, owner]).is_empty() {
             return b'0';
         } else {
-            redis.call(&[b"ZADD", key, &digits(now + number(ttl) + 1), owner]);
-            let until = last_score(redis, key);
+            redis.call(&[
+                b"ZADD",
+                key,
+                &format_integer(now + parse_integer_part(ttl) + 1),
+                owner,
+            ]);
+            let until = highest_score(redis, key);
             pexpire(redis, key, until - now);
         }
         b'1'
@@ -194,7 +205,7 @@ fn leave_taken(redis: &mut Redis<'_>) -> Reply {
     let mut answers: Vec<_> = keys.iter().map(&mut leave).collect();
     for (key, slots) in semaphore.iter().zip(slots) {
         if is_owned_by(redis, key, slots) {
-            prolong(redis, key, number(ttl));
+            raise_ttl_to(redis, key, parse_integer_part(ttl));
         }
         answers.push(b'1');
     }
@@ -205,7 +216,7 @@ fn of_value(redis: &mut Redis<'_>) -> Reply {
     let [ttl, values @ ..] = redis.arguments else {
         return Reply::Nil;
     };
-    let ttl = number(ttl);
+    let ttl = parse_integer_part(ttl);
     let mut answers = Vec::new();
     for (key, value) in redis.keys.iter().zip(values) {
         let token = get_string(redis, key).unwrap_or_default();
@@ -225,7 +236,7 @@ fn of_value(redis: &mut Redis<'_>) -> Reply {
 
 fn release(redis: &mut Redis<'_>) -> Reply {
     let key = &redis.keys[0];
-    let removed = remove(redis, key, &redis.arguments[0]);
+    let removed = delete_if_owned(redis, key, &redis.arguments[0]);
     let [_, grace, queue] = redis.arguments else {
         return Reply::Int(removed);
     };
@@ -233,14 +244,16 @@ fn release(redis: &mut Redis<'_>) -> Reply {
 }
 
 fn release_many(redis: &mut Redis<'_>) -> Reply {
-    let removed = map_keys(redis, 1, |redis, key, owner, _| remove(redis, key, owner));
+    let removed = map_keys(redis, 1, |redis, key, owner, _| {
+        delete_if_owned(redis, key, owner)
+    });
     notify_and_reply(redis, removed)
 }
 
 fn release_shared(redis: &mut Redis<'_>) -> Reply {
-    let now = millis(redis);
+    let now = now_millis(redis);
     let removed = map_keys(redis, 1, |redis, key, owner, _| {
-        remove(redis, key, owner) + call_for_integer(redis, &[b"ZREM", key, owner])
+        delete_if_owned(redis, key, owner) + call_for_integer(redis, &[b"ZREM", key, owner])
     });
     for (key, _) in redis
         .keys
@@ -248,7 +261,7 @@ fn release_shared(redis: &mut Redis<'_>) -> Reply {
         .zip(&removed)
         .filter(|(_, removed)| **removed == 1)
     {
-        let left = last_score(redis, key) - now;
+        let left = highest_score(redis, key) - now;
         if exists(redis, key) && left < pttl(redis, key) {
             pexpire(redis, key, left);
         }
@@ -257,7 +270,7 @@ fn release_shared(redis: &mut Redis<'_>) -> Reply {
 }
 
 /// Deletes the key if it belongs to `owner`. Returns the number of deleted keys.
-fn remove(redis: &mut Redis<'_>, key: &[u8], owner: &[u8]) -> i64 {
+fn delete_if_owned(redis: &mut Redis<'_>, key: &[u8], owner: &[u8]) -> i64 {
     if is_owned_by(redis, key, owner) {
         call_for_integer(redis, &[b"DEL", key])
     } else {
@@ -284,7 +297,7 @@ fn notify_and_reply(redis: &mut Redis<'_>, removed: Vec<i64>) -> Reply {
     if answers.iter().all(|answer| *answer == 1) {
         return Reply::Int(1);
     }
-    Reply::Bulk(answers.into_iter().flat_map(digits).collect())
+    Reply::Bulk(answers.into_iter().flat_map(format_integer).collect())
 }
 
 /// Notifies the next waiter if the key is free, unless an earlier notified waiter still has time
@@ -298,7 +311,7 @@ fn notify_if_free(
 ) -> i64 {
     let is_notified = exists(redis, queue)
         && !exists(redis, key)
-        && (removed == 1 || expected_for(redis, queue, number(grace)) == 0)
+        && (removed == 1 || expected_for(redis, queue, parse_integer_part(grace)) == 0)
         && notify_next(redis, queue, key, None, None).is_some();
     if is_notified { 2 } else { 0 }
 }
@@ -321,7 +334,7 @@ fn register(redis: &mut Redis<'_>) -> Reply {
     else {
         return Reply::Nil;
     };
-    let keep = number(keep);
+    let keep = parse_integer_part(keep);
     let kept = pttl(redis, queue);
     let is_new = ticket.is_empty();
     let ticket = if is_new {
@@ -342,17 +355,17 @@ fn register(redis: &mut Redis<'_>) -> Reply {
     if !is_free {
         wait = if ttl == 0 { 1 } else { ttl };
         if !subscribed.is_empty() {
-            remove_gone(redis, &key, me, &ticket);
+            remove_disconnected_waiters(redis, &key, me, &ticket);
         }
         ahead = i64::try_from(clients_ahead(redis, &ticket).len()).unwrap_or(i64::MAX);
-        if ahead >= number(slow_rank) && kept <= number(slow_keep) / 2 {
-            pexpire(redis, queue, number(slow_keep));
+        if ahead >= parse_integer_part(slow_rank) && kept <= parse_integer_part(slow_keep) / 2 {
+            pexpire(redis, queue, parse_integer_part(slow_keep));
         }
         (owner, readers) = holder(redis, lock);
     } else if manner == b"patient" {
         wait = -2;
     } else if ttl == -2 {
-        wait = take_turn(redis, &key, me, number(grace));
+        wait = offer_lock_to_next_waiter(redis, &key, me, parse_integer_part(grace));
     }
     Reply::Array(vec![
         Reply::Int(wait),
@@ -374,7 +387,7 @@ fn clients_ahead(redis: &mut Redis<'_>, ticket: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// Removes disconnected clients from the front of the queue, and from directly behind the caller.
-fn remove_gone(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, ticket: &Vec<u8>) {
+fn remove_disconnected_waiters(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, ticket: &Vec<u8>) {
     let queue = &redis.keys[1];
     publish_to_first(redis, queue, b"", Some(me), Some(ticket));
     if let Some(first) = clients_ahead(redis, ticket).first()
@@ -391,7 +404,7 @@ fn may_read(redis: &mut Redis<'_>, lock: &[u8], intent: &[u8]) -> bool {
 
 /// Offers a free lock to the next client in the queue. Returns how many milliseconds the caller
 /// must wait, or 0 if it is the caller's turn.
-fn take_turn(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, grace: i64) -> i64 {
+fn offer_lock_to_next_waiter(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, grace: i64) -> i64 {
     let queue = &redis.keys[1];
     let expected = expected_for(redis, queue, grace);
     if expected > 0 {
@@ -437,7 +450,7 @@ fn leave(redis: &mut Redis<'_>) -> Reply {
     }
     let (ttl, free) = held_for(redis, lock);
     let is_free = ttl == -2 || !reads.is_empty() && last_reader(redis, lock).is_some();
-    if !is_free || expected_for(redis, queue, number(grace)) > 0 {
+    if !is_free || expected_for(redis, queue, parse_integer_part(grace)) > 0 {
         tell_first(redis, queue, &free);
         return Reply::Int(0);
     }
@@ -451,15 +464,20 @@ fn leave(redis: &mut Redis<'_>) -> Reply {
 fn intend(redis: &mut Redis<'_>) -> Reply {
     const LASTS_MAX: i64 = 60_000;
     let key = &redis.keys[0];
-    let now = millis(redis);
-    let lasts = number(&redis.arguments[1]).min(LASTS_MAX);
+    let now = now_millis(redis);
+    let lasts = parse_integer_part(&redis.arguments[1]).min(LASTS_MAX);
     let kept = pttl(redis, key).max(lasts).min(LASTS_MAX);
     for wait in call_for_strings(redis, &[b"HGETALL", key]).chunks(2) {
-        if !(1..=LASTS_MAX).contains(&(number(&wait[1]) - now)) {
+        if !(1..=LASTS_MAX).contains(&(parse_integer_part(&wait[1]) - now)) {
             redis.call(&[b"HDEL", key, &wait[0]]);
         }
     }
-    redis.call(&[b"HSET", key, &redis.arguments[0], &digits(now + lasts)]);
+    redis.call(&[
+        b"HSET",
+        key,
+        &redis.arguments[0],
+        &format_integer(now + lasts),
+    ]);
     pexpire(redis, key, kept);
     Reply::Int(1)
 }
@@ -472,14 +490,21 @@ fn trim(redis: &mut Redis<'_>) -> Reply {
     let record = &redis.keys[1];
     let longest = call_for_strings(redis, &[b"HMGET", record, b"retention"]).pop();
     let longest = longest.unwrap_or_default();
-    let seconds = longest.split(|byte| *byte == b' ').next().map_or(0, number);
-    let retention = number(retention).max(seconds * 1_000_000);
+    let seconds = longest
+        .split(|byte| *byte == b' ')
+        .next()
+        .map_or(0, parse_integer_part);
+    let retention = parse_integer_part(retention).max(seconds * 1_000_000);
     let node = micros(redis);
-    if (node - number(client)).abs() > number(skew) {
+    if (node - parse_integer_part(client)).abs() > parse_integer_part(skew) {
         return Reply::Int(0);
     }
-    let cutoff = [b"(", &digits(node.min(number(client)) - retention)[..]].concat();
-    let before = digits(number(step) - 1);
+    let cutoff = [
+        b"(",
+        &format_integer(node.min(parse_integer_part(client)) - retention)[..],
+    ]
+    .concat();
+    let before = format_integer(parse_integer_part(step) - 1);
     let mut old: Vec<&[u8]> = vec![b"ZRANGEBYSCORE", fences, b"-inf", &cutoff];
     old.extend([&b"WITHSCORES"[..], b"LIMIT", &before, b"1"]);
     let Some(last) = call_for_strings(redis, &old).pop() else {
@@ -492,7 +517,7 @@ fn trim(redis: &mut Redis<'_>) -> Reply {
     };
     let mut lines = clients.lines();
     let connections = lines.find_map(|line| line.strip_prefix("connected_clients:"));
-    Reply::Int(connections.map_or(1, |connections| number(connections.as_bytes())))
+    Reply::Int(connections.map_or(1, |connections| parse_integer_part(connections.as_bytes())))
 }
 
 fn write_record(redis: &mut Redis<'_>) -> Reply {
@@ -506,7 +531,7 @@ fn write_record(redis: &mut Redis<'_>) -> Reply {
             return Reply::Int(0);
         }
     }
-    let (gone, fields) = fields.split_at(usize::try_from(number(gone)).unwrap_or(0));
+    let (gone, fields) = fields.split_at(usize::try_from(parse_integer_part(gone)).unwrap_or(0));
     for (command, arguments) in [(&b"HDEL"[..], gone), (&b"HSET"[..], fields)] {
         if !arguments.is_empty() {
             let mut words = vec![command, record];
@@ -558,7 +583,7 @@ fn expected_for(redis: &mut Redis<'_>, queue: &[u8], grace: i64) -> i64 {
     let Some(score) = call_for_strings(redis, &called).pop() else {
         return 0;
     };
-    let since = (micros(redis) + number(&score)).div_euclid(1000);
+    let since = (micros(redis) + parse_integer_part(&score)).div_euclid(1000);
     if (0..=grace).contains(&since) {
         grace - since
     } else {
@@ -567,8 +592,8 @@ fn expected_for(redis: &mut Redis<'_>, queue: &[u8], grace: i64) -> i64 {
 }
 
 fn new_ticket(redis: &mut Redis<'_>, queue: &[u8]) -> Vec<u8> {
-    let after = last_score(redis, queue).max(0) + 1;
-    digits(micros(redis).max(if after >= LAST_TICKET { 0 } else { after }))
+    let after = highest_score(redis, queue).max(0) + 1;
+    format_integer(micros(redis).max(if after >= LAST_TICKET { 0 } else { after }))
 }
 
 /// Returns the lock's remaining TTL (-2 if it is free) and its key. For a semaphore, uses the slot
@@ -584,26 +609,26 @@ fn held_for(redis: &mut Redis<'_>, lock: &[u8]) -> (i64, Vec<u8>) {
 
 /// Returns the reader that expires last, or `None` if the key is not a set of readers with a TTL.
 fn last_reader(redis: &mut Redis<'_>, lock: &[u8]) -> Option<Vec<u8>> {
-    reader(redis, lock).filter(|_| pttl(redis, lock) != -1)
+    last_expiring_reader(redis, lock).filter(|_| pttl(redis, lock) != -1)
 }
 
 /// Returns the sorted set's member that expires last, if it has the format of a reader's token.
-fn reader(redis: &mut Redis<'_>, key: &[u8]) -> Option<Vec<u8>> {
+fn last_expiring_reader(redis: &mut Redis<'_>, key: &[u8]) -> Option<Vec<u8>> {
     call_for_strings(redis, &[b"ZREVRANGE", key, b"0", b"0"])
         .pop()
         .filter(|last| last.iter().rev().nth(32) == Some(&b':'))
 }
 
 /// Returns the highest score of a sorted set, or 0 if the set is empty.
-fn last_score(redis: &mut Redis<'_>, key: &[u8]) -> i64 {
+fn highest_score(redis: &mut Redis<'_>, key: &[u8]) -> i64 {
     call_for_strings(redis, &[b"ZREVRANGE", key, b"0", b"0", b"WITHSCORES"])
         .pop()
         .as_deref()
-        .map_or(0, number)
+        .map_or(0, parse_integer_part)
 }
 
 fn mark_notified(redis: &mut Redis<'_>, queue: &[u8], channel: &[u8]) {
-    let called = digits(-micros(redis).max(1));
+    let called = format_integer(-micros(redis).max(1));
     redis.call(&[b"ZADD", queue, b"XX", &called, channel]);
 }
 
@@ -675,10 +700,13 @@ fn call_for_strings(redis: &mut Redis<'_>, command: &[&[u8]]) -> Vec<Vec<u8>> {
     } else {
         reply.items()
     };
-    items.into_iter().filter_map(text_of).collect()
+    items
+        .into_iter()
+        .filter_map(string_or_score_bytes)
+        .collect()
 }
 
-fn text_of(item: &Reply) -> Option<Vec<u8>> {
+fn string_or_score_bytes(item: &Reply) -> Option<Vec<u8>> {
     if let Reply::Double(score) = item {
         return Some(score.clone().into_bytes());
     }
@@ -712,11 +740,11 @@ fn pttl(redis: &mut Redis<'_>, key: &[u8]) -> i64 {
 }
 
 fn pexpire(redis: &mut Redis<'_>, key: &[u8], millis: i64) {
-    redis.call(&[b"PEXPIRE", key, &digits(millis)]);
+    redis.call(&[b"PEXPIRE", key, &format_integer(millis)]);
 }
 
 /// Raises the key's TTL to at least `millis`.
-fn prolong(redis: &mut Redis<'_>, key: &[u8], millis: i64) {
+fn raise_ttl_to(redis: &mut Redis<'_>, key: &[u8], millis: i64) {
     if pttl(redis, key) < millis {
         pexpire(redis, key, millis);
     }
@@ -726,16 +754,18 @@ fn prolong(redis: &mut Redis<'_>, key: &[u8], millis: i64) {
 fn micros(redis: &mut Redis<'_>) -> i64 {
     call_for_strings(redis, &[b"TIME"])
         .iter()
-        .fold(0, |micros, part| micros * 1_000_000 + number(part))
+        .fold(0, |micros, part| {
+            micros * 1_000_000 + parse_integer_part(part)
+        })
 }
 
-fn millis(redis: &mut Redis<'_>) -> i64 {
+fn now_millis(redis: &mut Redis<'_>) -> i64 {
     micros(redis) / 1000
 }
 
 /// Parses the integer part of a number. Exponents are not supported, because only numbers larger
 /// than any timestamp have one.
-fn number(text: &[u8]) -> i64 {
+fn parse_integer_part(text: &[u8]) -> i64 {
     let whole = text.split(|byte| *byte == b'.').next().unwrap_or(text);
     std::str::from_utf8(whole)
         .ok()
@@ -743,6 +773,6 @@ fn number(text: &[u8]) -> i64 {
         .unwrap_or(0)
 }
 
-fn digits(number: i64) -> Vec<u8> {
+fn format_integer(number: i64) -> Vec<u8> {
     number.to_string().into_bytes()
 }

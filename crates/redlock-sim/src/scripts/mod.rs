@@ -10,23 +10,23 @@ mod interpreter;
 mod lock_scripts;
 mod native;
 
-use crate::errors::{error, not_simulated};
-use crate::state::{Call, State, digest};
+use crate::errors::{error_reply, not_simulated};
+use crate::state::{CommandCall, State, sha1_hex};
 pub use lock_scripts::lock_script;
 pub use native::{Native, Redis};
 use redlock_resp::{Reply, number};
 
-pub(crate) fn eval(state: &mut State, call: &Call<'_>) -> Reply {
+pub(crate) fn eval(state: &mut State, call: &CommandCall<'_>) -> Reply {
     let hash = cache_script(state, call.argument(1));
-    run(state, call, &hash)
+    run_cached_script(state, call, &hash)
 }
 
-pub(crate) fn evalsha(state: &mut State, call: &Call<'_>) -> Reply {
-    run(state, call, &call.lowercase_argument(1))
+pub(crate) fn evalsha(state: &mut State, call: &CommandCall<'_>) -> Reply {
+    run_cached_script(state, call, &call.lowercase_argument(1))
 }
 
 /// `SCRIPT LOAD`.
-pub(crate) fn load(state: &mut State, call: &Call<'_>) -> Reply {
+pub(crate) fn script_load(state: &mut State, call: &CommandCall<'_>) -> Reply {
     if call.lowercase_argument(1) != "load" {
         return not_simulated("SCRIPT but LOAD");
     }
@@ -35,19 +35,19 @@ pub(crate) fn load(state: &mut State, call: &Call<'_>) -> Reply {
 
 /// Adds a script to the script cache, and returns its hash.
 fn cache_script(state: &mut State, text: &[u8]) -> String {
-    let hash = digest(text);
+    let hash = sha1_hex(text);
     state.process.scripts.insert(hash.clone(), text.into());
     hash
 }
 
-fn run(state: &mut State, call: &Call<'_>, hash: &str) -> Reply {
+fn run_cached_script(state: &mut State, call: &CommandCall<'_>, hash: &str) -> Reply {
     let Some(text) = state.process.scripts.get(hash).cloned() else {
-        return error("NOSCRIPT No matching script.");
+        return error_reply("NOSCRIPT No matching script.");
     };
     let rest = &call.arguments[3..];
     let count = number(call.argument(2)).and_then(|count| usize::try_from(count).ok());
     let Some((keys, arguments)) = rest.split_at_checked(count.unwrap_or(usize::MAX)) else {
-        return error("ERR Number of keys can't be greater than number of args");
+        return error_reply("ERR Number of keys can't be greater than number of args");
     };
     match state.settings.scripts.get(hash).copied() {
         Some(native) => native(&mut Redis::new(keys, arguments, state, *call)),

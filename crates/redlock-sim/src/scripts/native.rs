@@ -1,7 +1,7 @@
 //! The interface for Rust functions that replace Lua scripts.
 
-use crate::commands::{self, Sender};
-use crate::state::{Call, State};
+use crate::commands::{self, CommandSource};
+use crate::state::{CommandCall, State};
 use redlock_resp::Reply;
 
 /// A Rust implementation of a script; see [`Settings::scripts`](crate::Settings::scripts).
@@ -14,7 +14,7 @@ pub struct Redis<'a> {
     /// The script's `ARGV`.
     pub arguments: &'a [Vec<u8>],
     state: &'a mut State,
-    call: Call<'a>,
+    call: CommandCall<'a>,
 }
 
 impl<'a> Redis<'a> {
@@ -22,7 +22,7 @@ impl<'a> Redis<'a> {
         keys: &'a [Vec<u8>],
         arguments: &'a [Vec<u8>],
         state: &'a mut State,
-        call: Call<'a>,
+        call: CommandCall<'a>,
     ) -> Self {
         Self {
             keys,
@@ -35,10 +35,14 @@ impl<'a> Redis<'a> {
     /// Runs a command like `redis.pcall`: an error is returned as an ordinary reply.
     pub fn call(&mut self, command: &[&[u8]]) -> Reply {
         let arguments: Vec<_> = command.iter().map(|argument| argument.to_vec()).collect();
-        let call = Call {
+        let call = CommandCall {
             arguments: &arguments,
             ..self.call
         };
-        commands::run(self.state, &call, Sender::Script { has_written: true })
+        commands::run_command(
+            self.state,
+            &call,
+            CommandSource::Script { has_written: true },
+        )
     }
 }

@@ -13,14 +13,16 @@ fn a_directive_is_one_line() {
     ];
     for ((key, value), accepted) in table {
         let builder = LocalCluster::builder().directive(key, value);
-        let is_accepted = builder.configuration().is_ok();
+        let is_accepted = builder.common_redis_conf().is_ok();
         assert_eq!(is_accepted, accepted, "{key:?} {value:?}");
     }
 }
 
 #[test]
 fn a_cluster_has_the_ports_that_were_chosen() {
-    let free = ReservedPort::take(ExtraPorts::None).unwrap().number();
+    let free = ReservedPort::reserve_any(ExtraPorts::None)
+        .unwrap()
+        .number();
     let cluster = || LocalCluster::builder().ports([free]).start();
     // The port may be taken for a moment, by a process that another test has just started.
     let first = (0..10).find_map(|_| cluster().ok()).unwrap();

@@ -14,7 +14,7 @@ use super::nemesis::ClockStep;
 
 const SOURCE: &str = include_str!("shim.c");
 /// The environment variable that passes the path of the clock file to the preloaded library.
-const VARIABLE: &str = "REDLOCK_CLOCK";
+const CLOCK_FILE_ENV_VAR: &str = "REDLOCK_CLOCK";
 /// The default C compiler, which has this name on every Unix. `CC` overrides it.
 const COMPILER: &str = "cc";
 /// The lowest clock rate, in parts per million. A much slower clock would run backwards.
@@ -25,17 +25,17 @@ const PPM_MIN: i32 = -900_000;
 /// # Errors
 ///
 /// [`ClusterError::ClocksNotAdjustable`] with the reason.
-pub(super) fn compile(directory: &Path) -> Result<PathBuf, ClusterError> {
+pub(super) fn compile_clock_library(directory: &Path) -> Result<PathBuf, ClusterError> {
     if !cfg!(target_os = "linux") {
-        return Err(not_adjustable(
+        return Err(not_adjustable_error(
             "only Linux loads a library before a server in this way",
         ));
     }
     let compiler = std::env::var_os("CC").unwrap_or_else(|| COMPILER.into());
-    compile_with(&compiler, directory)
+    compile_clock_library_with(&compiler, directory)
 }
 
-fn compile_with(compiler: &OsStr, directory: &Path) -> Result<PathBuf, ClusterError> {
+fn compile_clock_library_with(compiler: &OsStr, directory: &Path) -> Result<PathBuf, ClusterError> {
     let source = directory.join("clock.c");
     let library = directory.join("clock.so");
     fs::write(&source, SOURCE).map_err(system_error("write", &source))?;
@@ -45,16 +45,19 @@ fn compile_with(compiler: &OsStr, directory: &Path) -> Result<PathBuf, ClusterEr
         .args([&library, &source])
         .stdin(Stdio::null())
         .output()
-        .map_err(|error| not_adjustable(&format!("{name} cannot be run: {error}")))?;
+        .map_err(|error| not_adjustable_error(&format!("{name} cannot be run: {error}")))?;
     if !compiled.status.success() {
         let stderr = String::from_utf8_lossy(&compiled.stderr);
-        return Err(not_adjustable(&format!("{name} failed: {}", stderr.trim())));
+        return Err(not_adjustable_error(&format!(
+            "{name} failed: {}",
+            stderr.trim()
+        )));
     }
     Ok(library)
 }
 
 /// Whether the running server with this process id has loaded the clock library.
-pub(super) fn is_loaded(library: &Path, pid: u32) -> bool {
+pub(super) fn is_library_loaded(library: &Path, pid: u32) -> bool {
     let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
     maps.contains(&*library.to_string_lossy())
 }
@@ -65,7 +68,7 @@ pub(super) fn is_loaded(library: &Path, pid: u32) -> bool {
 pub(super) struct Clock {
     path: PathBuf,
     /// The index of the active record. The clock file holds two records.
-    place: u64,
+    active_record: u64,
     offset_micros: i64,
     ppm: i32,
     since_micros: i64,
@@ -77,7 +80,7 @@ impl Clock {
         fs::write(&path, [0; 7 * 8]).map_err(system_error("write", &path))?;
         Ok(Self {
             path,
-            place: 0,
+            active_record: 0,
             offset_micros: 0,
             ppm: 0,
             since_micros: 0,
@@ -87,7 +90,9 @@ impl Clock {
     /// Sets the environment of a server's command so that the server preloads `library` and reads
     /// this clock.
     pub(super) fn preload_into(&self, server: &mut Command, library: &Path) {
-        server.env("LD_PRELOAD", library).env(VARIABLE, &self.path);
+        server
+            .env("LD_PRELOAD", library)
+            .env(CLOCK_FILE_ENV_VAR, &self.path);
     }
 
     pub(super) fn step(&mut self, step: ClockStep) -> Result<(), ClusterError> {
@@ -98,40 +103,40 @@ impl Clock {
         let micros = i64::try_from(by.as_micros()).unwrap_or(i64::MAX);
         let micros = micros.min(i64::MAX / 2);
         self.offset_micros = self.offset_micros.saturating_add(sign * micros);
-        self.write()
+        self.write_clock_file()
     }
 
     /// Changes the clock's rate. The offset that the clock has accumulated so far remains.
     pub(super) fn set_rate(&mut self, ppm: i32) -> Result<(), ClusterError> {
-        let now = machine_micros();
+        let now = machine_now_micros();
         let gained = (now - self.since_micros) / 1000 * i64::from(self.ppm) / 1000;
         self.offset_micros = self.offset_micros.saturating_add(gained);
         self.ppm = ppm.max(PPM_MIN);
         self.since_micros = now;
-        self.write()
+        self.write_clock_file()
     }
 
     /// Writes the clock's state to the inactive record of the file, and then makes that record the
     /// active one.
-    fn write(&mut self) -> Result<(), ClusterError> {
-        self.place ^= 1;
+    fn write_clock_file(&mut self) -> Result<(), ClusterError> {
+        self.active_record ^= 1;
         let record = [self.offset_micros, i64::from(self.ppm), self.since_micros];
         let record = record.map(i64::to_ne_bytes).concat();
         let file = File::options().write(true).open(&self.path);
         let written = file.and_then(|file| {
-            file.write_all_at(&record, 8 + 24 * self.place)?;
-            file.write_all_at(&self.place.to_ne_bytes(), 0)
+            file.write_all_at(&record, 8 + 24 * self.active_record)?;
+            file.write_all_at(&self.active_record.to_ne_bytes(), 0)
         });
         written.map_err(system_error("write", &self.path))
     }
 }
 
-fn machine_micros() -> i64 {
+fn machine_now_micros() -> i64 {
     let time = clock_gettime(ClockId::Realtime);
     time.tv_sec * 1_000_000 + time.tv_nsec / 1_000
 }
 
-pub(super) fn not_adjustable(reason: &str) -> ClusterError {
+pub(super) fn not_adjustable_error(reason: &str) -> ClusterError {
     ClusterError::ClocksNotAdjustable {
         reason: reason.to_owned(),
     }

@@ -8,7 +8,7 @@ fn without_a_compiler_the_reason_is_told() {
         ("false", "false failed"),
     ];
     for (compiler, reason) in table {
-        let error = compile_with(OsStr::new(compiler), directory.path()).unwrap_err();
+        let error = compile_clock_library_with(OsStr::new(compiler), directory.path()).unwrap_err();
         assert!(
             matches!(&error, ClusterError::ClocksNotAdjustable { .. }),
             "{error}"

@@ -54,7 +54,7 @@ impl Verdict {
             let fits = |breach: &Breach| !is_reuse || breach.assumption == Assumption::Memory;
             breaches
                 .iter()
-                .any(|breach| fits(breach) && breach.touches(&span))
+                .any(|breach| fits(breach) && breach.overlaps(&span))
         };
         let (excused, left) = std::mem::take(&mut self.violations)
             .into_iter()
@@ -66,7 +66,7 @@ impl Verdict {
 }
 
 impl Breach {
-    fn touches(&self, span: &Range<u64>) -> bool {
+    fn overlaps(&self, span: &Range<u64>) -> bool {
         self.from <= span.end && span.start <= self.until
     }
 }

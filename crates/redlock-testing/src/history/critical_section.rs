@@ -60,8 +60,8 @@ impl Section {
         format!(
             "{} from {} to {}{token}",
             self.client,
-            times.instant(start),
-            times.instant(end)
+            times.format_instant(start),
+            times.format_instant(end)
         )
     }
 }
@@ -75,7 +75,7 @@ impl fmt::Display for Section {
 }
 
 /// Groups the sections by resource, and sorts each group by acquisition time.
-pub(super) fn by_resource(sections: &[Section]) -> BTreeMap<&str, Vec<&Section>> {
+pub(super) fn group_by_resource(sections: &[Section]) -> BTreeMap<&str, Vec<&Section>> {
     let mut resources: BTreeMap<&str, Vec<&Section>> = BTreeMap::new();
     for section in sections {
         resources

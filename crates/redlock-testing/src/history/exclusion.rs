@@ -5,7 +5,7 @@ use super::verdict::Violation;
 
 /// Finds overlaps among the sections of one resource, which must be sorted by acquisition time.
 /// Stops after `limit` overlaps, because every pair of sections may overlap.
-pub(super) fn check(sections: &[&Section], limit: usize) -> Vec<Violation> {
+pub(super) fn find_overlaps(sections: &[&Section], limit: usize) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut exclusive: Vec<&Section> = Vec::new();
     let mut shared: Vec<&Section> = Vec::new();

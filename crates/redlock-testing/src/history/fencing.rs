@@ -4,7 +4,7 @@ use super::critical_section::{Section, Sharing};
 use super::verdict::{Order, Violation};
 
 /// Finds the fencing token violations among the sections of one resource: at most two per section.
-pub(super) fn check(sections: &[&Section]) -> Vec<Violation> {
+pub(super) fn find_token_violations(sections: &[&Section]) -> Vec<Violation> {
     let mut sections = sections.to_vec();
     sections.retain(|section| section.fencing_token.is_some());
     let mut by_token = sections.clone();
@@ -33,7 +33,8 @@ pub(super) fn check(sections: &[&Section]) -> Vec<Violation> {
         // Compare only with sections that were acquired strictly before the request, because two
         // events at the same instant have no order.
         let before = later.requested_at.checked_sub(1);
-        let mut earlier = before.and_then(|before| acquired.above(later, before));
+        let mut earlier =
+            before.and_then(|before| acquired.section_with_larger_token(later, before));
         let mut order = Order::Requested;
         let window = later.window();
         if earlier.is_none() && !window.is_empty() {
@@ -41,7 +42,7 @@ pub(super) fn check(sections: &[&Section]) -> Vec<Violation> {
                 Sharing::Exclusive => &ended,
                 Sharing::Shared => &ended_exclusive,
             };
-            earlier = ended.above(later, window.start);
+            earlier = ended.section_with_larger_token(later, window.start);
             order = Order::Ended;
         }
         violations.extend(earlier.map(|earlier| Violation::TokenNotGrown {
@@ -73,7 +74,7 @@ impl<'a> RunningMaxToken<'a> {
 
     /// Returns the section with the highest token up to `instant`, if that token is larger than the
     /// token of `later`. An equal token is reported separately, as reuse.
-    fn above(&self, later: &Section, instant: u64) -> Option<&'a Section> {
+    fn section_with_larger_token(&self, later: &Section, instant: u64) -> Option<&'a Section> {
         let count = self.0.partition_point(|(at, _)| *at <= instant);
         let (_, highest) = self.0[..count].last()?;
         (highest.fencing_token > later.fencing_token).then_some(*highest)

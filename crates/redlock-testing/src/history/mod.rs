@@ -80,9 +80,12 @@ pub use writes::{Answer, Write, check_writes};
 pub fn check(sections: &[Section]) -> Verdict {
     let mut overlaps = Vec::new();
     let mut tokens = Vec::new();
-    for sections in critical_section::by_resource(sections).values() {
-        overlaps.extend(exclusion::check(sections, OVERLAP_LIMIT - overlaps.len()));
-        tokens.extend(fencing::check(sections));
+    for sections in critical_section::group_by_resource(sections).values() {
+        overlaps.extend(exclusion::find_overlaps(
+            sections,
+            OVERLAP_LIMIT - overlaps.len(),
+        ));
+        tokens.extend(fencing::find_token_violations(sections));
     }
     let misrecorded = critical_section::check_time_order(sections);
     Verdict::new(sections.len(), misrecorded.chain(overlaps).chain(tokens))

@@ -1,6 +1,6 @@
 //! The semaphore check: a semaphore never has more holders than permits.
 
-use super::critical_section::{Section, by_resource, check_time_order};
+use super::critical_section::{Section, check_time_order, group_by_resource};
 use super::verdict::{OVERLAP_LIMIT, Verdict, Violation};
 
 /// Checks the holders of semaphores that have this number of permits. For this check, a section's
@@ -11,7 +11,7 @@ use super::verdict::{OVERLAP_LIMIT, Verdict, Violation};
 /// [`OVERLAP_LIMIT`] in total. Takes O(n log n + n * permits).
 pub fn check_permits(sections: &[Section], permits: usize) -> Verdict {
     let mut found = Vec::new();
-    for sections in by_resource(sections).values() {
+    for sections in group_by_resource(sections).values() {
         let mut holders: Vec<&Section> = Vec::new();
         for later in sections
             .iter()

@@ -173,11 +173,15 @@ impl fmt::Display for Verdict {
     /// violations.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let violations = &self.violations;
-        let sections = count(self.sections, "section");
+        let sections = format_count(self.sections, "section");
         if violations.is_empty() {
             return write!(f, "no violation in {sections}");
         }
-        write!(f, "{} in {sections}:", count(violations.len(), "violation"))?;
+        write!(
+            f,
+            "{} in {sections}:",
+            format_count(violations.len(), "violation")
+        )?;
         for violation in violations.iter().take(SHOWN_VIOLATIONS_MAX) {
             write!(f, "\n- {violation}")?;
         }
@@ -262,9 +266,9 @@ impl Violation {
                  must be in this order",
                 describe_section(section),
                 section.resource,
-                times.instant(section.requested_at),
-                times.instant(section.acquired_at),
-                times.optional_instant(section.ended_at),
+                times.format_instant(section.requested_at),
+                times.format_instant(section.acquired_at),
+                times.format_optional_instant(section.ended_at),
             ),
             Self::Overlap { earlier, later } => {
                 let end = earlier.window().end.min(later.window().end);
@@ -274,7 +278,7 @@ impl Violation {
                     describe_section(earlier),
                     describe_section(later),
                     earlier.resource,
-                    times.duration(overlap)
+                    times.format_duration(overlap)
                 )
             }
             Self::TooMany {
@@ -322,25 +326,25 @@ impl Violation {
                 "{} waited for {} from {} to {}, and nobody won it within {} of {}",
                 waiter.client,
                 waiter.resource,
-                times.instant(waiter.requested_at),
-                times.instant(waiter.left_at),
-                times.duration(*bound),
-                times.instant(*since),
+                times.format_instant(waiter.requested_at),
+                times.format_instant(waiter.left_at),
+                times.format_duration(*bound),
+                times.format_instant(*since),
             ),
             Self::LossLate { loss, due, bound } => format!(
                 "{} lost {} at {}, was to be told within {}, and was told {} later",
                 loss.client,
                 loss.resource,
-                times.instant(*due),
-                times.duration(*bound),
-                times.duration(loss.told_at.saturating_sub(*due)),
+                times.format_instant(*due),
+                times.format_duration(*bound),
+                times.format_duration(loss.told_at.saturating_sub(*due)),
             ),
             Self::Revived { loss } => format!(
                 "{} was told at {} that it had lost {}, and held it again at {}",
                 loss.client,
-                times.instant(loss.told_at),
+                times.format_instant(loss.told_at),
                 loss.resource,
-                times.optional_instant(loss.valid_again_at),
+                times.format_optional_instant(loss.valid_again_at),
             ),
             Self::StaleWrite { before, write } => format!(
                 "the store accepted the write of {} with token {} to {} after that of {} with token {}",
@@ -365,7 +369,7 @@ impl fmt::Display for Violation {
     }
 }
 
-fn count(number: usize, noun: &str) -> String {
+fn format_count(number: usize, noun: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{number} {noun}{plural}")
 }
@@ -385,15 +389,15 @@ impl TimeFormat {
         digits: 9,
     };
 
-    pub(super) fn instant(self, time: u64) -> String {
-        self.duration(time.saturating_sub(self.origin))
+    pub(super) fn format_instant(self, time: u64) -> String {
+        self.format_duration(time.saturating_sub(self.origin))
     }
 
-    fn optional_instant(self, time: Option<u64>) -> String {
-        time.map_or_else(|| "no time".to_owned(), |time| self.instant(time))
+    fn format_optional_instant(self, time: Option<u64>) -> String {
+        time.map_or_else(|| "no time".to_owned(), |time| self.format_instant(time))
     }
 
-    fn duration(self, nanoseconds: u64) -> String {
+    fn format_duration(self, nanoseconds: u64) -> String {
         const SECOND: u64 = 1_000_000_000;
         let fraction = format!("{:09}", nanoseconds % SECOND);
         format!("{}.{} s", nanoseconds / SECOND, &fraction[..self.digits])

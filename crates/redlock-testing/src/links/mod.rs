@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::error::{ClusterError, system_error};
-use super::nemesis::{Nemesis, NemesisError, Nodes, Refusal, address_of, url_via_proxy};
+use super::nemesis::{Nemesis, NemesisError, Nodes, Refusal, resolve_url, url_via_proxy};
 use super::resp::Reply;
 use proxy::Proxies;
 
@@ -104,7 +104,7 @@ impl<N: Nodes> Linked<N> {
         let direct: Vec<String> = (0..nodes.count())
             .map(|node| nodes.node_url(node))
             .collect();
-        let addresses = direct.iter().map(|url| address_of(url));
+        let addresses = direct.iter().map(|url| resolve_url(url));
         let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
         let proxies = Proxies::start(&addresses, clients)
             .map_err(system_error("start proxies on", Path::new("127.0.0.1")))?;
@@ -143,7 +143,7 @@ impl<N: Nodes> Linked<N> {
     /// restarts.
     fn refresh_address(&self, node: usize) {
         self.proxies
-            .set_node_address(node, address_of(&self.nodes.node_url(node)).ok());
+            .set_node_address(node, resolve_url(&self.nodes.node_url(node)).ok());
     }
 
     /// Sets the condition of the links from some clients to a node, including their open
@@ -157,7 +157,7 @@ impl<N: Nodes> Linked<N> {
             Clients::All => 0..self.urls.len(),
             Clients::One(client) => client..client + 1,
         };
-        self.proxies.set(clients, node, link);
+        self.proxies.set_link(clients, node, link);
     }
 }
 
@@ -172,14 +172,14 @@ impl<N: Nodes> Nodes for Linked<N> {
     }
 
     fn check(&self, nemesis: &Nemesis) -> Result<(), Refusal> {
-        match as_link(nemesis) {
+        match link_fault_of(nemesis) {
             Some(_) => Ok(()),
             None => self.nodes.check(nemesis),
         }
     }
 
     fn apply(&self, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError> {
-        match as_link(nemesis) {
+        match link_fault_of(nemesis) {
             // Prefer a real network cut to the proxy's if the nodes support it, as Docker nodes do.
             Some(_) if self.nodes.check(nemesis).is_ok() => self.nodes.apply(node, nemesis),
             Some((from, link)) => {
@@ -201,7 +201,7 @@ impl<N: Nodes> Nodes for Linked<N> {
     }
 
     fn heal(&self, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError> {
-        match as_link(nemesis) {
+        match link_fault_of(nemesis) {
             Some(_) if self.nodes.check(nemesis).is_ok() => self.nodes.heal(node, nemesis),
             Some((from, _)) => {
                 self.set_link(from, node, Link::Open);
@@ -222,7 +222,7 @@ impl<N: Nodes> Nodes for Linked<N> {
 
 /// Returns the affected clients and the link condition of a network nemesis; `None` for any other
 /// nemesis.
-pub(crate) fn as_link(nemesis: &Nemesis) -> Option<(Clients, Link)> {
+pub(crate) fn link_fault_of(nemesis: &Nemesis) -> Option<(Clients, Link)> {
     if let Nemesis::Link { from, link } = nemesis {
         return Some((*from, *link));
     }

@@ -11,21 +11,21 @@ use tokio::runtime::Builder;
 use tokio::sync::{oneshot, watch};
 
 use super::super::support::Random;
-use super::super::wait::poll;
+use super::super::wait::poll_with_timeout;
 use super::Link;
-use super::relay::relay;
+use super::relay::relay_one_way;
 
 /// Delay after a failed accept, whose usual cause is a temporary lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 /// How long to wait for open connections to be reset.
-const RESET_LIMIT: Duration = Duration::from_secs(5);
+const RESET_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One proxy for each pair of a client and a node. Dropping this value stops the thread and closes
 /// all connections.
 #[derive(Debug)]
 pub(super) struct Proxies {
     /// The proxy of each link, indexed by client and then by node.
-    ways: Vec<Vec<LinkProxy>>,
+    link_proxies: Vec<Vec<LinkProxy>>,
     /// The current address of each node, which may change when the node restarts. `None` while the
     /// node is down, because another server may then have its address.
     nodes: Vec<watch::Sender<Option<SocketAddr>>>,
@@ -54,7 +54,11 @@ impl Proxies {
                 listener.set_nonblocking(true)?;
                 let address = listener.local_addr()?;
                 let link = watch::Sender::new(Link::Open);
-                runtime.spawn(serve(listener, node.subscribe(), link.subscribe()));
+                runtime.spawn(accept_connections(
+                    listener,
+                    node.subscribe(),
+                    link.subscribe(),
+                ));
                 of_client.push(LinkProxy { address, link });
             }
             ways.push(of_client);
@@ -66,7 +70,7 @@ impl Proxies {
         };
         let thread = thread::Builder::new().name("redlock-links".to_owned());
         Ok(Self {
-            ways,
+            link_proxies: ways,
             nodes,
             stop: Some(stop),
             thread: Some(thread.spawn(serve)?),
@@ -74,7 +78,7 @@ impl Proxies {
     }
 
     pub(super) fn address(&self, client: usize, node: usize) -> SocketAddr {
-        self.ways[client][node].address
+        self.link_proxies[client][node].address
     }
 
     /// Routes new connections to the node's new address. With `None`, new connections are reset.
@@ -82,8 +86,10 @@ impl Proxies {
         self.nodes[node].send_replace(address);
     }
 
-    pub(super) fn set(&self, clients: Range<usize>, node: usize, link: Link) {
-        let links = self.ways[clients].iter().map(|ways| &ways[node].link);
+    pub(super) fn set_link(&self, clients: Range<usize>, node: usize, link: Link) {
+        let links = self.link_proxies[clients]
+            .iter()
+            .map(|ways| &ways[node].link);
         links.clone().for_each(|current| {
             current.send_replace(link);
         });
@@ -98,7 +104,7 @@ impl Proxies {
                         .then_some(()),
                 )
             };
-            let _ = poll(RESET_LIMIT, are_gone);
+            let _ = poll_with_timeout(RESET_TIMEOUT, are_gone);
         }
     }
 }
@@ -113,7 +119,7 @@ impl Drop for Proxies {
     }
 }
 
-async fn serve(
+async fn accept_connections(
     listener: TcpListener,
     node: watch::Receiver<Option<SocketAddr>>,
     link: watch::Receiver<Link>,
@@ -125,7 +131,7 @@ async fn serve(
         match listener.accept().await {
             Ok((client, peer)) => {
                 let random = Random::new(u64::from(peer.port()) << 32 | number);
-                tokio::spawn(connection(client, node.clone(), link.clone(), random));
+                tokio::spawn(proxy_connection(client, node.clone(), link.clone(), random));
             }
             Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
         }
@@ -133,7 +139,7 @@ async fn serve(
 }
 
 /// Proxies one client connection until either side closes it, or the link is reset.
-async fn connection(
+async fn proxy_connection(
     mut client: TcpStream,
     node: watch::Receiver<Option<SocketAddr>>,
     mut link: watch::Receiver<Link>,
@@ -143,7 +149,7 @@ async fn connection(
         _ = relay_both_ways(&mut client, &node, link.clone(), random) => {}
         _ = link.wait_for(|link| *link == Link::Reset) => {}
     }
-    reset(&client);
+    reset_on_close(&client);
 }
 
 async fn relay_both_ways(
@@ -162,12 +168,12 @@ async fn relay_both_ways(
     let (from_client, to_client) = client.split();
     let (from_server, to_server) = server.split();
     tokio::select! {
-        _ = relay(from_client, to_server, link.clone(), random.clone()) => {}
-        _ = relay(from_server, to_client, link.clone(), random) => {}
+        _ = relay_one_way(from_client, to_server, link.clone(), random.clone()) => {}
+        _ = relay_one_way(from_server, to_client, link.clone(), random) => {}
     }
     // A cut link also holds back the packet that closes the connection.
     wait_while_cut(&mut link).await;
-    reset(&server);
+    reset_on_close(&server);
     Ok(())
 }
 
@@ -179,7 +185,7 @@ pub(super) async fn wait_while_cut(link: &mut watch::Receiver<Link>) {
 
 /// Makes the stream close with a TCP reset, because the bytes that are still in flight are not
 /// needed.
-fn reset(stream: &TcpStream) {
+fn reset_on_close(stream: &TcpStream) {
     // An error means that the stream is closed already.
     let _ = socket2::SockRef::from(stream).set_linger(Some(Duration::ZERO));
 }

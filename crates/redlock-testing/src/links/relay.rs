@@ -22,14 +22,14 @@ const IN_FLIGHT_MAX: usize = 256;
 const RETRANSMIT_AFTER: Duration = Duration::from_millis(200);
 /// The maximum packet loss, in percent. More loss would delay a chunk for longer than any test
 /// runs.
-const PERCENT_MAX: u8 = 90;
+const LOSS_PERCENT_MAX: u8 = 90;
 /// The maximum number of times that one packet is lost. The packet then gets through with a delay
 /// of 6 s, which is longer than any client waits.
-const LOST_MAX: u32 = 5;
+const RETRANSMITS_MAX: u32 = 5;
 
 /// Relays bytes until the sender closes or either side fails. Bytes that were sent before the close
 /// are still delivered.
-pub(super) async fn relay(
+pub(super) async fn relay_one_way(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
     link: watch::Receiver<Link>,
@@ -45,7 +45,8 @@ pub(super) async fn relay(
                 return Ok::<_, io::Error>(());
             }
             // A chunk never overtakes an earlier one, as in TCP.
-            last = last.max(now() + delay(*link_at_read.borrow(), chunk.len(), &mut random));
+            last =
+                last.max(now() + delivery_delay(*link_at_read.borrow(), chunk.len(), &mut random));
             if queue.send((last, chunk)).await.is_err() {
                 return Ok(());
             }
@@ -66,7 +67,7 @@ pub(super) async fn relay(
     tokio::try_join!(read_chunks, deliver_chunks).map(drop)
 }
 
-fn delay(link: Link, bytes: usize, random: &mut Random) -> Duration {
+fn delivery_delay(link: Link, bytes: usize, random: &mut Random) -> Duration {
     match link {
         Link::Open | Link::Cut | Link::Reset => Duration::ZERO,
         Link::Slow { latency, jitter } => {
@@ -74,8 +75,8 @@ fn delay(link: Link, bytes: usize, random: &mut Random) -> Duration {
             latency + Duration::from_micros(random.below(max_jitter.saturating_add(1)))
         }
         Link::Lossy { percent } => {
-            let percent = u64::from(percent.min(PERCENT_MAX));
-            let lost = (0..LOST_MAX)
+            let percent = u64::from(percent.min(LOSS_PERCENT_MAX));
+            let lost = (0..RETRANSMITS_MAX)
                 .take_while(|_| random.below(100) < percent)
                 .count();
             RETRANSMIT_AFTER * ((1 << lost) - 1)

@@ -11,21 +11,22 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use super::super::error::ClusterError;
 use super::super::resp::{self, Reply};
 use super::super::server::Data;
-use super::super::wait::poll;
-use super::memory::MemoryLimits;
+use super::super::wait::poll_with_timeout;
+use super::memory::SavedMemoryLimits;
 use super::{
-    COMMAND_TIMEOUT, Nemesis, NemesisError, Nodes, PORT, Refusal, ensure_supported, send_checked,
+    COMMAND_TIMEOUT, DEFAULT_PORT, Nemesis, NemesisError, Nodes, Refusal, ensure_supported,
+    send_checked,
 };
 
 /// Timeout for a container's server to respond after a start. Docker needs a second on a busy
 /// machine.
-const START_LIMIT: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout of one readiness check of a starting server.
 const READY_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 /// Advice that is added to the error if a container is missing or not running.
 const HINT: &str = "`make docker-up` in a checkout of redlock-quorum starts five";
 /// Name prefix of the temporary container that empties the volume of a stopped node.
-const WIPER: &str = "redlock-wiper";
+const WIPER_NAME_PREFIX: &str = "redlock-wiper";
 
 /// Redis masters in existing containers, each with its own address on one network. `make docker-up`
 /// creates five, with the names in [`STANDARD`](Self::STANDARD); [`of_others`](Self::of_others)
@@ -39,7 +40,7 @@ pub struct DockerNodes {
     /// Whether this project set up the containers, so that every fault is allowed. The data and
     /// networks of other containers are never changed.
     are_ours: bool,
-    memory: MemoryLimits,
+    memory: SavedMemoryLimits,
 }
 
 #[derive(Debug)]
@@ -56,7 +57,7 @@ struct Container {
     password: Option<String>,
     /// Whether Docker removes the container and its data when the server exits, as with `docker run
     /// --rm`.
-    is_removed: bool,
+    is_removed_on_exit: bool,
 }
 
 impl DockerNodes {
@@ -82,12 +83,12 @@ impl DockerNodes {
     {
         let containers = names
             .into_iter()
-            .map(|name| Container::find(name.into()))
+            .map(|name| Container::inspect(name.into()))
             .collect::<Result<_, _>>()?;
         Ok(Self {
             containers,
             are_ours: true,
-            memory: MemoryLimits::default(),
+            memory: SavedMemoryLimits::default(),
         })
     }
 
@@ -110,12 +111,12 @@ impl DockerNodes {
         I: IntoIterator,
         I::Item: Into<String>,
     {
-        let find = |name: I::Item| Container::find_external(name.into(), password);
+        let find = |name: I::Item| Container::start_and_inspect_external(name.into(), password);
         let containers = names.into_iter().map(find).collect::<Result<_, _>>()?;
         let this = Self {
             containers,
             are_ours: false,
-            memory: MemoryLimits::default(),
+            memory: SavedMemoryLimits::default(),
         };
         (0..this.containers.len()).try_for_each(|node| this.check_responds(node))?;
         Ok(this)
@@ -129,7 +130,7 @@ impl DockerNodes {
     /// [`ClusterError::Docker`] if Docker fails, or if the project has no such container.
     pub fn names_in_project(project: &str) -> Result<Vec<String>, ClusterError> {
         let filter = format!("label=com.docker.compose.project={project}");
-        let found = docker(&["ps", "--all", "--filter", &filter, "--format", "{{.Names}}"])?;
+        let found = run_docker(&["ps", "--all", "--filter", &filter, "--format", "{{.Names}}"])?;
         let mut names = Vec::new();
         for name in found.lines() {
             if command_line_and_env(name)?
@@ -180,14 +181,14 @@ impl DockerNodes {
     }
 
     /// Starts a stopped container, and waits until its server responds.
-    fn start(&self, node: usize, data: Data) -> Result<(), ClusterError> {
+    fn start_container(&self, node: usize, data: Data) -> Result<(), ClusterError> {
         let container = &self.containers[node];
         match data {
             Data::Kept => {}
-            Data::Lost => container.lose_data()?,
+            Data::Lost => container.wipe_data()?,
         }
-        docker(&["start", &container.name])?;
-        let found = Container::find(container.name.clone())?;
+        run_docker(&["start", &container.name])?;
+        let found = Container::inspect(container.name.clone())?;
         *container.address() = *found.address();
         self.wait_until_ready(node)
     }
@@ -196,12 +197,16 @@ impl DockerNodes {
         let address = self.address(node);
         let password = self.containers[node].password.as_deref();
         let has_tls = self.containers[node].has_tls;
-        let answered = poll(START_LIMIT, || {
+        let answered = poll_with_timeout(START_TIMEOUT, || {
             let answers = if has_tls {
                 TcpStream::connect_timeout(&address, READY_CHECK_TIMEOUT).is_ok()
             } else {
-                let answer =
-                    resp::call(address, password.as_slice(), &["PING"], READY_CHECK_TIMEOUT);
+                let answer = resp::connect_and_call(
+                    address,
+                    password.as_slice(),
+                    &["PING"],
+                    READY_CHECK_TIMEOUT,
+                );
                 matches!(answer, Ok(Reply::Simple(_)))
             };
             Ok::<_, ClusterError>(answers.then_some(()))
@@ -209,7 +214,7 @@ impl DockerNodes {
         answered.ok_or(ClusterError::NoAnswer {
             node,
             port: address.port(),
-            limit: START_LIMIT,
+            limit: START_TIMEOUT,
         })
     }
 }
@@ -244,7 +249,7 @@ impl Nodes for DockerNodes {
                 Err(Refusal::NotOurData)
             }
             Nemesis::Kill { .. } | Nemesis::Restart { .. }
-                if self.containers.iter().any(|one| one.is_removed) =>
+                if self.containers.iter().any(|one| one.is_removed_on_exit) =>
             {
                 Err(Refusal::NotOurData)
             }
@@ -263,14 +268,14 @@ impl Nodes for DockerNodes {
         ensure_supported(self, node, nemesis)?;
         let Container { name, network, .. } = &self.containers[node];
         match nemesis {
-            Nemesis::Kill { data: _ } => drop(docker(&["kill", name])?),
+            Nemesis::Kill { data: _ } => drop(run_docker(&["kill", name])?),
             Nemesis::Restart { data } => {
-                docker(&["kill", name])?;
-                self.start(node, *data)?;
+                run_docker(&["kill", name])?;
+                self.start_container(node, *data)?;
             }
-            Nemesis::Pause => drop(docker(&["pause", name])?),
-            Nemesis::Cut => drop(docker(&["network", "disconnect", network, name])?),
-            Nemesis::MemoryFull => self.memory.exhaust(self, node)?,
+            Nemesis::Pause => drop(run_docker(&["pause", name])?),
+            Nemesis::Cut => drop(run_docker(&["network", "disconnect", network, name])?),
+            Nemesis::MemoryFull => self.memory.force_out_of_memory(self, node)?,
             Nemesis::FlushAll => send_checked(self, node, &["FLUSHALL"])?,
             Nemesis::ScriptFlush => send_checked(self, node, &["SCRIPT", "FLUSH"])?,
             Nemesis::Link { .. } | Nemesis::ClockStep { .. } | Nemesis::ClockRate { .. } => {}
@@ -282,11 +287,11 @@ impl Nodes for DockerNodes {
         ensure_supported(self, node, nemesis)?;
         let Container { name, network, .. } = &self.containers[node];
         match nemesis {
-            Nemesis::Kill { data } => self.start(node, *data)?,
-            Nemesis::Pause => drop(docker(&["unpause", name])?),
+            Nemesis::Kill { data } => self.start_container(node, *data)?,
+            Nemesis::Pause => drop(run_docker(&["unpause", name])?),
             Nemesis::Cut => {
                 let address = self.containers[node].address().to_string();
-                docker(&["network", "connect", "--ip", &address, network, name])?;
+                run_docker(&["network", "connect", "--ip", &address, network, name])?;
                 self.wait_until_ready(node)?;
             }
             Nemesis::MemoryFull => self.memory.restore(self, node)?,
@@ -318,7 +323,7 @@ impl Container {
         self.address.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn find(name: String) -> Result<Self, ClusterError> {
+    fn inspect(name: String) -> Result<Self, ClusterError> {
         const WANTED: &str = "{{.Config.Image}}{{range $network, $end := .NetworkSettings.Networks}} \
                               {{$network}} {{$end.IPAddress}}{{end}}";
         let arguments = ["inspect", "--type", "container", "--format", WANTED, &name];
@@ -326,7 +331,7 @@ impl Container {
             command: format!("docker inspect {name}"),
             detail: format!("{detail}; {HINT}"),
         };
-        let found = run(&arguments).map_err(hinted)?;
+        let found = run_docker_with_plain_error(&arguments).map_err(hinted)?;
         let Some((image, network, address)) = parse_inspect_output(&found) else {
             let detail = "it has no address on a network, so it is not running";
             return Err(hinted(detail.to_owned()));
@@ -335,46 +340,49 @@ impl Container {
             image: image.to_owned(),
             network: network.to_owned(),
             address: Mutex::new(address),
-            port: PORT,
+            port: DEFAULT_PORT,
             has_tls: false,
             password: None,
-            is_removed: false,
+            is_removed_on_exit: false,
             name,
         })
     }
 
-    fn find_external(name: String, password: Option<&str>) -> Result<Self, ClusterError> {
+    fn start_and_inspect_external(
+        name: String,
+        password: Option<&str>,
+    ) -> Result<Self, ClusterError> {
         let wanted = "{{.State.Status}} {{.HostConfig.AutoRemove}}";
         let inspect = ["inspect", "--type", "container", "--format", wanted, &name];
-        let state = docker(&inspect)?;
+        let state = run_docker(&inspect)?;
         let mut state = state.split_whitespace();
         match state.next().unwrap_or_default() {
-            "paused" => drop(docker(&["unpause", &name])?),
-            "exited" | "created" => drop(docker(&["start", &name])?),
+            "paused" => drop(run_docker(&["unpause", &name])?),
+            "exited" | "created" => drop(run_docker(&["start", &name])?),
             _ => {}
         }
         let words = command_line_and_env(&name)?;
-        let (port, has_tls) = port_of(&words);
+        let (port, has_tls) = server_port_and_tls(&words);
         let configured = option_or_env(&words, "--requirepass", "REDIS_PASSWORD=");
         let password = configured.or_else(|| password.map(str::to_owned));
         Ok(Self {
             port,
             has_tls,
             password,
-            is_removed: state.next() == Some("true"),
-            ..Self::find(name)?
+            is_removed_on_exit: state.next() == Some("true"),
+            ..Self::inspect(name)?
         })
     }
 
     /// Empties the volume of a stopped container by running a second, unreachable server on that
     /// volume. A server is used because the image may have no shell. The node's own server is not
     /// used, because clients must never see it become empty without a restart.
-    fn lose_data(&self) -> Result<(), ClusterError> {
-        let wiper = format!("{WIPER}-{}", self.name);
+    fn wipe_data(&self) -> Result<(), ClusterError> {
+        let wiper = format!("{WIPER_NAME_PREFIX}-{}", self.name);
         // The wiper runs as the node's user, because the node must be able to write the files that
         // the wiper leaves behind.
-        let user = docker(&["inspect", "--format", "{{.Config.User}}", &self.name])?;
-        docker(&[
+        let user = run_docker(&["inspect", "--format", "{{.Config.User}}", &self.name])?;
+        run_docker(&[
             "run",
             "--detach",
             "--rm",
@@ -395,15 +403,18 @@ impl Container {
             "--save",
             "",
         ])?;
-        let wiped = poll(START_LIMIT, || {
-            let flushed = docker(&["exec", &wiper, "redis-cli", "FLUSHALL"]);
+        let wiped = poll_with_timeout(START_TIMEOUT, || {
+            let flushed = run_docker(&["exec", &wiper, "redis-cli", "FLUSHALL"]);
             Ok::<_, ClusterError>(flushed.ok().filter(|answer| answer.trim() == "OK"))
         });
         // Remove the wiper even if the flush failed.
-        let removed = docker(&["rm", "--force", &wiper]);
+        let removed = run_docker(&["rm", "--force", &wiper]);
         wiped?.ok_or_else(|| ClusterError::Docker {
             command: "redis-cli FLUSHALL".to_owned(),
-            detail: format!("{} could not be emptied within {START_LIMIT:?}", self.name),
+            detail: format!(
+                "{} could not be emptied within {START_TIMEOUT:?}",
+                self.name
+            ),
         })?;
         removed.map(drop)
     }
@@ -426,7 +437,7 @@ fn parse_inspect_output(found: &str) -> Option<(&str, &str, IpAddr)> {
 fn command_line_and_env(name: &str) -> Result<Vec<String>, ClusterError> {
     const WANTED: &str =
         "{{.Path}}{{range .Args}}\n{{.}}{{end}}\n=environment={{range .Config.Env}}\n{{.}}{{end}}";
-    let output = docker(&["inspect", "--type", "container", "--format", WANTED, name])?;
+    let output = run_docker(&["inspect", "--type", "container", "--format", WANTED, name])?;
     let (command, environment) = output
         .split_once("\n=environment=")
         .unwrap_or((&output, ""));
@@ -454,9 +465,9 @@ fn split_command_line(command: &str) -> Vec<String> {
 
 /// Returns a server's port, and whether that port uses TLS. The TLS port is chosen only if the
 /// plain port is disabled.
-fn port_of(words: &[String]) -> (u16, bool) {
+fn server_port_and_tls(words: &[String]) -> (u16, bool) {
     let number = |option, variable| option_or_env(words, option, variable)?.parse().ok();
-    let plain = number("--port", "REDIS_PORT_NUMBER=").unwrap_or(PORT);
+    let plain = number("--port", "REDIS_PORT_NUMBER=").unwrap_or(DEFAULT_PORT);
     match number("--tls-port", "REDIS_TLS_PORT_NUMBER=") {
         Some(tls) if plain == 0 => (tls, true),
         Some(_) | None => (plain, false),
@@ -474,15 +485,15 @@ fn option_or_env(words: &[String], option: &str, variable: &str) -> Option<Strin
 }
 
 /// Runs a `docker` command to completion, and returns its stdout.
-fn docker(arguments: &[&str]) -> Result<String, ClusterError> {
-    run(arguments).map_err(|detail| ClusterError::Docker {
+fn run_docker(arguments: &[&str]) -> Result<String, ClusterError> {
+    run_docker_with_plain_error(arguments).map_err(|detail| ClusterError::Docker {
         command: format!("docker {}", arguments.join(" ")),
         detail,
     })
 }
 
 /// Like [`run_docker`], but the error is only Docker's message.
-fn run(arguments: &[&str]) -> Result<String, String> {
+fn run_docker_with_plain_error(arguments: &[&str]) -> Result<String, String> {
     let output = Command::new("docker")
         .args(arguments)
         // Use a separate process group: Ctrl-C would otherwise kill the command, and leave its

@@ -41,7 +41,7 @@ impl Nodes for LocalCluster {
             Nemesis::Pause => self.pause(node)?,
             Nemesis::ClockStep { step } => self.step_clock(node, *step)?,
             Nemesis::ClockRate { ppm } => self.set_clock_rate(node, *ppm)?,
-            Nemesis::MemoryFull => self.memory.exhaust(self, node)?,
+            Nemesis::MemoryFull => self.memory.force_out_of_memory(self, node)?,
             Nemesis::FlushAll => send_checked(self, node, &["FLUSHALL"])?,
             Nemesis::ScriptFlush => send_checked(self, node, &["SCRIPT", "FLUSH"])?,
             Nemesis::Cut | Nemesis::Link { .. } => {}

@@ -11,10 +11,14 @@ const UNLIMITED: &str = "0";
 
 /// The `maxmemory` that each node had before the fault.
 #[derive(Debug, Default)]
-pub(in super::super) struct MemoryLimits(Mutex<BTreeMap<usize, String>>);
+pub(in super::super) struct SavedMemoryLimits(Mutex<BTreeMap<usize, String>>);
 
-impl MemoryLimits {
-    pub(super) fn exhaust(&self, nodes: &impl Nodes, node: usize) -> Result<(), ClusterError> {
+impl SavedMemoryLimits {
+    pub(super) fn force_out_of_memory(
+        &self,
+        nodes: &impl Nodes,
+        node: usize,
+    ) -> Result<(), ClusterError> {
         let reply = nodes.ask(node, &["CONFIG", "GET", "maxmemory"])?;
         let mut limit = None;
         if let Reply::Array(pair) = &reply {

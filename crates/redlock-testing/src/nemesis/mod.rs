@@ -13,10 +13,10 @@ use std::time::Duration;
 
 pub use docker_nodes::DockerNodes;
 pub use error::{NemesisError, Refusal};
-pub(super) use memory::MemoryLimits;
+pub(super) use memory::SavedMemoryLimits;
 pub use process::ClientFault;
 pub use remote_nodes::RemoteNodes;
-pub(super) use remote_nodes::{address_of, url_via_proxy};
+pub(super) use remote_nodes::{resolve_url, url_via_proxy};
 
 use super::error::ClusterError;
 use super::links::{Clients, Link};
@@ -24,7 +24,7 @@ use super::resp::Reply;
 use super::server::Data;
 
 /// The default port of a Redis server.
-const PORT: u16 = 6379;
+const DEFAULT_PORT: u16 = 6379;
 /// Timeout of one command to a Docker node or a remote node.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -50,7 +50,7 @@ impl ClientFault {
             Self::Pause => Signal::STOP,
             Self::Kill => Signal::KILL,
         };
-        send(id, signal)
+        send_signal(id, signal)
     }
 
     /// Resumes a paused process; does nothing for a killed one.
@@ -69,13 +69,13 @@ impl ClientFault {
     /// As [`apply`](Self::apply).
     pub fn heal_of(self, id: u32) -> io::Result<()> {
         match self {
-            Self::Pause => send(id, Signal::CONT),
+            Self::Pause => send_signal(id, Signal::CONT),
             Self::Kill => Ok(()),
         }
     }
 }
 
-fn send(id: u32, signal: Signal) -> io::Result<()> {
+fn send_signal(id: u32, signal: Signal) -> io::Result<()> {
     let pid = i32::try_from(id)
         .ok()
         .and_then(Pid::from_raw)

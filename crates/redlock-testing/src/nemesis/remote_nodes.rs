@@ -6,9 +6,11 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use url::Url;
 
 use super::super::error::ClusterError;
-use super::super::links::as_link;
+use super::super::links::link_fault_of;
 use super::super::resp::{self, Reply};
-use super::{COMMAND_TIMEOUT, Nemesis, NemesisError, Nodes, PORT, Refusal, ensure_supported};
+use super::{
+    COMMAND_TIMEOUT, DEFAULT_PORT, Nemesis, NemesisError, Nodes, Refusal, ensure_supported,
+};
 
 /// Externally managed nodes, given by their URLs: `redis://[user:password@]host[:port]`. Their
 /// processes, clocks and data are never changed. To inject network faults, put
@@ -41,7 +43,7 @@ impl RemoteNodes {
     {
         let mut parsed = Vec::new();
         for url in urls {
-            let url = parse(url.as_ref())?;
+            let url = parse_redis_url(url.as_ref())?;
             if url.scheme() != "redis" {
                 return Err(invalid_url("only redis:// can be asked"));
             }
@@ -65,7 +67,7 @@ impl RemoteNodes {
 }
 
 /// Parses a URL. An error never repeats the URL, because it may contain a password.
-fn parse(url: &str) -> Result<Url, ClusterError> {
+fn parse_redis_url(url: &str) -> Result<Url, ClusterError> {
     let url = Url::parse(url).map_err(invalid_url)?;
     if !["redis", "rediss"].contains(&url.scheme()) {
         return Err(invalid_url(
@@ -85,11 +87,11 @@ fn invalid_url(reason: impl fmt::Display) -> ClusterError {
 }
 
 /// Resolves the host and port of a URL to a socket address.
-pub(in super::super) fn address_of(url: &str) -> Result<SocketAddr, ClusterError> {
-    let url = parse(url)?;
+pub(in super::super) fn resolve_url(url: &str) -> Result<SocketAddr, ClusterError> {
+    let url = parse_redis_url(url)?;
     let host = url.host_str().unwrap_or_default();
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let found = (host, url.port().unwrap_or(PORT))
+    let found = (host, url.port().unwrap_or(DEFAULT_PORT))
         .to_socket_addrs()
         .map_err(invalid_url)?;
     // Avoid ::1: `localhost` may resolve to it first, but servers and containers often listen only
@@ -104,7 +106,7 @@ pub(in super::super) fn url_via_proxy(
     url: &str,
     proxy: SocketAddr,
 ) -> Result<String, ClusterError> {
-    let mut url = parse(url)?;
+    let mut url = parse_redis_url(url)?;
     let changed = url
         .set_ip_host(proxy.ip())
         .and_then(|()| url.set_port(Some(proxy.port())));
@@ -122,7 +124,7 @@ impl Nodes for RemoteNodes {
     }
 
     fn check(&self, nemesis: &Nemesis) -> Result<(), Refusal> {
-        Err(match as_link(nemesis) {
+        Err(match link_fault_of(nemesis) {
             Some(_) => Refusal::NoProxy,
             None => Refusal::NotOurs,
         })
@@ -138,7 +140,7 @@ impl Nodes for RemoteNodes {
 
     fn ask(&self, node: usize, arguments: &[&str]) -> Result<Reply, ClusterError> {
         let url = &self.urls[node];
-        let address = address_of(url.as_str())?;
+        let address = resolve_url(url.as_str())?;
         let decode = |text: &str| {
             percent_encoding::percent_decode_str(text)
                 .decode_utf8_lossy()

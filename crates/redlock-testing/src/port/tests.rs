@@ -2,8 +2,8 @@ use super::*;
 
 #[test]
 fn a_reserved_port_is_not_given_twice_and_is_free_for_a_server() {
-    let first = ReservedPort::take(ExtraPorts::None).unwrap();
-    assert!(ReservedPort::try_take(first.number(), ExtraPorts::None).is_none());
+    let first = ReservedPort::reserve_any(ExtraPorts::None).unwrap();
+    assert!(ReservedPort::try_reserve(first.number(), ExtraPorts::None).is_none());
     let bind = |_| {
         std::thread::sleep(std::time::Duration::from_millis(10));
         TcpListener::bind((Ipv4Addr::LOCALHOST, first.number())).ok()
@@ -12,7 +12,9 @@ fn a_reserved_port_is_not_given_twice_and_is_free_for_a_server() {
     // a free port.
     let _server = (0..1000).find_map(bind).expect("the port is free");
     assert_ne!(
-        ReservedPort::take(ExtraPorts::None).unwrap().number(),
+        ReservedPort::reserve_any(ExtraPorts::None)
+            .unwrap()
+            .number(),
         first.number()
     );
 }
@@ -21,8 +23,9 @@ fn a_reserved_port_is_not_given_twice_and_is_free_for_a_server() {
 fn a_port_with_a_listener_is_passed_over() {
     let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     assert!(
-        ReservedPort::take_chosen(server.local_addr().unwrap().port(), ExtraPorts::None).is_err()
+        ReservedPort::reserve_chosen(server.local_addr().unwrap().port(), ExtraPorts::None)
+            .is_err()
     );
-    assert!(ReservedPort::take_chosen(0, ExtraPorts::None).is_err());
-    assert!(ReservedPort::take_chosen(u16::MAX, ExtraPorts::Bus).is_err());
+    assert!(ReservedPort::reserve_chosen(0, ExtraPorts::None).is_err());
+    assert!(ReservedPort::reserve_chosen(u16::MAX, ExtraPorts::Bus).is_err());
 }

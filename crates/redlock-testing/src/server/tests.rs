@@ -7,23 +7,23 @@ use super::*;
 fn a_port_that_was_taken_is_replaced_where_that_is_allowed() {
     let directory = tempfile::tempdir().unwrap();
     // Ends the servers that a failing test leaves.
-    let reaper = Reaper::start(directory.path()).unwrap();
+    let reaper = CleanupProcess::start(directory.path()).unwrap();
     let directives = "bind 127.0.0.1\ndir data\nsave \"\"\n".to_owned();
-    let setup = Setup {
-        binary: binary::find().unwrap(),
+    let setup = ServerSettings {
+        binary: binary::find_default_server().unwrap(),
         has_tls: false,
-        chosen: Vec::new(),
-        further: ExtraPorts::None,
+        chosen_ports: Vec::new(),
+        extra_ports: ExtraPorts::None,
         directives,
         password: None,
-        reaper,
+        cleanup: reaper,
         clock_library: None,
     };
     let mut server = Server::new(0, directory.path(), &setup).unwrap();
     let taken = server.port();
-    let _other = TcpListener::bind(address(taken)).unwrap();
+    let _other = TcpListener::bind(localhost_address(taken)).unwrap();
 
-    server.launch(&setup).unwrap();
+    server.spawn_process(&setup).unwrap();
     let error = server.wait_until_ready(&setup, 0).unwrap_err();
     assert!(
         error.to_string().contains("Address already in use"),
@@ -32,7 +32,7 @@ fn a_port_that_was_taken_is_replaced_where_that_is_allowed() {
     assert_eq!(server.state(&setup), NodeState::Stopped);
     assert_eq!(server.port(), taken);
 
-    server.launch(&setup).unwrap();
+    server.spawn_process(&setup).unwrap();
     server.wait_until_ready(&setup, 1).unwrap();
     assert_ne!(server.port(), taken);
     server.kill(&setup).unwrap();

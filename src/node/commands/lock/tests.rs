@@ -6,7 +6,7 @@ use super::{DeleteReply, KeyReply, combine_delete_bits};
 use crate::node::commands::batch::BATCH_MAX;
 use crate::node::commands::scripts::{RELEASE, RELEASE_MANY};
 use crate::types::KeySet;
-use crate::verification::support::{Server, calls};
+use crate::verification::support::{Server, command_counts};
 
 const GRACE: &str = "60000";
 
@@ -16,7 +16,7 @@ fn queue(lock: &str) -> String {
 
 /// Puts a channel into the lock's queue.
 fn queue_up(server: &Server, lock: &str, channel: &str) {
-    server.run(format!("ZADD {} 1 {channel}", queue(lock)));
+    server.run_command(format!("ZADD {} 1 {channel}", queue(lock)));
 }
 
 /// Releases locks, each given as `name=token`. Returns a digit for each.
@@ -38,8 +38,8 @@ fn release(server: &Server, locks: &str) -> String {
 #[test]
 fn each_of_many_is_released_as_it_would_be_by_itself() {
     let server = Server::start();
-    server.run("MSET a ours b theirs twice second e ours");
-    server.run("SADD list member");
+    server.run_command("MSET a ours b theirs twice second e ours");
+    server.run_command("SADD list member");
     let locks = "a=ours b=ours absent=ours list=ours twice=first twice=second e=ours";
     assert_eq!(release(&server, locks), "1000011");
     assert_eq!(server.0.keys(0).unwrap(), ["b", "list"]);
@@ -50,15 +50,15 @@ fn each_of_many_is_released_as_it_would_be_by_itself() {
 fn those_who_wait_are_called_for_each() {
     const LOCKS: [&str; 4] = ["ours", "theirs", "absent", "list"];
     let server = Server::start();
-    server.run("MSET ours ours theirs theirs");
-    server.run("SADD list member");
+    server.run_command("MSET ours ours theirs theirs");
+    server.run_command("SADD list member");
     // Nobody subscribes to this channel, so its entries are dropped and nobody is notified.
     for lock in LOCKS {
         queue_up(&server, lock, "gone");
     }
     let released = release(&server, "ours=ours theirs=ours absent=ours list=ours");
     assert_eq!(released, "1000");
-    let left = LOCKS.map(|lock| server.has(&queue(lock)));
+    let left = LOCKS.map(|lock| server.has_key(&queue(lock)));
     assert_eq!(
         left,
         [false, true, false, true],
@@ -70,7 +70,7 @@ fn those_who_wait_are_called_for_each() {
         queue_up(&server, lock, "here");
     }
     let _here = server.subscribe("here");
-    server.run("SET ours ours");
+    server.run_command("SET ours ours");
     let released = release(&server, "ours=ours absent=ours theirs=ours");
     assert_eq!(released, "320");
     let again = release(&server, "ours=ours absent=ours");
@@ -83,14 +83,14 @@ fn those_who_wait_are_called_for_each() {
 #[test]
 fn an_empty_queue_is_nobodys() {
     let server = Server::start();
-    server.run("MSET quiet ours loud ours");
+    server.run_command("MSET quiet ours loud ours");
     for lock in ["quiet", "loud"] {
         queue_up(&server, lock, "gone");
     }
     let arguments = format!("{GRACE} ours '' ours {}", queue("loud"));
     let released = server.eval(RELEASE_MANY.text(), "quiet loud", arguments);
     assert_eq!(released.int(), Some(1));
-    let left = ["quiet", "loud"].map(|lock| server.has(&queue(lock)));
+    let left = ["quiet", "loud"].map(|lock| server.has_key(&queue(lock)));
     assert_eq!(left, [true, false], "only the second queue was looked at");
 }
 
@@ -115,16 +115,16 @@ fn a_batch_takes_few_commands() {
     let locks = names.join("=ours ") + "=ours";
     // Without what this test itself asks for.
     let release_all = || {
-        server.run("CONFIG RESETSTAT");
+        server.run_command("CONFIG RESETSTAT");
         let released = release(&server, &locks);
-        let mut calls = calls(&server.0, 0);
+        let mut calls = command_counts(&server.0, 0);
         calls.retain(|name, _| !["config", "eval"].iter().any(|own| name.starts_with(own)));
         (released, calls.into_values().sum::<usize>())
     };
     // MGET and EXISTS, where nothing is to be done.
     assert_eq!(release_all(), ("0".repeat(BATCH_MAX), 2));
     for name in &names {
-        server.run(format!("SET {name} ours"));
+        server.run_command(format!("SET {name} ours"));
         queue_up(&server, name, "gone");
     }
     // A waiter that has gone is to be removed for each.

@@ -11,7 +11,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use redlock_sim::{ConnectionId, Server, Settings, WallTime};
 
 use super::*;
-use crate::verification::support::words;
+use crate::verification::support::split_arguments;
 
 /// A day of 2027.
 const BEGUN: WallTime = WallTime(1_800_000_000_000_000);
@@ -23,7 +23,7 @@ const Y: &str = "y:00000000000080000000000000000002";
 
 /// What callers could ask for: a script, its keys and its arguments. Each word is one of those between its bars; `X` and
 /// `Y` are the owners, and `L` is one of two locks. There are so few names that calls meet the keys of others.
-static CALLS: [(&LazyLock<Lua>, &str, &str); 17] = [
+static CALLS: [(&LazyLock<LuaScript>, &str, &str); 17] = [
     (&ACQUIRE_MANY, "a|b a|b", "40|300 1 X|Y X|Y"),
     (&ACQUIRE_MANY, "a b b c", "40|300 2 X|Y X|Y"),
     (
@@ -70,7 +70,7 @@ static CALLS: [(&LazyLock<Lua>, &str, &str); 17] = [
 /// Every key that a call may leave.
 const ANY_KEY: &str = "EXISTS a b c queue:a queue:b intent permits slot:0:s slot:1:s slot:2:s";
 
-fn any_call(random: &mut StdRng) -> (&'static Lua, String, String) {
+fn any_call(random: &mut StdRng) -> (&'static LuaScript, String, String) {
     let (script, keys, arguments) = CALLS.choose(random).unwrap();
     let lock = ["a", "b"].choose(random).unwrap();
     let mut draw = |words: &str| {
@@ -113,14 +113,14 @@ impl Scene {
     }
 
     fn run(&mut self, command: &str) {
-        self.send(&words(command));
+        self.send(&split_arguments(command));
     }
 
-    fn eval(&mut self, script: &Lua, keys: &str, arguments: &str) -> [String; 2] {
-        let keys = words(keys);
+    fn eval(&mut self, script: &LuaScript, keys: &str, arguments: &str) -> [String; 2] {
+        let keys = split_arguments(keys);
         let count = keys.len().to_string();
         let call = vec!["EVAL", script.text(), &count];
-        self.send(&[call, keys, words(arguments)].concat())
+        self.send(&[call, keys, split_arguments(arguments)].concat())
     }
 
     /// Returns the answer, and what the listener hears.

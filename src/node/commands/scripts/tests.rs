@@ -11,8 +11,8 @@ use crate::verification::support::Server;
 #[test]
 fn no_key_is_made_that_cannot_expire() {
     let server = Server::start();
-    server.run("SET written token PX 600000");
-    server.run("ACL SETUSER default -pexpire");
+    server.run_command("SET written token PX 600000");
+    server.run_command("ACL SETUSER default -pexpire");
     for (script, keys, arguments) in [
         (&ACQUIRE_SHARED, "made", "1000 '' token none"),
         (&INTEND, "made", "token 1000"),
@@ -21,9 +21,9 @@ fn no_key_is_made_that_cannot_expire() {
     ] {
         let refused = server.eval(script.text(), keys, arguments);
         assert!(matches!(refused, Reply::Error(_)), "{keys}: {refused:?}");
-        assert!(!server.has("made"), "{keys} {arguments}");
+        assert!(!server.has_key("made"), "{keys} {arguments}");
     }
-    assert!(server.run("PTTL written").int() > Some(0));
+    assert!(server.run_command("PTTL written").int() > Some(0));
 }
 
 /// The bug: the release took a lock that it could not read for another owner's, and the lock stayed for its
@@ -32,7 +32,7 @@ fn no_key_is_made_that_cannot_expire() {
 fn a_lock_that_cannot_be_read_is_not_taken_for_released() {
     let server = Server::start();
     let (owner, reader) = ("SET lock token", "ZADD lock 1 token");
-    server.run(reader);
+    server.run_command(reader);
     let other_type = server.eval(RELEASE.text(), "lock", "token");
     assert_eq!(other_type.int(), Some(0));
     for (script, arguments, lock, permission) in [
@@ -42,15 +42,15 @@ fn a_lock_that_cannot_be_read_is_not_taken_for_released() {
         (&RELEASE_SHARED, "250 token ''", reader, "-zrem"),
     ] {
         let release = || server.eval(script.text(), "lock", arguments);
-        server.run("DEL lock");
-        server.run(lock);
-        server.run(format!("ACL SETUSER default {permission}"));
+        server.run_command("DEL lock");
+        server.run_command(lock);
+        server.run_command(format!("ACL SETUSER default {permission}"));
         let refused = release();
         assert!(matches!(refused, Reply::Error(_)), "{permission}");
-        server.run("ACL SETUSER default +@all");
-        assert!(server.has("lock"));
+        server.run_command("ACL SETUSER default +@all");
+        assert!(server.has_key("lock"));
         release();
-        assert!(!server.has("lock"));
+        assert!(!server.has_key("lock"));
     }
 }
 
@@ -66,12 +66,15 @@ fn callers_of_one_call_exclude_each_other() {
     let denied = Reply::Array(vec![Reply::Int(2), text("first")]);
     assert_eq!(many, answers(denied));
     let owners = ["first", "first", "third", "third"].map(text);
-    assert_eq!(server.run("MGET a b c d"), Reply::Array(owners.into()));
+    assert_eq!(
+        server.run_command("MGET a b c d"),
+        Reply::Array(owners.into())
+    );
 
     let slots = "permits slot:1:s permits slot:1:s permits slot:0:s";
     let slots = server.eval(ACQUIRE_SLOT.text(), slots, callers);
     assert_eq!(slots, answers(text("10")));
-    assert_eq!(server.run("GET slot:1:s"), text("first"));
+    assert_eq!(server.run_command("GET slot:1:s"), text("first"));
 }
 
 /// The bug: the field of a writer that had died lived on for as long as other writers came, and kept readers
@@ -80,22 +83,22 @@ fn callers_of_one_call_exclude_each_other() {
 fn a_dead_writers_intent_does_not_live_on_with_the_others() {
     let server = Server::start();
     let intend = |wait: &str| server.eval(INTEND.text(), "intents", wait);
-    let waits = || server.run("HLEN intents").int();
+    let waits = || server.run_command("HLEN intents").int();
     intend("alive 50000");
     intend("dies 50000");
-    server.run("HSET intents dead 1 of-before-the-clock-was-set-back 9999999999999");
+    server.run_command("HSET intents dead 1 of-before-the-clock-was-set-back 9999999999999");
     assert_eq!(waits(), Some(4));
     intend("alive 2000");
     assert_eq!(waits(), Some(2));
-    let left = server.run("PTTL intents").int();
+    let left = server.run_command("PTTL intents").int();
     assert!(left > Some(2000), "the other announced more: {left:?}");
-    server.run("HDEL intents alive dies");
+    server.run_command("HDEL intents alive dies");
     assert_eq!(waits(), Some(0), "readers are let in");
 }
 
 #[test]
 fn a_script_is_sent_without_its_comments() {
-    let lua = Lua::new(
+    let lua = LuaScript::new(
         "-- About it.\n--\nlocal a = 1\nif a then\n  -- Why.\n  return a\nend\n",
         |_, _| ReplyShape::Any,
     );

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::Redlock;
 use crate::node::commands::scripts::{LEAVE, REGISTER, RELEASE};
-use crate::protocol::Message;
+use crate::protocol::QueueMessage;
 use crate::testing::{ClockStep, LocalCluster, Reply};
 use crate::types::Resource;
-use crate::verification::support::{Server, Subscriber, calls};
+use crate::verification::support::{Server, Subscriber, command_counts};
 
 const QUEUE: &str = "redlock-quorum:queue:job";
 const GRACE: &str = "60000";
@@ -33,7 +33,7 @@ impl Server {
     }
 
     fn lock(&self, token: &str) {
-        self.run(format!("SET job {token} PX 30000"));
+        self.run_command(format!("SET job {token} PX 30000"));
     }
 
     fn release(&self, token: &str) -> i64 {
@@ -80,7 +80,7 @@ impl Server {
 
     /// The clients in the queue.
     fn queue(&self) -> String {
-        let reply = self.run(format!("ZRANGE {QUEUE} 0 -1 WITHSCORES"));
+        let reply = self.run_command(format!("ZRANGE {QUEUE} 0 -1 WITHSCORES"));
         let Reply::Array(parts) = reply else {
             panic!("{reply:?}")
         };
@@ -107,7 +107,7 @@ fn a_release_calls_the_one_that_came_first() {
     assert!(server.register("a 100") > 0);
     assert_eq!(server.queue(), "a, b");
     assert_eq!(server.release("me"), 3, "removed, and called");
-    clients.hears("a", "job");
+    clients.expect_message("a", "job");
     assert_eq!(server.queue(), "called a, b");
 
     server.lock("of-a");
@@ -123,7 +123,7 @@ fn a_client_that_is_gone_is_dropped_and_the_next_called() {
     let (server, gone) = Server::start().with_waiting("gone here");
     drop(gone);
     // The server notices the end of a connection with some delay.
-    while server.run("PUBSUB CHANNELS gone") != Reply::Array(vec![]) {}
+    while server.run_command("PUBSUB CHANNELS gone") != Reply::Array(vec![]) {}
     let _here = server.subscribe("here");
     assert_eq!(server.release("me"), 3);
     assert_eq!(server.queue(), "called here");
@@ -141,10 +141,10 @@ fn polls_remove_clients_that_are_gone_while_the_lock_is_held() {
     assert_eq!(server.queue(), all, "callers without a subscription");
     assert_eq!(server.rank("b 6"), 3);
     assert_eq!(server.queue(), "a, w, x, b");
-    clients.hears("a", "\njob");
+    clients.expect_message("a", "\njob");
     assert_eq!(server.rank("a 3"), 0);
     assert_eq!(server.queue(), "a, b");
-    server.run("ACL SETUSER default -publish");
+    server.run_command("ACL SETUSER default -publish");
     server.register("z 8");
     assert_eq!(server.rank("b 6"), 1);
     assert_eq!(server.queue(), "a, b, z", "a refused probe proves nothing");
@@ -162,7 +162,7 @@ fn a_waiter_in_a_crash_loop_leaves_nothing_before_a_live_one() {
     }
     assert_eq!(server.rank("live ''"), 0);
     assert_eq!(server.release("me"), 3);
-    clients.hears("live", "job");
+    clients.expect_message("live", "job");
 }
 
 /// The load of a queue in docs/nodes.md is this number times the rate of polls.
@@ -170,7 +170,7 @@ fn a_waiter_in_a_crash_loop_leaves_nothing_before_a_live_one() {
 fn a_poll_is_nine_commands() {
     let (server, _clients) = Server::start().with_waiting("a b c");
     let commands = || {
-        let mut calls = calls(&server.0, 0);
+        let mut calls = command_counts(&server.0, 0);
         calls.remove("info");
         calls.values().sum::<usize>()
     };
@@ -184,7 +184,7 @@ fn a_release_of_nothing_calls_too_but_not_over_again() {
     let (server, _clients) = Server::start().with_waiting("a b");
     assert_eq!(server.release("other"), 0, "it is somebody else's");
     assert_eq!(server.queue(), "a, b");
-    server.run("DEL job");
+    server.run_command("DEL job");
     assert_eq!(server.release("other"), 2);
     assert_eq!(server.release("other"), 0, "a is about to come");
     assert_eq!(server.queue(), "called a, b");
@@ -234,7 +234,7 @@ fn whoever_leaves_passes_the_call_on() {
     assert_eq!(server.leave("c"), 0, "the lock is held");
     server.release("me");
     assert_eq!(server.leave("a"), 1);
-    clients.hears("b", "job");
+    clients.expect_message("b", "job");
     assert_eq!(server.leave("b"), 0, "nobody is left");
     assert_eq!(server.queue(), "");
 }
@@ -243,11 +243,11 @@ fn whoever_leaves_passes_the_call_on() {
 #[test]
 fn a_release_releases_whatever_the_queue_is() {
     let (server, _clients) = Server::start().with_waiting("a");
-    server.run("ACL SETUSER default resetchannels -publish -time");
+    server.run_command("ACL SETUSER default resetchannels -publish -time");
     assert_eq!(server.release("me"), 3);
     assert_eq!(server.queue(), "called a", "it looks again by itself");
-    assert!(!server.has("job"));
-    server.run(format!("SET {QUEUE} text"));
+    assert!(!server.has_key("job"));
+    server.run_command(format!("SET {QUEUE} text"));
     server.lock("me");
     assert_eq!(server.release("me"), 1);
 }
@@ -255,7 +255,7 @@ fn a_release_releases_whatever_the_queue_is() {
 #[test]
 fn where_nobody_can_be_called_the_first_is_waited_for() {
     let (server, _clients) = Server::start().with_waiting("a b");
-    server.run("ACL SETUSER default -publish");
+    server.run_command("ACL SETUSER default -publish");
     assert_eq!(server.release("me"), 3);
     assert!(server.register("b 2") > 0, "a looks soon");
     assert_eq!(server.register("a 1"), 0);
@@ -303,20 +303,20 @@ fn scores_out_of_range_keep_nobody_waiting() {
     let server = Server::start();
     let _clients = server.subscribe("a b");
     for score in ["-inf", "-9e300", "-9007199254740993", "-1"] {
-        server.run(format!("ZADD {QUEUE} {score} called-long-ago-or-never"));
+        server.run_command(format!("ZADD {QUEUE} {score} called-long-ago-or-never"));
         assert_eq!(server.register("a ''"), 0, "{score}");
-        server.run(format!("DEL {QUEUE}"));
+        server.run_command(format!("DEL {QUEUE}"));
     }
     server.lock("me");
     for score in ["+inf", "9e300", "9007199254740993"] {
-        server.run(format!("DEL {QUEUE}"));
-        server.run(format!("ZADD {QUEUE} {score} of-no-time"));
+        server.run_command(format!("DEL {QUEUE}"));
+        server.run_command(format!("ZADD {QUEUE} {score} of-no-time"));
         server.register("a ''");
         server.register("b ''");
         assert_eq!(server.queue(), "a, b, of-no-time", "{score}");
     }
     // The order also holds where our user may not ask for the time.
-    server.run("ACL SETUSER default -time");
+    server.run_command("ACL SETUSER default -time");
     for left in ["called a, b, of-no-time", "called b, of-no-time"] {
         server.lock("me");
         server.release("me");
@@ -328,9 +328,9 @@ fn scores_out_of_range_keep_nobody_waiting() {
 #[test]
 fn a_queue_ends_by_itself_and_nobody_shortens_its_life() {
     let (server, _clients) = Server::start().with_waiting("a");
-    let left = || server.run(format!("PTTL {QUEUE}")).int().unwrap();
+    let left = || server.run_command(format!("PTTL {QUEUE}")).int().unwrap();
     assert!((1..=10_000).contains(&left()));
-    server.run(format!("PEXPIRE {QUEUE} 250000"));
+    server.run_command(format!("PEXPIRE {QUEUE} 250000"));
     server.register("a 1");
     assert!((200_000..=250_000).contains(&left()));
 }
@@ -341,15 +341,15 @@ fn where_many_wait_the_first_is_told_so() {
     let (server, mut clients) = Server::start().with_waiting("a b c");
     server.leave("a");
     assert_eq!(server.release("me"), 3);
-    clients.hears("b", "job");
+    clients.expect_message("b", "job");
     server.lock("of-b");
     for client in ["d 4", "e 5", "f 6"] {
         server.register(client);
     }
     server.leave("b");
-    clients.hears("c", "\njob");
+    clients.expect_message("c", "\njob");
     assert_eq!(server.release("of-b"), 3);
-    clients.hears("c", "job");
+    clients.expect_message("c", "job");
 }
 
 #[test]
@@ -372,15 +372,15 @@ async fn an_intent_does_not_run_behind_its_removal() {
     let server = Server::start();
     let redlock = Redlock::connect(server.0.urls()).await.unwrap();
     redlock.ready(Duration::from_secs(30)).await.unwrap();
-    server.run("SCRIPT FLUSH");
+    server.run_command("SCRIPT FLUSH");
     redlock.coordinator.queues.update(|local| {
         for lasts in [Some(Duration::from_secs(60)), None] {
-            let message = Message::Intend(1, lasts);
+            let message = QueueMessage::SetIntent(1, lasts);
             local.messages.push((Resource::named("job"), message));
         }
     });
     // Two round trips, so that a repeated command has arrived.
     let guard = redlock.lock("other").await.unwrap();
     guard.finish().await.unwrap();
-    assert!(!server.has("redlock-quorum:intent:job"));
+    assert!(!server.has_key("redlock-quorum:intent:job"));
 }

@@ -12,19 +12,19 @@ fn a_time_is_the_same_number_in_both_ways_and_only_when_it_is_complete() {
             "*2\r\n$10\r\n1800000000\r\n${}\r\n{micros}\r\n",
             micros.len()
         );
-        let list = inbound(reply.as_bytes()).next().unwrap().unwrap();
+        let list = inbound(reply.as_bytes()).next_reply().unwrap().unwrap();
         let mut two = inbound(reply.repeat(2).as_bytes());
         for _ in 0..2 {
-            let number = two.next_time().unwrap();
-            assert!(ReplyShape::Time.fits(&number));
-            assert_eq!(wall_micros(&number), wall_micros(&list));
+            let number = two.next_time_reply().unwrap();
+            assert!(ReplyShape::Time.accepts(&number));
+            assert_eq!(parse_wall_micros(&number), parse_wall_micros(&list));
         }
         for part in 0..reply.len() {
-            assert_eq!(inbound(&reply.as_bytes()[..part]).next_time(), None);
+            assert_eq!(inbound(&reply.as_bytes()[..part]).next_time_reply(), None);
         }
     }
     assert!(
-        !ReplyShape::Time.fits(&Value::Int(1)),
+        !ReplyShape::Time.accepts(&Value::Int(1)),
         "the reply to another command"
     );
 }

@@ -3,7 +3,7 @@ use super::*;
 /// Texts of real servers. The first words are how redis-rs displays an error without a code of its own.
 #[test]
 fn errors_without_a_code_are_told_apart_by_their_text() {
-    let kind_of = |said: &str| of_plain_error(said).kind();
+    let kind_of = |said: &str| from_generic_error(said).kind();
     let table = [
         ("max number of clients reached", "too many clients"),
         (
@@ -48,7 +48,7 @@ fn errors_without_a_code_are_told_apart_by_their_text() {
         assert_eq!(kind_of(said), kind, "{said}");
     }
     // The bug: the first lines of our script, and no word of `rename-command`.
-    let renamed = of_plain_error(
+    let renamed = from_generic_error(
         "unknown command 'EVAL', with args beginning with: 'local function refuses(reply)' ",
     );
     assert_eq!(renamed.to_string(), "refused: unknown command 'EVAL'");
@@ -57,7 +57,7 @@ fn errors_without_a_code_are_told_apart_by_their_text() {
 
 #[test]
 fn only_what_a_server_says_of_its_own_accord_is_a_cause() {
-    let kind = |bytes: &[u8]| of_first_bytes(bytes).map(|failure| failure.kind());
+    let kind = |bytes: &[u8]| from_first_bytes(bytes).map(|failure| failure.kind());
     assert_eq!(
         kind(b"-ERR max number of clients reached\r\n"),
         Some("too many clients")

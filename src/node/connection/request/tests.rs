@@ -2,7 +2,7 @@ use super::*;
 
 #[test]
 fn each_key_has_a_digit_of_its_own() {
-    let fits = |shape: ReplyShape, digits: &str| shape.fits(&Value::BulkString(digits.into()));
+    let fits = |shape: ReplyShape, digits: &str| shape.accepts(&Value::BulkString(digits.into()));
     assert!(fits(ReplyShape::Digits(2), "10") && fits(ReplyShape::OneOrDigits(2), "30"));
     for wrong in ["1", "111", "1-", "14", ""] {
         assert!(

@@ -15,8 +15,8 @@ fn parse(has_tls: bool, text: &str, id: &str) -> Result<MasterReport, String> {
         port: 1,
         certified_as: None,
     };
-    Members::new(has_tls)
-        .parse(text, &voter)
+    ClusterMembers::new(has_tls)
+        .parse_cluster_nodes(text, &voter)
         .map_err(|failure| failure.to_string())
 }
 
@@ -49,7 +49,7 @@ fn the_members_and_the_master_of_our_slot_are_read() {
     assert_eq!(hosts(&report), ["a.test", "10.0.0.2", "c.test", "seed"]);
     // The names may be those that only members know. Certificates are for them all the same.
     let slots = b"*1\r\n*4\r\n:0\r\n:16383\r\n*3\r\n$8\r\n10.0.0.1\r\n:7001\r\n$2\r\naa\r\n*3\r\n$-1\r\n:7003\r\n$2\r\ncc\r\n";
-    report.apply_endpoints(&endpoints(
+    report.apply_endpoints(&parse_preferred_endpoints(
         &redis::parse_redis_value(slots).unwrap(),
         "seed",
     ));

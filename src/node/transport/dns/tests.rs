@@ -49,12 +49,13 @@ async fn one_look_up_of_a_host_at_a_time() {
         Ok(vec![IpAddr::from([127, 0, 0, 1])])
     };
     for _ in 0..5 {
-        let asked = tokio::time::timeout(Duration::from_millis(5), look_up("silent.test", dns));
+        let asked =
+            tokio::time::timeout(Duration::from_millis(5), shared_lookup("silent.test", dns));
         assert!(asked.await.is_err(), "DNS does not answer");
     }
     IS_SILENT.store(false, Ordering::Relaxed);
     assert_eq!(
-        look_up("silent.test", dns).await.unwrap(),
+        shared_lookup("silent.test", dns).await.unwrap(),
         [IpAddr::from([127, 0, 0, 1])]
     );
     assert!(
@@ -62,7 +63,7 @@ async fn one_look_up_of_a_host_at_a_time() {
         "one that hung, and perhaps a new one after its end"
     );
     assert!(
-        look_up("refused.test", |_| Err(io::Error::other("no such host")))
+        shared_lookup("refused.test", |_| Err(io::Error::other("no such host")))
             .await
             .is_err()
     );

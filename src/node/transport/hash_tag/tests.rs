@@ -64,13 +64,13 @@ fn every_name_of_a_command_gets_the_tag() {
         ours.extend(packed(command));
         expected.extend(packed(tagged));
     }
-    tag(&ours, &mut out).unwrap();
+    tag_commands(&ours, &mut out).unwrap();
     assert_eq!(
         String::from_utf8_lossy(&out),
         String::from_utf8_lossy(&expected)
     );
     assert_eq!(
-        tag(&ours[..ours.len() - 1], &mut out),
+        tag_commands(&ours[..ours.len() - 1], &mut out),
         None,
         "a part of a command"
     );
@@ -99,7 +99,7 @@ fn names_come_back_without_the_tag() {
         let (mut incoming, mut out) = (Vec::new(), Vec::new());
         for piece in replies.chunks(size) {
             incoming.extend_from_slice(piece);
-            let complete = untag(&incoming, &mut out);
+            let complete = untag_replies(&incoming, &mut out);
             incoming.drain(..complete);
         }
         assert!(incoming.is_empty(), "{size}");

@@ -28,7 +28,7 @@ fn no_error_of_a_login_repeats_a_password() {
     for (said, told) in table {
         let reply = redis::parse_redis_value(format!("-{said}\r\n").as_bytes()).unwrap();
         assert_eq!(
-            of_login(reply.extract_error().unwrap_err()).to_string(),
+            login_failure(reply.extract_error().unwrap_err()).to_string(),
             told,
             "{said}"
         );

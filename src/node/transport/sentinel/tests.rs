@@ -5,7 +5,7 @@ use super::*;
 
 fn report(host: &str, epoch: u64, voters: usize) -> MasterReport {
     MasterReport {
-        master: Server::at(host.into(), 6379),
+        master: Server::from_address(host.into(), 6379),
         epoch,
         voters,
         members: Vec::new(),
@@ -152,7 +152,7 @@ fn the_address_is_the_old_masters_from_the_promotion_on() {
         super::parse(&Value::Array(fields.map(text).collect()))
     };
     assert_eq!(parse(&[]), Ok(MasterReply::Master(report("a", 2, 3))));
-    for state in BEFORE_PROMOTION {
+    for state in STATES_BEFORE_PROMOTION {
         assert_eq!(
             parse(&[("failover-state", state)]),
             Ok(MasterReply::Master(report("a", 2, 3))),

@@ -96,7 +96,7 @@ fn a_long_lease_ends_earlier_by_all_gains_since_it_was_taken() {
         );
     }
     read(&gains, 0, 200_000, 3);
-    assert_eq!(gains.log().jumps.len(), 1, "no lease is as old");
+    assert_eq!(gains.lock_log().jumps.len(), 1, "no lease is as old");
 }
 
 #[test]

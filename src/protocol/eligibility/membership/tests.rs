@@ -78,7 +78,7 @@ impl Node {
         }
     }
 
-    /// `left` is the list that the client had before. `is_present_closed`: it knows that a quorum of the present list
+    /// `left` is the list that the client had before. `is_closed_on_current_quorum`: it knows that a quorum of the present list
     /// is closed.
     fn announced(&self, list: &str, left: &str, is_present_closed: bool) -> Self {
         let mut node = self.later(2);
@@ -267,9 +267,9 @@ fn a_node_that_we_have_lost_does_not_count_as_closed() {
     let closed = Node::new().used(BOTH, 40);
     let reading = ClockReading::at(Moment::from_nanos(0), closed.now);
     let mut view = NodeView::new(closed.record, reading, BOTH);
-    assert!(view.has_closed(&BOTH.into()) && !view.has_closed(&BACK.into()));
+    assert!(view.is_change_closed(&BOTH.into()) && !view.is_change_closed(&BACK.into()));
     view.is_up = false;
-    assert!(!view.has_closed(&BOTH.into()));
+    assert!(!view.is_change_closed(&BOTH.into()));
 }
 
 /// The bug: a client of the first change that came late removed the second one from the record.
@@ -484,7 +484,7 @@ fn a_node_that_never_knew_the_dead_one_needs_the_record_of_another() {
 
 fn is_kept_out(list: &str, nodes: &[&Node]) -> bool {
     let records: Vec<_> = nodes.iter().map(|node| (&node.record, node.now)).collect();
-    superset_in_use(&list.into(), &records).is_some()
+    find_excluding_superset(&list.into(), &records).is_some()
 }
 
 #[test]

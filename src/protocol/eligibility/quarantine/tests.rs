@@ -45,15 +45,19 @@ fn clock(seconds: u64) -> u64 {
 
 fn used(first: u64, last: u64) -> MembershipUsage {
     MembershipUsage {
-        first: clock(first),
-        last: clock(last),
-        is_left: false,
+        first_announced: clock(first),
+        last_announced: clock(last),
+        was_left_by_client: false,
         progress: ChangeProgress::Begun,
     }
 }
 
 fn told(first: u64, last: u64) -> AnnouncementTimes {
-    let MembershipUsage { first, last, .. } = used(first, last);
+    let MembershipUsage {
+        first_announced: first,
+        last_announced: last,
+        ..
+    } = used(first, last);
     AnnouncementTimes { first, last }
 }
 
@@ -239,7 +243,7 @@ fn a_newcomer_waits_until_nobody_uses_the_nodes_without_it() {
 #[test]
 fn whoever_joins_has_no_say_about_those_who_are_there() {
     let left = MembershipUsage {
-        is_left: true,
+        was_left_by_client: true,
         ..used(0, 98)
     };
     for (lists, end) in [

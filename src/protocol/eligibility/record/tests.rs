@@ -214,7 +214,7 @@ fn no_time_is_later_than_now_after_the_clock_was_set_back() {
     let record = old.then(&look);
     assert_eq!(record.intact_since, 5 * S);
     let announced = record.announced_ttls.values().map(|told| told.last);
-    let lists = record.memberships.values().map(|list| list.last);
+    let lists = record.memberships.values().map(|list| list.last_announced);
     let met = record.peers.values().map(|met| met.first_announced);
     let times = announced
         .chain(lists)
@@ -259,7 +259,7 @@ fn a_longest_lease_is_forgotten_after_as_long_and_no_earlier() {
     }
 }
 
-/// The bug: a client that was up to 2.5 s older than the first that announced a `max_ttl` was written down as
+/// The bug: a client that was up to 2.5 s older than the first that announced a `longest_announced_ttl` was written down as
 /// no older. It may have taken such a lease, while this node was away, before another node was wiped; the
 /// length then seemed to be announced after the wipe, by more than the margin of 2 s, and did not count for
 /// the quarantine.
@@ -299,7 +299,7 @@ fn nothing_grows_without_limit() {
         record.peers.len(),
     ];
     assert_eq!(lengths, [PAST_RUNS_MAX, MEMBERSHIPS_MAX, PEERS_MAX]);
-    assert_eq!(record.announced_ttls.len(), ANNOUNCED_MAX);
+    assert_eq!(record.announced_ttls.len(), ANNOUNCED_TTLS_MAX);
     assert_eq!(record.longest_announced_ttl(), ttl(199));
     let oldest = &record.peers["c"];
     assert_eq!(oldest.version.sequence, 99, "it is in use");
@@ -309,7 +309,7 @@ fn nothing_grows_without_limit() {
 fn a_list_that_was_not_told_for_a_while_is_used_anew() {
     let first = |record: &NodeRecord, seconds| {
         let told = record.then(&tell(seconds, "2 of n b c"));
-        told.list("2 of n b c").first / S
+        told.list("2 of n b c").first_announced / S
     };
     let begun = durable().then(&tell(20, "2 of n b c"));
     assert_eq!(first(&begun, 42), 20, "a gap of 22 s");
@@ -330,7 +330,7 @@ fn a_longer_list_stands_for_the_shorter_ones_that_it_covers() {
     });
     let left = told.memberships.keys().map(ToString::to_string);
     assert_eq!(left.collect::<Vec<_>>(), ["2 of n b c", "2 of n d ~"]);
-    assert_eq!(told.list("2 of n b c").first, 20 * S);
+    assert_eq!(told.list("2 of n b c").first_announced, 20 * S);
 }
 
 /// A node has restarted, and clients meet its new id one after the other. The bug: each client that had not met it yet took the
@@ -355,15 +355,17 @@ fn a_list_is_left_until_somebody_uses_it_again() {
         ..tell(21, "2 of n b d")
     };
     let left = old.then(&change);
-    assert!(left.list("2 of n b c").is_left && !left.list("2 of n b d").is_left);
+    assert!(
+        left.list("2 of n b c").was_left_by_client && !left.list("2 of n b d").was_left_by_client
+    );
     let again = left.then(&tell(22, "2 of n b c"));
-    assert!(!again.list("2 of n b c").is_left);
+    assert!(!again.list("2 of n b c").was_left_by_client);
     // It is the same client, of which a node got another id. Otherwise a client that has come with other nodes
     // before it would be the earlier one.
-    assert_eq!(left.list("2 of n b d").first, 20 * S);
+    assert_eq!(left.list("2 of n b d").first_announced, 20 * S);
 }
 
-/// A monitor that named one node alone announced `1 of n`, and its own `max_ttl`. The next job took the other
+/// A monitor that named one node alone announced `1 of n`, and its own `longest_announced_ttl`. The next job took the other
 /// nodes for new servers, and counted none of their votes.
 #[test]
 fn a_client_that_only_looks_writes_what_it_sees_of_the_node_alone() {

@@ -55,7 +55,7 @@ fn a_ttl_covers_its_drift_and_little_more() {
                 floor: Duration::ZERO,
             },
         ] {
-            let certain = drift.validity(drift.ttl_for(validity));
+            let certain = drift.validity(drift.ttl_for_validity(validity));
             assert!(
                 (validity..=validity + Duration::from_millis(1)).contains(&certain),
                 "{certain:?}"

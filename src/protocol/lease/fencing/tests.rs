@@ -15,10 +15,10 @@ fn nothing_above_2_to_the_52_is_ever_sent() {
     assert_eq!(propose_token(TOKEN_MAX, 0), Ok(TOKEN_MAX));
     assert!(propose_token(TOKEN_MAX + 1, 0).is_err());
     assert!(propose_token(1, TOKEN_MAX).is_err());
-    assert!(next_token(&[1.0, TOKEN_MAX as f64], 5, 0).is_err());
-    assert!(next_token(&[f64::INFINITY], 5, 0).is_err());
-    assert!(next_token(&[f64::NAN], 5, 0).is_err());
-    assert!(next_token(&[1.0], TOKEN_MAX - 1, 2).is_err());
+    assert!(token_above_scores(&[1.0, TOKEN_MAX as f64], 5, 0).is_err());
+    assert!(token_above_scores(&[f64::INFINITY], 5, 0).is_err());
+    assert!(token_above_scores(&[f64::NAN], 5, 0).is_err());
+    assert!(token_above_scores(&[1.0], TOKEN_MAX - 1, 2).is_err());
 }
 
 proptest! {
@@ -29,7 +29,7 @@ proptest! {
         margin in 0u64..1_000_000,
     ) {
         let doubles: Vec<f64> = scores.iter().map(|score| *score as f64).collect();
-        let token = next_token(&doubles, wall, margin).unwrap();
+        let token = token_above_scores(&doubles, wall, margin).unwrap();
         prop_assert!(token >= wall.max(1) && scores.iter().all(|score| token > *score));
     }
 }

@@ -12,18 +12,18 @@ fn nodes<const N: usize>(nodes: [usize; N]) -> NodeSet {
 }
 
 /// The lease was acquired at 0 and is first due at `2_000 + 2_000 * spread` ms.
-fn renewal(spread: f64) -> Renewal {
-    Renewal::new(Ttl::from_millis(TTL_MS), at(0), spread)
+fn renewal(spread: f64) -> RenewalState {
+    RenewalState::new(Ttl::from_millis(TTL_MS), at(0), spread)
 }
 
 /// One of five nodes answers.
-fn answer(renewal: &mut Renewal, node: usize, sent_at: Moment, vote: Vote) -> NodeSet {
+fn answer(renewal: &mut RenewalState, node: usize, sent_at: Moment, vote: Vote) -> NodeSet {
     let quorum = Quorum::new(5, QuorumSize::Majority).unwrap();
     renewal.handle_reply(NodeId(node), sent_at, vote, quorum)
 }
 
 /// Asks all nodes that are due.
-fn ask(renewal: &mut Renewal, now: Moment) -> NodeSet {
+fn ask(renewal: &mut RenewalState, now: Moment) -> NodeSet {
     renewal.nodes_to_renew(NodeSet::first_n(5), now)
 }
 
@@ -41,7 +41,7 @@ fn leases_taken_together_are_renewed_apart_and_never_later_than_a_third_of_the_t
 fn a_long_lease_is_renewed_within_the_quarantine_of_a_node_that_forgot_it() {
     let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
     let day = Ttl::from_duration(Duration::from_secs(86_400));
-    let mut renewal = Renewal::new(day, at(0), 1.0);
+    let mut renewal = RenewalState::new(day, at(0), 1.0);
     let first = renewal.next_check();
     assert!(first <= at(6_667), "{first:?}");
     renewal.nodes_to_renew(NodeSet::first_n(3), first);

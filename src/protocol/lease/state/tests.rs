@@ -7,7 +7,7 @@ use proptest::prelude::*;
 /// For models.
 impl LeaseState {
     /// A lock that is proposed now, with clocks that run alike.
-    pub(crate) fn exact(quorum: Quorum, ttl: Ttl, fence: Fence, now: Moment) -> Self {
+    pub(crate) fn exact(quorum: Quorum, ttl: Ttl, fence: FenceProposal, now: Moment) -> Self {
         let terms = LeaseTerms {
             ttl,
             min_validity: Duration::ZERO,
@@ -39,15 +39,15 @@ fn nodes<const N: usize>(nodes: [usize; N]) -> NodeSet {
 }
 
 impl LeaseState {
-    fn granted(&mut self, node: usize, raise: Raise) {
-        self.handle_acquired(NodeId(node), Vote::Granted, raise, at(1));
+    fn granted(&mut self, node: usize, raise: RaiseOutcome) {
+        self.handle_acquire_reply(NodeId(node), Vote::Granted, raise, at(1));
     }
 
     /// The nodes that get a release.
     fn releases(&mut self) -> Vec<(NodeId, SetStatus)> {
-        let nodes = self.quorum.all().iter();
+        let nodes = self.quorum.all_nodes().iter();
         nodes
-            .filter_map(|node| Some((node, self.release(node)?)))
+            .filter_map(|node| Some((node, self.take_needed_release(node)?)))
             .collect()
     }
 
@@ -58,7 +58,7 @@ impl LeaseState {
 }
 
 /// A lock that is proposed at 0, of which half must be left.
-fn proposed(count: usize, fence: Fence) -> LeaseState {
+fn proposed(count: usize, fence: FenceProposal) -> LeaseState {
     let terms = LeaseTerms {
         ttl: TTL,
         min_validity: TTL.as_duration() / 2,
@@ -75,7 +75,7 @@ fn proposed(count: usize, fence: Fence) -> LeaseState {
 }
 
 /// The same once all nodes are asked.
-fn asked(count: usize, fence: Fence) -> LeaseState {
+fn asked(count: usize, fence: FenceProposal) -> LeaseState {
     let mut hold = proposed(count, fence);
     (0..count).for_each(|node| hold.handle_queued(NodeId(node), Epoch::FIRST));
     hold
@@ -83,9 +83,9 @@ fn asked(count: usize, fence: Fence) -> LeaseState {
 
 /// Three nodes; the first two granted, so the deadline is at 988 ms.
 fn held() -> LeaseState {
-    let mut hold = asked(3, Fence::Token(TOKEN));
-    hold.granted(0, Raise::Raised);
-    hold.granted(1, Raise::Raised);
+    let mut hold = asked(3, FenceProposal::Token(TOKEN));
+    hold.granted(0, RaiseOutcome::Raised);
+    hold.granted(1, RaiseOutcome::Raised);
     assert_eq!(hold.next_step(at(2)), AttemptStep::Held);
     hold
 }
@@ -94,12 +94,12 @@ fn held() -> LeaseState {
 /// only then does node 3 execute our first command.
 #[test]
 fn a_late_grant_never_revives_a_lock_that_was_lost() {
-    let mut hold = asked(5, Fence::Off);
-    (0..3).for_each(|node| hold.granted(node, Raise::Off));
+    let mut hold = asked(5, FenceProposal::Off);
+    (0..3).for_each(|node| hold.granted(node, RaiseOutcome::NoToken));
     assert_eq!(hold.next_step(at(2)), AttemptStep::Held);
     hold.extended(0, 300, 301, Vote::Denied);
     assert_eq!(hold.deadline(at(301)), None);
-    hold.granted(3, Raise::Off);
+    hold.granted(3, RaiseOutcome::NoToken);
     assert_eq!(hold.deadline(at(400)), None);
 }
 
@@ -122,7 +122,7 @@ fn a_lock_is_held_from_its_quorum_to_its_release() {
     // The answer to an earlier renewal comes between those to the releases.
     hold.handle_renewed(NodeId(0), at(190), Vote::Granted, at(201));
     assert_eq!(hold.poll_end(at(2000)), None, "it ends once");
-    let is_restored = hold.restore(NodeId(0), Epoch::FIRST, at(201));
+    let is_restored = hold.try_begin_restore(NodeId(0), Epoch::FIRST, at(201));
     assert!(!is_restored, "it is over");
     assert_eq!(hold.releases(), [], "once");
 }
@@ -141,38 +141,38 @@ fn a_lock_that_is_lost_ends_by_its_loss_whatever_its_holder_wishes() {
 
 #[test]
 fn an_attempt_fails_as_soon_as_no_quorum_is_left() {
-    let mut hold = asked(3, Fence::Off);
-    hold.handle_acquired(NodeId(0), Vote::Denied, Raise::Off, at(1));
-    assert_eq!(hold.round().decision(), Decision::Pending);
-    hold.handle_acquired(NodeId(1), Vote::Unknown, Raise::Off, at(1));
-    assert_eq!(hold.round().decision(), Decision::Failed);
-    assert_eq!(hold.round().outcome(), Err(RoundFailure::Contended));
-    hold.handle_acquired(NodeId(2), Vote::Unknown, Raise::Off, at(1));
-    assert_eq!(hold.round().outcome(), Err(RoundFailure::NoQuorum));
+    let mut hold = asked(3, FenceProposal::Off);
+    hold.handle_acquire_reply(NodeId(0), Vote::Denied, RaiseOutcome::NoToken, at(1));
+    assert_eq!(hold.vote_tally().decision(), Decision::Pending);
+    hold.handle_acquire_reply(NodeId(1), Vote::Unknown, RaiseOutcome::NoToken, at(1));
+    assert_eq!(hold.vote_tally().decision(), Decision::Failed);
+    assert_eq!(hold.vote_tally().outcome(), Err(RoundFailure::Contended));
+    hold.handle_acquire_reply(NodeId(2), Vote::Unknown, RaiseOutcome::NoToken, at(1));
+    assert_eq!(hold.vote_tally().outcome(), Err(RoundFailure::NoQuorum));
 }
 
 #[test]
 fn too_little_validity_is_no_lock() {
-    let mut hold = asked(1, Fence::Off);
-    hold.granted(0, Raise::Off);
+    let mut hold = asked(1, FenceProposal::Off);
+    hold.granted(0, RaiseOutcome::NoToken);
     let left = Duration::from_millis(500);
     assert_eq!(hold.next_step(at(488)), AttemptStep::TooLate { left });
-    assert!(hold.is_attempt());
+    assert!(hold.is_attempt_in_progress());
     assert_eq!(hold.next_step(at(487)), AttemptStep::Held);
-    assert!(!hold.is_attempt());
+    assert!(!hold.is_attempt_in_progress());
 }
 
 #[test]
 fn a_node_that_knows_the_token_does_not_count_and_a_higher_one_is_raised() {
-    let mut hold = asked(3, Fence::Token(TOKEN));
-    hold.granted(0, Raise::Raised);
-    hold.granted(1, Raise::Stale);
+    let mut hold = asked(3, FenceProposal::Token(TOKEN));
+    hold.granted(0, RaiseOutcome::Raised);
+    hold.granted(1, RaiseOutcome::Stale);
     assert_eq!(hold.next_step(at(2)), AttemptStep::Raise(nodes([0, 1])));
-    assert_eq!(hold.handle_scores(&[100.0, 150.0], 0), Ok(151));
+    assert_eq!(hold.choose_fence_above_scores(&[100.0, 150.0], 0), Ok(151));
     // The answer to the first question says nothing about the new token.
-    hold.granted(2, Raise::Raised);
+    hold.granted(2, RaiseOutcome::Raised);
     assert_eq!(hold.next_step(at(3)), AttemptStep::Raise(nodes([0, 1, 2])));
-    assert_eq!(hold.handle_scores(&[151.0, 150.0], 0), Ok(152));
+    assert_eq!(hold.choose_fence_above_scores(&[151.0, 150.0], 0), Ok(152));
     hold.handle_raised();
     assert_eq!(hold.next_step(at(4)), AttemptStep::Held);
     assert_eq!(hold.fence(), Some(152));
@@ -180,38 +180,38 @@ fn a_node_that_knows_the_token_does_not_count_and_a_higher_one_is_raised() {
 
 #[test]
 fn after_a_lost_round_the_next_token_has_a_margin_as_long_as_the_lease_allows() {
-    let mut hold = asked(3, Fence::Token(TOKEN));
-    hold.granted(0, Raise::Stale);
-    hold.granted(1, Raise::Stale);
+    let mut hold = asked(3, FenceProposal::Token(TOKEN));
+    hold.granted(0, RaiseOutcome::Stale);
+    hold.granted(1, RaiseOutcome::Stale);
     assert_eq!(hold.next_step(at(2)), AttemptStep::Raise(nodes([0, 1])));
     assert!(hold.handle_not_raised(RoundFailure::Contended, 7, at(4)));
     assert_eq!(hold.next_step(at(4)), AttemptStep::Raise(nodes([0, 1])));
-    assert_eq!(hold.handle_scores(&[200.0], 0), Ok(208));
+    assert_eq!(hold.choose_fence_above_scores(&[200.0], 0), Ok(208));
     assert!(!hold.handle_not_raised(RoundFailure::NoQuorum, 7, at(5)));
     assert!(!hold.handle_not_raised(RoundFailure::Contended, 7, at(488)));
 }
 
 #[test]
 fn a_term_that_is_not_new_is_never_replaced() {
-    let mut hold = asked(1, Fence::Term(TOKEN));
-    hold.granted(0, Raise::Stale);
+    let mut hold = asked(1, FenceProposal::Term(TOKEN));
+    hold.granted(0, RaiseOutcome::Stale);
     assert_eq!(hold.next_step(at(2)), AttemptStep::RetryWithNewTerm);
 }
 
 #[test]
 fn the_keeper_renews_the_lock_and_sets_lost_keys_again() {
     let mut hold = held();
-    let renewal = Renewal::new(TTL, hold.sent_at(), stagger_fraction(0));
+    let renewal = RenewalState::new(TTL, hold.sent_at(), stagger_fraction(0));
     hold.start_holding(Some(renewal), None, at(2));
     let due = hold.next_check(at(2));
-    assert_eq!(hold.renew(nodes([0, 1, 2]), at(3)), nodes([]));
-    assert_eq!(hold.renew(nodes([0, 1, 2]), due), nodes([0, 1, 2]));
+    assert_eq!(hold.nodes_to_renew(nodes([0, 1, 2]), at(3)), nodes([]));
+    assert_eq!(hold.nodes_to_renew(nodes([0, 1, 2]), due), nodes([0, 1, 2]));
     let now = due + Duration::from_millis(1);
     let mut answer = |node, vote| hold.handle_renewed(NodeId(node), due, vote, now);
     assert_eq!(answer(2, Vote::Denied), nodes([]));
     assert_eq!(answer(0, Vote::Granted), nodes([]));
     assert_eq!(answer(1, Vote::Granted), nodes([2]), "node 2 lacks it");
-    assert!(hold.restore(NodeId(2), Epoch::FIRST, now));
+    assert!(hold.try_begin_restore(NodeId(2), Epoch::FIRST, now));
     assert_eq!(hold.deadline(now), Some(due + Duration::from_millis(988)));
 }
 
@@ -230,7 +230,10 @@ fn no_command_asks_for_more_than_is_left_of_max_hold() {
     hold.start_holding(None, Some(Duration::from_millis(2000)), at(2));
     assert_eq!(hold.cap_ttl(TTL, at(900)), TTL);
     let rest = hold.cap_ttl(TTL, at(1502));
-    assert_eq!(rest, Drift::USUAL.ttl_for(Duration::from_millis(500)));
+    assert_eq!(
+        rest,
+        Drift::USUAL.ttl_for_validity(Duration::from_millis(500))
+    );
 }
 
 /// The last renewal asks for the rest of `max_hold`, and then the node's clock gains 100 ms. The bug: the renewal counted for
@@ -244,7 +247,7 @@ fn a_renewal_counts_for_no_longer_than_max_hold_lets_it_ask_for() {
         TTL.as_duration(),
     ));
     hold.set_clocks(Drift::NONE, &jumps);
-    hold.granted(0, Raise::Off);
+    hold.granted(0, RaiseOutcome::NoToken);
     assert_eq!(hold.next_step(at(2)), AttemptStep::Held);
     hold.start_holding(None, Some(Duration::from_millis(1198)), at(2));
     hold.handle_renewed(NodeId(0), at(700), Vote::Granted, at(701));
@@ -315,7 +318,7 @@ fn a_node_that_has_forgotten_our_keys_counts_until_their_deadline() {
     assert_eq!(hold.last_vote(NodeId(1), at(501)), Vote::Denied);
     assert_eq!(hold.clone().poll_end(at(988)), Some(EndReason::Denied));
     // It gets the key again, which is then removed by hand.
-    assert!(hold.restore(NodeId(1), Epoch::FIRST, at(510)));
+    assert!(hold.try_begin_restore(NodeId(1), Epoch::FIRST, at(510)));
     hold.handle_restored(NodeId(1), at(510), Vote::Granted, at(511));
     assert_eq!(hold.deadline(at(512)), Some(at(1488)));
     hold.handle_state_loss(NodeId(1), at(400));
@@ -334,15 +337,15 @@ fn a_forgotten_extension_counts_for_no_longer_than_a_quarantine() {
 
 #[test]
 fn a_grant_in_quarantine_counts_from_its_first_renewal_on_and_is_released() {
-    let mut hold = asked(3, Fence::Off);
+    let mut hold = asked(3, FenceProposal::Off);
     hold.handle_no_vote(NodeId(1));
-    hold.granted(0, Raise::Off);
-    hold.granted(1, Raise::Off);
-    assert_eq!(hold.round().decision(), Decision::Pending);
+    hold.granted(0, RaiseOutcome::NoToken);
+    hold.granted(1, RaiseOutcome::NoToken);
+    assert_eq!(hold.vote_tally().decision(), Decision::Pending);
     assert_eq!(hold.deadline(at(1)), None, "one of three counts");
     let released = hold.clone().releases();
     assert_eq!(released[1], (NodeId(1), SetStatus::Answered));
-    hold.granted(2, Raise::Off);
+    hold.granted(2, RaiseOutcome::NoToken);
     assert_eq!(hold.deadline(at(1)), Some(at(988)));
     hold.extended(1, 500, 501, Vote::Granted);
     hold.extended(2, 500, 501, Vote::Denied);
@@ -351,11 +354,11 @@ fn a_grant_in_quarantine_counts_from_its_first_renewal_on_and_is_released() {
 
 #[test]
 fn released_wherever_the_key_may_be() {
-    let mut hold = proposed(4, Fence::Off);
+    let mut hold = proposed(4, FenceProposal::Off);
     // Node 3 was down, so nothing was ever sent to it.
     for (node, vote) in [(0, Vote::Granted), (1, Vote::Denied), (2, Vote::Unknown)] {
         hold.handle_queued(NodeId(node), Epoch::FIRST);
-        hold.handle_acquired(NodeId(node), vote, Raise::Off, at(1));
+        hold.handle_acquire_reply(NodeId(node), vote, RaiseOutcome::NoToken, at(1));
     }
     let released = [
         (NodeId(0), SetStatus::Answered),
@@ -368,7 +371,7 @@ fn released_wherever_the_key_may_be() {
 fn restored(epoch: Epoch, vote: Vote) -> LeaseState {
     let mut hold = held();
     hold.extended(2, 500, 501, Vote::Denied);
-    assert!(hold.restore(NodeId(2), epoch, at(510)));
+    assert!(hold.try_begin_restore(NodeId(2), epoch, at(510)));
     hold.handle_restored(NodeId(2), at(510), vote, at(511));
     hold
 }
@@ -387,7 +390,7 @@ fn a_restored_key_counts_from_its_own_confirmation_on() {
 fn a_restored_key_does_not_revive_the_lock() {
     let mut hold = held();
     for node in [0, 1, 2].map(NodeId) {
-        assert!(hold.restore(node, Epoch::FIRST, at(980)));
+        assert!(hold.try_begin_restore(node, Epoch::FIRST, at(980)));
     }
     for node in [0, 1, 2].map(NodeId) {
         hold.handle_restored(node, at(980), Vote::Granted, at(990));
@@ -414,7 +417,7 @@ fn a_stray_key_is_released_whatever_the_node_answers_later() {
 
 fn of_exact_clocks(nodes: usize, size: QuorumSize) -> LeaseState {
     let quorum = Quorum::new(nodes, size).unwrap();
-    LeaseState::exact(quorum, TTL, Fence::Off, at(0))
+    LeaseState::exact(quorum, TTL, FenceProposal::Off, at(0))
 }
 
 impl LeaseState {

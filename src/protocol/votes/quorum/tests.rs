@@ -21,11 +21,11 @@ fn any_two_quorums_intersect_and_bounds_are_kept() {
     for nodes in 1..=NODES_MAX {
         let majority = Quorum::majority(nodes);
         assert!(
-            2 * majority.needed() > nodes,
+            2 * majority.smallest_quorum_size() > nodes,
             "two majorities of {nodes} meet"
         );
         assert!(
-            2 * (majority.needed() - 1) <= nodes,
+            2 * (majority.smallest_quorum_size() - 1) <= nodes,
             "and it is the smallest such"
         );
         for quorum in 0..=nodes + 1 {
@@ -52,7 +52,7 @@ fn known_sizes() {
     ] {
         let quorum = Quorum::majority(nodes);
         assert_eq!(
-            (quorum.needed(), quorum.tolerated_failures()),
+            (quorum.smallest_quorum_size(), quorum.tolerated_failures()),
             (needed, spare),
             "{nodes} nodes"
         );
@@ -84,7 +84,11 @@ fn a_joint_quorum_is_a_quorum_of_each_list() {
         assert_eq!(quorum.is_met_by(set(nodes)), is_met, "{nodes:?}");
     }
     assert_eq!(
-        (quorum.nodes(), quorum.needed(), quorum.tolerated_failures()),
+        (
+            quorum.node_count(),
+            quorum.smallest_quorum_size(),
+            quorum.tolerated_failures()
+        ),
         (5, 3, 1)
     );
 }
@@ -124,7 +128,7 @@ fn joints() -> impl Strategy<Value = Quorum> {
 }
 
 fn subsets(quorum: Quorum) -> impl Iterator<Item = NodeSet> {
-    let n = quorum.nodes();
+    let n = quorum.node_count();
     (0u32..1 << n).map(move |mask| (0..n).filter(|i| mask >> i & 1 == 1).map(NodeId).collect())
 }
 
@@ -145,7 +149,7 @@ proptest! {
     #[test]
     fn the_smallest_quorum_and_the_failures_that_are_always_survived(quorum in joints()) {
         let smallest = subsets(quorum).filter(|nodes| quorum.is_met_by(*nodes)).map(NodeSet::len).min();
-        prop_assert_eq!(smallest, Some(quorum.needed()));
+        prop_assert_eq!(smallest, Some(quorum.smallest_quorum_size()));
         let fatal = subsets(quorum).filter(|nodes| !quorum.is_met_without(*nodes)).map(NodeSet::len).min();
         prop_assert_eq!(fatal, Some(quorum.tolerated_failures() + 1));
     }

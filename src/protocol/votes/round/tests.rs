@@ -21,7 +21,8 @@ fn count(votes: &[Vote], wanted: Vote) -> usize {
 
 /// Whether the votes that are still open can complete a quorum, by brute force.
 fn can_still_win(votes: &[Vote], quorum: Quorum) -> bool {
-    count(votes, Vote::Granted) + (quorum.nodes() - votes.len()) >= quorum.needed()
+    count(votes, Vote::Granted) + (quorum.node_count() - votes.len())
+        >= quorum.smallest_quorum_size()
 }
 
 #[test]
@@ -35,7 +36,8 @@ fn every_vote_vector_of_1_to_7_nodes_is_decided_as_early_as_possible() {
                     round.handle_vote(NodeId(i), *vote);
                     let decision = round.decision();
                     let so_far = &votes[..=i];
-                    let expected = if count(so_far, Vote::Granted) >= quorum.needed() {
+                    let expected = if count(so_far, Vote::Granted) >= quorum.smallest_quorum_size()
+                    {
                         Decision::Won
                     } else if !can_still_win(so_far, quorum) {
                         Decision::Failed
@@ -45,7 +47,8 @@ fn every_vote_vector_of_1_to_7_nodes_is_decided_as_early_as_possible() {
                     assert_eq!(decision, expected, "{quorum:?} {so_far:?}");
                 }
                 assert_ne!(round.decision(), Decision::Pending, "all votes decide");
-                let no_quorum = nodes - count(&votes, Vote::Unknown) < quorum.needed();
+                let no_quorum =
+                    nodes - count(&votes, Vote::Unknown) < quorum.smallest_quorum_size();
                 assert_eq!(
                     round.outcome() == Err(RoundFailure::NoQuorum),
                     no_quorum,

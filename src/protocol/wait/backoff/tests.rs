@@ -6,24 +6,29 @@ const MS: fn(u64) -> Duration = Duration::from_millis;
 #[test]
 fn five_tries_200_ms_apart() {
     let retry = Retry::fixed(5, MS(200));
-    let pauses: Vec<_> = (1..=5).map(|attempt| retry.pause(attempt, 0)).collect();
-    let pause = Pause::For(MS(200));
-    assert_eq!(pauses, [pause, pause, pause, pause, Pause::GiveUp]);
+    let pauses: Vec<_> = (1..=5)
+        .map(|attempt| retry.decide_retry(attempt, 0))
+        .collect();
+    let pause = RetryDecision::RetryAfter(MS(200));
+    assert_eq!(pauses, [pause, pause, pause, pause, RetryDecision::GiveUp]);
 }
 
 #[test]
 fn no_attempts_means_one() {
-    assert_eq!(Retry::fixed(0, MS(1)).pause(1, 0), Pause::GiveUp);
+    assert_eq!(
+        Retry::fixed(0, MS(1)).decide_retry(1, 0),
+        RetryDecision::GiveUp
+    );
 }
 
 #[test]
 fn the_limit_doubles_up_to_the_longest() {
     let retry = Retry::exponential(MS(5), MS(200));
     let limits: Vec<_> = [1, 2, 3, 6, 7, 40, u32::MAX]
-        .map(|attempt| retry.pause(attempt, u64::MAX))
+        .map(|attempt| retry.decide_retry(attempt, u64::MAX))
         .into();
     for (pause, limit) in limits.into_iter().zip([5, 10, 20, 160, 200, 200, 200]) {
-        let Pause::For(pause) = pause else {
+        let RetryDecision::RetryAfter(pause) = pause else {
             panic!("exponential never gives up")
         };
         assert!(
@@ -36,15 +41,15 @@ fn the_limit_doubles_up_to_the_longest() {
 #[test]
 fn an_empty_range_is_a_pause_of_zero() {
     assert_eq!(
-        Retry::exponential(Duration::ZERO, Duration::ZERO).pause(3, u64::MAX),
-        Pause::For(Duration::ZERO)
+        Retry::exponential(Duration::ZERO, Duration::ZERO).decide_retry(3, u64::MAX),
+        RetryDecision::RetryAfter(Duration::ZERO)
     );
 }
 
 #[test]
 fn the_longest_duration_is_no_overflow() {
-    let Pause::For(pause) =
-        Retry::exponential(Duration::MAX, Duration::MAX).pause(u32::MAX, u64::MAX)
+    let RetryDecision::RetryAfter(pause) =
+        Retry::exponential(Duration::MAX, Duration::MAX).decide_retry(u32::MAX, u64::MAX)
     else {
         panic!("exponential never gives up")
     };
@@ -57,8 +62,8 @@ fn the_longest_duration_is_no_overflow() {
 proptest! {
     #[test]
     fn never_longer_than_the_longest(attempt in 1u32.., random: u64, first in 0u64..10_000, longest in 0u64..10_000) {
-        let pause = Retry::exponential(MS(first), MS(longest)).pause(attempt, random);
-        let Pause::For(pause) = pause else { panic!("exponential never gives up") };
+        let pause = Retry::exponential(MS(first), MS(longest)).decide_retry(attempt, random);
+        let RetryDecision::RetryAfter(pause) = pause else { panic!("exponential never gives up") };
         prop_assert!(pause <= MS(longest));
     }
 }

@@ -15,7 +15,7 @@ fn others(ms: u64) -> QueueReply {
 impl HeadState {
     /// An attempt fails because others hold the lock.
     fn lose(&mut self) {
-        self.handle_attempt();
+        self.handle_attempt_started();
         self.handle_contended();
     }
 
@@ -25,9 +25,9 @@ impl HeadState {
 
     /// Until when it sleeps, in milliseconds.
     fn wakes_at(&self, now: u64) -> u64 {
-        match self.plan(at(now)) {
-            Plan::Sleep(until) => until.as_nanos() / 1_000_000,
-            step @ (Plan::Attempt | Plan::Register(_)) => panic!("{step:?}"),
+        match self.next_action(at(now)) {
+            HeadAction::Sleep(until) => until.as_nanos() / 1_000_000,
+            step @ (HeadAction::Attempt | HeadAction::Register(_)) => panic!("{step:?}"),
         }
     }
 }
@@ -43,14 +43,18 @@ fn waiting(reply: QueueReply) -> HeadState {
 #[test]
 fn after_a_denial_the_queue_node_alone_is_asked() {
     let mut head_state = HeadState::new(false);
-    assert_eq!(head_state.plan(at(0)), Plan::Attempt);
+    assert_eq!(head_state.next_action(at(0)), HeadAction::Attempt);
     head_state.lose();
-    let register = Plan::Register(NotifyTarget::Next);
-    assert_eq!(head_state.plan(at(0)), register);
+    let register = HeadAction::Register(NotifyTarget::Next);
+    assert_eq!(head_state.next_action(at(0)), register);
     head_state.register(QueueReply::OurTurn, 0, NONE);
-    assert_eq!(head_state.plan(at(0)), Plan::Attempt, "when it says so");
+    assert_eq!(
+        head_state.next_action(at(0)),
+        HeadAction::Attempt,
+        "when it says so"
+    );
     // Others are known to want the lock.
-    assert_eq!(HeadState::new(true).plan(at(0)), register);
+    assert_eq!(HeadState::new(true).next_action(at(0)), register);
 }
 
 #[test]
@@ -62,7 +66,10 @@ fn the_first_in_line_sleeps_until_the_holders_ttl_is_over() {
     head_state.handle_rank(0, at(0));
     head_state.register(others(500), 0, NONE);
     assert_eq!(head_state.wakes_at(501), 502);
-    assert_eq!(head_state.plan(at(502)), Plan::Register(NotifyTarget::Next));
+    assert_eq!(
+        head_state.next_action(at(502)),
+        HeadAction::Register(NotifyTarget::Next)
+    );
     // A client that was notified is waited for only as long as it is expected.
     let expected = QueueReply::OtherNotified(Duration::from_millis(250));
     assert_eq!(waiting(expected).wakes_at(0), 252);
@@ -108,7 +115,7 @@ fn the_first_in_line_attempts_now_and_then_and_nobody_else() {
         for now in (1..=60).map(|second| second * 1000) {
             head_state.handle_rank(ahead, at(now));
             head_state.register(others(60_000), now, ALL);
-            if head_state.plan(at(now + 1000)) == Plan::Attempt {
+            if head_state.next_action(at(now + 1000)) == HeadAction::Attempt {
                 head_state.lose();
                 attempts += 1;
             }
@@ -146,11 +153,18 @@ fn an_attempt_that_is_given_up_half_way_is_made_by_the_next() {
     ] {
         let mut head_state = waiting(reply);
         head_state.handle_notified();
-        head_state.handle_attempt();
-        assert_eq!(head_state.plan(at(1)), Plan::Attempt, "{reply:?}");
+        head_state.handle_attempt_started();
+        assert_eq!(
+            head_state.next_action(at(1)),
+            HeadAction::Attempt,
+            "{reply:?}"
+        );
         head_state.lose();
         // Somebody was faster, and the notification is answered.
-        assert_eq!(head_state.plan(at(1)), Plan::Register(NotifyTarget::Nobody));
+        assert_eq!(
+            head_state.next_action(at(1)),
+            HeadAction::Register(NotifyTarget::Nobody)
+        );
         assert!(head_state.ticket().is_some(), "the old ticket is kept");
     }
 }
@@ -158,12 +172,16 @@ fn an_attempt_that_is_given_up_half_way_is_made_by_the_next() {
 #[test]
 fn a_call_that_comes_during_an_attempt_is_not_lost() {
     let mut head_state = waiting(QueueReply::OurTurn);
-    head_state.handle_attempt();
+    head_state.handle_attempt_started();
     head_state.handle_notified();
     head_state.handle_contended();
-    assert_eq!(head_state.plan(at(0)), Plan::Attempt);
+    assert_eq!(head_state.next_action(at(0)), HeadAction::Attempt);
     head_state.lose();
-    assert_ne!(head_state.plan(at(0)), Plan::Attempt, "it counts once");
+    assert_ne!(
+        head_state.next_action(at(0)),
+        HeadAction::Attempt,
+        "it counts once"
+    );
 }
 
 /// A queue node that lacks the key of a lock that others hold says "your turn" each time it is asked.
@@ -172,16 +190,18 @@ fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
     let mut head_state = waiting(QueueReply::OurTurn);
     let (mut now, mut attempts) = (0, 0);
     while now < 10_000 {
-        match head_state.plan(at(now)) {
-            Plan::Attempt => {
+        match head_state.next_action(at(now)) {
+            HeadAction::Attempt => {
                 attempts += 1;
                 head_state.lose();
             }
-            Plan::Register(NotifyTarget::Next) => {
+            HeadAction::Register(NotifyTarget::Next) => {
                 head_state.register(QueueReply::OurTurn, now, ALL)
             }
-            Plan::Register(NotifyTarget::Nobody) => head_state.register(QueueReply::Free, now, ALL),
-            Plan::Sleep(until) => now = until.as_nanos() / 1_000_000 + 1,
+            HeadAction::Register(NotifyTarget::Nobody) => {
+                head_state.register(QueueReply::Free, now, ALL)
+            }
+            HeadAction::Sleep(until) => now = until.as_nanos() / 1_000_000 + 1,
         }
     }
     assert!((8..80).contains(&attempts), "{attempts} in ten seconds");
@@ -191,30 +211,33 @@ fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
 fn an_outage_is_waited_out_with_growing_pauses() {
     let mut head_state = HeadState::new(false);
     for pause in [5, 10, 20, 40, 80, 160, 200, 200] {
-        assert_eq!(head_state.plan(at(0)), Plan::Attempt);
-        head_state.handle_attempt();
+        assert_eq!(head_state.next_action(at(0)), HeadAction::Attempt);
+        head_state.handle_attempt_started();
         head_state.handle_outage(Retry::fifo(), Duration::ZERO, at(0), ALL);
         let until = head_state.wakes_at(0);
         assert!((pause - 1..=pause).contains(&until), "{until} of {pause}");
         // A lost queue node disturbs nobody who does not wait there.
-        head_state.handle_queue_lost(at(0), ALL);
+        head_state.handle_queue_node_lost(at(0), ALL);
         assert_eq!(head_state.wakes_at(0), until);
         head_state.handle_notified();
     }
     let mut head_state = waiting(others(10_000));
-    head_state.handle_queue_lost(at(0), ALL);
-    assert_eq!(head_state.plan(at(0)), Plan::Register(NotifyTarget::Next));
+    head_state.handle_queue_node_lost(at(0), ALL);
+    assert_eq!(
+        head_state.next_action(at(0)),
+        HeadAction::Register(NotifyTarget::Next)
+    );
     // The bug: the first in line slept on, and nobody notified it.
     head_state.handle_rank(0, at(0));
     head_state.register(others(10_000), 2_000, ALL);
-    head_state.handle_queue_lost(at(2_000), ALL);
+    head_state.handle_queue_node_lost(at(2_000), ALL);
     assert_eq!(
-        head_state.plan(at(2_000)),
-        Plan::Register(NotifyTarget::Next)
+        head_state.next_action(at(2_000)),
+        HeadAction::Register(NotifyTarget::Next)
     );
     // Thousands would be too many at once.
     head_state.handle_rank(IMMEDIATE_REGISTRATIONS, at(2_000));
-    head_state.handle_queue_lost(at(2_000), ALL);
+    head_state.handle_queue_node_lost(at(2_000), ALL);
     assert!((2_999..=3_000).contains(&head_state.wakes_at(2_000)));
 }
 
@@ -254,9 +277,9 @@ proptest! {
                 Event::Outage => head_state.handle_outage(Retry::fifo(), Duration::ZERO, at(now), random),
                 Event::Registered(reply) => head_state.register(reply, now, random),
                 Event::Called => head_state.handle_notified(),
-                Event::QueueLost => head_state.handle_queue_lost(at(now), random),
+                Event::QueueLost => head_state.handle_queue_node_lost(at(now), random),
             }
-            if let Plan::Sleep(until) = head_state.plan(at(now)) {
+            if let HeadAction::Sleep(until) = head_state.next_action(at(now)) {
                 prop_assert!(until <= at(now) + POLL_INTERVAL, "{head_state:?}");
             }
         }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::protocol::wait::head::Plan;
+use crate::protocol::wait::head::HeadAction;
 use crate::types::{QueueReply, Ticket};
 use std::time::Duration;
 
@@ -39,16 +39,16 @@ fn first_come_first_served() {
 #[test]
 fn whoever_gives_up_leaves_at_once_and_the_next_goes_on() {
     let mut line = line(4);
-    assert_eq!(line.handle_left(3), AfterLeaving::SameHead);
+    assert_eq!(line.remove_waiter(3), AfterLeaving::SameHead);
     line.head_state.handle_contended();
-    assert_eq!(line.handle_left(1), AfterLeaving::NewHead(2));
+    assert_eq!(line.remove_waiter(1), AfterLeaving::NewHead(2));
     assert_eq!(
-        line.head_state.plan(at(0)),
-        Plan::Register(NotifyTarget::Next),
+        line.head_state.next_action(at(0)),
+        HeadAction::Register(NotifyTarget::Next),
         "where the first has stopped"
     );
-    assert_eq!(line.handle_left(2), AfterLeaving::NewHead(4));
-    assert_eq!(line.handle_left(4), AfterLeaving::Empty);
+    assert_eq!(line.remove_waiter(2), AfterLeaving::NewHead(4));
+    assert_eq!(line.remove_waiter(4), AfterLeaving::Empty);
 }
 
 /// The bug: the queue was empty for a moment after each hand-over, and the process forgot how often it
@@ -57,55 +57,55 @@ fn whoever_gives_up_leaves_at_once_and_the_next_goes_on() {
 fn a_lock_is_handed_over_once_to_each_who_was_there() {
     let mut line = line(3);
     assert_eq!(
-        line.plan_release(),
+        line.plan_release_notification(),
         NotifyTarget::Next,
         "it was won before they came"
     );
     assert_eq!(line.handle_acquired(1), AfterLeaving::NewHead(2));
     line.join(4, 4, Sharing::Exclusive);
     for number in 2..=3 {
-        assert_eq!(line.plan_release(), NotifyTarget::Nobody);
+        assert_eq!(line.plan_release_notification(), NotifyTarget::Nobody);
         line.handle_handed_over(None);
         assert!(line.is_head(number));
         assert_eq!(
-            line.head_state.plan(at(1)),
-            Plan::Attempt,
+            line.head_state.next_action(at(1)),
+            HeadAction::Attempt,
             "without asking the queue node"
         );
         line.handle_acquired(number);
     }
     assert_eq!(
-        line.plan_release(),
+        line.plan_release_notification(),
         NotifyTarget::Next,
         "others have their turn"
     );
     // The lock comes back to this process by way of the queue on a node.
     line.join(5, 5, Sharing::Exclusive);
     line.handle_acquired(4);
-    assert_eq!(line.plan_release(), NotifyTarget::Nobody);
+    assert_eq!(line.plan_release_notification(), NotifyTarget::Nobody);
 }
 
 #[test]
 fn a_lock_is_handed_over_to_a_head_that_is_next_among_all() {
     let mut line = line(1);
     assert_eq!(
-        line.plan_release(),
+        line.plan_release_notification(),
         NotifyTarget::Next,
         "nobody knows who waits elsewhere"
     );
     line.handle_first_in_line();
-    assert_eq!(line.plan_release(), NotifyTarget::Nobody);
+    assert_eq!(line.plan_release_notification(), NotifyTarget::Nobody);
     line.handle_handed_over(None);
     line.join(2, 2, Sharing::Exclusive);
     assert_eq!(line.handle_acquired(1), AfterLeaving::NewHead(2));
     line.join(3, 3, Sharing::Exclusive);
     assert_eq!(
-        line.plan_release(),
+        line.plan_release_notification(),
         NotifyTarget::Nobody,
         "it was there when the turn began"
     );
     assert_eq!(line.handle_acquired(2), AfterLeaving::NewHead(3));
-    assert_eq!(line.plan_release(), NotifyTarget::Next);
+    assert_eq!(line.plan_release_notification(), NotifyTarget::Next);
 }
 
 /// Several slots of a semaphore may be released before the head has answered for the first. The bug: two
@@ -115,22 +115,22 @@ fn a_lock_is_handed_over_to_a_head_that_is_next_among_all() {
 fn one_release_at_a_time_is_handed_over() {
     let mut line = line(3);
     assert_eq!(line.handle_acquired(1), AfterLeaving::NewHead(2));
-    assert_eq!(line.plan_release(), NotifyTarget::Nobody);
+    assert_eq!(line.plan_release_notification(), NotifyTarget::Nobody);
     assert_eq!(
-        line.plan_release(),
+        line.plan_release_notification(),
         NotifyTarget::Next,
         "also before the first has reached the head"
     );
     line.handle_handed_over(None);
-    assert_eq!(line.plan_release(), NotifyTarget::Next);
-    line.head_state.handle_attempt();
+    assert_eq!(line.plan_release_notification(), NotifyTarget::Next);
+    line.head_state.handle_attempt_started();
     assert_eq!(
-        line.plan_release(),
+        line.plan_release_notification(),
         NotifyTarget::Next,
         "it may win this one"
     );
     line.head_state.handle_contended();
-    assert_eq!(line.plan_release(), NotifyTarget::Nobody);
+    assert_eq!(line.plan_release_notification(), NotifyTarget::Nobody);
 }
 
 /// The bug: permits went in one by one, each after a round trip. Of 32 permits, 3 were in use.
@@ -139,16 +139,22 @@ fn permits_that_are_released_at_once_go_to_as_many_waiters() {
     let mut line = line_of(4, Sharing::Shared);
     assert_eq!(line.handle_acquired(1), AfterLeaving::NewHead(2));
     assert_eq!(
-        [line.plan_release(), line.plan_release()],
+        [
+            line.plan_release_notification(),
+            line.plan_release_notification()
+        ],
         [NotifyTarget::Nobody; 2]
     );
     assert_eq!(line.handle_handed_over(Some(7)), Some(3));
     assert_eq!(line.handle_handed_over(Some(8)), Some(4));
-    assert_eq!(line.take_attempt(3), Some(Some(7)));
-    assert_eq!(line.take_attempt(3), None, "once");
+    assert_eq!(line.take_attempt_permission(3), Some(Some(7)));
+    assert_eq!(line.take_attempt_permission(3), None, "once");
     line.join(5, 5, Sharing::Shared);
     assert_eq!(
-        [line.plan_release(), line.plan_release()],
+        [
+            line.plan_release_notification(),
+            line.plan_release_notification()
+        ],
         [NotifyTarget::Nobody, NotifyTarget::Next]
     );
     assert_eq!(line.handle_handed_over(Some(9)), Some(2), "the head");
@@ -156,7 +162,11 @@ fn permits_that_are_released_at_once_go_to_as_many_waiters() {
     assert_eq!(line.followers_to_admit(3), 0, "it was told of its permit");
     assert_eq!(line.handle_acquired(3), AfterLeaving::SameHead);
     line.handle_follower_failed(4);
-    assert_eq!(line.plan_release(), NotifyTarget::Nobody, "it waits again");
+    assert_eq!(
+        line.plan_release_notification(),
+        NotifyTarget::Nobody,
+        "it waits again"
+    );
 }
 
 /// The bug: readers of one process went in one by one.
@@ -167,14 +177,18 @@ fn readers_go_in_together_up_to_the_first_writer() {
     line.join(6, 6, Sharing::Shared);
     line.handle_acquired(1);
     line.join(7, 7, Sharing::Shared);
-    let mut together = line.admit(usize::MAX);
+    let mut together = line.admit_sharing_waiters(usize::MAX);
     together.sort_unstable();
     assert_eq!(together, [2, 3, 4]);
-    assert_eq!(line.admit(usize::MAX), [0; 0]);
+    assert_eq!(line.admit_sharing_waiters(usize::MAX), [0; 0]);
     for reader in 2..=4 {
         line.handle_acquired(reader);
     }
-    assert_eq!(line.admit(usize::MAX), [0; 0], "a writer comes next");
+    assert_eq!(
+        line.admit_sharing_waiters(usize::MAX),
+        [0; 0],
+        "a writer comes next"
+    );
 }
 
 /// The bug: a reader slept for up to a second, while other readers had the lock.
@@ -186,20 +200,24 @@ fn a_reader_looks_at_once_when_the_writer_before_it_has_given_up() {
     let endless = QueueReply::HeldWithoutExpiry;
     line.head_state
         .handle_registered(endless, ticket, Duration::from_secs(1), at(0), 0);
-    let sleeps = line.head_state.plan(at(0));
-    assert_eq!(line.handle_left(1), AfterLeaving::NewHead(2));
-    assert_eq!(line.head_state.plan(at(0)), sleeps, "a writer has the lock");
+    let sleeps = line.head_state.next_action(at(0));
+    assert_eq!(line.remove_waiter(1), AfterLeaving::NewHead(2));
+    assert_eq!(
+        line.head_state.next_action(at(0)),
+        sleeps,
+        "a writer has the lock"
+    );
     line.is_held_by_readers = true;
-    assert_eq!(line.handle_left(2), AfterLeaving::NewHead(3));
-    let observation = Plan::Register(NotifyTarget::Next);
-    assert_eq!(line.head_state.plan(at(0)), observation);
+    assert_eq!(line.remove_waiter(2), AfterLeaving::NewHead(3));
+    let observation = HeadAction::Register(NotifyTarget::Next);
+    assert_eq!(line.head_state.next_action(at(0)), observation);
 }
 
 #[test]
 fn a_lock_that_nobody_here_waits_for_is_not_handed_over() {
     let mut line = line(1);
     line.handle_first_in_line();
-    assert_eq!(line.plan_release(), NotifyTarget::Nobody);
-    line.handle_left(1);
-    assert_eq!(line.plan_release(), NotifyTarget::Next);
+    assert_eq!(line.plan_release_notification(), NotifyTarget::Nobody);
+    line.remove_waiter(1);
+    assert_eq!(line.plan_release_notification(), NotifyTarget::Next);
 }

@@ -53,11 +53,11 @@ fn locks_are_spread_and_those_of_a_lost_node_too() {
 
 #[test]
 fn while_all_is_well_a_release_calls_where_everybody_waits() {
-    let quorum = Quorum::new(5, QuorumSize::Majority).unwrap().present();
+    let quorum = Quorum::new(5, QuorumSize::Majority).unwrap().current_list();
     let all = [0, 1, 2, 3, 4];
     for i in 0..20 {
         let key = format!("job-{i}");
-        let called: Vec<_> = nodes_to_notify(quorum, Health::All, ranked(&key, &all))
+        let called: Vec<_> = nodes_to_notify(quorum, QueueNodeHealth::All, ranked(&key, &all))
             .iter()
             .collect();
         assert_eq!(called, [NodeId(among(&key, &all))]);
@@ -75,14 +75,19 @@ fn when_something_is_wrong_a_release_calls_wherever_somebody_may_wait() {
     };
     let mut left_out = 0;
     for size in 3..=5 {
-        let quorum = Quorum::new(5, QuorumSize::Exactly(size)).unwrap().present();
+        let quorum = Quorum::new(5, QuorumSize::Exactly(size))
+            .unwrap()
+            .current_list();
         for i in 0..20 {
             let key = format!("job-{i}");
             for mask in (0..32_u32).filter(|mask| mask.count_ones() as usize >= size) {
                 let queue = NodeId(among(&key, &subsets(mask)));
                 for reached in (0..32_u32).filter(|reached| reached & (1 << queue.0) != 0) {
-                    let called =
-                        nodes_to_notify(quorum, Health::Partial, ranked(&key, &subsets(reached)));
+                    let called = nodes_to_notify(
+                        quorum,
+                        QueueNodeHealth::Partial,
+                        ranked(&key, &subsets(reached)),
+                    );
                     assert!(called.contains(queue), "{key} {mask:b} {reached:b}");
                     left_out += reached.count_ones() as usize - called.len();
                 }

@@ -4,14 +4,14 @@ use super::*;
 
 const NODE: NodeId = NodeId(0);
 const NODE_TIMEOUT: Duration = Duration::from_millis(250);
-const TAKEN: Failure = Failure::Contended {
+const TAKEN: RetryableFailure = RetryableFailure::Contended {
     taken: None,
     is_split: false,
 };
 
 /// Waiters are woken by their names, and errors are texts.
 type Queues = WaitQueues<char, &'static str>;
-type Caller<'a> = Wait<'a, char, &'static str>;
+type Caller<'a> = WaiterState<'a, char, &'static str>;
 
 fn at(ms: u64) -> Moment {
     Moment::from_nanos(ms * 1_000_000)
@@ -29,10 +29,10 @@ fn caller(claim: &Claim, mode: WaitMode, name: char) -> Caller<'_> {
         deadline: at(30_000),
         node_timeout: NODE_TIMEOUT,
     };
-    Wait::new(claim, terms, name)
+    WaiterState::new(claim, terms, name)
 }
 
-fn messages(queues: &mut Queues) -> Vec<Message> {
+fn messages(queues: &mut Queues) -> Vec<QueueMessage> {
     queues
         .messages
         .drain(..)
@@ -42,8 +42,8 @@ fn messages(queues: &mut Queues) -> Vec<Message> {
 
 impl Caller<'_> {
     fn attempts(&mut self, queues: &mut Queues, ms: u64) -> Attempt {
-        let step = self.next(queues, at(ms));
-        let Step::Attempt(attempt) = step else {
+        let step = self.next_step(queues, at(ms));
+        let WaitStep::Attempt(attempt) = step else {
             panic!("{step:?}")
         };
         attempt
@@ -51,14 +51,14 @@ impl Caller<'_> {
 
     /// Sleeps behind the head. Returns until when.
     fn waits_behind(&mut self, queues: &mut Queues, ms: u64) -> Moment {
-        let step = self.next(queues, at(ms));
-        let Step::Sleep(until, SleepWatch::Nothing) = step else {
+        let step = self.next_step(queues, at(ms));
+        let WaitStep::Sleep(until, SleepWatch::Nothing) = step else {
             panic!("{step:?}")
         };
         until
     }
 
-    fn fails(&mut self, queues: &mut Queues, failure: Failure, error: &'static str) {
+    fn fails(&mut self, queues: &mut Queues, failure: RetryableFailure, error: &'static str) {
         let attempt = self.attempts(queues, 1);
         self.handle_failed(queues, attempt, (failure, error), at(1), 0)
             .unwrap();
@@ -66,11 +66,11 @@ impl Caller<'_> {
 
     /// Asks the queue node, which answers like this. Returns our ticket from before.
     fn is_told(&mut self, queues: &mut Queues, registered: RegisterReply) -> Option<Ticket> {
-        let step = self.next(queues, at(1));
-        let Step::Register(registration) = step else {
+        let step = self.next_step(queues, at(1));
+        let WaitStep::Register(registration) = step else {
             panic!("{step:?}")
         };
-        self.handle_queue_node(queues, NODE, Epoch::FIRST);
+        self.begin_registration(queues, NODE, Epoch::FIRST);
         self.handle_register_outcome(
             queues,
             RegisterOutcome::Registered(registered, Subscription::Active),
@@ -108,7 +108,7 @@ fn a_free_lock_costs_one_attempt_and_no_message() {
         let mut wait = caller(&claim, mode, 'a');
         assert_eq!(wait.attempts(&mut queues, 0).limit, NODE_TIMEOUT);
         wait.handle_acquired(&mut queues);
-        assert!(!wait.is_waiting() && !queues.is_waited_for(claim.first()));
+        assert!(!wait.is_waiting() && !queues.has_local_waiter(claim.first_resource()));
         assert_eq!(messages(&mut queues), []);
     }
 }
@@ -121,8 +121,8 @@ fn a_head_that_is_refused_asks_the_queue_node_and_sleeps_until_it_is_notified() 
     head.fails(&mut queues, TAKEN, "taken");
     head.is_told(&mut queues, behind(2));
     assert!(matches!(
-        head.next(&mut queues, at(2)),
-        Step::Sleep(_, SleepWatch::QueueNode(NODE, _))
+        head.next_step(&mut queues, at(2)),
+        WaitStep::Sleep(_, SleepWatch::QueueNode(NODE, _))
     ));
     let mut next = caller(&claim, WaitMode::InQueue, 'b');
     next.waits_behind(&mut queues, 2);
@@ -131,17 +131,17 @@ fn a_head_that_is_refused_asks_the_queue_node_and_sleeps_until_it_is_notified() 
         Some("taken"),
         "it has made no attempt itself"
     );
-    queues.handle_notified(claim.first(), NODE, None);
+    queues.handle_notified(claim.first_resource(), NODE, None);
     assert_eq!(
         head.attempts(&mut queues, 3).precedence,
-        ReaderPrecedence::Due
+        ReaderPrecedence::InTurn
     );
     head.leave(&mut queues);
     assert_eq!(queues.woken, ['a', 'b', 'b']);
     next.attempts(&mut queues, 4);
-    assert_eq!(next.next(&mut queues, at(30_000)), Step::GiveUp);
+    assert_eq!(next.next_step(&mut queues, at(30_000)), WaitStep::GiveUp);
     next.leave(&mut queues);
-    assert_eq!(messages(&mut queues), [Message::LeaveAll]);
+    assert_eq!(messages(&mut queues), [QueueMessage::LeaveAll]);
 }
 
 #[test]
@@ -151,15 +151,15 @@ fn the_next_waiter_takes_over_from_a_head_that_was_woken_and_not_polled() {
     let [mut head, mut next] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
     head.fails(&mut queues, TAKEN, "taken");
     head.is_told(&mut queues, behind(0));
-    head.next(&mut queues, at(1));
+    head.next_step(&mut queues, at(1));
     assert_eq!(next.waits_behind(&mut queues, 1), at(501) + NODE_TIMEOUT);
-    queues.handle_notified(claim.first(), NODE, None);
+    queues.handle_notified(claim.first_resource(), NODE, None);
     assert_eq!(queues.woken, ['a', 'b']);
     assert_eq!(next.waits_behind(&mut queues, 10), at(260));
     assert_eq!(next.waits_behind(&mut queues, 259), at(260));
     assert_eq!(
         next.attempts(&mut queues, 260).precedence,
-        ReaderPrecedence::Due
+        ReaderPrecedence::InTurn
     );
     head.waits_behind(&mut queues, 261);
     assert_eq!(messages(&mut queues), [], "the client keeps its place");
@@ -174,14 +174,14 @@ fn a_blocked_runtime_costs_no_waiter_its_place() {
         ['a', 'b', 'c'].map(|name| caller(&claim, WaitMode::InQueue, name));
     head.fails(&mut queues, TAKEN, "taken");
     head.is_told(&mut queues, behind(0));
-    head.next(&mut queues, at(1));
+    head.next_step(&mut queues, at(1));
     next.waits_behind(&mut queues, 1);
     assert_eq!(next.waits_behind(&mut queues, 5000), at(5250));
     assert_eq!(new.waits_behind(&mut queues, 5000), at(5250));
-    queues.handle_released(claim.first(), None, at(5000));
+    queues.handle_released(claim.first_resource(), None, at(5000));
     let mut once = caller(&claim, WaitMode::Once, 'd');
     once.terms.deadline = at(5250);
-    assert_eq!(once.next(&mut queues, at(5000)), Step::GiveUp);
+    assert_eq!(once.next_step(&mut queues, at(5000)), WaitStep::GiveUp);
     head.attempts(&mut queues, 5001);
 }
 
@@ -192,8 +192,11 @@ fn late_results_of_a_stalled_head_do_not_affect_its_successor() {
     let [mut first, mut second, mut third] =
         ['a', 'b', 'c'].map(|name| caller(&claim, WaitMode::InQueue, name));
     first.fails(&mut queues, TAKEN, "taken");
-    assert!(matches!(first.next(&mut queues, at(1)), Step::Register(_)));
-    queues.handle_notified(claim.first(), NODE, None);
+    assert!(matches!(
+        first.next_step(&mut queues, at(1)),
+        WaitStep::Register(_)
+    ));
+    queues.handle_notified(claim.first_resource(), NODE, None);
     second.waits_behind(&mut queues, 1);
     let attempt = second.attempts(&mut queues, 251);
     third.waits_behind(&mut queues, 751);
@@ -222,12 +225,15 @@ fn a_single_attempt_gives_up_where_others_would_sleep() {
         (expected, true),
     ] {
         let mut queues = Queues::new();
-        queues.handle_wanted(claim.first());
+        queues.mark_wanted_by_others(claim.first_resource());
         let mut once = caller(&claim, WaitMode::Once, 'a');
         once.is_told(&mut queues, registered);
-        assert_eq!(once.next(&mut queues, at(1)) == Step::GiveUp, gives_up);
+        assert_eq!(
+            once.next_step(&mut queues, at(1)) == WaitStep::GiveUp,
+            gives_up
+        );
         let mut behind_it = caller(&claim, WaitMode::Once, 'b');
-        assert_eq!(behind_it.next(&mut queues, at(1)), Step::GiveUp);
+        assert_eq!(behind_it.next_step(&mut queues, at(1)), WaitStep::GiveUp);
     }
 }
 
@@ -235,18 +241,18 @@ fn a_single_attempt_gives_up_where_others_would_sleep() {
 fn a_queue_node_that_fails_is_left_and_costs_the_first_attempt_nothing() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
-    queues.handle_wanted(claim.first());
+    queues.mark_wanted_by_others(claim.first_resource());
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
-    let step = head.next(&mut queues, at(0));
+    let step = head.next_step(&mut queues, at(0));
     assert!(matches!(
         step,
-        Step::Register(Registration { is_first: true, .. })
+        WaitStep::Register(Registration { is_first: true, .. })
     ));
-    head.handle_queue_node(&mut queues, NODE, Epoch::FIRST);
+    head.begin_registration(&mut queues, NODE, Epoch::FIRST);
     head.handle_register_outcome(&mut queues, RegisterOutcome::Lost, at(1), 0);
     assert_eq!(
         messages(&mut queues),
-        [Message::Leave(NODE, AccessMode::Exclusive)]
+        [QueueMessage::Leave(NODE, AccessMode::Exclusive)]
     );
     head.attempts(&mut queues, 1);
 }
@@ -257,12 +263,21 @@ fn who_allows_the_nodes_too_little_time_goes_to_the_end() {
     let mut queues = Queues::new();
     let [mut hasty, mut patient] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
     let attempt = hasty.attempts(&mut queues, 0);
-    patient.next(&mut queues, at(0));
+    patient.next_step(&mut queues, at(0));
     hasty
-        .handle_failed(&mut queues, attempt, (Failure::CutShort, "late"), at(1), 0)
+        .handle_failed(
+            &mut queues,
+            attempt,
+            (RetryableFailure::CutShort, "late"),
+            at(1),
+            0,
+        )
         .unwrap();
     patient.attempts(&mut queues, 1);
-    assert!(matches!(hasty.next(&mut queues, at(1)), Step::Pause(_)));
+    assert!(matches!(
+        hasty.next_step(&mut queues, at(1)),
+        WaitStep::Pause(_)
+    ));
     hasty.waits_behind(&mut queues, 99);
     assert_eq!(hasty.give_up_reason(&mut queues).0, Some("late"));
 }
@@ -273,17 +288,20 @@ fn an_attempt_that_the_end_of_the_wait_cuts_short_is_not_the_reason() {
     let mut queues = Queues::new();
     let mut wait = caller(&claim, WaitMode::Backoff, 'a');
     wait.fails(&mut queues, TAKEN, "taken");
-    assert!(matches!(wait.next(&mut queues, at(1)), Step::Pause(_)));
+    assert!(matches!(
+        wait.next_step(&mut queues, at(1)),
+        WaitStep::Pause(_)
+    ));
     let last = wait.attempts(&mut queues, 29_999);
     wait.handle_failed(
         &mut queues,
         last,
-        (Failure::CutShort, "late"),
+        (RetryableFailure::CutShort, "late"),
         at(30_000),
         0,
     )
     .unwrap();
-    assert_eq!(wait.next(&mut queues, at(30_000)), Step::GiveUp);
+    assert_eq!(wait.next_step(&mut queues, at(30_000)), WaitStep::GiveUp);
     assert_eq!(wait.give_up_reason(&mut queues).0, Some("taken"));
 }
 
@@ -294,7 +312,7 @@ fn a_single_attempt_fails_with_its_own_error() {
     let claim = Claim::mutex("job");
     let reader = Claim::reader("job");
     let mut queues = Queues::new();
-    queues.handle_wanted(claim.first());
+    queues.mark_wanted_by_others(claim.first_resource());
     let mut reader = caller(&reader, WaitMode::InQueue, 'a');
     let reading = reader.attempts(&mut queues, 0);
     let mut once = caller(&claim, WaitMode::Once, 'b');
@@ -306,7 +324,7 @@ fn a_single_attempt_fails_with_its_own_error() {
     let failed = once.handle_failed(
         &mut queues,
         last,
-        (Failure::CutShort, "late"),
+        (RetryableFailure::CutShort, "late"),
         at(30_000),
         0,
     );
@@ -320,8 +338,8 @@ fn nobody_registers_after_the_shutdown() {
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
     head.fails(&mut queues, TAKEN, "taken");
     queues.close();
-    assert!(!head.handle_queue_node(&mut queues, NODE, Epoch::FIRST));
-    assert_eq!(head.next(&mut queues, at(2)), Step::Closed);
+    assert!(!head.begin_registration(&mut queues, NODE, Epoch::FIRST));
+    assert_eq!(head.next_step(&mut queues, at(2)), WaitStep::Closed);
 }
 
 #[test]
@@ -337,13 +355,16 @@ fn a_writer_keeps_new_readers_out_only_while_readers_have_the_lock() {
             ..behind(0)
         },
     );
-    let [Message::Intend(number, Some(_))] = messages(&mut queues)[..] else {
+    let [QueueMessage::SetIntent(number, Some(_))] = messages(&mut queues)[..] else {
         panic!("no intent")
     };
-    queues.handle_notified(claim.first(), NODE, None);
+    queues.handle_notified(claim.first_resource(), NODE, None);
     writer.fails(&mut queues, TAKEN, "taken");
     writer.is_told(&mut queues, behind(0));
-    assert_eq!(messages(&mut queues), [Message::Intend(number, None)]);
+    assert_eq!(
+        messages(&mut queues),
+        [QueueMessage::SetIntent(number, None)]
+    );
 }
 
 #[test]
@@ -360,13 +381,13 @@ fn a_reader_waits_only_behind_somebody_who_waits() {
     second.handle_acquired(&mut queues);
     assert_eq!(
         third.attempts(&mut queues, 3).precedence,
-        ReaderPrecedence::Due
+        ReaderPrecedence::InTurn
     );
 }
 
 #[test]
 fn a_slot_beyond_our_permits_is_passed_on() {
-    let semaphore = Resource::named("job").semaphore(0..2);
+    let semaphore = Resource::named("job").to_semaphore(0..2);
     let claim = Claim::slot(&semaphore, 0);
     let mut queues = Queues::new();
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
@@ -376,7 +397,7 @@ fn a_slot_beyond_our_permits_is_passed_on() {
     head.is_told(&mut queues, behind(0));
     assert_eq!(
         messages(&mut queues),
-        [Message::PassOn(2, Some(Ticket::new("7")))]
+        [QueueMessage::PassOnSlot(2, Some(Ticket::new("7")))]
     );
     queues.handle_notified(&semaphore, NODE, Some(1));
     assert_eq!(head.attempts(&mut queues, 2).slot, Some(1));
@@ -387,17 +408,17 @@ fn a_waiter_for_two_wanted_names_has_its_turn_at_each_and_comes_back() {
     let [a, b] = ["a", "b"].map(Resource::named);
     let claim = Claim::many(vec![a.clone(), b.clone()]).unwrap();
     let mut queues = Queues::new();
-    queues.handle_wanted(&a);
-    queues.handle_wanted(&b);
+    queues.mark_wanted_by_others(&a);
+    queues.mark_wanted_by_others(&b);
     let mut wait = caller(&claim, WaitMode::InQueue, 'a');
     wait.is_told(&mut queues, ours());
     wait.is_told(&mut queues, ours());
-    assert!(!queues.is_waited_for(&a), "others use it meanwhile");
+    assert!(!queues.has_local_waiter(&a), "others use it meanwhile");
     assert_eq!(wait.is_told(&mut queues, behind(0)), Some(Ticket::new("7")));
-    assert!(queues.is_waited_for(&a) && queues.is_waited_for(&b));
-    wait.next(&mut queues, at(1) + NODE_TIMEOUT);
+    assert!(queues.has_local_waiter(&a) && queues.has_local_waiter(&b));
+    wait.next_step(&mut queues, at(1) + NODE_TIMEOUT);
     assert!(
-        !queues.is_waited_for(&b),
+        !queues.has_local_waiter(&b),
         "it stays free for a node timeout"
     );
 }

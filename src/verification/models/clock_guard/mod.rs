@@ -18,9 +18,9 @@ use std::time::Duration;
 use stateright::{Model, Property};
 
 use crate::protocol::{
-    ClockHistory, ClockJumps, ClockOffset, ClockReading, Decision, Drift, DriftAllowance, Fence,
-    LeaseState, NodeRecord, NodeView, Observation, Quorum, Raise, Vote, jump_against_peers,
-    lease_horizon,
+    ClockHistory, ClockJumps, ClockOffset, ClockReading, Decision, Drift, DriftAllowance,
+    FenceProposal, LeaseState, NodeRecord, NodeView, Observation, Quorum, RaiseOutcome, Vote,
+    jump_against_peers, membership_in_use_period,
 };
 use crate::types::{Moment, NodeId, Ttl};
 
@@ -32,7 +32,7 @@ const DRIFT: Drift = Drift {
     ..Drift::USUAL
 };
 /// How much a fast clock gains in one time step.
-const RACE: Duration = Duration::from_millis(10);
+const DRIFT_PER_STEP: Duration = Duration::from_millis(10);
 
 const ONE_HOLDER: &str = "one holder at a time";
 
@@ -43,16 +43,16 @@ enum Rule {
     Shipped,
     NoGuard,
     /// Clients read a node's clock only in observations, and not with each grant.
-    GrantsNotRead,
+    ClockNotReadOnGrant,
     /// A newly started client ignores the recorded clock offsets, and so trusts every clock.
-    PastBelieved,
+    RecordedOffsetsIgnored,
     /// A client records a node's clock offsets even after it has detected a jump of that clock.
-    GainWritten,
+    OffsetsWrittenAfterJump,
     /// A client protects only leases up to its own TTL, and not the longer leases of other clients.
-    OwnTtlAlone,
+    OwnTtlOnly,
     /// A grant counts immediately, even though a clock jump may have expired the key of a lease
     /// that is still valid.
-    NotWaited,
+    GrantNotDelayed,
 }
 
 #[derive(Clone, Debug)]
@@ -61,28 +61,28 @@ struct ClockGuardModel {
     /// The number of time steps in the search.
     steps: u64,
     /// The clock jumps that may happen, each as a node and the size of its jump.
-    menu: Vec<(usize, Duration)>,
+    possible_jumps: Vec<(usize, Duration)>,
     /// Whether all node clocks run fast, by [`DRIFT_PER_STEP`].
-    race: bool,
-    clients: Vec<Plan>,
+    clocks_run_fast: bool,
+    clients: Vec<ClientSpec>,
     /// The steps that are applied before the search begins.
-    script: Vec<Step>,
+    setup_steps: Vec<Step>,
 }
 
 /// The configuration of a client in a scenario.
 #[derive(Clone, Copy, Debug)]
-struct Plan {
+struct ClientSpec {
     /// The TTL of the client's lease, in time steps.
     ttl: u32,
     arrives: Arrival,
     /// The nodes that the client's attempt reaches.
-    asks: [bool; NODES],
+    reaches: [bool; NODES],
 }
 
 /// Whether a client runs from the beginning, or starts at some point during the search.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Arrival {
-    Long,
+    AtStart,
     Later,
 }
 
@@ -106,104 +106,112 @@ struct Node {
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 struct Client {
-    is_here: bool,
+    has_started: bool,
     clocks: [ClockHistory; NODES],
-    gains: Arc<ClockJumps>,
+    jumps: Arc<ClockJumps>,
     seen: [Option<(NodeRecord, ClockReading)>; NODES],
     phase: Phase,
-    hold: LeaseState,
+    lease: LeaseState,
     votes: [Option<Vote>; NODES],
 }
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
 enum Phase {
     Idle,
-    Asking,
+    Acquiring,
     Holding,
-    Over,
+    Failed,
 }
 
 /// A transition of the model. In a variant with two fields, they are a client and a node.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
     TimePasses,
-    Jumps(usize),
-    Arrives(usize),
-    Start(usize),
+    ClockJump(usize),
+    StartClient(usize),
+    StartAttempt(usize),
     Execute(usize, usize),
 }
 
 /// The true time at step `now`. It starts at 1000 s, which exceeds the age of any reading that
 /// matters.
-fn wall(now: u64) -> Duration {
+fn true_time(now: u64) -> Duration {
     Duration::from_secs(1_000 + now)
 }
 
-fn at(now: u64) -> Moment {
-    Moment::from_nanos(0) + wall(now)
+fn moment_at(now: u64) -> Moment {
+    Moment::from_nanos(0) + true_time(now)
 }
 
-fn ttl(steps: u32) -> Ttl {
+fn ttl_of_steps(steps: u32) -> Ttl {
     Ttl::from_duration(STEP * steps)
 }
 
 impl State {
-    fn wall(&self, node: usize) -> Duration {
-        wall(self.now) + self.nodes[node].ahead
+    fn node_time(&self, node: usize) -> Duration {
+        true_time(self.now) + self.nodes[node].ahead
     }
 
-    fn reading(&self, node: usize) -> ClockReading {
-        ClockReading::at(at(self.now), self.wall(node).as_micros() as u64)
+    fn clock_reading(&self, node: usize) -> ClockReading {
+        ClockReading::at(moment_at(self.now), self.node_time(node).as_micros() as u64)
     }
 
-    fn holders(&self) -> usize {
+    fn holder_count(&self) -> usize {
         let clients = self.clients.iter();
         let holders = clients.filter(|client| client.phase == Phase::Holding);
         holders
-            .filter(|client| client.hold.deadline(at(self.now)).is_some())
+            .filter(|client| client.lease.deadline(moment_at(self.now)).is_some())
             .count()
     }
 }
 
 impl ClockGuardModel {
     /// The longest TTL of any client, as far as `client` knows.
-    fn longest(&self, client: usize) -> Ttl {
+    fn longest_known_ttl(&self, client: usize) -> Ttl {
         let longest = self.clients.iter().map(|plan| plan.ttl).max();
         let own = self.clients[client].ttl;
-        let ignores_others = self.rule == Rule::OwnTtlAlone;
-        ttl(longest.filter(|_| !ignores_others).unwrap_or(own))
+        let ignores_others = self.rule == Rule::OwnTtlOnly;
+        ttl_of_steps(longest.filter(|_| !ignores_others).unwrap_or(own))
     }
 
-    fn lasts(&self, client: usize) -> Duration {
-        let longest = self.longest(client).as_duration();
+    fn longest_ttl_with_drift(&self, client: usize) -> Duration {
+        let longest = self.longest_known_ttl(client).as_duration();
         longest.mul_f64(1.0 + DRIFT.factor)
     }
 
-    fn read(&self, client: &mut Client, node: usize, reading: ClockReading) {
+    fn handle_clock_reading(&self, client: &mut Client, node: usize, reading: ClockReading) {
         let jump = client.clocks[node].handle_reading(reading, DriftAllowance::new(DRIFT));
         if self.rule != Rule::NoGuard {
-            client.gains.handle_reading(NodeId(node), reading, jump);
+            client.jumps.handle_reading(NodeId(node), reading, jump);
         }
     }
 
     /// Creates the lease state for a new attempt of `client`.
-    fn ask(&self, client: usize, jumps: &Arc<ClockJumps>, now: u64) -> LeaseState {
-        let ttl = ttl(self.clients[client].ttl);
-        let mut lease = LeaseState::exact(Quorum::majority(NODES), ttl, Fence::Off, at(now));
+    fn new_lease_state(&self, client: usize, jumps: &Arc<ClockJumps>, now: u64) -> LeaseState {
+        let ttl = ttl_of_steps(self.clients[client].ttl);
+        let mut lease = LeaseState::exact(
+            Quorum::majority(NODES),
+            ttl,
+            FenceProposal::Off,
+            moment_at(now),
+        );
         lease.set_clocks(DRIFT, jumps);
         lease
     }
 
-    fn first_state(&self) -> State {
+    fn state_before_setup(&self) -> State {
         let client = |number: usize| {
-            let gains =
-                ClockJumps::new(Quorum::majority(NODES), Duration::ZERO, self.lasts(number));
+            let gains = ClockJumps::new(
+                Quorum::majority(NODES),
+                Duration::ZERO,
+                self.longest_ttl_with_drift(number),
+            );
             let gains = Arc::new(gains);
             Client {
-                is_here: false,
+                has_started: false,
                 clocks: Default::default(),
-                hold: self.ask(number, &gains, 0),
-                gains,
+                lease: self.new_lease_state(number, &gains, 0),
+                jumps: gains,
                 seen: Default::default(),
                 phase: Phase::Idle,
                 votes: [None; NODES],
@@ -211,7 +219,7 @@ impl ClockGuardModel {
         };
         let node = |i: usize| Node {
             ahead: Duration::ZERO,
-            record: NodeRecord::after_observation(None, &look(i, 0, Vec::new())),
+            record: NodeRecord::after_observation(None, &observation_at(i, 0, Vec::new())),
             key: None,
         };
         let mut state = State {
@@ -221,8 +229,8 @@ impl ClockGuardModel {
             happened: 0,
         };
         for (i, plan) in self.clients.iter().enumerate() {
-            if plan.arrives == Arrival::Long {
-                self.arrive(&mut state, i);
+            if plan.arrives == Arrival::AtStart {
+                self.start_client(&mut state, i);
             }
         }
         state
@@ -230,40 +238,47 @@ impl ClockGuardModel {
 
     /// Starts a client. It observes its nodes twice, because it can record the offsets between
     /// their clocks only after it has read all of them.
-    fn arrive(&self, state: &mut State, client: usize) {
-        state.clients[client].is_here = true;
+    fn start_client(&self, state: &mut State, client: usize) {
+        state.clients[client].has_started = true;
         self.observe_all(state, client);
         self.observe_all(state, client);
     }
 
     fn observe_all(&self, state: &mut State, client: usize) {
-        let Plan { arrives, asks, .. } = self.clients[client];
-        for node in (0..NODES).filter(|node| arrives == Arrival::Long || asks[*node]) {
+        let ClientSpec {
+            arrives,
+            reaches: asks,
+            ..
+        } = self.clients[client];
+        for node in (0..NODES).filter(|node| arrives == Arrival::AtStart || asks[*node]) {
             self.observe(state, client, node);
         }
     }
 
     fn observe(&self, state: &mut State, number: usize, node: usize) {
-        let reading = state.reading(node);
+        let reading = state.clock_reading(node);
         let client = &mut state.clients[number];
-        self.read(client, node, reading);
-        let clocks = self.distances(client, node, reading);
+        self.handle_clock_reading(client, node, reading);
+        let clocks = self.offsets_to_record(client, node, reading);
         let old = &mut state.nodes[node].record;
-        let record = NodeRecord::after_observation(Some(&*old), &look(node, reading.clock, clocks));
+        let record = NodeRecord::after_observation(
+            Some(&*old),
+            &observation_at(node, reading.clock, clocks),
+        );
         // Store the record only if its clock offsets changed, so that equivalent states compare
         // equal.
         if record.clock_offsets != old.clock_offsets {
             old.clone_from(&record);
         }
         client.seen[node] = Some((record, reading));
-        if matches!(self.rule, Rule::PastBelieved | Rule::NoGuard) {
+        if matches!(self.rule, Rule::RecordedOffsetsIgnored | Rule::NoGuard) {
             return;
         }
         let known = client.seen.clone();
         let known =
             known.map(|seen| seen.map(|(record, reading)| NodeView::new(record, reading, "")));
-        let horizon = lease_horizon(self.longest(number));
-        let now = at(state.now);
+        let horizon = membership_in_use_period(self.longest_known_ttl(number));
+        let now = moment_at(state.now);
         let ahead = (0..NODES).filter_map(|node| {
             let rule = DriftAllowance::new(DRIFT);
             let (by, left) =
@@ -272,25 +287,25 @@ impl ClockGuardModel {
         });
         let ahead = ahead.collect();
         client
-            .gains
-            .handle_recorded_offsets(self.lasts(number), ahead, now);
+            .jumps
+            .handle_recorded_offsets(self.longest_ttl_with_drift(number), ahead, now);
     }
 
     /// The offsets between the clock of `node` and the other nodes' clocks, for the node's record.
     /// Nodes whose grants are delayed after a clock jump are left out.
-    fn distances(
+    fn offsets_to_record(
         &self,
         client: &Client,
         node: usize,
         reading: ClockReading,
     ) -> Vec<(String, ClockOffset)> {
         let is_settled = |node: &usize| {
-            let delay = client.gains.grant_delay(NodeId(*node), reading.received);
-            delay.is_none() || self.rule == Rule::GainWritten
+            let delay = client.jumps.grant_delay(NodeId(*node), reading.received);
+            delay.is_none() || self.rule == Rule::OffsetsWrittenAfterJump
         };
         let others = (0..NODES).filter(|other| is_settled(&node) && *other != node);
         let distance = |i: usize| {
-            let other = client.clocks[i].last()?;
+            let other = client.clocks[i].last_reading()?;
             Some((i.to_string(), ClockOffset::between(reading, other)))
         };
         others.filter(is_settled).filter_map(distance).collect()
@@ -298,83 +313,93 @@ impl ClockGuardModel {
 
     /// Executes the acquire command on a node. The client handles the reply immediately, because a
     /// reply that is read later carries no more information.
-    fn execute(&self, state: &mut State, number: usize, node: usize) -> Option<()> {
+    fn execute_acquire(&self, state: &mut State, number: usize, node: usize) -> Option<()> {
         let client = &state.clients[number];
-        let is_asked = client.phase == Phase::Asking && client.votes[node].is_none();
-        (is_asked && self.clients[number].asks[node]).then_some(())?;
-        let wall = state.wall(node);
-        let reading = state.reading(node);
+        let is_asked = client.phase == Phase::Acquiring && client.votes[node].is_none();
+        (is_asked && self.clients[number].reaches[node]).then_some(())?;
+        let wall = state.node_time(node);
+        let reading = state.clock_reading(node);
         let key = &mut state.nodes[node].key;
         let vote = if key.is_none_or(|(_, expires)| expires <= wall) {
-            let ttl = ttl(self.clients[number].ttl);
+            let ttl = ttl_of_steps(self.clients[number].ttl);
             *key = Some((number, wall + ttl.as_duration()));
             Vote::Granted
         } else {
             Vote::Denied
         };
         let client = &mut state.clients[number];
-        if self.rule != Rule::GrantsNotRead {
-            self.read(client, node, reading);
+        if self.rule != Rule::ClockNotReadOnGrant {
+            self.handle_clock_reading(client, node, reading);
         }
-        let waits = if self.rule == Rule::NotWaited { 100 } else { 0 };
-        let now = at(state.now + waits);
+        let waits = if self.rule == Rule::GrantNotDelayed {
+            100
+        } else {
+            0
+        };
+        let now = moment_at(state.now + waits);
         client
-            .hold
-            .handle_acquired(NodeId(node), vote, Raise::Off, now);
+            .lease
+            .handle_acquire_reply(NodeId(node), vote, RaiseOutcome::NoToken, now);
         client.votes[node] = Some(vote);
-        match client.hold.round().decision() {
+        match client.lease.vote_tally().decision() {
             // The lease may only become valid later, if a grant is delayed.
             Decision::Won => client.phase = Phase::Holding,
-            Decision::Failed => client.phase = Phase::Over,
+            Decision::Failed => client.phase = Phase::Failed,
             Decision::Pending => {}
         }
         Some(())
     }
 
-    fn next(&self, state: &State, step: Step) -> Option<State> {
+    fn apply_step(&self, state: &State, step: Step) -> Option<State> {
         let mut next = state.clone();
         for client in &mut next.clients {
             // Deep-copy the jumps, so that the new state shares nothing with the previous one.
-            client.gains = Arc::new(ClockJumps::clone(&client.gains));
-            client.hold.set_clocks(DRIFT, &client.gains);
+            client.jumps = Arc::new(ClockJumps::clone(&client.jumps));
+            client.lease.set_clocks(DRIFT, &client.jumps);
         }
         match step {
             Step::TimePasses => {
                 next.now = (state.now < self.steps).then_some(state.now + 1)?;
-                if self.race {
-                    next.nodes.iter_mut().for_each(|node| node.ahead += RACE);
+                if self.clocks_run_fast {
+                    next.nodes
+                        .iter_mut()
+                        .for_each(|node| node.ahead += DRIFT_PER_STEP);
                 }
-                for client in (1..self.clients.len()).filter(|i| state.clients[*i].is_here) {
+                for client in (1..self.clients.len()).filter(|i| state.clients[*i].has_started) {
                     self.observe_all(&mut next, client);
                 }
             }
-            Step::Jumps(number) => {
-                let (node, by) = self.menu[number];
+            Step::ClockJump(number) => {
+                let (node, by) = self.possible_jumps[number];
                 let mark = 1 << number;
                 next.happened = (state.happened & mark == 0).then_some(state.happened | mark)?;
                 next.nodes[node].ahead += by;
             }
-            Step::Arrives(client) => {
-                (!state.clients[client].is_here).then_some(())?;
-                self.arrive(&mut next, client);
+            Step::StartClient(client) => {
+                (!state.clients[client].has_started).then_some(())?;
+                self.start_client(&mut next, client);
             }
-            Step::Start(number) => {
+            Step::StartAttempt(number) => {
                 let client = &mut next.clients[number];
-                (client.is_here && client.phase == Phase::Idle).then_some(())?;
-                client.phase = Phase::Asking;
-                client.hold = self.ask(number, &client.gains, state.now);
+                (client.has_started && client.phase == Phase::Idle).then_some(())?;
+                client.phase = Phase::Acquiring;
+                client.lease = self.new_lease_state(number, &client.jumps, state.now);
             }
-            Step::Execute(client, node) => self.execute(&mut next, client, node)?,
+            Step::Execute(client, node) => self.execute_acquire(&mut next, client, node)?,
         }
         Some(next)
     }
 }
 
-fn look(node: usize, now: u64, clocks: Vec<(String, ClockOffset)>) -> Observation<'static> {
+fn observation_at(
+    node: usize,
+    now: u64,
+    clocks: Vec<(String, ClockOffset)>,
+) -> Observation<'static> {
     Observation {
         is_declared_new: true,
         new_id: node.to_string(),
-        max_ttl: ttl(1),
+        max_ttl: ttl_of_steps(1),
         clock_offsets: clocks,
         ..Observation::of_durable(now)
     }
@@ -385,26 +410,31 @@ impl Model for ClockGuardModel {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let take = |state: State, step: &Step| self.next(&state, *step).expect("it can be taken");
-        vec![self.script.iter().fold(self.first_state(), take)]
+        let take =
+            |state: State, step: &Step| self.apply_step(&state, *step).expect("it can be taken");
+        vec![
+            self.setup_steps
+                .iter()
+                .fold(self.state_before_setup(), take),
+        ]
     }
 
     fn actions(&self, _: &State, actions: &mut Vec<Step>) {
         actions.push(Step::TimePasses);
-        actions.extend((0..self.menu.len()).map(Step::Jumps));
+        actions.extend((0..self.possible_jumps.len()).map(Step::ClockJump));
         for client in 0..self.clients.len() {
-            actions.extend([Step::Arrives(client), Step::Start(client)]);
+            actions.extend([Step::StartClient(client), Step::StartAttempt(client)]);
             actions.extend((0..NODES).map(|node| Step::Execute(client, node)));
         }
     }
 
     fn next_state(&self, state: &State, step: Step) -> Option<State> {
-        self.next(state, step)
+        self.apply_step(state, step)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(ONE_HOLDER, |_, state: &State| state.holders() <= 1),
+            Property::always(ONE_HOLDER, |_, state: &State| state.holder_count() <= 1),
             Property::sometimes("the last client gets the lock", |_, state: &State| {
                 let last = state.clients.last();
                 last.is_some_and(|client| client.phase == Phase::Holding)

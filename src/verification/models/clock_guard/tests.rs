@@ -2,75 +2,81 @@
 
 use std::time::Duration;
 
-use super::super::{ALL, find, search, these};
-use super::{Arrival, ClockGuardModel, ONE_HOLDER, Plan, Rule, Step};
+use super::super::{
+    NO_STATE_LIMIT, assert_finds_counterexample, assert_no_counterexample, cases_for_this_build,
+};
+use super::{Arrival, ClientSpec, ClockGuardModel, ONE_HOLDER, Rule, Step};
 
 /// The clock of node 1 jumps ahead by `by` seconds. The first client holds the lock on nodes 0 and
 /// 1, and the other clients reach nodes 1 and 2.
-fn scenario(rule: Rule, by: u64, ttls: &[u32], arrives: Arrival) -> ClockGuardModel {
+fn base_scenario(rule: Rule, by: u64, ttls: &[u32], arrives: Arrival) -> ClockGuardModel {
     let mut clients: Vec<_> = ttls
         .iter()
-        .map(|ttl| Plan {
+        .map(|ttl| ClientSpec {
             ttl: *ttl,
             arrives,
-            asks: [false, true, true],
+            reaches: [false, true, true],
         })
         .collect();
-    clients[0].arrives = Arrival::Long;
-    clients[0].asks = [true, true, false];
+    clients[0].arrives = Arrival::AtStart;
+    clients[0].reaches = [true, true, false];
     ClockGuardModel {
         rule,
         steps: 5,
-        menu: vec![(1, Duration::from_secs(by))],
-        race: false,
+        possible_jumps: vec![(1, Duration::from_secs(by))],
+        clocks_run_fast: false,
         clients,
-        script: vec![Step::Start(0), Step::Execute(0, 0), Step::Execute(0, 1)],
+        setup_steps: vec![
+            Step::StartAttempt(0),
+            Step::Execute(0, 0),
+            Step::Execute(0, 1),
+        ],
     }
 }
 
 /// The clocks of two nodes jump one after the other, while both clients are running.
-fn in_turn(rule: Rule) -> ClockGuardModel {
-    let mut model = scenario(rule, 9, &[4, 4], Arrival::Long);
-    model.menu.push((0, Duration::from_secs(9)));
-    model.clients[1].asks = [true; 3];
+fn two_clocks_jump(rule: Rule) -> ClockGuardModel {
+    let mut model = base_scenario(rule, 9, &[4, 4], Arrival::AtStart);
+    model.possible_jumps.push((0, Duration::from_secs(9)));
+    model.clients[1].reaches = [true; 3];
     model
 }
 
 /// One clock jumps by less than the longest TTL, while all clocks run fast.
-fn racing(rule: Rule) -> ClockGuardModel {
+fn jump_with_fast_clocks(rule: Rule) -> ClockGuardModel {
     ClockGuardModel {
-        race: true,
-        ..scenario(rule, 2, &[4, 4], Arrival::Long)
+        clocks_run_fast: true,
+        ..base_scenario(rule, 2, &[4, 4], Arrival::AtStart)
     }
 }
 
 /// The holder has a longer TTL than the other client.
-fn unequal(rule: Rule) -> ClockGuardModel {
+fn holder_with_longer_ttl(rule: Rule) -> ClockGuardModel {
     // Search until the longer lease has expired.
     ClockGuardModel {
         steps: 10,
-        ..scenario(rule, 9, &[8, 1], Arrival::Long)
+        ..base_scenario(rule, 9, &[8, 1], Arrival::AtStart)
     }
 }
 
 /// A client starts after the clock of one node has jumped.
-fn newcomer(rule: Rule) -> ClockGuardModel {
-    scenario(rule, 9, &[4, 4], Arrival::Later)
+fn one_late_client(rule: Rule) -> ClockGuardModel {
+    base_scenario(rule, 9, &[4, 4], Arrival::Later)
 }
 
 /// A client starts after a clock jump that another client has observed.
-fn witnessed(rule: Rule) -> ClockGuardModel {
-    let mut model = scenario(rule, 9, &[4, 4, 4], Arrival::Later);
-    model.clients[1].arrives = Arrival::Long;
-    model.clients[1].asks = [false; 3];
+fn late_client_after_observed_jump(rule: Rule) -> ClockGuardModel {
+    let mut model = base_scenario(rule, 9, &[4, 4, 4], Arrival::Later);
+    model.clients[1].arrives = Arrival::AtStart;
+    model.clients[1].reaches = [false; 3];
     model
 }
 
 /// Two clients start late, and the first has already observed the nodes when the second starts.
-fn newcomers(rule: Rule) -> ClockGuardModel {
+fn two_late_clients(rule: Rule) -> ClockGuardModel {
     ClockGuardModel {
         steps: 4,
-        ..scenario(rule, 9, &[2, 2, 2], Arrival::Later)
+        ..base_scenario(rule, 9, &[2, 2, 2], Arrival::Later)
     }
 }
 
@@ -79,28 +85,37 @@ type Scenario = (&'static str, fn(Rule) -> ClockGuardModel);
 #[test]
 fn no_two_leases_overlap_whatever_the_clocks_of_a_minority_do() {
     let scenarios: [Scenario; 6] = [
-        ("clocks, one steps while all race", racing),
-        ("clocks, one steps before a client comes", newcomer),
-        ("clocks, one steps as another client looks", witnessed),
-        ("clocks, two step in turn", in_turn),
-        ("clocks, a longer lease of another client", unequal),
-        ("clocks, two clients come one after the other", newcomers),
+        ("clocks, one steps while all race", jump_with_fast_clocks),
+        ("clocks, one steps before a client comes", one_late_client),
+        (
+            "clocks, one steps as another client looks",
+            late_client_after_observed_jump,
+        ),
+        ("clocks, two step in turn", two_clocks_jump),
+        (
+            "clocks, a longer lease of another client",
+            holder_with_longer_ttl,
+        ),
+        (
+            "clocks, two clients come one after the other",
+            two_late_clients,
+        ),
     ];
-    for (name, model) in these(3, &scenarios) {
-        search(name, &model(Rule::Shipped), &[ONE_HOLDER], ALL);
+    for (name, model) in cases_for_this_build(3, &scenarios) {
+        assert_no_counterexample(name, &model(Rule::Shipped), &[ONE_HOLDER], NO_STATE_LIMIT);
     }
 }
 
 #[test]
 fn each_rule_is_needed() {
     for model in [
-        racing(Rule::NoGuard),
-        in_turn(Rule::GrantsNotRead),
-        newcomer(Rule::PastBelieved),
-        unequal(Rule::OwnTtlAlone),
-        racing(Rule::NotWaited),
-        witnessed(Rule::GainWritten),
+        jump_with_fast_clocks(Rule::NoGuard),
+        two_clocks_jump(Rule::ClockNotReadOnGrant),
+        one_late_client(Rule::RecordedOffsetsIgnored),
+        holder_with_longer_ttl(Rule::OwnTtlOnly),
+        jump_with_fast_clocks(Rule::GrantNotDelayed),
+        late_client_after_observed_jump(Rule::OffsetsWrittenAfterJump),
     ] {
-        find(&format!("clocks, {:?}", model.rule), model, &[ONE_HOLDER]);
+        assert_finds_counterexample(&format!("clocks, {:?}", model.rule), model, &[ONE_HOLDER]);
     }
 }

@@ -12,7 +12,7 @@ mod tests;
 
 use stateright::{Model, Property};
 
-use rules::token;
+use rules::returned_token;
 
 const NODES: usize = 3;
 const ATTEMPTS_MAX: usize = 3;
@@ -38,25 +38,25 @@ enum Rule {
 struct FencingModel {
     rule: Rule,
     /// The wall clock reading of each attempt, which the attempt proposes as its token.
-    walls: Vec<u8>,
-    starts: StartOrder,
+    wall_clocks: Vec<u8>,
+    start_order: StartOrder,
     /// The possible initial scores of the nodes. Nodes are interchangeable, so their order does not
     /// matter.
-    scores: Vec<[u8; NODES]>,
+    initial_scores: Vec<[u8; NODES]>,
     /// How many times nodes may lose their data, in total.
     losses: u8,
     /// How many second rounds an attempt tries.
     rounds: usize,
-    commands: Interleaving,
-    removal: Removal,
-    removed: RemovalTiming,
+    interleaving: Interleaving,
+    removal: ScoreRemoval,
+    removal_timing: RemovalTiming,
     /// The attempts that ignore the floor, as a bit set. They model clients of version 0.1.3 and
     /// earlier.
     floorless: u8,
     keys: Keys,
     /// The quorums that each attempt needs. An attempt without an entry needs a majority of all
     /// nodes.
-    lists: Vec<RequiredQuorums>,
+    required_quorums: Vec<RequiredQuorums>,
 }
 
 /// Whether the attempts compete for the same key.
@@ -73,23 +73,23 @@ enum Keys {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum RequiredQuorums {
     /// The next list, which consists of all three nodes.
-    All,
+    OfNextList,
     /// The current list, which consists of only the first node.
-    First,
+    OfCurrentList,
     /// Both lists, as during a membership change.
     OfBothLists,
 }
 
 /// Whether nodes garbage-collect scores, and how a removed score is accounted for.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Removal {
+enum ScoreRemoval {
     /// Nodes keep their scores.
     Never,
     /// A removed score raises the node's floor, which a client reads after each raise. The raise
     /// counts only if the token is above the floor.
-    Floor,
+    WithFloor,
     /// Wrong if clocks go back: a removed score leaves no trace.
-    Nothing,
+    WithoutFloor,
     /// Wrong if clocks go back: a client reads the floor before it proposes a token, instead of
     /// after the raise.
     FloorReadBefore,
@@ -99,18 +99,18 @@ enum Removal {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum RemovalTiming {
     /// At any moment, because clocks may go back.
-    Always,
+    AnyTime,
     /// Only when the score is older than all unfinished attempts. This models correct clocks.
-    Old,
+    OnlyOldScores,
 }
 
 /// Whether commands of other attempts can run between an attempt's `SET` and `ZADD`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Interleaving {
     /// `SET` and `ZADD` are two steps.
-    Apart,
+    SeparateSteps,
     /// `SET` and `ZADD` are one step, which reduces the number of states.
-    Together,
+    Atomic,
 }
 
 /// The order in which attempts may start.
@@ -125,7 +125,7 @@ enum StartOrder {
 struct State {
     nodes: [Node; NODES],
     attempts: [Attempt; ATTEMPTS_MAX],
-    losses: u8,
+    losses_left: u8,
 }
 
 /// A node, and the messages between it and each attempt.
@@ -147,28 +147,28 @@ enum Key {
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 struct Messages {
-    acquire: Acquire,
-    second: SecondRound,
+    acquire: AcquireProgress,
+    second_round: SecondRound,
     /// The tokens of raises that are still in flight after their round has ended. 0 marks a free
     /// slot.
-    late: [u8; ROUNDS_MAX],
+    late_raises: [u8; ROUNDS_MAX],
 }
 
 /// The progress of an attempt's `SET` and the following `ZADD` on one node. Commands of other
 /// attempts may run between the two.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
-enum Acquire {
+enum AcquireProgress {
     Unsent,
     Sent,
     Granted,
     Denied,
     /// The `ZADD` was executed, and the floor has not been read yet.
-    AboveScore(Raised),
+    AwaitingFloor(Raised),
     /// The node granted. The fields are the result of the raise, and the node's counter under
     /// [`Rule::CounterPerNode`].
-    GrantedAnd(Raised, u8),
+    GrantedWithRaise(Raised, u8),
     /// Both commands were executed, and the client no longer needs the reply.
-    Over,
+    Finished,
 }
 
 /// The progress of an attempt's second round on one node. The round reads the scores, and then
@@ -180,11 +180,11 @@ enum SecondRound {
     Read(u8),
     Raising,
     /// The `ZADD` was executed, and the floor has not been read yet.
-    AboveScore(Raised),
+    AwaitingFloor(Raised),
     Answered(Raised),
 }
 
-/// The result of a raise. Unlike [`Raise`](crate::protocol::Raise), it implements `Ord`, so that
+/// The result of a raise. Unlike [`RaiseOutcome`](crate::protocol::RaiseOutcome), it implements `Ord`, so that
 /// nodes can be sorted.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 enum Raised {
@@ -198,9 +198,9 @@ struct Attempt {
     /// The fencing token that the attempt proposes in its acquire request.
     proposal: u8,
     /// The number of second rounds that failed.
-    lost: u8,
+    failed_rounds: u8,
     /// The attempts that had returned when this one began, as a bit set.
-    after: u8,
+    predecessors: u8,
 }
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
@@ -224,14 +224,14 @@ enum Step {
     ReadFloor(usize, usize),
     /// The client ends its first round with the grants of the nodes in this bit set.
     Decide(usize, u8),
-    Read(usize, usize),
+    ReadScore(usize, usize),
     ChooseToken(usize),
     Raise(usize, usize),
     /// The node executes a late raise. The third field is the index into `late_raises`.
     RaiseLate(usize, usize, usize),
     EndRound(usize),
     KeyVanishes(usize),
-    NodeForgets(usize),
+    NodeLosesData(usize),
     NodeRemovesScore(usize),
 }
 
@@ -241,9 +241,9 @@ impl Model for FencingModel {
 
     fn init_states(&self) -> Vec<State> {
         let messages = Messages {
-            acquire: Acquire::Unsent,
-            second: SecondRound::NotAsked,
-            late: [0; ROUNDS_MAX],
+            acquire: AcquireProgress::Unsent,
+            second_round: SecondRound::NotAsked,
+            late_raises: [0; ROUNDS_MAX],
         };
         let node = |score| Node {
             key: Key::Free,
@@ -254,24 +254,24 @@ impl Model for FencingModel {
         let attempt = Attempt {
             phase: Phase::Idle,
             proposal: 0,
-            lost: 0,
-            after: 0,
+            failed_rounds: 0,
+            predecessors: 0,
         };
         let state = |scores: &[u8; NODES]| State {
             nodes: scores.map(node),
             attempts: [attempt; ATTEMPTS_MAX],
-            losses: self.losses,
+            losses_left: self.losses,
         };
-        self.scores.iter().map(state).collect()
+        self.initial_scores.iter().map(state).collect()
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
-        for attempt in 0..self.walls.len() {
+        for attempt in 0..self.wall_clocks.len() {
             match state.attempts[attempt].phase {
                 Phase::Idle if self.may_start(state, attempt) => steps.push(Step::Start(attempt)),
                 Phase::Acquiring => {
-                    let quorums =
-                        (0..1 << NODES).filter(|nodes| self.is_granted(state, attempt, *nodes));
+                    let quorums = (0..1 << NODES)
+                        .filter(|nodes| self.is_granting_quorum(state, attempt, *nodes));
                     steps.extend(quorums.map(|nodes| Step::Decide(attempt, nodes)));
                 }
                 Phase::Reading => steps.push(Step::ChooseToken(attempt)),
@@ -281,18 +281,22 @@ impl Model for FencingModel {
             for (node, Node { messages, .. }) in state.nodes.iter().enumerate() {
                 let messages = &messages[attempt];
                 match messages.acquire {
-                    Acquire::Sent => steps.push(Step::Set(attempt, node)),
-                    Acquire::Granted | Acquire::Denied => steps.push(Step::Zadd(attempt, node)),
-                    Acquire::AboveScore(_) => steps.push(Step::ReadFloor(attempt, node)),
-                    Acquire::Unsent | Acquire::GrantedAnd(..) | Acquire::Over => {}
+                    AcquireProgress::Sent => steps.push(Step::Set(attempt, node)),
+                    AcquireProgress::Granted | AcquireProgress::Denied => {
+                        steps.push(Step::Zadd(attempt, node))
+                    }
+                    AcquireProgress::AwaitingFloor(_) => steps.push(Step::ReadFloor(attempt, node)),
+                    AcquireProgress::Unsent
+                    | AcquireProgress::GrantedWithRaise(..)
+                    | AcquireProgress::Finished => {}
                 }
-                match messages.second {
-                    SecondRound::Reading => steps.push(Step::Read(attempt, node)),
+                match messages.second_round {
+                    SecondRound::Reading => steps.push(Step::ReadScore(attempt, node)),
                     SecondRound::Raising => steps.push(Step::Raise(attempt, node)),
-                    SecondRound::AboveScore(_) => steps.push(Step::ReadFloor(attempt, node)),
+                    SecondRound::AwaitingFloor(_) => steps.push(Step::ReadFloor(attempt, node)),
                     SecondRound::NotAsked | SecondRound::Read(_) | SecondRound::Answered(_) => {}
                 }
-                let late = (0..ROUNDS_MAX).filter(|which| messages.late[*which] > 0);
+                let late = (0..ROUNDS_MAX).filter(|which| messages.late_raises[*which] > 0);
                 steps.extend(late.map(|which| Step::RaiseLate(attempt, node, which)));
             }
         }
@@ -300,10 +304,10 @@ impl Model for FencingModel {
             if state.nodes[node].key == Key::Held && self.keys == Keys::One {
                 steps.push(Step::KeyVanishes(node));
             }
-            if state.losses > 0 {
-                steps.push(Step::NodeForgets(node));
+            if state.losses_left > 0 {
+                steps.push(Step::NodeLosesData(node));
             }
-            if self.may_remove(state, node) {
+            if self.may_remove_score(state, node) {
                 steps.push(Step::NodeRemovesScore(node));
             }
         }
@@ -315,40 +319,42 @@ impl Model for FencingModel {
         match step {
             Step::Start(attempt) => {
                 next.attempts[attempt].proposal = self.proposal(state, attempt);
-                for node in self.quorum(attempt).all().iter() {
-                    nodes[node.0].messages[attempt].acquire = Acquire::Sent;
+                for node in self.quorum(attempt).all_nodes().iter() {
+                    nodes[node.0].messages[attempt].acquire = AcquireProgress::Sent;
                 }
-                let has_returned = |other: &usize| token(&state.attempts[*other]).is_some();
+                let has_returned =
+                    |other: &usize| returned_token(&state.attempts[*other]).is_some();
                 let returned = (0..ATTEMPTS_MAX).filter(has_returned);
                 next.attempts[attempt].phase = Phase::Acquiring;
-                next.attempts[attempt].after = returned.fold(0, |set, other| set | 1 << other);
+                next.attempts[attempt].predecessors =
+                    returned.fold(0, |set, other| set | 1 << other);
             }
             Step::Set(attempt, node) => {
                 let is_free = self.keys == Keys::Permits || nodes[node].key == Key::Free;
                 nodes[node].key = Key::Held;
                 nodes[node].messages[attempt].acquire = if is_free {
-                    Acquire::Granted
+                    AcquireProgress::Granted
                 } else {
-                    Acquire::Denied
+                    AcquireProgress::Denied
                 };
-                if self.commands == Interleaving::Together {
+                if self.interleaving == Interleaving::Atomic {
                     return self.next_state(&next, Step::Zadd(attempt, node));
                 }
             }
             Step::Zadd(attempt, node) => {
-                let is_granted = nodes[node].messages[attempt].acquire == Acquire::Granted;
+                let is_granted = nodes[node].messages[attempt].acquire == AcquireProgress::Granted;
                 let proposal = state.attempts[attempt].proposal;
                 let (raised, count) = self.zadd(&mut nodes[node], proposal, is_granted);
                 // The client ignores denials, and replies that arrive after its decision.
                 let is_awaited = is_granted && state.attempts[attempt].phase == Phase::Acquiring;
                 nodes[node].messages[attempt].acquire = if !is_awaited {
-                    Acquire::Over
+                    AcquireProgress::Finished
                 } else if self.reads_floor(attempt) {
-                    Acquire::AboveScore(raised)
+                    AcquireProgress::AwaitingFloor(raised)
                 } else {
-                    Acquire::GrantedAnd(raised, count)
+                    AcquireProgress::GrantedWithRaise(raised, count)
                 };
-                if self.commands == Interleaving::Together
+                if self.interleaving == Interleaving::Atomic
                     && is_awaited
                     && self.reads_floor(attempt)
                 {
@@ -365,26 +371,28 @@ impl Model for FencingModel {
                     Raised::Yes | Raised::No => Raised::No,
                 };
                 let messages = &mut nodes[node].messages[attempt];
-                if let Acquire::AboveScore(raised) = messages.acquire {
+                if let AcquireProgress::AwaitingFloor(raised) = messages.acquire {
                     messages.acquire = match phase {
-                        Phase::Acquiring => Acquire::GrantedAnd(above(raised, proposal), 0),
+                        Phase::Acquiring => {
+                            AcquireProgress::GrantedWithRaise(above(raised, proposal), 0)
+                        }
                         Phase::Idle
                         | Phase::Reading
                         | Phase::Raising(_)
                         | Phase::Returned(_)
-                        | Phase::GivenUp => Acquire::Over,
+                        | Phase::GivenUp => AcquireProgress::Finished,
                     };
-                } else if let (SecondRound::AboveScore(raised), Phase::Raising(token)) =
-                    (messages.second, phase)
+                } else if let (SecondRound::AwaitingFloor(raised), Phase::Raising(token)) =
+                    (messages.second_round, phase)
                 {
-                    messages.second = SecondRound::Answered(above(raised, token));
+                    messages.second_round = SecondRound::Answered(above(raised, token));
                 }
             }
-            Step::Decide(attempt, nodes) => self.decide(&mut next, attempt, nodes),
-            Step::Read(attempt, node) => {
+            Step::Decide(attempt, nodes) => self.end_first_round(&mut next, attempt, nodes),
+            Step::ReadScore(attempt, node) => {
                 let Node { score, floor, .. } = nodes[node];
                 let floor = if self.reads_floor(attempt) { floor } else { 0 };
-                nodes[node].messages[attempt].second = SecondRound::Read(score.max(floor));
+                nodes[node].messages[attempt].second_round = SecondRound::Read(score.max(floor));
             }
             Step::ChooseToken(attempt) => self.choose_token(&mut next, attempt)?,
             Step::Raise(attempt, node) => {
@@ -393,40 +401,42 @@ impl Model for FencingModel {
                 };
                 let (raised, _) = self.zadd(&mut nodes[node], token, true);
                 if !self.reads_floor(attempt) {
-                    nodes[node].messages[attempt].second = SecondRound::Answered(raised);
+                    nodes[node].messages[attempt].second_round = SecondRound::Answered(raised);
                 } else {
-                    nodes[node].messages[attempt].second = SecondRound::AboveScore(raised);
-                    if self.commands == Interleaving::Together {
+                    nodes[node].messages[attempt].second_round = SecondRound::AwaitingFloor(raised);
+                    if self.interleaving == Interleaving::Atomic {
                         return self.next_state(&next, Step::ReadFloor(attempt, node));
                     }
                 }
             }
             Step::RaiseLate(attempt, node, which) => {
-                let late = &mut nodes[node].messages[attempt].late;
+                let late = &mut nodes[node].messages[attempt].late_raises;
                 let token = std::mem::take(&mut late[which]);
                 late.sort_unstable();
                 self.zadd(&mut nodes[node], token, true);
             }
-            Step::EndRound(attempt) => self.end_round(&mut next, attempt)?,
+            Step::EndRound(attempt) => self.end_second_round(&mut next, attempt)?,
             Step::KeyVanishes(node) => nodes[node].key = Key::Free,
-            Step::NodeForgets(node) => {
+            Step::NodeLosesData(node) => {
                 nodes[node].key = Key::Free;
                 nodes[node].score = 0;
                 nodes[node].floor = 0;
-                next.losses -= 1;
+                next.losses_left -= 1;
             }
             Step::NodeRemovesScore(node) => {
                 let Node { score, floor, .. } = &mut nodes[node];
                 let removed = std::mem::take(score);
                 match self.removal {
-                    Removal::Never | Removal::Nothing => {}
-                    Removal::FloorReadBefore | Removal::Floor => *floor = removed.max(*floor),
+                    ScoreRemoval::Never | ScoreRemoval::WithoutFloor => {}
+                    ScoreRemoval::FloorReadBefore | ScoreRemoval::WithFloor => {
+                        *floor = removed.max(*floor)
+                    }
                 }
             }
         }
         // Nodes on the same lists are interchangeable. Sorting them merges states that differ only
         // in the order of these nodes.
-        let on_one_list = usize::from(!self.lists.is_empty());
+        let on_one_list = usize::from(!self.required_quorums.is_empty());
         next.nodes[on_one_list..].sort_unstable();
         Some(next)
     }
@@ -434,21 +444,22 @@ impl Model for FencingModel {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(UNIQUE, |_, state: &State| {
-                let mut tokens: Vec<_> = state.attempts.iter().filter_map(token).collect();
+                let mut tokens: Vec<_> = state.attempts.iter().filter_map(returned_token).collect();
                 tokens.sort_unstable();
                 tokens.is_sorted_by(|one, other| one < other)
             }),
             Property::always(IN_ORDER, |_, state: &State| {
                 let attempts = state.attempts.iter();
                 let mut pairs = attempts.flat_map(|later| {
-                    let before = (0..ATTEMPTS_MAX).filter(move |i| later.after >> i & 1 == 1);
-                    before.map(move |i| (token(&state.attempts[i]), token(later)))
+                    let before =
+                        (0..ATTEMPTS_MAX).filter(move |i| later.predecessors >> i & 1 == 1);
+                    before.map(move |i| (returned_token(&state.attempts[i]), returned_token(later)))
                 });
                 pairs.all(|(earlier, later)| later.is_none() || earlier < later)
             }),
             Property::sometimes("every attempt returns", |model: &Self, state: &State| {
-                let mut attempts = state.attempts[..model.walls.len()].iter();
-                attempts.all(|attempt| token(attempt).is_some())
+                let mut attempts = state.attempts[..model.wall_clocks.len()].iter();
+                attempts.all(|attempt| returned_token(attempt).is_some())
             }),
         ]
     }

@@ -2,12 +2,12 @@
 //! deliberately wrong alternatives.
 
 use super::{
-    Acquire, Attempt, FencingModel, NODES, Node, Phase, Raised, Removal, RemovalTiming,
-    RequiredQuorums, Rule, SecondRound, StartOrder, State,
+    AcquireProgress, Attempt, FencingModel, NODES, Node, Phase, Raised, RemovalTiming,
+    RequiredQuorums, Rule, ScoreRemoval, SecondRound, StartOrder, State,
 };
 use crate::protocol::{
-    AttemptStep, Decision, Fence, LeaseState, NodeSet, Quorum, QuorumSize, Raise, Round,
-    RoundFailure, Vote, propose_token,
+    AttemptStep, Decision, FenceProposal, LeaseState, NodeSet, Quorum, QuorumSize, RaiseOutcome,
+    Round, RoundFailure, Vote, propose_token,
 };
 use crate::types::{Moment, NodeId, Ttl};
 
@@ -15,9 +15,9 @@ impl FencingModel {
     /// The quorum that an attempt needs.
     pub(super) fn quorum(&self, attempt: usize) -> Quorum {
         let first = Quorum::majority(1);
-        match self.lists.get(attempt) {
-            None | Some(RequiredQuorums::All) => Quorum::majority(NODES),
-            Some(RequiredQuorums::First) => first,
+        match self.required_quorums.get(attempt) {
+            None | Some(RequiredQuorums::OfNextList) => Quorum::majority(NODES),
+            Some(RequiredQuorums::OfCurrentList) => first,
             Some(RequiredQuorums::OfBothLists) => {
                 let next = first.with_next(NodeSet::first_n(NODES), QuorumSize::Majority);
                 next.unwrap()
@@ -26,7 +26,7 @@ impl FencingModel {
     }
 
     pub(super) fn may_start(&self, state: &State, attempt: usize) -> bool {
-        match self.starts {
+        match self.start_order {
             StartOrder::AnyOrder => true,
             StartOrder::InOrder => attempt == 0 || state.attempts[attempt - 1].phase != Phase::Idle,
         }
@@ -35,21 +35,22 @@ impl FencingModel {
     /// The token that an attempt proposes when it begins.
     pub(super) fn proposal(&self, state: &State, attempt: usize) -> u8 {
         let floors = state.nodes.iter().map(|node| node.floor);
-        let reads_first = self.removal == Removal::FloorReadBefore && !self.is_floorless(attempt);
+        let reads_first =
+            self.removal == ScoreRemoval::FloorReadBefore && !self.is_floorless(attempt);
         let seen = if reads_first { floors.max() } else { None };
         let seen = seen.unwrap_or(0);
-        small(propose_token(self.walls[attempt].into(), seen.into()).unwrap())
+        token_to_u8(propose_token(self.wall_clocks[attempt].into(), seen.into()).unwrap())
     }
 
     /// Whether the nodes in the bit set `nodes` form a quorum, and have all granted.
-    pub(super) fn is_granted(&self, state: &State, attempt: usize, nodes: u8) -> bool {
+    pub(super) fn is_granting_quorum(&self, state: &State, attempt: usize, nodes: u8) -> bool {
         let chosen = (0..NODES)
             .map(NodeId)
             .filter(|node| nodes >> node.0 & 1 == 1);
         self.quorum(attempt).is_met_by(chosen.clone().collect())
             && chosen.into_iter().all(|node| {
                 let acquire = state.nodes[node.0].messages[attempt].acquire;
-                matches!(acquire, Acquire::GrantedAnd(..))
+                matches!(acquire, AcquireProgress::GrantedWithRaise(..))
             })
     }
 
@@ -59,20 +60,20 @@ impl FencingModel {
 
     /// Whether an attempt reads the floor after each raise.
     pub(super) fn reads_floor(&self, attempt: usize) -> bool {
-        self.removal == Removal::Floor && !self.is_floorless(attempt)
+        self.removal == ScoreRemoval::WithFloor && !self.is_floorless(attempt)
     }
 
     /// Whether the node may remove its score now.
-    pub(super) fn may_remove(&self, state: &State, node: usize) -> bool {
+    pub(super) fn may_remove_score(&self, state: &State, node: usize) -> bool {
         let score = state.nodes[node].score;
-        let attempts = state.attempts.iter().zip(&self.walls);
+        let attempts = state.attempts.iter().zip(&self.wall_clocks);
         let mut not_ended = attempts.filter(|(attempt, _)| match attempt.phase {
             Phase::Returned(_) | Phase::GivenUp => false,
             Phase::Idle | Phase::Acquiring | Phase::Reading | Phase::Raising(_) => true,
         });
-        let is_old =
-            self.removed == RemovalTiming::Always || not_ended.all(|(_, wall)| score < *wall);
-        self.removal != Removal::Never && score > 0 && is_old
+        let is_old = self.removal_timing == RemovalTiming::AnyTime
+            || not_ended.all(|(_, wall)| score < *wall);
+        self.removal != ScoreRemoval::Never && score > 0 && is_old
     }
 
     /// Runs `ZADD GT CH` on a node, or its replacement under a wrong rule. Returns whether the
@@ -92,22 +93,22 @@ impl FencingModel {
 
     /// Ends the first round after a quorum has granted. Either the proposal becomes the token, or a
     /// second round starts on the nodes that granted.
-    pub(super) fn decide(&self, state: &mut State, attempt: usize, seen: u8) {
+    pub(super) fn end_first_round(&self, state: &mut State, attempt: usize, seen: u8) {
         let token = state.attempts[attempt].proposal;
-        let mut lease = ask(self.quorum(attempt), token);
+        let mut lease = new_lease_state(self.quorum(attempt), token);
         let mut largest = 0;
         for (i, node) in state.nodes.iter_mut().enumerate() {
             let acquire = &mut node.messages[attempt].acquire;
-            let Acquire::GrantedAnd(raised, count) = *acquire else {
+            let AcquireProgress::GrantedWithRaise(raised, count) = *acquire else {
                 continue;
             };
-            *acquire = Acquire::Over;
+            *acquire = AcquireProgress::Finished;
             if seen >> i & 1 == 1 {
                 let raise = match (raised, self.rule == Rule::StaleGrantCounts) {
-                    (Raised::Yes, _) | (Raised::No, true) => Raise::Raised,
-                    (Raised::No, false) => Raise::Stale,
+                    (Raised::Yes, _) | (Raised::No, true) => RaiseOutcome::Raised,
+                    (Raised::No, false) => RaiseOutcome::Stale,
                 };
-                lease.handle_acquired(NodeId(i), Vote::Granted, raise, NOW);
+                lease.handle_acquire_reply(NodeId(i), Vote::Granted, raise, NOW);
                 largest = largest.max(count);
             }
         }
@@ -119,7 +120,7 @@ impl FencingModel {
         *phase = match lease.next_step(NOW) {
             AttemptStep::Raise(nodes) => {
                 for node in nodes.iter() {
-                    state.nodes[node.0].messages[attempt].second = SecondRound::Reading;
+                    state.nodes[node.0].messages[attempt].second_round = SecondRound::Reading;
                 }
                 Phase::Reading
             }
@@ -135,58 +136,62 @@ impl FencingModel {
     /// Chooses a token above all scores that the second round has read, with a margin if an earlier
     /// round failed. Returns `None` until the scores of a quorum have been read.
     pub(super) fn choose_token(&self, state: &mut State, attempt: usize) -> Option<()> {
-        let score = |node: &Node| match node.messages[attempt].second {
+        let score = |node: &Node| match node.messages[attempt].second_round {
             SecondRound::Read(score) => Some(f64::from(score)),
             SecondRound::NotAsked
             | SecondRound::Reading
             | SecondRound::Raising
-            | SecondRound::AboveScore(_)
+            | SecondRound::AwaitingFloor(_)
             | SecondRound::Answered(_) => None,
         };
         let quorum = self.quorum(attempt);
         let has_read = |node: &NodeId| score(&state.nodes[node.0]).is_some();
-        if !quorum.is_met_by(quorum.all().iter().filter(has_read).collect()) {
+        if !quorum.is_met_by(quorum.all_nodes().iter().filter(has_read).collect()) {
             return None;
         }
         let scores: Vec<f64> = state.nodes.iter().filter_map(score).collect();
-        let mut lease = ask(quorum, state.attempts[attempt].proposal);
-        for node in quorum.all().iter() {
-            lease.handle_acquired(node, Vote::Granted, Raise::Stale, NOW);
+        let mut lease = new_lease_state(quorum, state.attempts[attempt].proposal);
+        for node in quorum.all_nodes().iter() {
+            lease.handle_acquire_reply(node, Vote::Granted, RaiseOutcome::Stale, NOW);
         }
         lease.next_step(NOW);
         // The number of failed rounds stands in for the random margin.
-        let margin = state.attempts[attempt].lost.into();
+        let margin = state.attempts[attempt].failed_rounds.into();
         lease.handle_not_raised(RoundFailure::Contended, margin, NOW);
-        let token = lease.handle_scores(&scores, self.walls[attempt].into());
-        let token = small(token.unwrap());
+        let token = lease.choose_fence_above_scores(&scores, self.wall_clocks[attempt].into());
+        let token = token_to_u8(token.unwrap());
         state.attempts[attempt].phase = Phase::Raising(token);
-        ask_again(state, attempt, SecondRound::Raising);
+        send_to_second_round_nodes(state, attempt, SecondRound::Raising);
         Some(())
     }
 
     /// Ends a second round. The round is won if the token strictly raised the scores of a quorum,
     /// and fails once that is impossible. Returns `None` while the round is undecided.
-    pub(super) fn end_round(&self, state: &mut State, attempt: usize) -> Option<()> {
+    pub(super) fn end_second_round(&self, state: &mut State, attempt: usize) -> Option<()> {
         let Phase::Raising(token) = state.attempts[attempt].phase else {
             return None;
         };
         let quorum = self.quorum(attempt);
         let mut round = Round::new(quorum);
-        for node in quorum.all().iter() {
-            let vote = match state.nodes[node.0].messages[attempt].second {
+        for node in quorum.all_nodes().iter() {
+            let vote = match state.nodes[node.0].messages[attempt].second_round {
                 SecondRound::Answered(Raised::Yes) => Vote::Granted,
                 SecondRound::Answered(Raised::No) => Vote::Denied,
                 SecondRound::NotAsked => Vote::Unknown,
                 SecondRound::Reading
                 | SecondRound::Read(_)
                 | SecondRound::Raising
-                | SecondRound::AboveScore(_) => {
+                | SecondRound::AwaitingFloor(_) => {
                     continue;
                 }
             };
             round.handle_vote(node, vote);
         }
-        let Attempt { phase, lost, .. } = &mut state.attempts[attempt];
+        let Attempt {
+            phase,
+            failed_rounds: lost,
+            ..
+        } = &mut state.attempts[attempt];
         *phase = match round.decision() {
             Decision::Pending => return None,
             Decision::Won => Phase::Returned(token),
@@ -202,34 +207,34 @@ impl FencingModel {
         let reads_again = *phase == Phase::Reading;
         for node in &mut state.nodes {
             let messages = &mut node.messages[attempt];
-            if messages.second == SecondRound::Raising {
+            if messages.second_round == SecondRound::Raising {
                 // The slots are sorted in ascending order, so free slots come first. The first slot
                 // is free, because there are as many slots as an attempt has rounds.
-                messages.late[0] = token;
-                messages.late.sort_unstable();
+                messages.late_raises[0] = token;
+                messages.late_raises.sort_unstable();
             }
             if !reads_again {
-                messages.second = SecondRound::NotAsked;
+                messages.second_round = SecondRound::NotAsked;
             }
         }
         if reads_again {
-            ask_again(state, attempt, SecondRound::Reading);
+            send_to_second_round_nodes(state, attempt, SecondRound::Reading);
         }
         Some(())
     }
 }
 
 /// Sends `request` to every node that takes part in the attempt's second round.
-fn ask_again(state: &mut State, attempt: usize, request: SecondRound) {
+fn send_to_second_round_nodes(state: &mut State, attempt: usize, request: SecondRound) {
     for node in &mut state.nodes {
-        let second = &mut node.messages[attempt].second;
+        let second = &mut node.messages[attempt].second_round;
         if *second != SecondRound::NotAsked {
             *second = request;
         }
     }
 }
 
-pub(super) fn token(attempt: &Attempt) -> Option<u8> {
+pub(super) fn returned_token(attempt: &Attempt) -> Option<u8> {
     match attempt.phase {
         Phase::Returned(token) => Some(token),
         Phase::Idle | Phase::Acquiring | Phase::Reading | Phase::Raising(_) | Phase::GivenUp => {
@@ -242,11 +247,11 @@ pub(super) fn token(attempt: &Attempt) -> Option<u8> {
 const NOW: Moment = Moment::from_nanos(0);
 
 /// Creates the lease state of an attempt that proposes `token`.
-fn ask(quorum: Quorum, token: u8) -> LeaseState {
-    let fence = Fence::Token(token.into());
+fn new_lease_state(quorum: Quorum, token: u8) -> LeaseState {
+    let fence = FenceProposal::Token(token.into());
     LeaseState::exact(quorum, Ttl::from_millis(1000), fence, NOW)
 }
 
-fn small(token: u64) -> u8 {
+fn token_to_u8(token: u64) -> u8 {
     u8::try_from(token).unwrap()
 }

@@ -30,17 +30,17 @@ const NODES: usize = 5;
 const OLD: usize = 0;
 const BOTH: usize = 1;
 const NEW: usize = 2;
-const LISTS: [&str; 3] = ["2 of a b c", "2 of a b c > 2 of c d e", "2 of c d e"];
+const MEMBERSHIPS: [&str; 3] = ["2 of a b c", "2 of a b c > 2 of c d e", "2 of c d e"];
 
 const STEP: Duration = Duration::from_secs(10);
 /// The time step at which the search begins. The old-list client observed at time 0, so any lease
 /// that it could have acquired then has just expired.
-const BEGIN: u8 = 3;
+const SEARCH_START: u8 = 3;
 /// The TTL of all leases, in steps: 20 s, the default of [`Observation`].
 const TTL: u8 = 2;
 /// For how many steps after an observation a node's grants count. This is longer than in the
 /// library.
-const COUNTS: u8 = 1;
+const OBSERVATION_VALIDITY: u8 = 1;
 
 const ONE_HOLDER: &str = "one holder at a time";
 
@@ -66,7 +66,7 @@ struct MembershipModel {
     /// The last time step of the search.
     steps: u8,
     /// Whether the old-list client becomes active again during the search.
-    comes_back: bool,
+    old_client_returns: bool,
     /// The sets of nodes that the client with both lists may reach, each as a bit set.
     both_reaches: Vec<u8>,
 }
@@ -95,7 +95,7 @@ struct Client {
     /// (if any), and the progress of the change.
     seen: [Option<(u8, Option<MembershipRefusal>, ChangeProgress)>; NODES],
     /// The time step at which the client's lease expires, or 0 if it has no lease.
-    holds: u8,
+    holds_until: u8,
 }
 
 /// A transition of the model. The fields are a client's index and the bit set of the nodes that the
@@ -108,7 +108,7 @@ enum Step {
 }
 
 impl MembershipModel {
-    fn next(&self, state: &State, step: Step) -> Option<State> {
+    fn apply_step(&self, state: &State, step: Step) -> Option<State> {
         let mut next = state.clone();
         match step {
             Step::TimePasses => {
@@ -119,8 +119,8 @@ impl MembershipModel {
                 next.clients[BOTH].has_observed = false;
                 // Reset expired leases, so that equivalent states compare equal.
                 let clients = next.clients.iter_mut();
-                let expired = clients.filter(|client| client.holds <= next.now);
-                expired.for_each(|client| client.holds = 0);
+                let expired = clients.filter(|client| client.holds_until <= next.now);
+                expired.for_each(|client| client.holds_until = 0);
             }
             Step::Observe(client, reached) => self.observe(&mut next, client, reached)?,
             Step::Attempt(client, reached) => self.attempt(&mut next, client, reached)?,
@@ -129,13 +129,15 @@ impl MembershipModel {
     }
 
     fn observe(&self, state: &mut State, client_index: usize, reached: u8) -> Option<()> {
-        if state.clients[client_index].has_observed || client_index == OLD && !self.comes_back {
+        if state.clients[client_index].has_observed
+            || client_index == OLD && !self.old_client_returns
+        {
             return None;
         }
         let client = &mut state.clients[client_index];
         client.has_observed = true;
-        let both = Membership::from(LISTS[BOTH]);
-        for node in nodes(reached) {
+        let both = Membership::from(MEMBERSHIPS[BOTH]);
+        for node in nodes_in(reached) {
             let is_closed = |i: &usize| {
                 let seen = client.seen[*i];
                 seen.is_some_and(|(.., progress)| progress >= ChangeProgress::Closed)
@@ -144,7 +146,7 @@ impl MembershipModel {
             let is_present_closed = if self.rule == Rule::OneNodeCloses {
                 !closed.is_empty()
             } else {
-                quorum(BOTH).present().is_met_by(closed)
+                quorum_of_client(BOTH).current_list().is_met_by(closed)
             };
             let record = &mut state.nodes[node].record;
             if self.rule == Rule::ClosedTooEarly && client_index == BOTH {
@@ -152,16 +154,17 @@ impl MembershipModel {
                     .memberships
                     .iter_mut()
                     .filter(|(list, _)| **list != both);
-                others.for_each(|(_, used)| used.last = 0);
+                others.for_each(|(_, used)| used.last_announced = 0);
             }
-            let observation = look(LISTS[client_index], state.now, is_present_closed);
+            let observation =
+                observation_at(MEMBERSHIPS[client_index], state.now, is_present_closed);
             *record = NodeRecord::after_observation(Some(&*record), &observation);
             // Only the restart guard needs the sequence number. Resetting it keeps the state space
             // small.
             record.sequence = 0;
             let at = Moment::from_nanos(0) + STEP * u32::from(state.now);
             let reading = ClockReading::at(at, observation.now);
-            let view = NodeView::new(record.clone(), reading, LISTS[client_index]);
+            let view = NodeView::new(record.clone(), reading, MEMBERSHIPS[client_index]);
             let progress = record.memberships.get(&both).map(|used| used.progress);
             let is_enforced = |refusal: &MembershipRefusal| match refusal {
                 MembershipRefusal::ChangeNotDone => self.rule != Rule::NextNotAwaited,
@@ -180,22 +183,23 @@ impl MembershipModel {
             return None;
         }
         let counts = |node: &usize| {
-            client.seen[*node]
-                .is_some_and(|(at, refusal, _)| now - at <= COUNTS && refusal.is_none())
+            client.seen[*node].is_some_and(|(at, refusal, _)| {
+                now - at <= OBSERVATION_VALIDITY && refusal.is_none()
+            })
         };
         let granted = |node: &usize| state.nodes[*node].key.is_none();
-        let granted: Vec<_> = nodes(reached).filter(counts).filter(granted).collect();
+        let granted: Vec<_> = nodes_in(reached).filter(counts).filter(granted).collect();
         let won: NodeSet = granted.iter().copied().map(NodeId).collect();
         let is_won = if self.rule == Rule::OneListAtATime && client_index == BOTH {
-            quorum(OLD).is_met_by(won) || quorum(NEW).is_met_by(won)
+            quorum_of_client(OLD).is_met_by(won) || quorum_of_client(NEW).is_met_by(won)
         } else {
-            quorum(client_index).is_met_by(won)
+            quorum_of_client(client_index).is_met_by(won)
         };
         // A failed attempt leaves no keys in this model. Such keys could only block other clients,
         // so they cannot cause a safety violation.
         is_won.then_some(())?;
         client.has_attempted = true;
-        client.holds = now + TTL;
+        client.holds_until = now + TTL;
         for node in granted {
             state.nodes[node].key = Some((client_index, now + TTL));
         }
@@ -203,7 +207,7 @@ impl MembershipModel {
     }
 }
 
-fn look(list: &str, now: u8, is_present_closed: bool) -> Observation<'static> {
+fn observation_at(list: &str, now: u8, is_present_closed: bool) -> Observation<'static> {
     Observation {
         is_declared_new: true,
         membership: list.into(),
@@ -212,8 +216,8 @@ fn look(list: &str, now: u8, is_present_closed: bool) -> Observation<'static> {
     }
 }
 
-fn quorum(client: usize) -> Quorum {
-    let [old, new] = [0b00111, 0b11100].map(|list| nodes(list).map(NodeId).collect());
+fn quorum_of_client(client: usize) -> Quorum {
+    let [old, new] = [0b00111, 0b11100].map(|list| nodes_in(list).map(NodeId).collect());
     let of = |list| Quorum::of(list, QuorumSize::Majority).unwrap();
     match client {
         OLD => of(old),
@@ -222,7 +226,7 @@ fn quorum(client: usize) -> Quorum {
     }
 }
 
-fn nodes(reached: u8) -> impl Iterator<Item = usize> {
+fn nodes_in(reached: u8) -> impl Iterator<Item = usize> {
     (0..NODES).filter(move |node| reached >> node & 1 == 1)
 }
 
@@ -231,7 +235,7 @@ impl Model for MembershipModel {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let mut record = NodeRecord::after_observation(None, &look("", 0, false));
+        let mut record = NodeRecord::after_observation(None, &observation_at("", 0, false));
         record.sequence = 0;
         let node = Node { record, key: None };
         let state = State {
@@ -240,15 +244,16 @@ impl Model for MembershipModel {
             clients: Default::default(),
         };
         let free = Self {
-            comes_back: true,
+            old_client_returns: true,
             ..self.clone()
         };
         let both = Step::Observe(BOTH, self.both_reaches[0]);
         let mut script = vec![Step::Observe(OLD, 0b00111), both];
-        for _ in 0..BEGIN {
+        for _ in 0..SEARCH_START {
             script.extend([Step::TimePasses, both]);
         }
-        let take = |state: State, step: Step| free.next(&state, step).expect("it can be taken");
+        let take =
+            |state: State, step: Step| free.apply_step(&state, step).expect("it can be taken");
         let mut state = script.into_iter().fold(state, take);
         for client in &mut state.clients {
             client.has_observed = false;
@@ -274,24 +279,29 @@ impl Model for MembershipModel {
     }
 
     fn next_state(&self, state: &State, step: Step) -> Option<State> {
-        self.next(state, step)
+        self.apply_step(state, step)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(ONE_HOLDER, |_, state: &State| {
                 let clients = state.clients.iter();
-                clients.filter(|client| client.holds > state.now).count() <= 1
+                clients
+                    .filter(|client| client.holds_until > state.now)
+                    .count()
+                    <= 1
             }),
             Property::sometimes(
                 "a client of the old list holds the lock",
-                |model: &Self, state: &State| state.clients[OLD].holds > 0 || !model.comes_back,
+                |model: &Self, state: &State| {
+                    state.clients[OLD].holds_until > 0 || !model.old_client_returns
+                },
             ),
             Property::sometimes("a client of both lists holds it", |_, state: &State| {
-                state.clients[BOTH].holds > 0
+                state.clients[BOTH].holds_until > 0
             }),
             Property::sometimes("a client of the new list holds it", |_, state: &State| {
-                state.clients[NEW].holds > 0
+                state.clients[NEW].holds_until > 0
             }),
         ]
     }

@@ -1,19 +1,21 @@
 //! The scenarios in which the membership model is checked.
 
-use super::super::{ALL, find, search, these};
+use super::super::{
+    NO_STATE_LIMIT, assert_finds_counterexample, assert_no_counterexample, cases_for_this_build,
+};
 use super::{MembershipModel, ONE_HOLDER, Rule};
 
-const EACH: u8 = 0b11111;
+const ALL_NODES: u8 = 0b11111;
 /// One node that is only on the old list, one that is only on the new list, and the shared node.
-const THREE: u8 = 0b01101;
+const MINIMAL_JOINT_QUORUM: u8 = 0b01101;
 /// All nodes except the node that both lists share.
-const FOUR: u8 = 0b11011;
+const ALL_BUT_SHARED_NODE: u8 = 0b11011;
 
-fn change(rule: Rule, both_reaches: &[u8]) -> MembershipModel {
+fn membership_change_model(rule: Rule, both_reaches: &[u8]) -> MembershipModel {
     MembershipModel {
         rule,
         steps: 9,
-        comes_back: true,
+        old_client_returns: true,
         both_reaches: both_reaches.to_vec(),
     }
 }
@@ -21,22 +23,22 @@ fn change(rule: Rule, both_reaches: &[u8]) -> MembershipModel {
 #[test]
 fn no_two_leases_overlap_while_the_node_list_changes() {
     let nobody = MembershipModel {
-        comes_back: false,
+        old_client_returns: false,
         steps: 5,
-        ..change(Rule::Shipped, &[EACH, THREE])
+        ..membership_change_model(Rule::Shipped, &[ALL_NODES, MINIMAL_JOINT_QUORUM])
     };
     for (name, model) in [
         ("members, nobody uses the old list any more", nobody),
         (
             "members, a client of the old list comes back",
-            change(Rule::Shipped, &[EACH, FOUR]),
+            membership_change_model(Rule::Shipped, &[ALL_NODES, ALL_BUT_SHARED_NODE]),
         ),
         (
             "members, clients of both lists reach few nodes",
-            change(Rule::Shipped, &[THREE, EACH]),
+            membership_change_model(Rule::Shipped, &[MINIMAL_JOINT_QUORUM, ALL_NODES]),
         ),
     ] {
-        search(name, &model, &[ONE_HOLDER], ALL);
+        assert_no_counterexample(name, &model, &[ONE_HOLDER], NO_STATE_LIMIT);
     }
 }
 
@@ -49,10 +51,10 @@ fn each_rule_is_needed() {
         Rule::ClosedTooEarly,
         Rule::OneNodeCloses,
     ];
-    for rule in these(1, &rules) {
-        find(
+    for rule in cases_for_this_build(1, &rules) {
+        assert_finds_counterexample(
             &format!("members, {rule:?}"),
-            change(*rule, &[EACH]),
+            membership_change_model(*rule, &[ALL_NODES]),
             &[ONE_HOLDER],
         );
     }

@@ -1,18 +1,20 @@
 //! The transitions of attempts and leases in the restart guard model.
 
-use super::observing::{ask, at, ttl};
+use super::observing::{moment_at, new_lease_state, ttl_of_steps};
 use super::{
     Client, ClientGoal, Command, Key, KeyReply, Message, NODES, Phase, Renewals, RestartGuardModel,
     State,
 };
-use crate::protocol::{AttemptStep, Decision, NodeSet, Quorum, Raise, Renewal, Vote, VotePurpose};
+use crate::protocol::{
+    AttemptStep, Decision, NodeSet, Quorum, RaiseOutcome, RenewalState, Vote, VotePurpose,
+};
 use crate::types::{Epoch, NodeId};
 
 impl RestartGuardModel {
     /// Observes every reachable node twice. The client's membership is complete only after the
     /// first pass, and the second pass announces it.
     fn observe_all(&self, state: &mut State, number: usize) {
-        let meets = &self.clients[number].meets;
+        let meets = &self.clients[number].reaches;
         for node in meets.iter().chain(meets) {
             self.observe(state, number, *node);
         }
@@ -20,8 +22,8 @@ impl RestartGuardModel {
 
     /// Starts an attempt. Returns `None` if the client may not start one, or if too few nodes are
     /// eligible for it to succeed.
-    pub(super) fn start(&self, state: &mut State, number: usize) -> Option<()> {
-        let aim = self.clients[number].aim;
+    pub(super) fn start_attempt(&self, state: &mut State, number: usize) -> Option<()> {
+        let aim = self.clients[number].goal;
         if aim == ClientGoal::ObserveOnly || state.clients[number].phase != Phase::Idle {
             return None;
         }
@@ -29,54 +31,61 @@ impl RestartGuardModel {
         let (now, client) = (state.now, &state.clients[number]);
         let may_start = aim == ClientGoal::Lock || client.seen.iter().all(Option::is_some);
         may_start.then_some(())?;
-        let asked: [bool; NODES] = std::array::from_fn(|node| client.can_ask(node, now));
+        let asked: [bool; NODES] = std::array::from_fn(|node| client.can_send_to(node, now));
         let counts: [bool; NODES] = std::array::from_fn(|node| {
-            let eligibility = self.standing(state, number, node, VotePurpose::Grant);
-            asked[node] && eligibility.counts_during.contains(&at(now))
+            let eligibility = self.eligibility(state, number, node, VotePurpose::Grant);
+            asked[node] && eligibility.counts_during.contains(&moment_at(now))
         });
-        if counts.iter().filter(|counts| **counts).count() < Quorum::majority(NODES).needed() {
+        if counts.iter().filter(|counts| **counts).count()
+            < Quorum::majority(NODES).smallest_quorum_size()
+        {
             return None;
         }
         let client = &mut state.clients[number];
-        (client.phase, client.sent_at) = (Phase::Asking, now);
-        client.hold = ask(self.clients[number].ttl, now);
+        (client.phase, client.sent_at) = (Phase::Acquiring, now);
+        client.lease = new_lease_state(self.clients[number].ttl, now);
         for node in 0..NODES {
             if !asked[node] {
                 client.messages[node] = Message::Lost(Command::Acquire);
                 continue;
             }
-            client.hold.handle_queued(NodeId(node), Epoch::FIRST);
+            client.lease.handle_queued(NodeId(node), Epoch::FIRST);
             if !counts[node] {
-                client.hold.handle_no_vote(NodeId(node));
+                client.lease.handle_no_vote(NodeId(node));
             }
             client.messages[node] = Message::Sent(Command::Acquire);
         }
         Some(())
     }
 
-    pub(super) fn renew(&self, state: &mut State, number: usize) -> Option<()> {
+    pub(super) fn start_renewal(&self, state: &mut State, number: usize) -> Option<()> {
         if state.clients[number].phase == Phase::Holding {
             self.observe_all(state, number);
         }
         let client = &mut state.clients[number];
         let renews = self.renewals == Renewals::Yes && client.phase == Phase::Holding;
-        if !renews || client.hold.deadline(at(state.now)).is_none() {
+        if !renews || client.lease.deadline(moment_at(state.now)).is_none() {
             return None;
         }
         // Backdate the last renewal by one TTL, so that a renewal is always due.
-        let ttl = ttl(self.clients[number].ttl);
-        let now = at(state.now);
+        let ttl = ttl_of_steps(self.clients[number].ttl);
+        let now = moment_at(state.now);
         let sent_at = now.saturating_sub(ttl.as_duration());
-        let renewal = Renewal::new(ttl, sent_at, 0.0);
-        client.hold.start_holding(Some(renewal), None, now);
-        client.hold.renew(NodeSet::first_n(NODES), now);
+        let renewal = RenewalState::new(ttl, sent_at, 0.0);
+        client.lease.start_holding(Some(renewal), None, now);
+        client.lease.nodes_to_renew(NodeSet::first_n(NODES), now);
         (client.phase, client.renewed_at) = (Phase::Renewing, state.now);
         client.messages = [Message::Sent(Command::Extend); NODES];
         Some(())
     }
 
     /// Executes the client's pending command on a node, and lets the client handle the reply.
-    pub(super) fn execute(&self, state: &mut State, number: usize, node: usize) -> Option<()> {
+    pub(super) fn execute_command(
+        &self,
+        state: &mut State,
+        number: usize,
+        node: usize,
+    ) -> Option<()> {
         let (now, ttl_steps) = (state.now, self.clients[number].ttl);
         let Message::Sent(command) = state.clients[number].messages[node] else {
             return None;
@@ -86,13 +95,13 @@ impl RestartGuardModel {
             Command::Extend => state.clients[number].renewed_at,
             Command::Restore(sent) => sent,
         };
-        let renews = self.standing(state, number, node, VotePurpose::Renewal);
-        let counts = command == Command::Acquire || renews.counts_during.contains(&at(sent));
+        let renews = self.eligibility(state, number, node, VotePurpose::Renewal);
+        let counts = command == Command::Acquire || renews.counts_during.contains(&moment_at(sent));
         let quarantine = self
-            .standing(state, number, node, VotePurpose::Grant)
+            .eligibility(state, number, node, VotePurpose::Grant)
             .quarantine;
         let client = &mut state.clients[number];
-        let key = &mut state.servers[state.names[node]].data.key;
+        let key = &mut state.servers[state.server_of_node[node]].data.key;
         let is_ours = key.is_some_and(|key| key.owner == number);
         let succeeds = match command {
             Command::Acquire | Command::Restore(_) => key.is_none(),
@@ -109,30 +118,35 @@ impl RestartGuardModel {
                 expires: now + ttl_steps,
             });
         }
-        client.messages[node] = Message::AcquireReply(command, reply);
+        client.messages[node] = Message::Replied(command, reply);
         let vote = match reply {
             KeyReply::Yes if counts => Vote::Granted,
             KeyReply::Yes => Vote::Unknown,
             KeyReply::No => Vote::Denied,
         };
-        let (sent, node) = (at(sent), NodeId(node));
-        let lease = &mut client.hold;
+        let (sent, node) = (moment_at(sent), NodeId(node));
+        let lease = &mut client.lease;
         match command {
-            Command::Acquire => lease.handle_acquired(node, vote, Raise::Off, at(now)),
-            Command::Restore(_) => lease.handle_restored(node, sent, vote, at(now)),
+            Command::Acquire => {
+                lease.handle_acquire_reply(node, vote, RaiseOutcome::NoToken, moment_at(now))
+            }
+            Command::Restore(_) => lease.handle_restored(node, sent, vote, moment_at(now)),
             Command::Extend => {
                 if let (Vote::Denied, Some(quarantine)) = (vote, quarantine) {
                     lease.handle_state_loss(node, quarantine.state_lost_at);
                 }
-                for lacking in lease.handle_renewed(node, sent, vote, at(now)).iter() {
-                    if lease.restore(lacking, Epoch::FIRST, at(now)) {
+                for lacking in lease
+                    .handle_renewed(node, sent, vote, moment_at(now))
+                    .iter()
+                {
+                    if lease.try_begin_restore(lacking, Epoch::FIRST, moment_at(now)) {
                         client.messages[lacking.0] = Message::Sent(Command::Restore(now));
                     }
                 }
             }
         }
-        if client.phase == Phase::Asking {
-            client.decide(now);
+        if client.phase == Phase::Acquiring {
+            client.decide_attempt(now);
         }
         Some(())
     }
@@ -141,55 +155,59 @@ impl RestartGuardModel {
 impl Client {
     /// Whether the client may send a command to the node: it is connected, has observed the node in
     /// this time step, and has announced its current membership to the node.
-    fn can_ask(&self, node: usize, now: u8) -> bool {
+    fn can_send_to(&self, node: usize, now: u8) -> bool {
         let seen = self.seen[node].as_ref();
-        seen.is_some_and(|seen| seen.is_up && seen.at == now && seen.told == self.list)
+        seen.is_some_and(|seen| seen.is_up && seen.at == now && seen.announced == self.membership)
     }
 
     /// Decides the attempt from the votes so far, as `lease/attempt.rs` does.
-    fn decide(&mut self, now: u8) {
+    fn decide_attempt(&mut self, now: u8) {
         for (i, message) in self.messages.iter().enumerate() {
             if let Message::Lost(_) = message {
-                self.hold.handle_no_vote(NodeId(i));
+                self.lease.handle_no_vote(NodeId(i));
             }
         }
-        self.phase = match self.hold.round().decision() {
+        self.phase = match self.lease.vote_tally().decision() {
             Decision::Pending => return,
-            Decision::Won if self.hold.next_step(at(now)) == AttemptStep::Held => Phase::Holding,
-            Decision::Won | Decision::Failed => Phase::Over,
+            Decision::Won if self.lease.next_step(moment_at(now)) == AttemptStep::Held => {
+                Phase::Holding
+            }
+            Decision::Won | Decision::Failed => Phase::Failed,
         };
     }
 }
 
 impl State {
-    pub(super) fn holders(&self) -> usize {
+    pub(super) fn holder_count(&self) -> usize {
         let holds = |client: &&Client| match client.phase {
-            Phase::Holding | Phase::Renewing => client.hold.deadline(at(self.now)).is_some(),
-            Phase::Idle | Phase::Asking | Phase::Over => false,
+            Phase::Holding | Phase::Renewing => {
+                client.lease.deadline(moment_at(self.now)).is_some()
+            }
+            Phase::Idle | Phase::Acquiring | Phase::Failed => false,
         };
         self.clients.iter().filter(holds).count()
     }
 
     /// Whether the search can stop at this state: the second client has failed, or has won while
     /// the first client has no valid lease.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn is_outcome_final(&self) -> bool {
         let [first, second, ..] = self.clients.as_slice() else {
             return false;
         };
-        let is_first_over = first.hold.deadline(at(self.now)).is_none();
-        second.phase == Phase::Over || second.phase == Phase::Holding && is_first_over
+        let is_first_over = first.lease.deadline(moment_at(self.now)).is_none();
+        second.phase == Phase::Failed || second.phase == Phase::Holding && is_first_over
     }
 
-    pub(super) fn expire(&mut self) {
+    pub(super) fn remove_expired_keys(&mut self) {
         for server in &mut self.servers {
             server.data.key = server.data.key.filter(|key| self.now < key.expires);
         }
     }
 
     /// Removes the key of a failed attempt. The release may arrive at any time, or never.
-    pub(super) fn release(&mut self, number: usize, node: usize) -> Option<()> {
-        let is_over = self.clients[number].phase == Phase::Over;
-        let key = &mut self.servers[self.names[node]].data.key;
+    pub(super) fn roll_back_key(&mut self, number: usize, node: usize) -> Option<()> {
+        let is_over = self.clients[number].phase == Phase::Failed;
+        let key = &mut self.servers[self.server_of_node[node]].data.key;
         let is_ours = key.is_some_and(|key| key.owner == number);
         (is_over && is_ours).then(|| *key = None)
     }

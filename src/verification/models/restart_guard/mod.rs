@@ -26,7 +26,7 @@ use crate::protocol::{LeaseState, Membership, NodeRecord};
 
 const NODES: usize = 3;
 /// The time step at which a search begins. The quarantine of the initial records is over by then.
-const BEGIN: u8 = 20;
+const SEARCH_START: u8 = 20;
 
 const ONE_HOLDER: &str = "one holder at a time";
 
@@ -37,15 +37,15 @@ enum Rule {
     Shipped,
     /// A restarted node counts even though no client had recorded that its previous process
     /// persisted every write.
-    DurabilityNotNoted,
+    DurabilityAssumed,
     /// The promotion of a replica is not treated as a state loss.
     PromotionIgnored,
     /// A record that was created anew after a restart counts as intact, however recent it is.
-    MadeRecordBelieved,
+    RecreatedRecordTrusted,
     /// Clients do not notice that a different server has replaced a node's server.
-    ServerNotNoticed,
-    /// A quarantine covers only the client's own `max_ttl`, and not those of other clients.
-    OwnTtlAlone,
+    ReplacementNotNoticed,
+    /// A quarantine covers only the client's own `longest_announced_ttl`, and not those of other clients.
+    OwnTtlOnly,
     /// The TTLs announced on other nodes are not read again before a quarantine ends.
     TtlNotReadAgain,
     /// A node that was declared new keeps that status after a state loss.
@@ -53,11 +53,11 @@ enum Rule {
     /// Clients do not compare record versions, and so miss that a node has loaded old data.
     RollbackNotNoticed,
     /// A quarantine ends one and a half steps too early.
-    TooShort,
+    QuarantineTooShort,
     /// An unused local node votes immediately, even though its process has only just started.
-    YoungBelieved,
+    YoungProcessTrusted,
     /// A flushed node is treated as a node that no client has ever used.
-    FlushedBelieved,
+    FlushedTreatedAsUnused,
 }
 
 #[derive(Clone, Debug)]
@@ -65,33 +65,33 @@ struct RestartGuardModel {
     rule: Rule,
     /// The number of time steps in the search.
     steps: u8,
-    menu: Vec<Fault>,
+    possible_faults: Vec<Fault>,
     /// The initial persistence setting of all servers.
-    config: Config,
-    founding: InitialHistory,
+    config: Persistence,
+    initial_history: InitialHistory,
     /// Whether all nodes run on the client's own machine.
-    are_here: bool,
+    all_nodes_local: bool,
     clients: Vec<ClientSpec>,
     renewals: Renewals,
     /// The steps that are applied before the search begins.
-    script: Vec<Step>,
+    setup_steps: Vec<Step>,
 }
 
 /// The configuration of a client in a scenario.
 #[derive(Clone, Debug)]
 struct ClientSpec {
-    /// The client's `max_ttl`, which is also the TTL of its lease, in steps.
+    /// The client's `longest_announced_ttl`, which is also the TTL of its lease, in steps.
     ttl: u8,
     /// The nodes that the client can reach, and observes, when it starts an attempt.
-    meets: Vec<usize>,
-    aim: ClientGoal,
+    reaches: Vec<usize>,
+    goal: ClientGoal,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum ClientGoal {
     Lock,
     /// The client tries to acquire the lock, but only after it has seen all nodes.
-    LockAfterMeetingAll,
+    LockAfterSeeingAll,
     ObserveOnly,
 }
 
@@ -102,12 +102,12 @@ enum InitialHistory {
     LongAgo,
     /// The nodes have been in use for a long time, and the fourth server has temporarily replaced
     /// one of them.
-    InTurns,
+    AlternatingServers,
     /// The nodes have just been set up, and were declared new.
-    Declared,
+    DeclaredNew,
     /// The nodes have been in use for a long time. The fourth server has run equally long, but no
     /// client has used it.
-    BesideIdle,
+    WithUnusedServer,
 }
 
 /// Whether each holder renews its lease once, and restores the key on nodes that have lost it.
@@ -122,19 +122,19 @@ enum Renewals {
 enum Fault {
     /// A client (the first field) observes a node (the second field) outside of an attempt.
     Observe(usize, usize),
-    Restart(usize, DataLoss, Config),
+    Restart(usize, DataLoss, Persistence),
     /// The node loses all its data without a restart.
     Flush(usize),
     /// A first replica attaches to the node.
-    Attach(usize),
+    AttachReplica(usize),
     /// The node's replica is promoted to master, without having received the lock's key.
-    Promote(usize),
+    PromoteReplica(usize),
     /// From now on, the node's address leads to another server (the second field).
-    Swap(usize, usize),
+    ReplaceServer(usize, usize),
     /// The node's data is saved as a snapshot.
-    Save(usize),
+    SaveSnapshot(usize),
     /// The node restarts from the saved snapshot.
-    Load(usize),
+    LoadSnapshot(usize),
 }
 
 /// The data that a restart loses.
@@ -148,32 +148,32 @@ enum DataLoss {
 
 /// Whether a server persists every write before it replies.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
-enum Config {
+enum Persistence {
     Durable,
-    Weak,
+    NotDurable,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 struct State {
     now: u8,
     /// For each node, the index of the server behind its address.
-    names: [usize; NODES],
+    server_of_node: [usize; NODES],
     servers: Vec<Server>,
     clients: Vec<Client>,
     /// The faults that have happened, as a bit set of indexes into `possible_faults`.
     happened: u8,
-    saved: Option<Data>,
+    snapshot: Option<Dataset>,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 struct Server {
     /// The number of restarts so far, which identifies the server's current process.
     run: u8,
-    replication: u8,
+    replication_id: u8,
     was_replica: bool,
     has_replica: bool,
-    config: Config,
-    data: Data,
+    config: Persistence,
+    data: Dataset,
     /// The time step at which the process started.
     started: u8,
     /// Whether a client has used the current process.
@@ -182,7 +182,7 @@ struct Server {
 
 /// The data that a server stores, and that a snapshot contains.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
-struct Data {
+struct Dataset {
     record: Option<NodeRecord>,
     key: Option<Key>,
 }
@@ -196,14 +196,14 @@ struct Key {
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 struct Client {
     /// When the client first observed a node.
-    since: Option<u8>,
+    first_observed_at: Option<u8>,
     seen: [Option<ObservedNode>; NODES],
-    list: Membership,
-    left: Membership,
+    membership: Membership,
+    previous_membership: Membership,
     phase: Phase,
     sent_at: u8,
     renewed_at: u8,
-    hold: LeaseState,
+    lease: LeaseState,
     /// The state of the latest command to each node.
     messages: [Message; NODES],
 }
@@ -216,18 +216,18 @@ struct ObservedNode {
     is_up: bool,
     replaced: Option<u8>,
     /// The membership that the client announced to the node.
-    told: Membership,
+    announced: Membership,
 }
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
 enum Phase {
     Idle,
-    Asking,
+    Acquiring,
     /// The client has acquired the lock. The lease's deadline says whether it still holds it.
     Holding,
     Renewing,
     /// The attempt failed; the keys that it set may be removed at any time.
-    Over,
+    Failed,
 }
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
@@ -243,7 +243,7 @@ enum Command {
 enum Message {
     None,
     Sent(Command),
-    AcquireReply(Command, KeyReply),
+    Replied(Command, KeyReply),
     /// The command is never executed, because the client has no usable connection to the node.
     Lost(Command),
 }
@@ -259,8 +259,8 @@ enum KeyReply {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
     TimePasses,
-    Happens(Fault),
-    Start(usize),
+    Inject(Fault),
+    StartAttempt(usize),
     Execute(usize, usize),
     Renew(usize),
     Release(usize, usize),
@@ -268,27 +268,30 @@ enum Step {
 
 impl RestartGuardModel {
     /// Returns the state after a step; `None` if the step is impossible.
-    fn next(&self, state: &State, step: Step) -> Option<State> {
+    fn apply_step(&self, state: &State, step: Step) -> Option<State> {
         let mut next = state.clone();
         match step {
             Step::TimePasses => {
-                next.now = (state.now < BEGIN + self.steps).then_some(state.now + 1)?;
-                next.expire();
+                next.now = (state.now < SEARCH_START + self.steps).then_some(state.now + 1)?;
+                next.remove_expired_keys();
             }
-            Step::Happens(fault) => {
-                let number = self.menu.iter().position(|listed| *listed == fault)?;
+            Step::Inject(fault) => {
+                let number = self
+                    .possible_faults
+                    .iter()
+                    .position(|listed| *listed == fault)?;
                 let mark = 1 << number;
                 next.happened = (state.happened & mark == 0).then_some(state.happened | mark)?;
                 if let Fault::Observe(client, node) = fault {
                     self.observe(&mut next, client, node);
                 } else {
-                    next.happens(fault)?;
+                    next.apply_fault(fault)?;
                 }
             }
-            Step::Start(client) => self.start(&mut next, client)?,
-            Step::Execute(client, node) => self.execute(&mut next, client, node)?,
-            Step::Renew(client) => self.renew(&mut next, client)?,
-            Step::Release(client, node) => next.release(client, node)?,
+            Step::StartAttempt(client) => self.start_attempt(&mut next, client)?,
+            Step::Execute(client, node) => self.execute_command(&mut next, client, node)?,
+            Step::Renew(client) => self.start_renewal(&mut next, client)?,
+            Step::Release(client, node) => next.roll_back_key(client, node)?,
         }
         Some(next)
     }
@@ -299,9 +302,13 @@ impl Model for RestartGuardModel {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let take = |state: State, step: &Step| self.next(&state, *step).expect("it can be taken");
-        let mut state = self.script.iter().fold(self.first_state(), take);
-        for (i, fault) in self.menu.iter().enumerate() {
+        let take =
+            |state: State, step: &Step| self.apply_step(&state, *step).expect("it can be taken");
+        let mut state = self
+            .setup_steps
+            .iter()
+            .fold(self.state_before_setup(), take);
+        for (i, fault) in self.possible_faults.iter().enumerate() {
             if let Fault::Observe(..) = fault {
                 state.happened &= !(1 << i);
             }
@@ -310,13 +317,13 @@ impl Model for RestartGuardModel {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Step>) {
-        if state.is_settled() {
+        if state.is_outcome_final() {
             return;
         }
         actions.push(Step::TimePasses);
-        actions.extend(self.menu.iter().copied().map(Step::Happens));
+        actions.extend(self.possible_faults.iter().copied().map(Step::Inject));
         for client in 0..self.clients.len() {
-            actions.extend([Step::Start(client), Step::Renew(client)]);
+            actions.extend([Step::StartAttempt(client), Step::Renew(client)]);
             for node in 0..NODES {
                 actions.extend([Step::Execute(client, node), Step::Release(client, node)]);
             }
@@ -324,13 +331,15 @@ impl Model for RestartGuardModel {
     }
 
     fn next_state(&self, state: &State, step: Step) -> Option<State> {
-        self.next(state, step)
+        self.apply_step(state, step)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(ONE_HOLDER, |_, state: &State| state.holders() <= 1),
-            Property::sometimes("a lock is held", |_, state: &State| state.holders() == 1),
+            Property::always(ONE_HOLDER, |_, state: &State| state.holder_count() <= 1),
+            Property::sometimes("a lock is held", |_, state: &State| {
+                state.holder_count() == 1
+            }),
             Property::sometimes("the second client gets it, too", |_, state: &State| {
                 state.clients[1].phase == Phase::Holding
             }),

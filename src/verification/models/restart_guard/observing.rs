@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use super::{
-    BEGIN, Client, Config, Data, InitialHistory, Message, NODES, ObservedNode, Phase,
-    RestartGuardModel, Rule, Server, State,
+    Client, Dataset, InitialHistory, Message, NODES, ObservedNode, Persistence, Phase,
+    RestartGuardModel, Rule, SEARCH_START, Server, State,
 };
 use crate::protocol::{
-    ClockReading, Durability, Eligibility, Fence, LeaseState, Membership, NodeRecord, NodeView,
-    Observation, Quorum, RecordVersion, RestartGuard, StateLoss, VotePurpose, missing_versions,
+    ClockReading, Durability, Eligibility, FenceProposal, LeaseState, Membership, NodeRecord,
+    NodeView, Observation, Quorum, RecordVersion, RestartGuard, StateLoss, VotePurpose,
+    missing_versions,
 };
 use crate::types::{Eviction, GuardMode, Moment, Ttl};
 
@@ -20,16 +21,17 @@ pub(super) const STEP: Duration = Duration::from_secs(10);
 const SERVERS: [char; NODES + 1] = ['a', 'b', 'c', 'd'];
 
 impl RestartGuardModel {
-    pub(super) fn first_state(&self) -> State {
+    pub(super) fn state_before_setup(&self) -> State {
         let server = |number: usize| {
-            let is_used = number < NODES || self.founding != InitialHistory::BesideIdle;
-            let data = Data {
-                record: is_used.then(|| self.first_record(number)),
+            let is_used =
+                number < NODES || self.initial_history != InitialHistory::WithUnusedServer;
+            let data = Dataset {
+                record: is_used.then(|| self.initial_record(number)),
                 key: None,
             };
             Server {
                 run: 0,
-                replication: 0,
+                replication_id: 0,
                 was_replica: false,
                 has_replica: false,
                 config: self.config,
@@ -39,46 +41,50 @@ impl RestartGuardModel {
             }
         };
         let client = Client {
-            since: None,
+            first_observed_at: None,
             seen: [None, None, None],
-            list: Membership::default(),
-            left: Membership::default(),
+            membership: Membership::default(),
+            previous_membership: Membership::default(),
             phase: Phase::Idle,
             sent_at: 0,
             renewed_at: 0,
-            hold: ask(0, 0),
+            lease: new_lease_state(0, 0),
             messages: [Message::None; NODES],
         };
         State {
-            now: BEGIN,
-            names: [0, 1, 2],
+            now: SEARCH_START,
+            server_of_node: [0, 1, 2],
             servers: (0..SERVERS.len()).map(server).collect(),
             clients: vec![client; self.clients.len()],
             happened: 0,
-            saved: None,
+            snapshot: None,
         }
     }
 
-    fn first_record(&self, server: usize) -> NodeRecord {
+    fn initial_record(&self, server: usize) -> NodeRecord {
         let name = SERVERS[server];
-        let is_declared = self.founding == InitialHistory::Declared;
+        let is_declared = self.initial_history == InitialHistory::DeclaredNew;
         let mut observation = Observation {
             run_id: &format!("{name}:0"),
             replication_id: "0",
             durability: durability(self.config),
             is_declared_new: is_declared,
             new_id: name.to_string(),
-            max_ttl: ttl(1),
+            max_ttl: ttl_of_steps(1),
             membership: if server < NODES {
                 "2 of a b c"
             } else {
                 "2 of d x y"
             }
             .into(),
-            ..Observation::of_durable(if is_declared { micros(BEGIN) } else { 0 })
+            ..Observation::of_durable(if is_declared {
+                steps_to_micros(SEARCH_START)
+            } else {
+                0
+            })
         };
         let mut record = NodeRecord::after_observation(None, &observation);
-        if self.founding == InitialHistory::InTurns {
+        if self.initial_history == InitialHistory::AlternatingServers {
             // The fourth server has temporarily replaced the second node's server.
             let others = SERVERS.into_iter().filter(|other| *other != name);
             let met = others.map(|other| {
@@ -101,11 +107,11 @@ impl RestartGuardModel {
     /// observation if another client has updated the record in the meantime.
     pub(super) fn observe(&self, state: &mut State, number: usize, node: usize) {
         let now = state.now;
-        let server = state.names[node];
+        let server = state.server_of_node[node];
         let run_id = state.run_id(server);
         let server = &mut state.servers[server];
         let client = &mut state.clients[number];
-        let since = *client.since.get_or_insert(now);
+        let since = *client.first_observed_at.get_or_insert(now);
         let mut old = server.data.record.clone();
         let is_of_old =
             |seen: &&ObservedNode| old.as_ref().is_some_and(|old| old.id == seen.record.id);
@@ -117,7 +123,7 @@ impl RestartGuardModel {
         if let Some(old) = &old
             && self.rule != Rule::RollbackNotNoticed
         {
-            let known: Vec<_> = others.iter().map(|other| other.known()).collect();
+            let known: Vec<_> = others.iter().map(|other| other.to_view()).collect();
             missing = missing_versions(old, &known);
             let own = own.map(|own| own.record.version());
             missing.extend(own.filter(|met| !old.includes_version(met)));
@@ -127,30 +133,30 @@ impl RestartGuardModel {
             .map(|other| (other.record.id.clone(), other.record.version()));
         let met = met.collect();
         if let Some(old) = &mut old {
-            old.is_durable |= self.rule == Rule::DurabilityNotNoted;
+            old.is_durable |= self.rule == Rule::DurabilityAssumed;
         }
         let mut durability = durability(server.config);
         durability.syncs_every_write &= !server.has_replica;
         let was_used = std::mem::replace(&mut server.is_used, true);
-        let is_used = was_used && self.rule != Rule::FlushedBelieved;
-        let is_believed = self.rule == Rule::YoungBelieved;
+        let is_used = was_used && self.rule != Rule::FlushedTreatedAsUnused;
+        let is_believed = self.rule == Rule::YoungProcessTrusted;
         let started = if is_believed { 0 } else { server.started };
         let observation = Observation {
             run_id: &run_id,
-            replication_id: &server.replication.to_string(),
+            replication_id: &server.replication_id.to_string(),
             was_replica: server.was_replica && self.rule != Rule::PromotionIgnored,
             durability,
-            unused_for: (self.are_here && !is_used).then(|| STEP * u32::from(now - started)),
+            unused_for: (self.all_nodes_local && !is_used).then(|| STEP * u32::from(now - started)),
             // The id is derived from the process, so that a wiped node gets a new id each time.
             new_id: run_id.replace(':', ""),
             is_copy,
             missing_versions: missing,
-            max_ttl: ttl(self.clients[number].ttl),
+            max_ttl: ttl_of_steps(self.clients[number].ttl),
             client_age: STEP * u32::from(now - since),
-            membership: client.list.clone(),
-            previous_membership: client.left.clone(),
+            membership: client.membership.clone(),
+            previous_membership: client.previous_membership.clone(),
             peers: met,
-            ..Observation::of_durable(micros(now))
+            ..Observation::of_durable(steps_to_micros(now))
         };
         let mut record = NodeRecord::after_observation(old.as_ref(), &observation);
         if self.rule == Rule::DeclarationKept {
@@ -162,37 +168,37 @@ impl RestartGuardModel {
     }
 
     /// The eligibility of `node`, as the client derives it from its observations.
-    pub(super) fn standing(
+    pub(super) fn eligibility(
         &self,
         state: &State,
         number: usize,
         node: usize,
         purpose: VotePurpose,
     ) -> Eligibility {
-        let max_ttl = ttl(self.clients[number].ttl);
+        let max_ttl = ttl_of_steps(self.clients[number].ttl);
         let is_left_out = |rules: &[Rule]| rules.contains(&self.rule);
         let known = |seen: &Option<ObservedNode>| {
-            let mut known = seen.as_ref()?.known();
+            let mut known = seen.as_ref()?.to_view();
             let record = known.record_mut();
             // A wiped node also gets a new id, and so looks like a replaced server. That check
             // would hide the omission of the rule for recreated records, so it is disabled as well.
             let ignores_replacement =
-                is_left_out(&[Rule::MadeRecordBelieved, Rule::ServerNotNoticed]);
+                is_left_out(&[Rule::RecreatedRecordTrusted, Rule::ReplacementNotNoticed]);
             if ignores_replacement {
                 record.memberships.clear();
             }
             let is_of_another_process =
                 record.state_loss == StateLoss::NoRecord && !record.run.ends_with(":0");
-            if is_left_out(&[Rule::MadeRecordBelieved]) && is_of_another_process {
+            if is_left_out(&[Rule::RecreatedRecordTrusted]) && is_of_another_process {
                 record.intact_since = 0;
             }
-            if is_left_out(&[Rule::OwnTtlAlone]) {
+            if is_left_out(&[Rule::OwnTtlOnly]) {
                 let announced = &mut record.announced_ttls;
                 announced.retain(|ttl, _| *ttl == max_ttl.as_millis());
             }
             known.replaced_at = known.replaced_at.filter(|_| !ignores_replacement);
             if is_left_out(&[Rule::TtlNotReadAgain]) {
-                known.reading.sent = at(state.now);
+                known.reading.sent = moment_at(state.now);
             }
             Some(known)
         };
@@ -201,17 +207,17 @@ impl RestartGuardModel {
             clock_drift_factor: 0.0,
             eviction: Eviction::Refused,
             max_ttl,
-            all_nodes_local: self.are_here,
+            all_nodes_local: self.all_nodes_local,
         };
         let known = state.clients[number].seen.each_ref().map(known);
         let mut eligibility = guard.eligibility(node, &known, purpose);
         let counts = &mut eligibility.counts_during;
-        if is_left_out(&[Rule::TooShort]) {
+        if is_left_out(&[Rule::QuarantineTooShort]) {
             counts.start = counts.start.saturating_sub(STEP + STEP / 2);
         }
         // Announcing nodes to each other also forces a new observation, which would hide the
         // omission of these rules.
-        if is_left_out(&[Rule::ServerNotNoticed, Rule::TtlNotReadAgain]) {
+        if is_left_out(&[Rule::ReplacementNotNoticed, Rule::TtlNotReadAgain]) {
             counts.end = Moment::NEVER;
         }
         eligibility
@@ -230,7 +236,7 @@ impl Client {
             at: now,
             is_up: true,
             replaced,
-            told: self.list.clone(),
+            announced: self.membership.clone(),
         });
         let seen = self.seen.iter().flatten();
         let mut ids: Vec<_> = seen.map(|seen| seen.record.id.as_str()).collect();
@@ -242,19 +248,19 @@ impl Client {
         }
         ids.resize(NODES, "~");
         let list = Membership::from(&*format!("2 of {}", ids.join(" ")));
-        if list != self.list {
-            self.left = std::mem::replace(&mut self.list, list);
+        if list != self.membership {
+            self.previous_membership = std::mem::replace(&mut self.membership, list);
         }
     }
 }
 
 impl ObservedNode {
-    fn known(&self) -> NodeView {
-        let reading = ClockReading::at(at(self.at), micros(self.at));
+    fn to_view(&self) -> NodeView {
+        let reading = ClockReading::at(moment_at(self.at), steps_to_micros(self.at));
         NodeView {
             is_up: self.is_up,
-            replaced_at: self.replaced.map(at),
-            ..NodeView::new(self.record.clone(), reading, self.told.clone())
+            replaced_at: self.replaced.map(moment_at),
+            ..NodeView::new(self.record.clone(), reading, self.announced.clone())
         }
     }
 }
@@ -265,26 +271,31 @@ impl State {
     }
 }
 
-fn durability(config: Config) -> Durability {
+fn durability(config: Persistence) -> Durability {
     Durability {
-        syncs_every_write: config == Config::Durable,
+        syncs_every_write: config == Persistence::Durable,
         ..Durability::FULL
     }
 }
 
 /// Creates the lease state for an attempt that starts at step `now`.
-pub(super) fn ask(ttl_steps: u8, now: u8) -> LeaseState {
-    LeaseState::exact(Quorum::majority(NODES), ttl(ttl_steps), Fence::Off, at(now))
+pub(super) fn new_lease_state(ttl_steps: u8, now: u8) -> LeaseState {
+    LeaseState::exact(
+        Quorum::majority(NODES),
+        ttl_of_steps(ttl_steps),
+        FenceProposal::Off,
+        moment_at(now),
+    )
 }
 
-pub(super) fn ttl(steps: u8) -> Ttl {
+pub(super) fn ttl_of_steps(steps: u8) -> Ttl {
     Ttl::from_duration(STEP * u32::from(steps))
 }
 
-pub(super) fn at(steps: u8) -> Moment {
+pub(super) fn moment_at(steps: u8) -> Moment {
     Moment::from_nanos(0) + STEP * u32::from(steps)
 }
 
-fn micros(steps: u8) -> u64 {
+fn steps_to_micros(steps: u8) -> u64 {
     u64::from(steps) * 10_000_000
 }

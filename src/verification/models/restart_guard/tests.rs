@@ -1,269 +1,344 @@
 //! The scenarios in which the restart guard model is checked.
 
-use super::super::{self as models, BOUNDS, Bounds, find, search, these};
+use super::super::{
+    self as models, BOUNDS, Bounds, assert_finds_counterexample, assert_no_counterexample,
+    cases_for_this_build,
+};
 use super::{
-    ClientGoal, ClientSpec, Config, DataLoss, Fault, InitialHistory, NODES, ONE_HOLDER, Renewals,
-    RestartGuardModel, Rule, Step,
+    ClientGoal, ClientSpec, DataLoss, Fault, InitialHistory, NODES, ONE_HOLDER, Persistence,
+    Renewals, RestartGuardModel, Rule, Step,
 };
 
-const LOCK: ClientGoal = ClientGoal::LockAfterMeetingAll;
-const ALL: [usize; NODES] = [0, 1, 2];
+const LOCK: ClientGoal = ClientGoal::LockAfterSeeingAll;
+const ALL_NODES: [usize; NODES] = [0, 1, 2];
 
-fn observer(ttl: u8, aim: ClientGoal) -> ClientSpec {
+fn client_reaching_all_nodes(ttl: u8, aim: ClientGoal) -> ClientSpec {
     ClientSpec {
         ttl,
-        meets: ALL.to_vec(),
-        aim,
+        reaches: ALL_NODES.to_vec(),
+        goal: aim,
     }
 }
 
 /// The first client has seen all nodes, and holds the lock on nodes 0 and 1. The other clients
 /// start afterwards.
-fn scenario(rule: Rule, menu: &[Fault]) -> RestartGuardModel {
+fn base_scenario(rule: Rule, menu: &[Fault]) -> RestartGuardModel {
     RestartGuardModel {
         rule,
         steps: 4,
-        menu: menu.iter().copied().chain([Fault::Observe(2, 1)]).collect(),
-        config: Config::Durable,
-        founding: InitialHistory::LongAgo,
-        are_here: false,
+        possible_faults: menu.iter().copied().chain([Fault::Observe(2, 1)]).collect(),
+        config: Persistence::Durable,
+        initial_history: InitialHistory::LongAgo,
+        all_nodes_local: false,
         // The third client may observe node 1 at any time before the second client starts.
         clients: vec![
-            observer(2, LOCK),
-            observer(2, LOCK),
-            observer(2, ClientGoal::ObserveOnly),
+            client_reaching_all_nodes(2, LOCK),
+            client_reaching_all_nodes(2, LOCK),
+            client_reaching_all_nodes(2, ClientGoal::ObserveOnly),
         ],
         renewals: Renewals::No,
-        script: vec![Step::Start(0), Step::Execute(0, 0), Step::Execute(0, 1)],
+        setup_steps: vec![
+            Step::StartAttempt(0),
+            Step::Execute(0, 0),
+            Step::Execute(0, 1),
+        ],
     }
 }
 
 /// A fault in which node 1 restarts as a server that persists every write.
-fn restart(lost: DataLoss) -> Fault {
-    Fault::Restart(1, lost, Config::Durable)
+fn durable_restart_fault(lost: DataLoss) -> Fault {
+    Fault::Restart(1, lost, Persistence::Durable)
 }
 
 /// The node loses all data, is observed, and restarts once more with its data.
-fn wiped(rule: Rule) -> RestartGuardModel {
-    scenario(rule, &[restart(DataLoss::All), restart(DataLoss::Nothing)])
+fn wiped_then_restarted(rule: Rule) -> RestartGuardModel {
+    base_scenario(
+        rule,
+        &[
+            durable_restart_fault(DataLoss::All),
+            durable_restart_fault(DataLoss::Nothing),
+        ],
+    )
 }
 
 /// The server is not durable at first, but is durable when it is observed after a restart. The
 /// record survives the restart, but the locks do not.
-fn weak(rule: Rule) -> RestartGuardModel {
+fn node_becomes_durable(rule: Rule) -> RestartGuardModel {
     RestartGuardModel {
-        config: Config::Weak,
-        ..scenario(
+        config: Persistence::NotDurable,
+        ..base_scenario(
             rule,
-            &[restart(DataLoss::Locks), restart(DataLoss::Nothing)],
+            &[
+                durable_restart_fault(DataLoss::Locks),
+                durable_restart_fault(DataLoss::Nothing),
+            ],
         )
     }
 }
 
 /// A replica attaches to a durable master and takes its place before any client has observed it
 /// again.
-fn promoted(rule: Rule) -> RestartGuardModel {
-    scenario(rule, &[Fault::Attach(1), Fault::Promote(1)])
+fn replica_promoted(rule: Rule) -> RestartGuardModel {
+    base_scenario(rule, &[Fault::AttachReplica(1), Fault::PromoteReplica(1)])
 }
 
 /// A wiped node gets its first replica, and may restart.
-fn attached(rule: Rule) -> RestartGuardModel {
-    let lost = restart(DataLoss::All);
+fn replica_attached_to_wiped_node(rule: Rule) -> RestartGuardModel {
+    let lost = durable_restart_fault(DataLoss::All);
     RestartGuardModel {
         steps: 3,
-        ..scenario(rule, &[lost, Fault::Attach(1), restart(DataLoss::Nothing)])
+        ..base_scenario(
+            rule,
+            &[
+                lost,
+                Fault::AttachReplica(1),
+                durable_restart_fault(DataLoss::Nothing),
+            ],
+        )
     }
 }
 
 /// A node that was declared new restarts, and loses its locks or all its data.
-fn declared(rule: Rule) -> RestartGuardModel {
-    let lost = [DataLoss::Locks, DataLoss::All].map(|lost| Fault::Restart(1, lost, Config::Weak));
+fn declared_new_node_loses_data(rule: Rule) -> RestartGuardModel {
+    let lost = [DataLoss::Locks, DataLoss::All]
+        .map(|lost| Fault::Restart(1, lost, Persistence::NotDurable));
     RestartGuardModel {
-        config: Config::Weak,
-        founding: InitialHistory::Declared,
-        ..scenario(rule, &lost)
+        config: Persistence::NotDurable,
+        initial_history: InitialHistory::DeclaredNew,
+        ..base_scenario(rule, &lost)
     }
 }
 
 /// Another long-running server replaces node 1, and later the original server returns.
-fn swapped(rule: Rule) -> RestartGuardModel {
+fn server_replaced(rule: Rule) -> RestartGuardModel {
     RestartGuardModel {
         steps: 6,
-        ..scenario(rule, &[Fault::Swap(1, 3), Fault::Swap(1, 1)])
+        ..base_scenario(
+            rule,
+            &[Fault::ReplaceServer(1, 3), Fault::ReplaceServer(1, 1)],
+        )
     }
 }
 
 /// Another server replaces node 1, as in `server_replaced`, but it has served as that node before.
-fn in_turns(rule: Rule) -> RestartGuardModel {
+fn servers_alternate(rule: Rule) -> RestartGuardModel {
     RestartGuardModel {
-        founding: InitialHistory::InTurns,
-        ..swapped(rule)
+        initial_history: InitialHistory::AlternatingServers,
+        ..server_replaced(rule)
     }
 }
 
 /// The holder has a longer TTL than the next client, which may have observed some nodes before.
-fn unequal(rule: Rule) -> RestartGuardModel {
-    let mut model = scenario(rule, &[restart(DataLoss::All)]);
-    model.menu.truncate(1);
-    model.menu.extend(ALL.map(|node| Fault::Observe(1, node)));
-    model.clients = vec![observer(3, LOCK), observer(1, LOCK)];
+fn holder_with_longer_ttl(rule: Rule) -> RestartGuardModel {
+    let mut model = base_scenario(rule, &[durable_restart_fault(DataLoss::All)]);
+    model.possible_faults.truncate(1);
+    model
+        .possible_faults
+        .extend(ALL_NODES.map(|node| Fault::Observe(1, node)));
+    model.clients = vec![
+        client_reaching_all_nodes(3, LOCK),
+        client_reaching_all_nodes(1, LOCK),
+    ];
     model
 }
 
 /// The second client observed a node before the holder started, and cannot observe that node again
 /// when it tries to acquire the lock.
-fn stale(rule: Rule) -> RestartGuardModel {
-    let mut model = unequal(rule);
+fn client_with_stale_observation(rule: Rule) -> RestartGuardModel {
+    let mut model = holder_with_longer_ttl(rule);
     model.clients[0] = ClientSpec {
         ttl: 3,
-        meets: vec![0, 1],
-        aim: ClientGoal::Lock,
+        reaches: vec![0, 1],
+        goal: ClientGoal::Lock,
     };
     model.clients[1] = ClientSpec {
         ttl: 1,
-        meets: vec![1, 2],
-        aim: LOCK,
+        reaches: vec![1, 2],
+        goal: LOCK,
     };
-    model.script.splice(
-        0..0,
-        [Step::Happens(Fault::Observe(1, 0)), Step::TimePasses],
-    );
+    model
+        .setup_steps
+        .splice(0..0, [Step::Inject(Fault::Observe(1, 0)), Step::TimePasses]);
     model
 }
 
 /// The node restarts, is observed, and then restarts from an older snapshot.
-fn rolled_back(rule: Rule) -> RestartGuardModel {
-    let kept = restart(DataLoss::Nothing);
-    let mut model = scenario(rule, &[Fault::Load(1)]);
+fn old_snapshot_loaded(rule: Rule) -> RestartGuardModel {
+    let kept = durable_restart_fault(DataLoss::Nothing);
+    let mut model = base_scenario(rule, &[Fault::LoadSnapshot(1)]);
     // The holder starts after the node's first restart.
-    model.menu.extend([Fault::Save(1), kept]);
-    let before = [Step::Happens(Fault::Save(1)), Step::Happens(kept)];
-    model.script.splice(0..0, before);
+    model.possible_faults.extend([Fault::SaveSnapshot(1), kept]);
+    let before = [Step::Inject(Fault::SaveSnapshot(1)), Step::Inject(kept)];
+    model.setup_steps.splice(0..0, before);
     model
 }
 
 /// Both nodes that granted the lock restart. The holder renews its lease, and restores the key on
 /// the nodes that have lost it.
-fn healed(rule: Rule) -> RestartGuardModel {
-    let lost = [0, 1].map(|node| Fault::Restart(node, DataLoss::All, Config::Weak));
+fn holder_restores_keys(rule: Rule) -> RestartGuardModel {
+    let lost = [0, 1].map(|node| Fault::Restart(node, DataLoss::All, Persistence::NotDurable));
     let mut model = RestartGuardModel {
-        config: Config::Weak,
+        config: Persistence::NotDurable,
         renewals: Renewals::Yes,
-        ..scenario(rule, &lost)
+        ..base_scenario(rule, &lost)
     };
-    model.menu.truncate(lost.len());
+    model.possible_faults.truncate(lost.len());
     model
 }
 
 /// A server is replaced while the holder has an unseen node, and so has announced an incomplete
 /// voter set.
-fn partly_met(rule: Rule) -> RestartGuardModel {
-    let mut model = scenario(rule, &[Fault::Swap(1, 3)]);
-    model.founding = InitialHistory::InTurns;
+fn holder_with_unseen_node(rule: Rule) -> RestartGuardModel {
+    let mut model = base_scenario(rule, &[Fault::ReplaceServer(1, 3)]);
+    model.initial_history = InitialHistory::AlternatingServers;
     model.clients[0] = ClientSpec {
         ttl: 2,
-        meets: vec![1, 2],
-        aim: ClientGoal::Lock,
+        reaches: vec![1, 2],
+        goal: ClientGoal::Lock,
     };
-    model.script = vec![Step::Start(0), Step::Execute(0, 1), Step::Execute(0, 2)];
+    model.setup_steps = vec![
+        Step::StartAttempt(0),
+        Step::Execute(0, 1),
+        Step::Execute(0, 2),
+    ];
     model
 }
 
 /// All servers are local and have no persistence, and all of them restart.
-fn here(rule: Rule) -> RestartGuardModel {
-    let restarts = ALL.map(|node| Fault::Restart(node, DataLoss::All, Config::Weak));
+fn local_servers_restart(rule: Rule) -> RestartGuardModel {
+    let restarts =
+        ALL_NODES.map(|node| Fault::Restart(node, DataLoss::All, Persistence::NotDurable));
     RestartGuardModel {
-        config: Config::Weak,
-        are_here: true,
-        ..scenario(rule, &restarts)
+        config: Persistence::NotDurable,
+        all_nodes_local: true,
+        ..base_scenario(rule, &restarts)
     }
 }
 
 /// All servers are local, and restart from snapshots that were taken before the lock was acquired.
-fn here_loaded(rule: Rule) -> RestartGuardModel {
-    let restarts = ALL.map(|node| Fault::Restart(node, DataLoss::Locks, Config::Weak));
-    let mut model = here(rule);
-    model.menu.splice(..restarts.len(), restarts);
+fn local_servers_load_snapshots(rule: Rule) -> RestartGuardModel {
+    let restarts =
+        ALL_NODES.map(|node| Fault::Restart(node, DataLoss::Locks, Persistence::NotDurable));
+    let mut model = local_servers_restart(rule);
+    model.possible_faults.splice(..restarts.len(), restarts);
     model
 }
 
 /// All servers are local, and are flushed before the next client starts. The flushes are part of
 /// the setup, because no client could detect a flush between an observation and a grant.
-fn flushed(rule: Rule) -> RestartGuardModel {
-    let flushes = ALL.map(Fault::Flush);
+fn local_servers_flushed(rule: Rule) -> RestartGuardModel {
+    let flushes = ALL_NODES.map(Fault::Flush);
     let mut model = RestartGuardModel {
-        menu: flushes.into(),
+        possible_faults: flushes.into(),
         steps: 6,
-        ..here(rule)
+        ..local_servers_restart(rule)
     };
-    model.script.extend(flushes.map(Step::Happens));
-    model.menu.extend(ALL.map(|node| Fault::Observe(1, node)));
+    model.setup_steps.extend(flushes.map(Step::Inject));
+    model
+        .possible_faults
+        .extend(ALL_NODES.map(|node| Fault::Observe(1, node)));
     model
 }
 
 /// All servers are local, and another server takes over the address of one node.
-fn here_swapped(rule: Rule) -> RestartGuardModel {
+fn local_server_replaced(rule: Rule) -> RestartGuardModel {
     RestartGuardModel {
-        are_here: true,
-        ..swapped(rule)
+        all_nodes_local: true,
+        ..server_replaced(rule)
     }
 }
 
 /// All servers are local, and an unused server takes over the address of one node. The next client
 /// cannot reach the node whose record would reveal the holder.
-fn here_idle(rule: Rule) -> RestartGuardModel {
+fn local_server_replaced_by_unused(rule: Rule) -> RestartGuardModel {
     let mut model = RestartGuardModel {
-        are_here: true,
-        ..scenario(rule, &[Fault::Swap(1, 3)])
+        all_nodes_local: true,
+        ..base_scenario(rule, &[Fault::ReplaceServer(1, 3)])
     };
-    model.founding = InitialHistory::BesideIdle;
+    model.initial_history = InitialHistory::WithUnusedServer;
     model.clients = [[1, 2], [0, 1]]
         .map(|meets| ClientSpec {
             ttl: 2,
-            meets: meets.into(),
-            aim: ClientGoal::Lock,
+            reaches: meets.into(),
+            goal: ClientGoal::Lock,
         })
         .into();
-    model.menu.truncate(1);
-    model.script = vec![Step::Start(0), Step::Execute(0, 1), Step::Execute(0, 2)];
+    model.possible_faults.truncate(1);
+    model.setup_steps = vec![
+        Step::StartAttempt(0),
+        Step::Execute(0, 1),
+        Step::Execute(0, 2),
+    ];
     model
 }
 
 type Scenario = (&'static str, fn(Rule) -> RestartGuardModel);
 
 const SCENARIOS: [Scenario; 17] = [
-    ("restarts, a promotion", promoted),
-    ("restarts, an old file is loaded", rolled_back),
-    ("restarts, a wiped node restarts twice", wiped),
-    ("restarts, a weak node becomes durable", weak),
-    ("restarts, a replica attaches to a wiped node", attached),
-    ("restarts, a declared node forgets", declared),
-    ("restarts, another server at the address, and back", swapped),
-    ("restarts, servers that take turns", in_turns),
-    ("restarts, a holder that has not met all nodes", partly_met),
-    ("restarts, clients with other TTLs", unequal),
-    ("restarts, a client that cannot look again", stale),
-    ("restarts, a holder renews and heals", healed),
-    ("restarts, all servers of this machine", here),
+    ("restarts, a promotion", replica_promoted),
+    ("restarts, an old file is loaded", old_snapshot_loaded),
+    (
+        "restarts, a wiped node restarts twice",
+        wiped_then_restarted,
+    ),
+    (
+        "restarts, a weak node becomes durable",
+        node_becomes_durable,
+    ),
+    (
+        "restarts, a replica attaches to a wiped node",
+        replica_attached_to_wiped_node,
+    ),
+    (
+        "restarts, a declared node forgets",
+        declared_new_node_loses_data,
+    ),
+    (
+        "restarts, another server at the address, and back",
+        server_replaced,
+    ),
+    ("restarts, servers that take turns", servers_alternate),
+    (
+        "restarts, a holder that has not met all nodes",
+        holder_with_unseen_node,
+    ),
+    ("restarts, clients with other TTLs", holder_with_longer_ttl),
+    (
+        "restarts, a client that cannot look again",
+        client_with_stale_observation,
+    ),
+    ("restarts, a holder renews and heals", holder_restores_keys),
+    (
+        "restarts, all servers of this machine",
+        local_servers_restart,
+    ),
     (
         "restarts, all servers of this machine load snapshots",
-        here_loaded,
+        local_servers_load_snapshots,
     ),
-    ("restarts, all servers of this machine are flushed", flushed),
+    (
+        "restarts, all servers of this machine are flushed",
+        local_servers_flushed,
+    ),
     (
         "restarts, another server at an address of this machine",
-        here_swapped,
+        local_server_replaced,
     ),
     (
         "restarts, an idle server at an address of this machine",
-        here_idle,
+        local_server_replaced_by_unused,
     ),
 ];
 
 #[test]
 fn no_two_leases_overlap_whatever_nodes_forget() {
-    for (name, model) in these(2, &SCENARIOS) {
-        search(name, &model(Rule::Shipped), &[ONE_HOLDER], models::ALL);
+    for (name, model) in cases_for_this_build(2, &SCENARIOS) {
+        assert_no_counterexample(
+            name,
+            &model(Rule::Shipped),
+            &[ONE_HOLDER],
+            models::NO_STATE_LIMIT,
+        );
     }
 }
 
@@ -271,30 +346,30 @@ fn no_two_leases_overlap_whatever_nodes_forget() {
 fn each_rule_is_needed() {
     if BOUNDS == Bounds::Full {
         // In this scenario, other rules compensate for the omitted rule.
-        let wiped = wiped(Rule::ServerNotNoticed);
-        search(
+        let wiped = wiped_then_restarted(Rule::ReplacementNotNoticed);
+        assert_no_counterexample(
             "restarts, wiped, and no lists",
             &wiped,
             &[ONE_HOLDER],
-            models::ALL,
+            models::NO_STATE_LIMIT,
         );
     }
     let models = [
-        promoted(Rule::PromotionIgnored),
-        promoted(Rule::TooShort),
-        weak(Rule::DurabilityNotNoted),
-        swapped(Rule::ServerNotNoticed),
-        declared(Rule::DeclarationKept),
-        rolled_back(Rule::RollbackNotNoticed),
-        wiped(Rule::MadeRecordBelieved),
-        unequal(Rule::OwnTtlAlone),
-        stale(Rule::TtlNotReadAgain),
-        here(Rule::YoungBelieved),
-        here_loaded(Rule::YoungBelieved),
-        flushed(Rule::FlushedBelieved),
+        replica_promoted(Rule::PromotionIgnored),
+        replica_promoted(Rule::QuarantineTooShort),
+        node_becomes_durable(Rule::DurabilityAssumed),
+        server_replaced(Rule::ReplacementNotNoticed),
+        declared_new_node_loses_data(Rule::DeclarationKept),
+        old_snapshot_loaded(Rule::RollbackNotNoticed),
+        wiped_then_restarted(Rule::RecreatedRecordTrusted),
+        holder_with_longer_ttl(Rule::OwnTtlOnly),
+        client_with_stale_observation(Rule::TtlNotReadAgain),
+        local_servers_restart(Rule::YoungProcessTrusted),
+        local_servers_load_snapshots(Rule::YoungProcessTrusted),
+        local_servers_flushed(Rule::FlushedTreatedAsUnused),
     ];
-    for model in these(1, &models) {
+    for model in cases_for_this_build(1, &models) {
         let name = format!("restarts, {:?}", model.rule);
-        find(&name, model.clone(), &[ONE_HOLDER]);
+        assert_finds_counterexample(&name, model.clone(), &[ONE_HOLDER]);
     }
 }

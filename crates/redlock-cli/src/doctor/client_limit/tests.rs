@@ -12,7 +12,7 @@ fn a_warning_comes_before_each_limit() {
         (8000, Some(10_000), Some(Severity::Problem)),
     ];
     for (clients, allowed, expected) in table {
-        let severity = finding("a", clients, allowed).map(|finding| finding.severity);
+        let severity = check_client_count("a", clients, allowed).map(|finding| finding.severity);
         assert_eq!(severity, expected, "{clients} of {allowed:?}");
     }
 }

@@ -5,7 +5,7 @@ use super::*;
 /// The bug: "no quorum: 3 of 5 nodes vote, 3 have to agree".
 #[test]
 fn during_a_change_of_lists_no_number_of_votes_is_called_enough() {
-    let quorum = Quorum {
+    let quorum = QuorumStatus {
         nodes: 5,
         needed: 3,
         has_two_lists: true,
@@ -15,7 +15,7 @@ fn during_a_change_of_lists_no_number_of_votes_is_called_enough() {
         obstacle: None,
     };
     assert_eq!(
-        verdict(&[], quorum),
+        closing_summary(&[], quorum),
         "3 of 5 nodes vote, a quorum of each of the two lists has to agree; this host can take no lock"
     );
 }
@@ -27,7 +27,7 @@ fn a_rate_that_is_not_known_is_told_as_not_measured() {
         ..SurveyedNode::default()
     };
     let column = HEADER.iter().position(|name| *name == "RATE").unwrap();
-    let cell = |node: &SurveyedNode| row(node)[column].0.clone();
+    let cell = |node: &SurveyedNode| node_row(node)[column].0.clone();
     let measured = node(Some(Measurements::default()));
     assert_eq!(cell(&measured), "not measured");
     assert_eq!(cell(&node(None)), "-");

@@ -69,7 +69,7 @@ fn round_trips_are_held_against_node_timeout_and_ttl() {
 fn an_even_or_lonely_number_of_nodes_is_noted() {
     let judge = |nodes| {
         let nodes = vec![SurveyedNode::default(); nodes];
-        number_of_nodes(&nodes).map(|finding| finding.advice)
+        node_count_finding(&nodes).map(|finding| finding.advice)
     };
     assert!(judge(1).is_some_and(|advice| advice.contains("Use 3")));
     assert_eq!(judge(4).as_deref(), Some("Use 3 nodes, or 5."));

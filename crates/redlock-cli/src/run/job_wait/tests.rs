@@ -4,7 +4,7 @@ use redlock_quorum::testing::InProcessCluster;
 use tokio::time::sleep;
 
 use super::*;
-use crate::run::locks::Kind;
+use crate::run::locks::LockKind;
 
 const HOLD: Duration = Duration::from_secs(50);
 
@@ -16,9 +16,9 @@ async fn wait(
 ) -> (Result<(), LockError>, u64) {
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;
-    let locks = Locks::new(&redlock, Kind::Exclusive, &["job".to_owned()]).unwrap();
+    let locks = LockHandle::new(&redlock, LockKind::Exclusive, &["job".to_owned()]).unwrap();
     cluster.cut_off();
-    let wait = JobWait {
+    let wait = JobWaitPolicy {
         began: now(),
         hold_at_least: HOLD,
         max_wait: Duration::from_secs(max_wait),

@@ -16,7 +16,7 @@ fn a_shell_is_recognized_by_the_program_and_not_by_its_arguments() {
 #[test]
 fn a_name_may_hold_what_separates_the_fields() {
     let fields = "S 7 8 9 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 4711 0";
-    let process = parse(&format!("42 (a) (b Z 1 2) {fields}")).unwrap();
+    let process = parse_proc_stat(&format!("42 (a) (b Z 1 2) {fields}")).unwrap();
     assert_eq!(
         (process.pid.as_raw_nonzero().get(), process.name.as_str()),
         (42, "a) (b Z 1 2")
@@ -31,9 +31,9 @@ fn a_name_may_hold_what_separates_the_fields() {
         (7, 8, 4711, false)
     );
     assert!(
-        parse("42 (gone) Z 7 8 9 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 4711")
+        parse_proc_stat("42 (gone) Z 7 8 9 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 4711")
             .unwrap()
             .is_zombie
     );
-    assert_eq!(parse("42 (short) S 7"), None);
+    assert_eq!(parse_proc_stat("42 (short) S 7"), None);
 }

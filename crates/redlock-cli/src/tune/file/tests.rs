@@ -11,14 +11,14 @@ fn everything_else_in_the_file_stays() {
         ("clock_drift_factor", Value::Share(0.01)),
         ("quorum", Value::Count(2)),
     ];
-    let after = edited(before, values.into_iter()).unwrap();
+    let after = apply_to_toml(before, values.into_iter()).unwrap();
     let expected = "# Ours.\nttl = \"10s\"  # why\nclock_drift_factor = 0.01\nquorum = 2\n\n# max_ttl = \"20s\"\n\n\
                         [retry]\nfirst = '5ms' # kept\n\n[[nodes]]\nurl = \"redis://a\"\n";
     assert_eq!(after, expected);
-    assert!(edited("ttl = ", [].into_iter()).is_err());
+    assert!(apply_to_toml("ttl = ", [].into_iter()).is_err());
     let of_windows = |text: &str| format!("{BYTE_ORDER_MARK}{}", text.replace('\n', "\r\n"));
     assert_eq!(
-        edited(&of_windows(before), values.into_iter()).unwrap(),
+        apply_to_toml(&of_windows(before), values.into_iter()).unwrap(),
         of_windows(expected)
     );
     // The bug: one line of Windows made all others such.
@@ -27,7 +27,7 @@ fn everything_else_in_the_file_stays() {
             .replace("# kept\n", "# kept\r\n")
     };
     assert_eq!(
-        edited(&mixed(before), values.into_iter()).unwrap(),
+        apply_to_toml(&mixed(before), values.into_iter()).unwrap(),
         mixed(expected)
     );
 }

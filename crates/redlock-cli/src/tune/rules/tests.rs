@@ -21,7 +21,7 @@ fn time_limits_follow_the_slowest_node() {
     ];
     for (in_use, vote, expected) in table {
         assert_eq!(
-            node_timeout(ms(in_use), ms(vote)),
+            judge_node_timeout(ms(in_use), ms(vote)),
             expected.map(ms),
             "{in_use} {vote}"
         );
@@ -35,7 +35,7 @@ fn time_limits_follow_the_slowest_node() {
     ];
     for (in_use, vote, expected) in table {
         assert_eq!(
-            connect_timeout(ms(in_use), ms(vote)),
+            judge_connect_timeout(ms(in_use), ms(vote)),
             expected.map(ms),
             "{in_use} {vote}"
         );
@@ -55,7 +55,7 @@ fn a_lease_outlasts_connections_that_are_replaced_and_many_round_trips() {
     for (in_use, node_timeout, vote, expected) in table {
         let shortest = shortest_ttl(ms(node_timeout), ms(vote));
         assert_eq!(
-            ttl(ms(in_use), shortest),
+            judge_ttl(ms(in_use), shortest),
             expected.map(ms),
             "{in_use} {node_timeout} {vote}"
         );
@@ -65,14 +65,14 @@ fn a_lease_outlasts_connections_that_are_replaced_and_many_round_trips() {
 #[test]
 fn max_ttl_is_short_where_restarts_cost_votes() {
     let table = [
-        (20, 10, Restarts::AreFree, Keep),
-        (20, 10, Restarts::CostVotes, Wasteful(10)),
-        (10, 10, Restarts::CostVotes, Keep),
-        (10, 15, Restarts::AreFree, Unsafe(15)),
+        (20, 10, RestartEffect::AreFree, Keep),
+        (20, 10, RestartEffect::CostVotes, Wasteful(10)),
+        (10, 10, RestartEffect::CostVotes, Keep),
+        (10, 15, RestartEffect::AreFree, Unsafe(15)),
     ];
     for (in_use, ttl, restarts, expected) in table {
         assert_eq!(
-            max_ttl(ms(in_use), ms(ttl), restarts),
+            judge_max_ttl(ms(in_use), ms(ttl), restarts),
             expected.map(ms),
             "{in_use} {ttl} {restarts:?}"
         );
@@ -92,14 +92,14 @@ fn the_drift_covers_slewed_clocks_and_what_was_measured() {
     ];
     for (in_use, apart, expected) in table {
         assert_eq!(
-            clock_drift_factor(in_use, apart),
+            judge_clock_drift_factor(in_use, apart),
             expected,
             "{in_use} {apart}"
         );
     }
     for (in_use, expected) in [(1, Unsafe(2)), (2, Keep), (500, Keep), (501, Wasteful(2))] {
         assert_eq!(
-            clock_drift_floor(ms(in_use), ms(10_000)),
+            judge_clock_drift_floor(ms(in_use), ms(10_000)),
             expected.map(ms),
             "{in_use}"
         );
@@ -117,9 +117,9 @@ fn a_quorum_survives_a_failure_where_it_can() {
         (5, 5, Wasteful(3)),
     ];
     for (in_use, nodes, expected) in table {
-        assert_eq!(quorum(in_use, nodes), expected, "{in_use} of {nodes}");
+        assert_eq!(judge_quorum(in_use, nodes), expected, "{in_use} of {nodes}");
     }
-    let told: Vec<_> = quorums(5, [80, 1, 20, 1, 30].map(ms).to_vec())
+    let told: Vec<_> = quorum_trade_offs(5, [80, 1, 20, 1, 30].map(ms).to_vec())
         .into_iter()
         .map(|size| {
             (
@@ -138,7 +138,7 @@ fn a_quorum_survives_a_failure_where_it_can() {
         (5, 0, slowest, slowest, 4),
     ];
     assert_eq!(told, expected);
-    let [one] = quorums(1, Vec::new())[..] else {
+    let [one] = quorum_trade_offs(1, Vec::new())[..] else {
         panic!()
     };
     assert_eq!((one.lock, one.may_forget), (None, 0));
@@ -149,14 +149,15 @@ fn a_quorum_survives_a_failure_where_it_can() {
 fn proposals_fit_together_and_are_kept() {
     for (vote, restarts) in [1, 90, 700, 5000]
         .into_iter()
-        .zip([Restarts::AreFree, Restarts::CostVotes].repeat(2))
+        .zip([RestartEffect::AreFree, RestartEffect::CostVotes].repeat(2))
     {
         let (vote, slower) = (ms(vote), ms(vote) * 5 / 4);
         for in_use in [1, 100, 10_000, 3_600_000].map(ms) {
-            let node_timeout = super::node_timeout(in_use, vote).or(in_use);
-            let connect_timeout = super::connect_timeout(in_use, vote).or(in_use);
-            let ttl = super::ttl(in_use, shortest_ttl(node_timeout, vote)).or(in_use);
-            let max_ttl = super::max_ttl(in_use, ttl, restarts).or(in_use);
+            let node_timeout = super::judge_node_timeout(in_use, vote).proposed_or(in_use);
+            let connect_timeout = super::judge_connect_timeout(in_use, vote).proposed_or(in_use);
+            let ttl =
+                super::judge_ttl(in_use, shortest_ttl(node_timeout, vote)).proposed_or(in_use);
+            let max_ttl = super::judge_max_ttl(in_use, ttl, restarts).proposed_or(in_use);
             let settings = Redlock::builder()
                 .nodes(["redis://a"])
                 .node_timeout(node_timeout)
@@ -166,13 +167,13 @@ fn proposals_fit_together_and_are_kept() {
                 .settings();
             assert!(settings.is_ok(), "{settings:?}");
             let next = [
-                super::node_timeout(node_timeout, vote),
-                super::connect_timeout(connect_timeout, vote),
-                super::ttl(ttl, shortest_ttl(node_timeout, vote)),
+                super::judge_node_timeout(node_timeout, vote),
+                super::judge_connect_timeout(connect_timeout, vote),
+                super::judge_ttl(ttl, shortest_ttl(node_timeout, vote)),
             ];
             assert_eq!(next, [Keep; 3], "{in_use:?} {vote:?}");
             if node_timeout != in_use {
-                let next = super::node_timeout(node_timeout, slower);
+                let next = super::judge_node_timeout(node_timeout, slower);
                 assert_eq!(next, Keep, "{in_use:?} {vote:?}");
             }
         }

@@ -18,17 +18,17 @@ pub(crate) struct Availability {
     pub(crate) share: f64,
     /// The periods longer than [`HAND_OVER`] in which a client waited for a lock that no live
     /// client held.
-    pub(crate) gaps: Vec<Gap>,
+    pub(crate) gaps: Vec<AvailabilityGap>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Gap {
+pub(crate) struct AvailabilityGap {
     pub(crate) resource: usize,
     pub(crate) from: u64,
     pub(crate) until: u64,
 }
 
-impl Gap {
+impl AvailabilityGap {
     pub(crate) fn length(self) -> Duration {
         Duration::from_nanos(self.until - self.from)
     }
@@ -36,8 +36,8 @@ impl Gap {
 
 impl Availability {
     pub(super) fn of(log: &RunLog) -> Self {
-        let mut resources: BTreeMap<usize, Vec<(u64, Change)>> = BTreeMap::new();
-        let mut span = |resource: usize, from: u64, until: u64, changes: [Change; 2]| {
+        let mut resources: BTreeMap<usize, Vec<(u64, UsageChange)>> = BTreeMap::new();
+        let mut span = |resource: usize, from: u64, until: u64, changes: [UsageChange; 2]| {
             let from = from.max(log.began_at);
             let until = until.min(log.ended_at);
             if from < until {
@@ -49,7 +49,7 @@ impl Availability {
         };
         for (number, client) in log.clients.iter().enumerate() {
             for hold in &client.holds {
-                let until = client.alive_until(hold);
+                let until = client.hold_end_or_kill_time(hold);
                 span(hold.resource, hold.acquired_at, until, HOLD);
             }
             for WantPeriod {
@@ -70,9 +70,9 @@ impl Availability {
             }
         }
         let count = resources.len().max(1);
-        let gaps: Vec<Gap> = resources
+        let gaps: Vec<AvailabilityGap> = resources
             .into_iter()
-            .flat_map(|(resource, changes)| gaps(resource, changes))
+            .flat_map(|(resource, changes)| find_gaps(resource, changes))
             .collect();
         let missing: f64 = gaps.iter().map(|gap| gap.length().as_secs_f64()).sum();
         let all = Duration::from_nanos(log.ended_at.saturating_sub(log.began_at)).as_secs_f64()
@@ -93,17 +93,17 @@ impl Availability {
 /// A change in the number of holders or waiters of a resource. Simultaneous changes are sorted in
 /// the order of the variants, so that passing a lock on without delay creates no gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Change {
+enum UsageChange {
     Held,
     Satisfied,
     Released,
     Wanted,
 }
 
-const HOLD: [Change; 2] = [Change::Held, Change::Released];
-const WAIT: [Change; 2] = [Change::Wanted, Change::Satisfied];
+const HOLD: [UsageChange; 2] = [UsageChange::Held, UsageChange::Released];
+const WAIT: [UsageChange; 2] = [UsageChange::Wanted, UsageChange::Satisfied];
 
-fn gaps(resource: usize, mut changes: Vec<(u64, Change)>) -> Vec<Gap> {
+fn find_gaps(resource: usize, mut changes: Vec<(u64, UsageChange)>) -> Vec<AvailabilityGap> {
     changes.sort_unstable();
     let mut held = 0_usize;
     let mut wanted = 0_usize;
@@ -111,16 +111,16 @@ fn gaps(resource: usize, mut changes: Vec<(u64, Change)>) -> Vec<Gap> {
     let mut gaps = Vec::new();
     for (at, change) in changes {
         match change {
-            Change::Held => held += 1,
-            Change::Released => held -= 1,
-            Change::Wanted => wanted += 1,
-            Change::Satisfied => wanted -= 1,
+            UsageChange::Held => held += 1,
+            UsageChange::Released => held -= 1,
+            UsageChange::Wanted => wanted += 1,
+            UsageChange::Satisfied => wanted -= 1,
         }
         match (since, held == 0 && wanted > 0) {
             (None, true) => since = Some(at),
             (Some(from), false) => {
                 since = None;
-                gaps.push(Gap {
+                gaps.push(AvailabilityGap {
                     resource,
                     from,
                     until: at,

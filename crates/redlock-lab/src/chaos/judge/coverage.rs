@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use redlock_testing::Nemesis;
 
-use super::super::plan::Origin;
+use super::super::plan::FaultOrigin;
 use super::super::run_log::{FailedWait, Hold, RunLog};
-use super::super::scenario::{Fault, FaultKind, Position, Scenario, Timing, faults_end};
+use super::super::scenario::{Fault, FaultKind, Position, Scenario, Timing, fault_phase_end};
 
 /// Describes each planned part of the run that did not take place, as a sentence without a full
 /// stop.
-pub(super) fn untested(log: &RunLog, scenario: &Scenario) -> Vec<String> {
+pub(super) fn describe_untested_parts(log: &RunLog, scenario: &Scenario) -> Vec<String> {
     if !log.abort_reasons.is_empty() {
         return log.abort_reasons.clone();
     }
@@ -24,7 +24,7 @@ pub(super) fn untested(log: &RunLog, scenario: &Scenario) -> Vec<String> {
     untested
         .extend(faults.filter_map(|(number, fault)| why_untested(log, scenario, number, fault)));
     let ran = Duration::from_nanos(log.healed_at.saturating_sub(log.began_at));
-    if ran < faults_end(scenario.duration) {
+    if ran < fault_phase_end(scenario.duration) {
         untested.push(format!(
             "the faults after {ran:.1?} were not played: the run ended before"
         ));
@@ -34,7 +34,7 @@ pub(super) fn untested(log: &RunLog, scenario: &Scenario) -> Vec<String> {
         && random
             .faults
             .iter()
-            .any(|(_, fault)| prevents_voting(fault) && !scenario.excludes(fault.name))
+            .any(|(_, fault)| prevents_voting(fault) && !scenario.excludes_fault(fault.name))
     {
         untested.push("no node failed: there are too few for a minority".to_owned());
     }
@@ -42,11 +42,11 @@ pub(super) fn untested(log: &RunLog, scenario: &Scenario) -> Vec<String> {
         && !log
             .faults
             .iter()
-            .any(|applied| applied.origin == Origin::Random)
+            .any(|applied| applied.origin == FaultOrigin::Random)
     {
         untested.push("no fault of [random] was drawn and played".to_owned());
     }
-    if log.section_count() == 0 {
+    if log.acquired_lock_count() == 0 {
         untested.push("nobody ever had a lock".to_owned());
     } else if log.increments == 0 && !is_contended(log) {
         // A run with the shared counter needs no contention: the counter's value shows whether the
@@ -67,12 +67,12 @@ fn prevents_voting(fault: &Fault) -> bool {
 /// Explains why a scheduled fault does not count as tested. Returns `None` if some repetition of
 /// the fault reached all of its victims, or if the user excluded the fault.
 fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault) -> Option<String> {
-    if scenario.excludes(fault.name) {
+    if scenario.excludes_fault(fault.name) {
         return None;
     }
     let mut played: BTreeMap<usize, usize> = BTreeMap::new();
     for applied in &log.faults {
-        if let Origin::Scheduled { fault, repetition } = applied.origin
+        if let FaultOrigin::Scheduled { fault, repetition } = applied.origin
             && fault == number
         {
             *played.entry(repetition).or_default() += 1;
@@ -89,7 +89,7 @@ fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault)
     };
     let acts = fault.action_count(scenario.nodes.len(), scenario.clients);
     let most = played.into_values().max().unwrap_or(0);
-    let end = faults_end(scenario.duration);
+    let end = fault_phase_end(scenario.duration);
     let ran = Duration::from_nanos(log.healed_at.saturating_sub(log.began_at));
     match most {
         _ if acts == 0 => Some(format!(
@@ -120,13 +120,13 @@ fn is_contended(log: &RunLog) -> bool {
         if hold.requested_at < *until {
             return true;
         }
-        *until = hold.until().max(*until);
+        *until = hold.effective_end().max(*until);
     }
     let was_in_vain = |wait: &FailedWait| {
         let mut holds = all_holds
             .iter()
             .filter(|hold| hold.resource == wait.resource);
-        holds.any(|hold| hold.acquired_at < wait.until && wait.from < hold.until())
+        holds.any(|hold| hold.acquired_at < wait.until && wait.from < hold.effective_end())
     };
     log.clients
         .iter()

@@ -17,7 +17,7 @@ use super::nanos;
 /// than this, or a leaked key expires before it can be detected.
 const ROLLBACK_TIME: Duration = Duration::from_secs(1);
 /// Extra time allowed for acquiring a lock on a busy machine.
-const SLACK: Duration = Duration::from_secs(3);
+const ACQUIRE_SLACK: Duration = Duration::from_secs(3);
 
 /// The clock drift that the default settings tolerate: 1 %. A run with a lower drift setting is
 /// still judged by this value.
@@ -71,15 +71,15 @@ impl Guarantees {
             key_prefix: value_of(settings, "key_prefix"),
             rollback_within: settings.node_timeout() + ROLLBACK_TIME,
             // The current holder has to finish, or a killed holder's lease has to expire.
-            progress_bound: longest_hold + ttl + SLACK,
+            progress_bound: longest_hold + ttl + ACQUIRE_SLACK,
         }
     }
 
     /// Returns a breach for each fault that broke an assumption. A breach lasts from the start of
     /// the fault until the last affected lease has expired.
-    pub(super) fn breaches(&self, log: &RunLog) -> Vec<Breach> {
+    pub(super) fn assumption_breaches(&self, log: &RunLog) -> Vec<Breach> {
         let breach = |applied: &AppliedFault| {
-            let FaultAction::Node { nemesis, .. } = &applied.act else {
+            let FaultAction::Node { nemesis, .. } = &applied.action else {
                 return None;
             };
             let assumption = self.assumption_broken_by(nemesis)?;
@@ -121,7 +121,7 @@ impl Guarantees {
         let stops = isize::try_from(self.nodes).unwrap_or(isize::MAX);
         for applied in &log.faults {
             let over = applied.healed_at.unwrap_or(u64::MAX / 2);
-            let (weight, aftermath) = match &applied.act {
+            let (weight, aftermath) = match &applied.action {
                 FaultAction::Client { client: victim, .. } if *victim == client => {
                     (stops, Self::RECONNECT)
                 }
@@ -194,15 +194,17 @@ impl Guarantees {
 
 /// Returns each applied fault that paused a client, with the number of that client.
 pub(super) fn client_pauses(log: &RunLog) -> impl Iterator<Item = (usize, &AppliedFault)> {
-    log.faults.iter().filter_map(|applied| match applied.act {
-        FaultAction::Client {
-            client,
-            fault: ClientFault::Pause,
-        } => Some((client, applied)),
-        FaultAction::Client {
-            fault: ClientFault::Kill,
-            ..
-        }
-        | FaultAction::Node { .. } => None,
-    })
+    log.faults
+        .iter()
+        .filter_map(|applied| match applied.action {
+            FaultAction::Client {
+                client,
+                fault: ClientFault::Pause,
+            } => Some((client, applied)),
+            FaultAction::Client {
+                fault: ClientFault::Kill,
+                ..
+            }
+            | FaultAction::Node { .. } => None,
+        })
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redlock_console::output::percentile;
 
-use super::super::event::{COUNTER, FIRST_LONG_RESOURCE};
+use super::super::event::{COUNTER_RESOURCE, FIRST_LONG_RESOURCE};
 use super::super::run_log::RunLog;
 
 /// The acquisition latencies of the briefly held locks. Locks with long holds are excluded, because
@@ -19,7 +19,7 @@ impl Latency {
     pub(super) fn of(log: &RunLog) -> Self {
         let mut waits: Vec<(u64, Duration)> = log
             .holds()
-            .filter(|hold| hold.resource < FIRST_LONG_RESOURCE || hold.resource == COUNTER)
+            .filter(|hold| hold.resource < FIRST_LONG_RESOURCE || hold.resource == COUNTER_RESOURCE)
             .map(|hold| {
                 (
                     hold.acquired_at,

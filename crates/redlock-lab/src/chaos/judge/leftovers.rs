@@ -16,7 +16,7 @@ use super::{client_pauses, nanos};
 /// every attempt.
 const LISTED_MAX: usize = 100;
 
-pub(super) fn check(log: &RunLog, guarantees: &Guarantees) -> Verdict {
+pub(super) fn check_leaked_keys(log: &RunLog, guarantees: &Guarantees) -> Verdict {
     let holds: BTreeMap<&str, &Hold> = log
         .holds()
         .map(|hold| (hold.token.as_str(), hold))
@@ -28,11 +28,11 @@ pub(super) fn check(log: &RunLog, guarantees: &Guarantees) -> Verdict {
             // A key is legitimate while its lock is held, so only the time after the hold counts.
             let since = holds
                 .get(value.as_str())
-                .map_or(*first, |hold| hold.until().max(*first));
+                .map_or(*first, |hold| hold.effective_end().max(*first));
             let unheld = since..*last;
             let lasted =
                 unheld.end.saturating_sub(unheld.start) > nanos(guarantees.rollback_within);
-            let is_leak = lasted && !is_excused(log, guarantees, *node, value, &unheld);
+            let is_leak = lasted && !is_leftover_excused(log, guarantees, *node, value, &unheld);
             is_leak.then(|| LeftKey {
                 node: log.node_label(*node),
                 resource: key.clone(),
@@ -49,7 +49,7 @@ pub(super) fn check(log: &RunLog, guarantees: &Guarantees) -> Verdict {
 
 /// Whether a leftover key is excused: it is not from a chaos client, or its release could not reach
 /// the node because the client was killed or paused, or the node was faulty.
-fn is_excused(
+fn is_leftover_excused(
     log: &RunLog,
     guarantees: &Guarantees,
     node: usize,
@@ -71,7 +71,7 @@ pub(crate) fn was_node_faulty(
     node: usize,
     time: &Range<u64>,
 ) -> bool {
-    log.faults.iter().any(|applied| match &applied.act {
+    log.faults.iter().any(|applied| match &applied.action {
         FaultAction::Node {
             node: hit_node,
             nemesis,

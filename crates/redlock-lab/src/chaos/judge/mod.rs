@@ -19,13 +19,13 @@ use serde::Serialize;
 
 pub(crate) use self::availability::Availability;
 #[cfg(test)]
-use self::availability::Gap;
+use self::availability::AvailabilityGap;
 pub(crate) use self::guarantees::Guarantees;
 use self::guarantees::client_pauses;
 pub(crate) use self::latency::Latency;
 pub(crate) use self::starvation::Starvation;
 use super::event::{Sharing, resource_name};
-use super::run_log::{Hold, HoldEnd, Outcome, RunLog};
+use super::run_log::{Hold, HoldEnd, RunLog, WaitOutcome};
 use super::scenario::Scenario;
 
 /// How long after a lease's deadline the guard may signal the loss. The library's timer needs only
@@ -49,12 +49,12 @@ pub(crate) struct Judgement {
     pub(crate) latency: Latency,
     /// For each fault, the time from its start and from its healing until the next lock was
     /// acquired.
-    pub(crate) recoveries: Vec<Recovery>,
+    pub(crate) recoveries: Vec<RecoveryTimes>,
 }
 
 /// The overall outcome of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Finding {
+pub(crate) enum RunVerdict {
     /// Everything planned was tested, and there was no failure.
     Clean,
     /// There was no failure, but some planned part of the run did not take place.
@@ -81,52 +81,52 @@ pub(crate) struct Counts {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Recovery {
+pub(crate) struct RecoveryTimes {
     pub(crate) after_fault: Option<Duration>,
     pub(crate) after_healing: Option<Duration>,
 }
 
-pub(crate) fn judge(log: &RunLog, guarantees: &Guarantees, scenario: &Scenario) -> Judgement {
-    let sections = sections(log);
-    let breaches = guarantees.breaches(log);
+pub(crate) fn judge_run(log: &RunLog, guarantees: &Guarantees, scenario: &Scenario) -> Judgement {
+    let sections = holds_as_sections(log);
+    let breaches = guarantees.assumption_breaches(log);
     let verdict = history::check(&sections)
-        .and(check_slots(log))
+        .and(check_semaphore(log))
         .and(history::check_losses(
-            &losses(log),
+            &loss_notices(log),
             &process_pauses(log),
             nanos(LOSS_BOUND),
         ))
-        .and(history::check_writes(&writes(log)))
+        .and(history::check_writes(&store_writes(log)))
         .and(check_progress(log, guarantees))
-        .and(leftovers::check(log, guarantees))
+        .and(leftovers::check_leaked_keys(log, guarantees))
         .excusing(&breaches);
     let mut wrong: Vec<String> = verdict
         .violations()
         .iter()
         .map(|violation| violation.since(log.began_at))
         .collect();
-    wrong.extend(term_regressions(log));
+    wrong.extend(describe_term_regressions(log));
     wrong.extend(log.errors.iter().cloned());
     let availability = Availability::of(log);
     Judgement {
         failures: wrong,
         violations: verdict.violations().to_vec(),
         excused: verdict.excused().to_vec(),
-        counts: counts(log),
-        untested: coverage::untested(log, scenario),
+        counts: count_events(log),
+        untested: coverage::describe_untested_parts(log, scenario),
         starved: starvation::find_starved(log, &availability.gaps),
         availability,
         latency: Latency::of(log),
-        recoveries: recoveries(log),
+        recoveries: fault_recovery_times(log),
     }
 }
 
 impl Judgement {
-    pub(crate) fn finding(&self) -> Finding {
+    pub(crate) fn verdict(&self) -> RunVerdict {
         match (self.failures.is_empty(), self.untested.is_empty()) {
-            (false, _) => Finding::Violated,
-            (true, false) => Finding::Inconclusive,
-            (true, true) => Finding::Clean,
+            (false, _) => RunVerdict::Violated,
+            (true, false) => RunVerdict::Inconclusive,
+            (true, true) => RunVerdict::Clean,
         }
     }
 }
@@ -136,9 +136,9 @@ fn client_name(client: usize) -> String {
 }
 
 /// Converts the clients' holds to the format of the history checker.
-fn sections(log: &RunLog) -> Vec<Section> {
+fn holds_as_sections(log: &RunLog) -> Vec<Section> {
     holds_by_client(log)
-        .map(|(client, hold)| section(client, hold))
+        .map(|(client, hold)| hold_as_section(client, hold))
         .collect()
 }
 
@@ -149,7 +149,7 @@ fn holds_by_client(log: &RunLog) -> impl Iterator<Item = (usize, &Hold)> {
         .flat_map(|(client, log)| log.holds.iter().map(move |hold| (client, hold)))
 }
 
-fn section(client: usize, hold: &Hold) -> Section {
+fn hold_as_section(client: usize, hold: &Hold) -> Section {
     Section {
         client: client_name(client),
         resource: resource_name(hold.resource),
@@ -157,7 +157,7 @@ fn section(client: usize, hold: &Hold) -> Section {
         requested_at: hold.requested_at,
         acquired_at: hold.acquired_at,
         deadline: hold.deadline,
-        ended_at: hold.ended_at(),
+        ended_at: hold.reported_end(),
         // A fencing token of 0 means that the lock was acquired without fencing.
         fencing_token: Some(hold.fencing_token).filter(|token| *token > 0),
     }
@@ -165,14 +165,14 @@ fn section(client: usize, hold: &Hold) -> Section {
 
 /// Checks the semaphore: each slot had one holder at a time, and there were never more holders than
 /// slots.
-fn check_slots(log: &RunLog) -> Verdict {
+fn check_semaphore(log: &RunLog) -> Verdict {
     let mut all = Vec::new();
     let mut each = Vec::new();
     let mut count = 0;
     for (client, hold) in holds_by_client(log) {
         if let (Sharing::Slots(slots), Some(slot)) = (hold.sharing, hold.slot) {
             count = slots;
-            let section = section(client, hold);
+            let section = hold_as_section(client, hold);
             let resource = format!("slot {slot} of {}", section.resource);
             let sharing = history::Sharing::Exclusive;
             each.push(Section {
@@ -188,7 +188,7 @@ fn check_slots(log: &RunLog) -> Verdict {
 }
 
 /// Describes each case in which a client process saw the leader's term decrease.
-fn term_regressions(log: &RunLog) -> impl Iterator<Item = String> {
+fn describe_term_regressions(log: &RunLog) -> impl Iterator<Item = String> {
     log.clients.iter().enumerate().flat_map(move |(client, seen)| {
         let next = seen.leaders.iter().skip(1);
         let pairs = seen.leaders.iter().zip(next);
@@ -203,13 +203,13 @@ fn term_regressions(log: &RunLog) -> impl Iterator<Item = String> {
 
 /// Collects the lease losses for the history checker: losses that a guard signalled, releases after
 /// the deadline, and leases that became valid again.
-fn losses(log: &RunLog) -> Vec<LossNotice> {
+fn loss_notices(log: &RunLog) -> Vec<LossNotice> {
     let mut losses = Vec::new();
     for (client, log) in log.clients.iter().enumerate() {
         for hold in &log.holds {
             let told_at = match (hold.valid_again_at, &hold.end) {
                 // The guard reported the end of the lease, and later reported it as valid again.
-                (Some(again), _) => hold.over_at.unwrap_or(again),
+                (Some(again), _) => hold.expiry_reported_at.unwrap_or(again),
                 (None, HoldEnd::Open) => continue,
                 (None, HoldEnd::Released { at }) if *at <= hold.deadline => continue,
                 (None, HoldEnd::Released { at } | HoldEnd::Lost { at, .. }) => *at,
@@ -236,7 +236,7 @@ fn process_pauses(log: &RunLog) -> Vec<Standstill> {
         .collect()
 }
 
-fn writes(log: &RunLog) -> Vec<Write> {
+fn store_writes(log: &RunLog) -> Vec<Write> {
     let writes = log.writes.iter().map(|write| Write {
         client: client_name(write.client),
         resource: resource_name(write.resource),
@@ -250,7 +250,7 @@ fn writes(log: &RunLog) -> Vec<Write> {
 /// Checks liveness: whenever a waiting client can reach a quorum, some client acquires the awaited
 /// lock within the progress bound.
 fn check_progress(log: &RunLog, guarantees: &Guarantees) -> Verdict {
-    let all = sections(log);
+    let all = holds_as_sections(log);
     let mut verdict = history::check(&[]);
     if !log.abort_reasons.is_empty() {
         // The run never got under way, so it is unknown whether a quorum was reachable.
@@ -278,7 +278,7 @@ fn check_progress(log: &RunLog, guarantees: &Guarantees) -> Verdict {
     verdict
 }
 
-fn counts(log: &RunLog) -> Counts {
+fn count_events(log: &RunLog) -> Counts {
     let holds = || log.holds().filter(|hold| hold.resource_index == 0);
     let answered = |answer: Answer| {
         log.writes
@@ -286,7 +286,7 @@ fn counts(log: &RunLog) -> Counts {
             .filter(move |write| write.answer == answer)
     };
     Counts {
-        sections: log.section_count(),
+        sections: log.acquired_lock_count(),
         renewals: holds().map(|hold| hold.renewals).sum(),
         losses: holds()
             .filter(|hold| matches!(hold.end, HoldEnd::Lost { .. }))
@@ -295,7 +295,7 @@ fn counts(log: &RunLog) -> Counts {
             .clients
             .iter()
             .flat_map(|client| &client.waits)
-            .filter(|wait| wait.resource_index == 0 && wait.outcome != Outcome::CutShort)
+            .filter(|wait| wait.resource_index == 0 && wait.outcome != WaitOutcome::CutShort)
             .count(),
         unconfirmed_releases: log
             .clients
@@ -311,14 +311,14 @@ fn counts(log: &RunLog) -> Counts {
     }
 }
 
-fn recoveries(log: &RunLog) -> Vec<Recovery> {
+fn fault_recovery_times(log: &RunLog) -> Vec<RecoveryTimes> {
     let mut grants: Vec<u64> = log.holds().map(|hold| hold.acquired_at).collect();
     grants.sort_unstable();
     let after = |time: u64| {
         let next = grants.get(grants.partition_point(|at| *at <= time))?;
         Some(Duration::from_nanos(next - time))
     };
-    let recovery = |applied: &super::run_log::AppliedFault| Recovery {
+    let recovery = |applied: &super::run_log::AppliedFault| RecoveryTimes {
         after_fault: after(applied.applied_at),
         after_healing: applied.healed_at.and_then(after),
     };

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::super::event::MissReason;
-use super::super::run_log::{ClientLog, FailedWait, Outcome, RunLog};
-use super::availability::Gap;
+use super::super::run_log::{ClientLog, FailedWait, RunLog, WaitOutcome};
+use super::availability::AvailabilityGap;
 use crate::unavailable_nodes::UnavailableNode;
 
 /// A period in which a client could not acquire a lock: either no live client held the lock, or the
@@ -26,7 +26,7 @@ impl Starvation {
 
 /// Returns the clients that waited during an availability gap or never acquired a lock, sorted by
 /// longest wait first.
-pub(super) fn find_starved(log: &RunLog, gaps: &[Gap]) -> Vec<Starvation> {
+pub(super) fn find_starved(log: &RunLog, gaps: &[AvailabilityGap]) -> Vec<Starvation> {
     let mut denied = Vec::new();
     for (client, seen) in log.clients.iter().enumerate() {
         denied.extend(
@@ -39,7 +39,7 @@ pub(super) fn find_starved(log: &RunLog, gaps: &[Gap]) -> Vec<Starvation> {
         {
             let from = first.wanted_at;
             let until = last.until.max(first.wanted_at);
-            let why = reason(log, seen.waits.iter())
+            let why = describe_last_failed_wait(log, seen.waits.iter())
                 .unwrap_or_else(|| "its only wait was cut short".to_owned());
             denied.push(Starvation {
                 client,
@@ -64,7 +64,7 @@ fn starvation_in_gap(
     log: &RunLog,
     client: usize,
     seen: &ClientLog,
-    gap: &Gap,
+    gap: &AvailabilityGap,
 ) -> Option<Starvation> {
     let meets = |resource: usize, from: u64, until: u64| {
         resource == gap.resource && from < gap.until && gap.from < until
@@ -81,7 +81,8 @@ fn starvation_in_gap(
     let wanted = won.map(|hold| (hold.requested_at, hold.acquired_at));
     let wanted = wanted.chain(waits.iter().map(|wait| (wait.from, wait.until)));
     let (from, until) = wanted.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)))?;
-    let why = reason(log, waits.iter().copied()).or_else(|| killed_holder(log, gap));
+    let why = describe_last_failed_wait(log, waits.iter().copied())
+        .or_else(|| describe_killed_holder(log, gap));
     Some(Starvation {
         client,
         resource: gap.resource,
@@ -92,13 +93,13 @@ fn starvation_in_gap(
 }
 
 /// Describes why the last failed call among `waits` did not acquire its lock.
-fn reason<'w>(
+fn describe_last_failed_wait<'w>(
     log: &RunLog,
     waits: impl DoubleEndedIterator<Item = &'w FailedWait>,
 ) -> Option<String> {
     waits.rev().find_map(|wait| match wait.outcome {
-        Outcome::CutShort => None,
-        Outcome::Missed(why) => Some(
+        WaitOutcome::CutShort => None,
+        WaitOutcome::Missed(why) => Some(
             match (
                 describe_miss(why),
                 describe_node_failures(log, &wait.failures),
@@ -130,14 +131,14 @@ fn describe_node_failures(log: &RunLog, failures: &[UnavailableNode]) -> String 
 
 /// Explains a gap by a holder that was killed, if there was one. A killed client's key remains
 /// until its TTL expires.
-fn killed_holder(log: &RunLog, gap: &Gap) -> Option<String> {
+fn describe_killed_holder(log: &RunLog, gap: &AvailabilityGap) -> Option<String> {
     let killed = log.clients.iter().enumerate().find(|(_, client)| {
         client.holds.iter().any(|hold| {
-            let killed_at = client.alive_until(hold);
+            let killed_at = client.hold_end_or_kill_time(hold);
             hold.resource == gap.resource
-                && (hold.acquired_at..hold.until()).contains(&killed_at)
+                && (hold.acquired_at..hold.effective_end()).contains(&killed_at)
                 && killed_at <= gap.until
-                && gap.from <= hold.until()
+                && gap.from <= hold.effective_end()
         })
     });
     killed.map(|(client, _)| format!("client {client} was killed while it held it"))

@@ -3,7 +3,7 @@
 use redlock_testing::{ClientFault, ClockStep, Data, Nemesis};
 
 use super::super::event::{Event, EventKind, MissReason, Sharing};
-use super::super::plan::{FaultAction, Origin};
+use super::super::plan::{FaultAction, FaultOrigin};
 use super::super::run_log::AppliedFault;
 use super::*;
 use crate::unavailable_nodes::UnavailableNode;
@@ -103,9 +103,9 @@ fn a_slot_has_one_holder_and_so_many_slots_so_many() {
 
 fn hit(log: &mut RunLog, act: FaultAction, from: u64, healed: u64) {
     log.faults.push(AppliedFault {
-        act,
+        action: act,
         name: "pause",
-        origin: Origin::Random,
+        origin: FaultOrigin::Random,
         at: at(from),
         applied_at: at(from),
         healed_at: Some(at(healed)),
@@ -133,7 +133,7 @@ fn promise() -> Guarantees {
 
 fn judged(log: &RunLog) -> Judgement {
     let scenario = Scenario::of_text("about = \"x\"\nduration = \"60s\"\n");
-    judge(log, &promise(), &scenario)
+    judge_run(log, &promise(), &scenario)
 }
 
 fn wrong(log: &RunLog) -> Vec<String> {
@@ -305,7 +305,7 @@ fn a_lock_that_a_dead_client_keeps_cannot_be_had() {
     let judgement = judged(&log);
     let why = "client 0 was killed while it held it";
     assert_eq!(judgement.starved[0].why, why);
-    let gap = |from, until| Gap {
+    let gap = |from, until| AvailabilityGap {
         resource: 0,
         from: at(from),
         until: at(until),
@@ -384,7 +384,7 @@ const RANDOM: &str = "[random]\nevery = \"1s\"\n[[random.fault]]\nnemesis = \"re
 /// What else may be untested is in the tests of the tool.
 #[test]
 fn a_run_is_clean_only_when_each_named_fault_was_played() {
-    let scheduled = |repetition| Origin::Scheduled {
+    let scheduled = |repetition| FaultOrigin::Scheduled {
         fault: 0,
         repetition,
     };
@@ -393,8 +393,8 @@ fn a_run_is_clean_only_when_each_named_fault_was_played() {
         (PAUSE, vec![], missing),
         (PAUSE, vec![scheduled(0), scheduled(1), scheduled(1)], ""),
         (RANDOM, vec![], "no fault of [random]"),
-        (RANDOM, vec![Origin::Random], ""),
-        (TWO_NODES, vec![Origin::Random], "no node failed"),
+        (RANDOM, vec![FaultOrigin::Random], ""),
+        (TWO_NODES, vec![FaultOrigin::Random], "no node failed"),
         (TWO_CLIENTS, vec![], "too few for a minority"),
     ] {
         let mut log = run(2);
@@ -406,8 +406,8 @@ fn a_run_is_clean_only_when_each_named_fault_was_played() {
             log.faults.last_mut().unwrap().origin = origin;
         }
         let scenario = format!("about = \"x\"\nduration = \"10s\"\n{faults}");
-        let judgement = judge(&log, &promise(), &Scenario::of_text(&scenario));
-        let is_clean = judgement.finding() == Finding::Clean;
+        let judgement = judge_run(&log, &promise(), &Scenario::of_text(&scenario));
+        let is_clean = judgement.verdict() == RunVerdict::Clean;
         let untested = judgement.untested.concat();
         assert_eq!(is_clean, expected.is_empty(), "{untested}");
         assert!(untested.contains(expected), "{untested}");

@@ -11,11 +11,14 @@ fn what_is_left_out_changes_nothing_else() {
     };
     for name in ["clocks-in-turn", "random"] {
         let whole = Scenario::load(name, &Overrides::default()).unwrap();
-        let mut all = draw(&whole, QUARANTINE, 1);
+        let mut all = plan_faults(&whole, QUARANTINE, 1);
         let scenario = Scenario::load(name, &without).unwrap();
-        assert!(all.iter().any(|planned| scenario.excludes(planned.name)));
-        all.retain(|planned| !scenario.excludes(planned.name));
-        assert_eq!(draw(&scenario, QUARANTINE, 1), all);
+        assert!(
+            all.iter()
+                .any(|planned| scenario.excludes_fault(planned.name))
+        );
+        all.retain(|planned| !scenario.excludes_fault(planned.name));
+        assert_eq!(plan_faults(&scenario, QUARANTINE, 1), all);
     }
 }
 
@@ -23,13 +26,13 @@ fn what_is_left_out_changes_nothing_else() {
 fn random_faults_leave_a_majority_and_are_many() {
     let scenario = Scenario::load("random", &Overrides::default()).unwrap();
     for seed in 0..200 {
-        let plan = draw(&scenario, QUARANTINE, seed);
+        let plan = plan_faults(&scenario, QUARANTINE, seed);
         assert!(plan.len() >= 30, "{} faults", plan.len());
         for one in &plan {
             let at_once: BTreeSet<usize> = plan
                 .iter()
                 .filter(|other| other.at <= one.at && Some(one.at) < other.until)
-                .filter_map(|other| match other.act {
+                .filter_map(|other| match other.action {
                     FaultAction::Node { node, .. } => Some(node),
                     FaultAction::Client { .. } => None,
                 })
@@ -46,7 +49,7 @@ fn nobody_is_hit_twice_at_once_and_all_is_healed_before_the_end() {
         ..Overrides::default()
     };
     for (name, _) in BUILT_IN {
-        let plan = draw(&Scenario::load(name, &given).unwrap(), QUARANTINE, 7);
+        let plan = plan_faults(&Scenario::load(name, &given).unwrap(), QUARANTINE, 7);
         assert!(!plan.is_empty(), "{name}");
         for (i, one) in plan.iter().enumerate() {
             let Some(healed) = one.until else {
@@ -55,7 +58,7 @@ fn nobody_is_hit_twice_at_once_and_all_is_healed_before_the_end() {
             assert!(healed <= Duration::from_secs(57), "{name}: {one:?}");
             for other in &plan[i + 1..] {
                 assert!(
-                    !one.act.conflicts_with(&other.act) || other.at >= healed,
+                    !one.action.conflicts_with(&other.action) || other.at >= healed,
                     "{name}: {one:?} and {other:?}"
                 );
             }

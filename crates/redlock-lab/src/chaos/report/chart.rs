@@ -7,8 +7,8 @@ use redlock_console::output::percentile;
 use redlock_console::picture::Picture;
 
 use super::ReportData;
-use super::scale::{LEFT, RIGHT, Scale, WIDTH, format_compact};
-use super::timeline::{axis, label};
+use super::scale::{LEFT, RIGHT, TimeAxis, WIDTH, format_compact};
+use super::timeline::{draw_label, draw_time_axis};
 
 const HEIGHT: f64 = 170.0;
 const TOP: f64 = 22.0;
@@ -19,7 +19,7 @@ const BINS: usize = 138;
 const LATENCY_MIN: f64 = 1e-4;
 
 pub(super) fn render(data: ReportData<'_>) -> String {
-    let scale = Scale::new(data.log.began_at, data.log.ended_at);
+    let scale = TimeAxis::new(data.log.began_at, data.log.ended_at);
     let waits = &data.judgement.latency.waits;
     let longest = waits
         .iter()
@@ -37,7 +37,7 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     }
     let x = |bin: usize| LEFT + (bin as f64 + 0.5) / BINS as f64 * (RIGHT - LEFT);
     let mut picture = Picture::default();
-    axis(&mut picture, scale, BOTTOM);
+    draw_time_axis(&mut picture, scale, BOTTOM);
     let mut power = LATENCY_MIN;
     while power <= most * 1.01 {
         let at = y(Duration::from_secs_f64(power));
@@ -48,7 +48,7 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         };
         let line = format!("class=\"grid\" d=\"M{LEFT} {at:.1}H{RIGHT}\"");
         picture.add("path", line, "");
-        label(&mut picture, at + 3.5, &name);
+        draw_label(&mut picture, at + 3.5, &name);
         power *= 10.0;
     }
     for (class, percent) in [("slowest", 100), ("p99", 99), ("p50", 50)] {

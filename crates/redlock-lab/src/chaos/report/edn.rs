@@ -21,11 +21,17 @@ pub(super) fn render(log: &RunLog) -> String {
     let mut lines = Vec::new();
     for (client, of_client) in log.clients.iter().enumerate() {
         for hold in &of_client.holds {
-            lines.extend(lock(hold, process(log, client, hold.life)));
+            lines.extend(hold_history_lines(
+                hold,
+                jepsen_process_number(log, client, hold.life),
+            ));
         }
     }
     for written in &log.writes {
-        lines.extend(write(written, process(log, written.client, written.life)));
+        lines.extend(write_history_lines(
+            written,
+            jepsen_process_number(log, written.client, written.life),
+        ));
     }
     // The sort is stable, so an invocation stays before its completion.
     lines.sort_by_key(|line| line.at);
@@ -58,13 +64,13 @@ pub(super) fn render(log: &RunLog) -> String {
 
 /// Returns the Jepsen process number for one process (life) of a client. As in Jepsen, a killed
 /// process never comes back, and its client continues under a new number.
-fn process(log: &RunLog, client: usize, life: usize) -> usize {
+fn jepsen_process_number(log: &RunLog, client: usize, life: usize) -> usize {
     client + (life - 1) * log.clients.len()
 }
 
 /// Returns the history lines of one hold: the call that acquired the lock, and an instantaneous
 /// release at the moment when the holder stopped relying on the lock.
-fn lock(hold: &Hold, process: usize) -> Vec<Line> {
+fn hold_history_lines(hold: &Hold, process: usize) -> Vec<Line> {
     let resource = resource_name(hold.resource);
     let (acquire, release, key) = match (hold.sharing, hold.slot) {
         (Sharing::Shared, _) => ("acquire-shared", "release-shared", resource),
@@ -80,7 +86,7 @@ fn lock(hold: &Hold, process: usize) -> Vec<Line> {
         key: key.clone(),
     };
     let acquired_at = hold.acquired_at;
-    let until = hold.until();
+    let until = hold.effective_end();
     let token = hold.fencing_token;
     let call = line(hold.requested_at, "invoke", acquire, 0);
     if until <= acquired_at {
@@ -98,7 +104,7 @@ fn lock(hold: &Hold, process: usize) -> Vec<Line> {
 
 /// Returns the invocation and completion of a write to the store. The store's `:key` differs from
 /// the lock's, because it is a separate object.
-fn write(written: &StoreWrite, process: usize) -> [Line; 2] {
+fn write_history_lines(written: &StoreWrite, process: usize) -> [Line; 2] {
     let kind = match written.answer {
         Answer::Accepted => "ok",
         Answer::Refused => "fail",

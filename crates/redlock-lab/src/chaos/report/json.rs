@@ -8,11 +8,11 @@ use serde_json::{Map, Value, json};
 
 use super::ReportData;
 use crate::chaos::event::resource_name;
-use crate::chaos::judge::Finding;
+use crate::chaos::judge::RunVerdict;
 use crate::chaos::plan::FaultAction;
 
 /// The version of the JSON format. Increment it when a field is removed or changes its meaning.
-const SCHEMA: u32 = 1;
+const SCHEMA_VERSION: u32 = 1;
 
 pub(super) fn render(data: ReportData<'_>) -> Value {
     let ReportData {
@@ -24,30 +24,30 @@ pub(super) fn render(data: ReportData<'_>) -> Value {
     let gaps = availability.gaps.iter().map(|gap| {
         json!({
             "resource": resource_name(gap.resource),
-            "from": round(data.seconds(gap.from)),
-            "until": round(data.seconds(gap.until)),
+            "from": round_to_micros(data.seconds_since_start(gap.from)),
+            "until": round_to_micros(data.seconds_since_start(gap.until)),
         })
     });
     let denied = judgement.starved.iter().map(|denied| {
         json!({
             "client": denied.client,
             "resource": resource_name(denied.resource),
-            "from": round(data.seconds(denied.from)),
-            "until": round(data.seconds(denied.until)),
+            "from": round_to_micros(data.seconds_since_start(denied.from)),
+            "until": round_to_micros(data.seconds_since_start(denied.until)),
             "why": denied.why,
         })
     });
     json!({
-        "schema": SCHEMA,
-        "verdict": match judgement.finding() {
-            Finding::Clean => "clean",
-            Finding::Inconclusive => "inconclusive",
-            Finding::Violated => "violated",
+        "schema": SCHEMA_VERSION,
+        "verdict": match judgement.verdict() {
+            RunVerdict::Clean => "clean",
+            RunVerdict::Inconclusive => "inconclusive",
+            RunVerdict::Violated => "violated",
         },
         "untested": judgement.untested,
         "wrong": judgement.failures,
-        "violations": violations(data, &judgement.violations),
-        "excused": violations(data, &judgement.excused),
+        "violations": violations_as_json(data, &judgement.violations),
+        "excused": violations_as_json(data, &judgement.excused),
         "scenario": run.scenario.name,
         "about": run.scenario.about,
         "without": run.scenario.without,
@@ -56,18 +56,18 @@ pub(super) fn render(data: ReportData<'_>) -> Value {
         "version": env!("CARGO_PKG_VERSION"),
         "nodes": run.scenario.nodes,
         "clients": log.clients.len(),
-        "seconds": round(data.seconds(log.ended_at)),
+        "seconds": round_to_micros(data.seconds_since_start(log.ended_at)),
         "settings": run.settings.iter().map(|(name, value)| (name.clone(), value.clone().into())).collect::<Map<_, _>>(),
         "promise": {
-            "quorum": run.promise.quorum,
-            "ttl": run.promise.ttl.as_secs_f64(),
-            "drift": run.promise.drift.as_secs_f64(),
-            "progress_within": run.promise.progress_bound.as_secs_f64(),
+            "quorum": run.guarantees.quorum,
+            "ttl": run.guarantees.ttl.as_secs_f64(),
+            "drift": run.guarantees.drift.as_secs_f64(),
+            "progress_within": run.guarantees.progress_bound.as_secs_f64(),
         },
         "counts": judgement.counts,
         "availability": {
             "share": availability.share,
-            "longest_gap": round(availability.longest_gap().as_secs_f64()),
+            "longest_gap": round_to_micros(availability.longest_gap().as_secs_f64()),
             "gaps": gaps.collect::<Vec<_>>(),
             "denied": denied.collect::<Vec<_>>(),
         },
@@ -77,31 +77,31 @@ pub(super) fn render(data: ReportData<'_>) -> Value {
             "p99": judgement.latency.percentile(99).as_secs_f64(),
             "max": judgement.latency.percentile(100).as_secs_f64(),
         },
-        "faults": faults_of(data),
+        "faults": faults_as_json(data),
     })
 }
 
-fn violations(data: ReportData<'_>, violations: &[Violation]) -> Vec<Value> {
+fn violations_as_json(data: ReportData<'_>, violations: &[Violation]) -> Vec<Value> {
     let value = |violation: &Violation| {
-        let at = violation_time(violation).map(|at| round(data.seconds(at)));
+        let at = violation_time(violation).map(|at| round_to_micros(data.seconds_since_start(at)));
         let holds = if let Violation::Overlap { earlier, later } = violation {
-            vec![hold(data, earlier), hold(data, later)]
+            vec![hold_as_json(data, earlier), hold_as_json(data, later)]
         } else {
             Vec::new()
         };
         let text = violation.since(data.log.began_at);
-        json!({ "kind": kind(violation), "at": at, "holds": holds, "text": text })
+        json!({ "kind": violation_kind_name(violation), "at": at, "holds": holds, "text": text })
     };
     violations.iter().map(value).collect()
 }
 
-fn hold(data: ReportData<'_>, section: &Section) -> Value {
+fn hold_as_json(data: ReportData<'_>, section: &Section) -> Value {
     let Range { start, end } = section.window();
     json!({
         "client": section.client,
         "resource": section.resource,
-        "from": round(data.seconds(start)),
-        "until": round(data.seconds(end)),
+        "from": round_to_micros(data.seconds_since_start(start)),
+        "until": round_to_micros(data.seconds_since_start(end)),
     })
 }
 
@@ -117,7 +117,7 @@ fn violation_time(violation: &Violation) -> Option<u64> {
 }
 
 /// Returns the machine-readable name of a violation's kind.
-fn kind(violation: &Violation) -> &'static str {
+fn violation_kind_name(violation: &Violation) -> &'static str {
     match violation {
         Violation::Misrecorded { .. } => "misrecorded",
         Violation::Overlap { .. } => "overlap",
@@ -134,7 +134,7 @@ fn kind(violation: &Violation) -> &'static str {
     }
 }
 
-fn faults_of(data: ReportData<'_>) -> Vec<Value> {
+fn faults_as_json(data: ReportData<'_>) -> Vec<Value> {
     let ReportData {
         run,
         log,
@@ -142,34 +142,34 @@ fn faults_of(data: ReportData<'_>) -> Vec<Value> {
     } = data;
     let applied_faults = log.faults.iter().zip(&judgement.recoveries);
     applied_faults.map(|(applied, recovery)| {
-        let (node, client, breaks) = match &applied.act {
+        let (node, client, breaks) = match &applied.action {
             FaultAction::Node { node, nemesis } => (
                 Some(*node),
                 None,
-                run.promise
+                run.guarantees
                     .assumption_broken_by(nemesis)
                     .map(|assumption| assumption.to_string()),
             ),
             FaultAction::Client { client, .. } => (None, Some(*client), None),
         };
         json!({
-            "what": log.describe(&applied.act, applied.name),
+            "what": log.describe_fault(&applied.action, applied.name),
             "nemesis": applied.name,
-            "name": log.victim(&applied.act),
+            "name": log.victim_name(&applied.action),
             "node": node,
             "client": client,
-            "at": round(data.seconds(applied.at)),
-            "applied_at": round(data.seconds(applied.applied_at)),
-            "healed_at": applied.healed_at.map(|at| round(data.seconds(at))),
+            "at": round_to_micros(data.seconds_since_start(applied.at)),
+            "applied_at": round_to_micros(data.seconds_since_start(applied.applied_at)),
+            "healed_at": applied.healed_at.map(|at| round_to_micros(data.seconds_since_start(at))),
             "breaks": breaks,
-            "next_lock_after": recovery.after_fault.map(|time| round(time.as_secs_f64())),
-            "next_lock_after_healing": recovery.after_healing.map(|time| round(time.as_secs_f64())),
+            "next_lock_after": recovery.after_fault.map(|time| round_to_micros(time.as_secs_f64())),
+            "next_lock_after_healing": recovery.after_healing.map(|time| round_to_micros(time.as_secs_f64())),
         })
     })
     .collect()
 }
 
 /// Rounds seconds to whole microseconds. Further digits would be noise.
-fn round(seconds: f64) -> f64 {
+fn round_to_micros(seconds: f64) -> f64 {
     (seconds * 1e6).round() / 1e6
 }

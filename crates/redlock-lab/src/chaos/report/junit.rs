@@ -15,7 +15,7 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     let wrong = &judgement.failures;
     let untested = &judgement.untested;
     let name = escaped(&run.scenario.name);
-    let seconds = data.seconds(log.ended_at);
+    let seconds = data.seconds_since_start(log.ended_at);
     let mut xml = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n<testsuite name=\"redlock chaos\" tests=\"2\" \
          failures=\"{}\" skipped=\"{}\" time=\"{seconds:.3}\">\n",

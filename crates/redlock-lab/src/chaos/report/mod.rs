@@ -28,20 +28,20 @@ pub(crate) struct ReportData<'a> {
 
 impl ReportData<'_> {
     /// Formats the report for a terminal.
-    pub(crate) fn text(self) -> String {
+    pub(crate) fn as_text(self) -> String {
         text::render(self)
     }
 
     /// Returns the contents of report.json.
-    pub(super) fn json(self) -> serde_json::Value {
+    pub(super) fn as_json(self) -> serde_json::Value {
         json::render(self)
     }
 
     /// Writes report.html, report.json, junit.xml and history.edn.
-    pub(super) fn write(self, directory: &Path) -> io::Result<()> {
+    pub(super) fn write_files(self, directory: &Path) -> io::Result<()> {
         fs::write(
             directory.join("report.json"),
-            format!("{:#}\n", self.json()),
+            format!("{:#}\n", self.as_json()),
         )?;
         fs::write(directory.join("junit.xml"), junit::render(self))?;
         fs::write(directory.join("history.edn"), edn::render(self.log))?;
@@ -49,7 +49,7 @@ impl ReportData<'_> {
     }
 
     /// Converts a timestamp to seconds since the beginning of the run.
-    fn seconds(self, time: u64) -> f64 {
+    fn seconds_since_start(self, time: u64) -> f64 {
         let since = i128::from(time) - i128::from(self.log.began_at);
         since as f64 / 1e9
     }

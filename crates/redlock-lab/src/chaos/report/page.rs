@@ -9,21 +9,21 @@ use redlock_testing::history::Violation;
 use super::text::pluralize;
 use super::{ReportData, chart, timeline};
 use crate::chaos::event::resource_name;
-use crate::chaos::judge::{Counts, Finding};
+use crate::chaos::judge::{Counts, RunVerdict};
 use crate::chaos::plan::FaultAction;
 
 const STYLE: &str = include_str!("style.css");
 /// How many items of a list of failures are visible at first. The rest can be expanded.
-const SHOWN: usize = 4;
+const INITIALLY_VISIBLE_ITEMS: usize = 4;
 /// The maximum number of violations or faults listed on the page. report.json has all of them.
-const LISTED: usize = 200;
+const LISTED_MAX: usize = 200;
 
 pub(super) fn render(data: ReportData<'_>) -> String {
     let ReportData { run, judgement, .. } = data;
-    let (class, verdict) = match judgement.finding() {
-        Finding::Clean => ("clean", "Clean"),
-        Finding::Inconclusive => ("inconclusive", "Inconclusive"),
-        Finding::Violated => ("violated", "Not clean"),
+    let (class, verdict) = match judgement.verdict() {
+        RunVerdict::Clean => ("clean", "Clean"),
+        RunVerdict::Inconclusive => ("inconclusive", "Inconclusive"),
+        RunVerdict::Violated => ("violated", "Not clean"),
     };
     let name = escaped(&run.scenario.name);
     format!(
@@ -36,17 +36,17 @@ pub(super) fn render(data: ReportData<'_>) -> String {
          <h2>Time to get a lock</h2>\n{chart_legend}\n{chart}\n\
          {denied}{excused}{faults}{again}\n</main>\n</body>\n</html>\n",
         about = escaped(&run.scenario.about),
-        setup = escaped(&setup(data)),
+        setup = escaped(&describe_setup(data)),
         wrong = failures_section(data),
-        figures = figures(data),
+        figures = render_key_figures(data),
         legend = LEGEND,
         timeline = timeline::render(data),
         chart_legend = CHART_LEGEND,
         chart = chart::render(data),
         denied = starvation_table(data),
-        excused = excused(data),
-        faults = faults(data),
-        again = repeat_section(data),
+        excused = excused_violations_section(data),
+        faults = faults_section(data),
+        again = repeat_command_section(data),
     )
 }
 
@@ -61,21 +61,21 @@ const LEGEND: &str = "<p class=\"legend\"><b>Nodes</b> <i class=\"up\"></i>up <i
 const CHART_LEGEND: &str = "<p class=\"legend\"><i class=\"line p50\"></i>median <i class=\"line p99\"></i>99 % \
                             <i class=\"line slowest\"></i>slowest <span>of the locks that are held briefly</span></p>";
 
-fn setup(data: ReportData<'_>) -> String {
+fn describe_setup(data: ReportData<'_>) -> String {
     let ReportData { run, log, .. } = data;
     format!(
         "{} ({}), quorum {}, TTL {:?}, {}, {:.0} s, seed {}",
         pluralize(run.scenario.nodes.len(), "node"),
-        run.kind.name(),
-        run.promise.quorum,
-        run.promise.ttl,
+        run.node_source.name(),
+        run.guarantees.quorum,
+        run.guarantees.ttl,
         pluralize(log.clients.len(), "client"),
-        data.seconds(log.ended_at),
+        data.seconds_since_start(log.ended_at),
         run.seed
     )
 }
 
-fn figures(data: ReportData<'_>) -> String {
+fn render_key_figures(data: ReportData<'_>) -> String {
     let judgement = data.judgement;
     let Counts {
         sections,
@@ -128,7 +128,7 @@ fn failures_section(data: ReportData<'_>) -> String {
         [] => String::new(),
         texts => format!(
             "<section class=\"{class}\"><h2>{title}</h2>{}</section>\n",
-            list(texts)
+            render_expandable_list(texts)
         ),
     };
     let wrong = section("wrong", "What is wrong", &data.judgement.failures);
@@ -146,12 +146,12 @@ fn starvation_table(data: ReportData<'_>) -> String {
             "<tr><td>client {}</td><td>{}</td><td>{:.1} s</td><td>{}</td><td>{}</td></tr>",
             denied.client,
             escaped(&resource_name(denied.resource)),
-            data.seconds(denied.from),
+            data.seconds_since_start(denied.from),
             short(denied.length()),
             escaped(&denied.why)
         )
     };
-    let rows: String = denied.iter().take(LISTED).map(row).collect();
+    let rows: String = denied.iter().take(LISTED_MAX).map(row).collect();
     format!(
         "<h2>Clients that could not acquire a lock</h2>\n<div class=\"scroll\"><table><thead><tr><th>who</th><th>lock</th>\
          <th>from</th><th>for</th><th>why</th></tr></thead><tbody>{rows}</tbody></table></div>\n"
@@ -159,17 +159,17 @@ fn starvation_table(data: ReportData<'_>) -> String {
 }
 
 /// Renders an HTML list whose first items are visible, and whose other items can be expanded.
-fn list(texts: &[String]) -> String {
+fn render_expandable_list(texts: &[String]) -> String {
     let items = |texts: &[String]| {
         texts
             .iter()
             .map(|text| format!("<li>{}</li>", escaped(text)))
             .collect::<String>()
     };
-    let (first, rest) = texts.split_at(texts.len().min(SHOWN));
+    let (first, rest) = texts.split_at(texts.len().min(INITIALLY_VISIBLE_ITEMS));
     let mut list = format!("<ul>{}</ul>", items(first));
     if !rest.is_empty() {
-        let listed = &rest[..rest.len().min(LISTED)];
+        let listed = &rest[..rest.len().min(LISTED_MAX)];
         let _ = write!(
             list,
             "<details><summary>and {} more</summary><ul>{}",
@@ -184,7 +184,7 @@ fn list(texts: &[String]) -> String {
     list
 }
 
-fn excused(data: ReportData<'_>) -> String {
+fn excused_violations_section(data: ReportData<'_>) -> String {
     let ReportData { log, judgement, .. } = data;
     if judgement.excused.is_empty() {
         return String::new();
@@ -200,34 +200,39 @@ fn excused(data: ReportData<'_>) -> String {
          order, and the store refused {} writes by them.</p>{}\n",
         judgement.excused.len(),
         judgement.counts.stale_writes,
-        list(&texts)
+        render_expandable_list(&texts)
     )
 }
 
-fn faults(data: ReportData<'_>) -> String {
+fn faults_section(data: ReportData<'_>) -> String {
     let ReportData {
         run,
         log,
         judgement,
     } = data;
     let mut rows = String::new();
-    for (applied, recovery) in log.faults.iter().zip(&judgement.recoveries).take(LISTED) {
+    for (applied, recovery) in log
+        .faults
+        .iter()
+        .zip(&judgement.recoveries)
+        .take(LISTED_MAX)
+    {
         let lasted = match applied.healed_at {
             Some(healed_at) if healed_at > applied.applied_at => {
                 short(Duration::from_nanos(healed_at - applied.applied_at))
             }
             Some(_) | None => String::new(),
         };
-        let breaks = match &applied.act {
-            FaultAction::Node { nemesis, .. } => run.promise.assumption_broken_by(nemesis),
+        let breaks = match &applied.action {
+            FaultAction::Node { nemesis, .. } => run.guarantees.assumption_broken_by(nemesis),
             FaultAction::Client { .. } => None,
         };
         let after = |time: Option<Duration>| time.map_or_else(|| "never".to_owned(), short);
         let _ = write!(
             rows,
             "<tr><td>{:.1} s</td><td>{}</td><td>{lasted}</td><td>{}</td><td>{}</td><td>{}</td></tr>",
-            data.seconds(applied.at),
-            escaped(&log.describe(&applied.act, applied.name)),
+            data.seconds_since_start(applied.at),
+            escaped(&log.describe_fault(&applied.action, applied.name)),
             after(recovery.after_fault),
             if lasted.is_empty() {
                 String::new()
@@ -237,7 +242,7 @@ fn faults(data: ReportData<'_>) -> String {
             breaks.map_or_else(String::new, |assumption| format!("breaks “{assumption}”")),
         );
     }
-    let more = log.faults.len().saturating_sub(LISTED);
+    let more = log.faults.len().saturating_sub(LISTED_MAX);
     let more = if more > 0 {
         format!("<p>{more} more are in report.json.</p>")
     } else {
@@ -249,7 +254,7 @@ fn faults(data: ReportData<'_>) -> String {
     )
 }
 
-fn repeat_section(data: ReportData<'_>) -> String {
+fn repeat_command_section(data: ReportData<'_>) -> String {
     let run = data.run;
     let settings: String = run
         .settings

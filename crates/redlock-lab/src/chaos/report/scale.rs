@@ -10,18 +10,18 @@ pub(super) const RIGHT: f64 = WIDTH - 24.0;
 /// column, because a run has far more events than a picture has pixels.
 pub(super) const COLUMNS: usize = 546;
 /// The possible distances between two ticks, in seconds.
-const STEPS: [f64; 15] = [
+const TICK_STEPS: [f64; 15] = [
     0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0,
 ];
 
 /// The time axis, which maps the duration of a run to the width of a picture.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Scale {
+pub(super) struct TimeAxis {
     began_at: u64,
     ended_at: u64,
 }
 
-impl Scale {
+impl TimeAxis {
     pub(super) fn new(began_at: u64, ended_at: u64) -> Self {
         let ended_at = ended_at.max(began_at + 1);
         Self { began_at, ended_at }
@@ -46,7 +46,7 @@ impl Scale {
     }
 
     /// Adds to each column the fraction of its width that the period `from..until` covers.
-    pub(super) fn cover(self, columns: &mut [f64], from: u64, until: u64) {
+    pub(super) fn add_period_to_columns(self, columns: &mut [f64], from: u64, until: u64) {
         let first = self.relative_position(from) * columns.len() as f64;
         let last = self.relative_position(until) * columns.len() as f64;
         for (column, covered) in columns.iter_mut().enumerate().skip(first as usize) {
@@ -62,7 +62,7 @@ impl Scale {
     /// time in seconds.
     pub(super) fn ticks(self) -> impl Iterator<Item = (f64, f64)> {
         let seconds = (self.ended_at - self.began_at) as f64 / 1e9;
-        let step = STEPS.into_iter().find(|step| seconds / step <= 13.0);
+        let step = TICK_STEPS.into_iter().find(|step| seconds / step <= 13.0);
         let step = step.unwrap_or(7200.0);
         let ticks = (0..=(seconds / step) as usize).map(move |tick| tick as f64 * step);
         ticks.map(move |tick| (LEFT + tick / seconds * (RIGHT - LEFT), tick))

@@ -7,10 +7,10 @@ use redlock_console::output::short;
 
 use super::ReportData;
 use crate::chaos::event::resource_name;
-use crate::chaos::judge::{Counts, Finding, Starvation};
+use crate::chaos::judge::{Counts, RunVerdict, Starvation};
 
 /// The maximum number of failures shown. report.json has all of them.
-const SHOWN: usize = 10;
+const FAILURES_SHOWN: usize = 10;
 /// The maximum number of starved clients shown. Only waits of at least [`STARVED_WAIT_MIN`] are
 /// shown; report.json has all of them.
 const STARVED_SHOWN: usize = 3;
@@ -38,9 +38,9 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         "{} on {} ({}), {}, {:.1} s, seed {}\n",
         run.scenario.name,
         pluralize(run.scenario.nodes.len(), "node"),
-        run.kind.name(),
+        run.node_source.name(),
         pluralize(log.clients.len(), "client"),
-        data.seconds(log.ended_at),
+        data.seconds_since_start(log.ended_at),
         run.seed,
     );
     let _ = writeln!(
@@ -81,24 +81,24 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         .starved
         .iter()
         .filter(|starvation| starvation.length() >= STARVED_WAIT_MIN)
-        .map(|starvation| as_line(starvation, data.seconds(starvation.from)))
+        .map(|starvation| format_starvation(starvation, data.seconds_since_start(starvation.from)))
         .collect();
     if !starvation.is_empty() {
         text.push_str("  clients that could not acquire a lock:\n");
-        list(&mut text, "   ", &starvation, STARVED_SHOWN);
+        write_bullet_list(&mut text, "   ", &starvation, STARVED_SHOWN);
     }
-    match judgement.finding() {
-        Finding::Clean => {
+    match judgement.verdict() {
+        RunVerdict::Clean => {
             text.push_str("CLEAN: everything that the lock promises was kept\n");
             return text;
         }
-        Finding::Inconclusive => {
+        RunVerdict::Inconclusive => {
             text.push_str("INCONCLUSIVE: nothing is wrong, but not everything was tested\n");
-            list(&mut text, " ", &judgement.untested, SHOWN);
+            write_bullet_list(&mut text, " ", &judgement.untested, FAILURES_SHOWN);
             let _ = writeln!(text, "again: {}", run.command);
             return text;
         }
-        Finding::Violated => {}
+        RunVerdict::Violated => {}
     }
     let is_wrong = if judgement.failures.len() == 1 {
         "thing is"
@@ -110,16 +110,16 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         "NOT CLEAN: {} {is_wrong} wrong",
         judgement.failures.len()
     );
-    list(&mut text, " ", &judgement.failures, SHOWN);
+    write_bullet_list(&mut text, " ", &judgement.failures, FAILURES_SHOWN);
     if !judgement.untested.is_empty() {
         text.push_str("  not tested:\n");
-        list(&mut text, "   ", &judgement.untested, SHOWN);
+        write_bullet_list(&mut text, "   ", &judgement.untested, FAILURES_SHOWN);
     }
     let _ = writeln!(text, "again: {}", run.command);
     text
 }
 
-fn list(text: &mut String, indent: &str, lines: &[String], most: usize) {
+fn write_bullet_list(text: &mut String, indent: &str, lines: &[String], most: usize) {
     for line in lines.iter().take(most) {
         let _ = writeln!(text, "{indent} - {line}");
     }
@@ -129,7 +129,7 @@ fn list(text: &mut String, indent: &str, lines: &[String], most: usize) {
 }
 
 /// Formats one line about a starved client: the client, the lock, the time and the reason.
-fn as_line(starvation: &Starvation, from: f64) -> String {
+fn format_starvation(starvation: &Starvation, from: f64) -> String {
     format!(
         "client {} waited {} for {} from {from:.1} s on: {}",
         starvation.client,

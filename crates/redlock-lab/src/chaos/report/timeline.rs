@@ -8,60 +8,61 @@ use redlock_console::picture::{Picture, tooltip};
 use redlock_testing::{ClientFault, Clients, FaultDuration, Link, Nemesis};
 
 use super::ReportData;
-use super::scale::{COLUMNS, LEFT, RIGHT, Scale, WIDTH, format_compact};
+use super::scale::{COLUMNS, LEFT, RIGHT, TimeAxis, WIDTH, format_compact};
 use crate::chaos::event::resource_name;
 use crate::chaos::plan::FaultAction;
 use crate::chaos::run_log::{AppliedFault, HoldEnd, RunLog};
 
 const TOP: f64 = 22.0;
-const NODE: f64 = 16.0;
-const SPACE: f64 = 4.0;
+const NODE_LANE_HEIGHT: f64 = 16.0;
+const LANE_SPACING: f64 = 4.0;
 const SECTION_SPACE: f64 = 14.0;
-const STRIP: f64 = 10.0;
+const GAP_STRIP_HEIGHT: f64 = 10.0;
 /// The number of shades that show how much of a column a client spent holding or waiting.
-const LEVELS: usize = 4;
+const SHADE_LEVELS: usize = 4;
 
 /// The number of characters that fit into the label to the left of a lane.
 const LABEL_MAX: usize = 15;
 /// The height of the strip at the bottom of a client's lane that shows network faults between the
 /// client and the nodes.
-const ROUTE_STRIP: f64 = 3.0;
+const ROUTE_STRIP_HEIGHT: f64 = 3.0;
 
 /// Returns the height of a client's lane and the spacing below it. Lanes are taller when there are
 /// fewer clients.
-fn client_lane(clients: usize) -> [f64; 2] {
+fn client_lane_height_and_spacing(clients: usize) -> [f64; 2] {
     match clients {
-        0..=8 => [16.0, SPACE],
-        9..=16 => [12.0, SPACE],
+        0..=8 => [16.0, LANE_SPACING],
+        9..=16 => [12.0, LANE_SPACING],
         _ => [8.0, 2.0],
     }
 }
 
 pub(super) fn render(data: ReportData<'_>) -> String {
-    let scale = Scale::new(data.log.began_at, data.log.ended_at);
+    let scale = TimeAxis::new(data.log.began_at, data.log.ended_at);
     let nodes = data.run.scenario.nodes.len();
     let clients = data.log.clients.len();
-    let [lane, space] = client_lane(clients);
-    let above = TOP + STRIP + 2.0 * SECTION_SPACE - SPACE + nodes as f64 * (NODE + SPACE);
+    let [lane, space] = client_lane_height_and_spacing(clients);
+    let above = TOP + GAP_STRIP_HEIGHT + 2.0 * SECTION_SPACE - LANE_SPACING
+        + nodes as f64 * (NODE_LANE_HEIGHT + LANE_SPACING);
     let height = above + clients as f64 * (lane + space) + 6.0;
     let mut picture = Picture::default();
     picture.add("defs", "", STRIPES);
-    axis(&mut picture, scale, height - 4.0);
+    draw_time_axis(&mut picture, scale, height - 4.0);
     let mut timeline = Timeline {
         data,
         scale,
         picture,
         y: TOP,
     };
-    timeline.gaps();
+    timeline.draw_availability_gaps();
     for node in 0..nodes {
-        timeline.node(node);
+        timeline.draw_node_lane(node);
     }
     timeline.y = above;
     for client in 0..clients {
-        timeline.client(client);
+        timeline.draw_client_lane(client);
     }
-    timeline.violations(above);
+    timeline.draw_violations(above);
     let label = "Timeline of nodes and clients";
     timeline
         .picture
@@ -73,7 +74,7 @@ const STRIPES: &str = "<pattern id=\"stripes\" width=\"5\" height=\"5\" patternU
                        patternTransform=\"rotate(45)\"><rect class=\"stripe\" width=\"2\" height=\"5\"/></pattern>";
 
 /// Draws the tick labels of the time axis, and its grid lines down to `bottom`.
-pub(super) fn axis(picture: &mut Picture, scale: Scale, bottom: f64) {
+pub(super) fn draw_time_axis(picture: &mut Picture, scale: TimeAxis, bottom: f64) {
     for (x, seconds) in scale.ticks() {
         let line = format!("class=\"grid\" d=\"M{x:.1} {TOP}V{bottom:.1}\"");
         picture.add("path", line, "");
@@ -84,7 +85,7 @@ pub(super) fn axis(picture: &mut Picture, scale: Scale, bottom: f64) {
 
 struct Timeline<'a> {
     data: ReportData<'a>,
-    scale: Scale,
+    scale: TimeAxis,
     picture: Picture,
     y: f64,
 }
@@ -100,23 +101,23 @@ struct RouteFault {
 
 impl Timeline<'_> {
     /// Draws the strip that marks the periods in which a wanted lock could not be acquired.
-    fn gaps(&mut self) {
+    fn draw_availability_gaps(&mut self) {
         let data = self.data;
-        self.label("no lock", STRIP);
-        self.rect("lane", LEFT, RIGHT - LEFT, STRIP, "");
+        self.draw_lane_label("no lock", GAP_STRIP_HEIGHT);
+        self.draw_rect("lane", LEFT, RIGHT - LEFT, GAP_STRIP_HEIGHT, "");
         for gap in &data.judgement.availability.gaps {
             let title = format!(
                 "nobody living held {} for {:.2} s from {:.1} s on, although it was wanted",
                 resource_name(gap.resource),
                 gap.length().as_secs_f64(),
-                data.seconds(gap.from)
+                data.seconds_since_start(gap.from)
             );
-            self.span("gap", gap.from, gap.until, STRIP, &title);
+            self.draw_period("gap", gap.from, gap.until, GAP_STRIP_HEIGHT, &title);
         }
-        self.y += STRIP + SECTION_SPACE;
+        self.y += GAP_STRIP_HEIGHT + SECTION_SPACE;
     }
 
-    fn node(&mut self, node: usize) {
+    fn draw_node_lane(&mut self, node: usize) {
         let data = self.data;
         let name = &data.run.scenario.nodes[node];
         // A name that is too long for the margin is shown only in the lane's tooltip.
@@ -125,14 +126,14 @@ impl Timeline<'_> {
         } else {
             format!("node {node}")
         };
-        self.label(&label, NODE);
-        self.rect("lane up", LEFT, RIGHT - LEFT, NODE, name);
-        for (from, until) in quarantines(data.log, node) {
+        self.draw_lane_label(&label, NODE_LANE_HEIGHT);
+        self.draw_rect("lane up", LEFT, RIGHT - LEFT, NODE_LANE_HEIGHT, name);
+        for (from, until) in quarantine_periods(data.log, node) {
             let title = "quarantined: it may have forgotten what it granted";
-            self.span("quarantined", from, until, NODE, title);
+            self.draw_period("quarantined", from, until, NODE_LANE_HEIGHT, title);
         }
         for applied in &data.log.faults {
-            let nemesis = match &applied.act {
+            let nemesis = match &applied.action {
                 FaultAction::Node {
                     node: victim,
                     nemesis,
@@ -142,48 +143,66 @@ impl Timeline<'_> {
             let title = format!(
                 "{nemesis} ({}) at {:.1} s",
                 applied.name,
-                data.seconds(applied.at)
+                data.seconds_since_start(applied.at)
             );
             match nemesis.span() {
                 FaultDuration::Momentary => {
-                    self.mark(class(nemesis), applied.applied_at, NODE, &title);
+                    self.draw_instant_marker(
+                        fault_css_class(nemesis),
+                        applied.applied_at,
+                        NODE_LANE_HEIGHT,
+                        &title,
+                    );
                 }
                 FaultDuration::Lasting => {
                     let until = self.fault_end(applied);
-                    let title = format!("{title}, healed at {:.1} s", data.seconds(until));
-                    self.span(class(nemesis), applied.at, until, NODE, &title);
+                    let title = format!(
+                        "{title}, healed at {:.1} s",
+                        data.seconds_since_start(until)
+                    );
+                    self.draw_period(
+                        fault_css_class(nemesis),
+                        applied.at,
+                        until,
+                        NODE_LANE_HEIGHT,
+                        &title,
+                    );
                 }
             }
         }
-        self.y += NODE + SPACE;
+        self.y += NODE_LANE_HEIGHT + LANE_SPACING;
     }
 
-    fn client(&mut self, client: usize) {
+    fn draw_client_lane(&mut self, client: usize) {
         let data = self.data;
         let log = &data.log.clients[client];
         let clients = data.log.clients.len();
-        let [height, space] = client_lane(clients);
+        let [height, space] = client_lane_height_and_spacing(clients);
         // With narrow lanes, label only every second one, or the labels would overlap.
         if clients <= 16 || client.is_multiple_of(2) {
-            self.label(&format!("client {client}"), height);
+            self.draw_lane_label(&format!("client {client}"), height);
         }
-        self.rect("lane", LEFT, RIGHT - LEFT, height, "");
+        self.draw_rect("lane", LEFT, RIGHT - LEFT, height, "");
         // Holds and waits are aggregated per column, because there are thousands of short ones.
         let mut waiting = vec![0.0; COLUMNS];
         let mut holding = vec![0.0; COLUMNS];
         for hold in &log.holds {
             self.scale
-                .cover(&mut waiting, hold.requested_at, hold.acquired_at);
-            self.scale
-                .cover(&mut holding, hold.acquired_at, log.alive_until(hold));
+                .add_period_to_columns(&mut waiting, hold.requested_at, hold.acquired_at);
+            self.scale.add_period_to_columns(
+                &mut holding,
+                hold.acquired_at,
+                log.hold_end_or_kill_time(hold),
+            );
         }
         for wait in &log.waits {
-            self.scale.cover(&mut waiting, wait.from, wait.until);
+            self.scale
+                .add_period_to_columns(&mut waiting, wait.from, wait.until);
         }
-        self.columns("waiting", &waiting, height / 2.0 - 1.5, 3.0);
-        self.columns("holding", &holding, 0.0, height);
+        self.draw_shaded_columns("waiting", &waiting, height / 2.0 - 1.5, 3.0);
+        self.draw_shaded_columns("holding", &holding, 0.0, height);
         for applied in &data.log.faults {
-            let (class, what) = match applied.act {
+            let (class, what) = match applied.action {
                 FaultAction::Client {
                     client: victim,
                     fault,
@@ -194,27 +213,33 @@ impl Timeline<'_> {
                 FaultAction::Client { .. } | FaultAction::Node { .. } => continue,
             };
             let until = self.fault_end(applied);
-            let [from, back] = [applied.at, until].map(|time| data.seconds(time));
+            let [from, back] = [applied.at, until].map(|time| data.seconds_since_start(time));
             let title = format!("{what} at {from:.1} s, back at {back:.1} s");
-            self.span(class, applied.at, until, height, &title);
+            self.draw_period(class, applied.at, until, height, &title);
         }
-        self.y += height - ROUTE_STRIP;
+        self.y += height - ROUTE_STRIP_HEIGHT;
         for route in self.route_faults(client) {
             let nodes: Vec<String> = route.nodes.into_iter().collect();
             let title = format!(
                 "its way to {}: {} at {:.1} s, healed at {:.1} s",
                 nodes.join(", "),
                 route.what,
-                data.seconds(route.from),
-                data.seconds(route.until)
+                data.seconds_since_start(route.from),
+                data.seconds_since_start(route.until)
             );
-            self.span(route.class, route.from, route.until, ROUTE_STRIP, &title);
+            self.draw_period(
+                route.class,
+                route.from,
+                route.until,
+                ROUTE_STRIP_HEIGHT,
+                &title,
+            );
         }
-        self.y -= height - ROUTE_STRIP;
+        self.y -= height - ROUTE_STRIP_HEIGHT;
         for hold in &log.holds {
             if let HoldEnd::Lost { at, why } = &hold.end {
-                let title = format!("lost at {:.1} s: {why}", data.seconds(*at));
-                self.mark("lost", *at, height, &title);
+                let title = format!("lost at {:.1} s: {why}", data.seconds_since_start(*at));
+                self.draw_instant_marker("lost", *at, height, &title);
             }
         }
         self.y += height + space;
@@ -228,7 +253,7 @@ impl Timeline<'_> {
             let FaultAction::Node {
                 node,
                 nemesis: Nemesis::Link { from, link },
-            } = &applied.act
+            } = &applied.action
             else {
                 continue;
             };
@@ -246,7 +271,7 @@ impl Timeline<'_> {
                     from: applied.at,
                     until,
                     what,
-                    class: class_of_link(link),
+                    class: link_css_class(link),
                     nodes: BTreeSet::new(),
                 });
                 ways.len() - 1
@@ -264,8 +289,8 @@ impl Timeline<'_> {
     }
 
     /// Marks each violation in red, across the lanes of the clients involved.
-    fn violations(&mut self, clients_from: f64) {
-        let [height, space] = client_lane(self.data.log.clients.len());
+    fn draw_violations(&mut self, clients_from: f64) {
+        let [height, space] = client_lane_height_and_spacing(self.data.log.clients.len());
         let bottom = self.y - space;
         for violation in &self.data.judgement.violations {
             // A leaked key has no time span, so it cannot be drawn.
@@ -287,12 +312,12 @@ impl Timeline<'_> {
         }
     }
 
-    fn label(&mut self, text: &str, height: f64) {
+    fn draw_lane_label(&mut self, text: &str, height: f64) {
         let y = self.y + height / 2.0 + 3.5;
-        label(&mut self.picture, y, text);
+        draw_label(&mut self.picture, y, text);
     }
 
-    fn rect(&mut self, class: &str, x: f64, width: f64, height: f64, title: &str) {
+    fn draw_rect(&mut self, class: &str, x: f64, width: f64, height: f64, title: &str) {
         let frame = rect_attributes(class, x, self.y, width, height);
         self.picture.add("rect", frame, &tooltip(title));
     }
@@ -304,15 +329,15 @@ impl Timeline<'_> {
         (x, (self.scale.x(until) - x).max(1.5))
     }
 
-    fn span(&mut self, class: &str, from: u64, until: u64, height: f64, title: &str) {
+    fn draw_period(&mut self, class: &str, from: u64, until: u64, height: f64, title: &str) {
         let (x, width) = self.x_and_width(from, until);
-        self.rect(class, x, width, height, title);
+        self.draw_rect(class, x, width, height, title);
         if matches!(class, "paused" | "quarantined") {
-            self.rect("striped", x, width, height, title);
+            self.draw_rect("striped", x, width, height, title);
         }
     }
 
-    fn mark(&mut self, class: &str, at: u64, height: f64, title: &str) {
+    fn draw_instant_marker(&mut self, class: &str, at: u64, height: f64, title: &str) {
         let x = self.scale.x(at);
         let top = self.y - 2.0;
         let bottom = self.y + height + 2.0;
@@ -323,12 +348,12 @@ impl Timeline<'_> {
 
     /// Draws a row of shaded columns, as one path per shade. One rectangle per column would make
     /// the file megabytes large.
-    fn columns(&mut self, class: &str, shares: &[f64], top: f64, height: f64) {
+    fn draw_shaded_columns(&mut self, class: &str, shares: &[f64], top: f64, height: f64) {
         let y = self.y + top + height / 2.0;
         let unit = (RIGHT - LEFT) / COLUMNS as f64;
         let place = format!("transform=\"translate({LEFT} {y:.1}) scale({unit} 1)\"");
-        let level = |share: &f64| (share.min(1.0) * LEVELS as f64).ceil() as usize;
-        let mut paths = [const { String::new() }; LEVELS + 1];
+        let level = |share: &f64| (share.min(1.0) * SHADE_LEVELS as f64).ceil() as usize;
+        let mut paths = [const { String::new() }; SHADE_LEVELS + 1];
         let mut column = 0;
         for run in shares.chunk_by(|one, next| level(one) == level(next)) {
             let _ = write!(paths[level(&run[0])], "M{column} 0h{}", run.len());
@@ -347,7 +372,7 @@ impl Timeline<'_> {
 
 /// Returns the periods in which any client saw `node` in quarantine. Overlapping periods are
 /// merged, because several clients see the same quarantine at about the same time.
-fn quarantines(log: &RunLog, node: usize) -> Vec<(u64, u64)> {
+fn quarantine_periods(log: &RunLog, node: usize) -> Vec<(u64, u64)> {
     let mut seen = Vec::new();
     for client in &log.clients {
         let changes = client.lost_nodes.iter();
@@ -371,7 +396,7 @@ fn quarantines(log: &RunLog, node: usize) -> Vec<(u64, u64)> {
 }
 
 /// Returns the CSS class of a fault.
-fn class(nemesis: &Nemesis) -> &'static str {
+fn fault_css_class(nemesis: &Nemesis) -> &'static str {
     match nemesis {
         Nemesis::Kill { .. } => "down",
         Nemesis::Pause => "paused",
@@ -379,7 +404,7 @@ fn class(nemesis: &Nemesis) -> &'static str {
         Nemesis::Link {
             from: Clients::All,
             link,
-        } => class_of_link(link),
+        } => link_css_class(link),
         Nemesis::Link { .. } => "link",
         Nemesis::MemoryFull => "memory",
         Nemesis::ClockRate { .. } | Nemesis::ClockStep { .. } => "clock",
@@ -389,7 +414,7 @@ fn class(nemesis: &Nemesis) -> &'static str {
     }
 }
 
-fn class_of_link(link: &Link) -> &'static str {
+fn link_css_class(link: &Link) -> &'static str {
     match link {
         Link::Cut | Link::Reset => "cut",
         Link::Slow { .. } | Link::Lossy { .. } | Link::Narrow { .. } | Link::Open => "link",
@@ -397,7 +422,7 @@ fn class_of_link(link: &Link) -> &'static str {
 }
 
 /// Draws a label to the left of the time axis.
-pub(super) fn label(picture: &mut Picture, y: f64, text: &str) {
+pub(super) fn draw_label(picture: &mut Picture, y: f64, text: &str) {
     let place = format!("class=\"label\" x=\"{:.1}\" y=\"{y:.1}\"", LEFT - 8.0);
     picture.add("text", place, &escaped(text));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use redlock_testing::{ClientFault, Clients, ClockStep, Data, FaultDuration, Link, Nemesis};
 use toml::de::DeValue;
 
-use super::toml_reader::{Position, TableReader, format_value, suggestion};
+use super::toml_reader::{Position, TableReader, format_value, spelling_suggestion};
 use super::values::{self, DurationRange};
 
 /// A fault in a scenario: its kind, its victims and its timing.
@@ -30,7 +30,7 @@ pub(crate) enum FaultKind {
     Node(Nemesis),
     /// A network fault between some clients and some nodes.
     Route {
-        clients: Count,
+        clients: VictimCount,
         link: Link,
     },
     Client(ClientFault),
@@ -40,12 +40,12 @@ pub(crate) enum FaultKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Victims {
     Listed(Vec<usize>),
-    Drawn(Count),
+    Drawn(VictimCount),
 }
 
 /// A number of nodes or clients, given either absolutely or relative to their total.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Count {
+pub(crate) enum VictimCount {
     Number(usize),
     /// The largest number that can fail while a majority remains.
     Minority,
@@ -53,7 +53,7 @@ pub(crate) enum Count {
     Majority,
     All,
     /// One victim, rotating to the next with each repetition of the fault.
-    Next,
+    Rotating,
 }
 
 /// When a fault starts, measured from the beginning of the run.
@@ -70,7 +70,7 @@ pub(crate) enum Timing {
     Random,
 }
 
-impl Count {
+impl VictimCount {
     pub(crate) fn resolve(self, all: usize) -> usize {
         let majority = all / 2 + 1;
         match self {
@@ -78,7 +78,7 @@ impl Count {
             Self::Minority => all.saturating_sub(majority),
             Self::Majority => majority,
             Self::All => all,
-            Self::Next => 1,
+            Self::Rotating => 1,
         }
     }
 
@@ -87,17 +87,17 @@ impl Count {
     /// # Errors
     ///
     /// Returns a message that describes the accepted values.
-    pub(super) fn read(value: &DeValue<'_>, all: usize) -> Result<Self, String> {
+    pub(super) fn parse(value: &DeValue<'_>, all: usize) -> Result<Self, String> {
         let words: &'static [(&'static str, Self)] = &[
             ("minority", Self::Minority),
             ("majority", Self::Majority),
             ("all", Self::All),
-            ("next", Self::Next),
+            ("next", Self::Rotating),
         ];
         if value.as_str().is_some() {
-            values::one_of(words)(value)
+            values::keyword_parser(words)(value)
         } else {
-            values::number(1, all)(value).map(Self::Number)
+            values::integer_parser(1, all)(value).map(Self::Number)
         }
     }
 }
@@ -105,9 +105,9 @@ impl Count {
 impl Victims {
     /// Parses the victims of a node fault: a count or a list of nodes. `names` has the names of all
     /// nodes.
-    fn read(value: &DeValue<'_>, names: &[String]) -> Result<Self, String> {
+    fn parse(value: &DeValue<'_>, names: &[String]) -> Result<Self, String> {
         let DeValue::Array(items) = value else {
-            let count = Count::read(value, names.len())?;
+            let count = VictimCount::parse(value, names.len())?;
             if count.resolve(names.len()) == 0 {
                 return Err(format!("of {} nodes there is no minority", names.len()));
             }
@@ -118,22 +118,22 @@ impl Victims {
         }
         items
             .iter()
-            .map(|item| node(item.get_ref(), names))
+            .map(|item| parse_node_index(item.get_ref(), names))
             .collect::<Result<_, _>>()
             .map(Self::Listed)
     }
 }
 
 /// Resolves a node's number or name to its index.
-fn node(value: &DeValue<'_>, names: &[String]) -> Result<usize, String> {
+fn parse_node_index(value: &DeValue<'_>, names: &[String]) -> Result<usize, String> {
     let found = match value.as_str() {
         Some(text) => names.iter().position(|name| name == text),
-        None => values::number(0, names.len().saturating_sub(1))(value).ok(),
+        None => values::integer_parser(0, names.len().saturating_sub(1))(value).ok(),
     };
     found.ok_or_else(|| {
         let meant = value
             .as_str()
-            .map(|text| suggestion(text, names.iter().map(String::as_str)));
+            .map(|text| spelling_suggestion(text, names.iter().map(String::as_str)));
         let meant = meant.unwrap_or_default();
         format!(
             "there is no node {}: the nodes are 0 to {}, or {}{meant}",
@@ -221,12 +221,12 @@ pub(super) struct FaultLimits<'a> {
 }
 
 /// Parses one `[[fault]]` table.
-pub(super) fn read_scheduled(
+pub(super) fn read_scheduled_fault(
     mut fields: TableReader<'_, '_>,
     limits: FaultLimits<'_>,
 ) -> Option<Fault> {
     let (at, position) = fields
-        .optional("at", values::duration)
+        .read_optional("at", values::parse_duration_value)
         .unwrap_or((Duration::from_secs(1), fields.position.clone()));
     if at >= limits.end {
         let text = format!(
@@ -235,49 +235,55 @@ pub(super) fn read_scheduled(
         );
         fields.source.add_error(position, text);
     }
-    let timing = match fields.optional("every", values::interval) {
+    let timing = match fields.read_optional("every", values::parse_fault_interval) {
         None => Timing::Once { at },
         Some((every, _)) => Timing::Repeated { at, every },
     };
-    read(fields, limits, timing)
+    read_fault(fields, limits, timing)
 }
 
 /// Parses one `[[random.fault]]` table, and returns the fault with its weight.
-pub(super) fn read_weighted(
+pub(super) fn read_weighted_fault(
     mut fields: TableReader<'_, '_>,
     limits: FaultLimits<'_>,
 ) -> Option<(u32, Fault)> {
-    let weight = fields.value("weight", 1, values::number(1, 1_000_000));
-    Some((weight, read(fields, limits, Timing::Random)?))
+    let weight = fields.read_or_default("weight", 1, values::integer_parser(1, 1_000_000));
+    Some((weight, read_fault(fields, limits, Timing::Random)?))
 }
 
 /// Parses the fields that apply to the fault's nemesis, and reports all other fields as errors.
-fn read(mut fields: TableReader<'_, '_>, limits: FaultLimits<'_>, timing: Timing) -> Option<Fault> {
-    let given = fields.required("nemesis", "a fault", values::one_of(NEMESES));
+fn read_fault(
+    mut fields: TableReader<'_, '_>,
+    limits: FaultLimits<'_>,
+    timing: Timing,
+) -> Option<Fault> {
+    let given = fields.read_required("nemesis", "a fault", values::keyword_parser(NEMESES));
     let Some((kind, position)) = given else {
         // Without a valid nemesis, it is unknown which fields apply. Report only fields that no
         // fault has.
-        fields.finish_with(&FIELDS, |_| None);
+        fields.reject_unread_fields_with(&FIELDS, |_| None);
         return None;
     };
     let (name, _) = NEMESES.iter().find(|(_, known)| *known == kind)?;
     let what = format!("the nemesis {name:?}");
     let kind = read_parameters(kind, &mut fields, &what, limits);
-    let one = Count::Number(1);
+    let one = VictimCount::Number(1);
     let reach = if let FaultKind::Client(_) = kind {
-        Victims::Drawn(fields.value("clients", one, |value| Count::read(value, limits.clients)))
+        Victims::Drawn(fields.read_or_default("clients", one, |value| {
+            VictimCount::parse(value, limits.clients)
+        }))
     } else {
-        fields.value("nodes", Victims::Drawn(one), |value| {
-            Victims::read(value, limits.nodes)
+        fields.read_or_default("nodes", Victims::Drawn(one), |value| {
+            Victims::parse(value, limits.nodes)
         })
     };
     let lasts = match &kind {
         FaultKind::Node(nemesis) if nemesis.span() == FaultDuration::Momentary => None,
         FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Client(_) => {
-            fields.required("for", &what, values::range)
+            fields.read_required("for", &what, values::parse_duration_range)
         }
     };
-    fields.finish_with(&FIELDS, |field| {
+    fields.reject_unread_fields_with(&FIELDS, |field| {
         Some(match (field, timing) {
             ("weight", _) => "weight: is for [[random.fault]]".to_owned(),
             ("at" | "every", Timing::Random) => {
@@ -307,31 +313,38 @@ fn read_parameters(
 ) -> FaultKind {
     match &mut kind {
         FaultKind::Node(Nemesis::Kill { data } | Nemesis::Restart { data }) => {
-            *data = fields.value("data", *data, values::one_of(DATA));
+            *data = fields.read_or_default("data", *data, values::keyword_parser(DATA));
         }
         FaultKind::Node(Nemesis::ClockStep { step }) => {
-            fields.read_into("by", what, step, self::step)
+            fields.read_into("by", what, step, self::parse_clock_step)
         }
         FaultKind::Node(Nemesis::ClockRate { ppm }) => {
-            fields.read_into("ppm", what, ppm, values::number(-1_000_000, i32::MAX));
+            fields.read_into(
+                "ppm",
+                what,
+                ppm,
+                values::integer_parser(-1_000_000, i32::MAX),
+            );
         }
         FaultKind::Node(Nemesis::Link { link, .. }) => {
             match link {
                 Link::Slow { latency, jitter } => {
-                    fields.read_into("latency", what, latency, values::duration);
-                    *jitter = fields.value("jitter", *jitter, values::duration);
+                    fields.read_into("latency", what, latency, values::parse_duration_value);
+                    *jitter =
+                        fields.read_or_default("jitter", *jitter, values::parse_duration_value);
                 }
                 Link::Lossy { percent } => {
-                    fields.read_into("percent", what, percent, values::number(1, 90));
+                    fields.read_into("percent", what, percent, values::integer_parser(1, 90));
                 }
                 Link::Narrow { bytes_per_second } => {
-                    let number = values::number(1, u32::MAX);
+                    let number = values::integer_parser(1, u32::MAX);
                     fields.read_into("bytes_per_second", what, bytes_per_second, number);
                 }
                 Link::Open | Link::Cut | Link::Reset => {}
             }
             let link = *link;
-            let clients = fields.optional("clients", |value| Count::read(value, limits.clients));
+            let clients =
+                fields.read_optional("clients", |value| VictimCount::parse(value, limits.clients));
             match clients {
                 Some((clients, _)) => return FaultKind::Route { clients, link },
                 // Some kinds of node can cut their own network, without a proxy.
@@ -345,7 +358,7 @@ fn read_parameters(
 }
 
 /// Parses a clock step: `"2s"` steps forward, `"-2s"` steps back.
-fn step(value: &DeValue<'_>) -> Result<ClockStep, String> {
+fn parse_clock_step(value: &DeValue<'_>) -> Result<ClockStep, String> {
     let expected = || "must be a duration such as \"2s\", or \"-2s\" to step back".to_owned();
     let DeValue::String(text) = value else {
         return Err(expected());

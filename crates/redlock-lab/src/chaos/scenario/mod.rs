@@ -18,9 +18,9 @@ use serde::{Deserialize, Serialize};
 use toml::de::{DeTable, DeValue};
 
 use self::fault::FaultLimits;
-pub(crate) use self::fault::{Count, Fault, FaultKind, Timing, Victims};
+pub(crate) use self::fault::{Fault, FaultKind, Timing, VictimCount, Victims};
 pub(crate) use self::toml_reader::{Position, ScenarioError};
-use self::toml_reader::{Source, TableReader};
+use self::toml_reader::{SourceFile, TableReader};
 pub(crate) use self::values::DurationRange;
 
 /// The maximum length of the fault-free phase at the end of a run, in which clients have to acquire
@@ -65,7 +65,7 @@ pub(crate) struct Scenario {
     pub(crate) clients: usize,
     pub(crate) work: Workload,
     /// The scenario's lock settings. The user's own settings override them.
-    pub(crate) settings: Vec<Assignment>,
+    pub(crate) settings: Vec<SettingAssignment>,
     pub(crate) faults: Vec<Fault>,
     pub(crate) random: Option<RandomFaults>,
     /// The names of the faults that `--without` excludes. These faults are planned but not applied.
@@ -74,7 +74,7 @@ pub(crate) struct Scenario {
 
 /// One lock setting from the scenario's `[settings]` table.
 #[derive(Debug, Clone)]
-pub(crate) struct Assignment {
+pub(crate) struct SettingAssignment {
     pub(crate) setting: String,
     pub(crate) value: String,
     /// The position of the setting in the scenario file.
@@ -135,9 +135,9 @@ pub(crate) struct RandomFaults {
     /// The time from one fault to the next.
     pub(crate) every: DurationRange,
     /// The maximum number of nodes that are faulty at once.
-    pub(crate) nodes: Count,
+    pub(crate) nodes: VictimCount,
     /// The maximum number of clients that are faulty at once.
-    pub(crate) clients: Count,
+    pub(crate) clients: VictimCount,
     /// The faults in the pool, each with its weight.
     pub(crate) faults: Vec<(u32, Fault)>,
 }
@@ -176,7 +176,7 @@ impl Scenario {
             Some((_, text)) => (*text).to_owned(),
             None if path.extension().is_none() && !path.exists() => {
                 let ready = BUILT_IN.map(|(name, _)| name);
-                let meant = toml_reader::suggestion(name, ready.into_iter());
+                let meant = toml_reader::spelling_suggestion(name, ready.into_iter());
                 let ready = ready.join(", ");
                 return Err(failed(format!(
                     "there is no such file, and the ready ones are {ready}{meant}"
@@ -185,15 +185,15 @@ impl Scenario {
             None => fs::read_to_string(path).map_err(|error| failed(error.to_string()))?,
         };
         let stem = path.file_stem().unwrap_or_default().to_string_lossy();
-        let scenario = parse(&stem, name, &text, given).map_err(|mistakes| {
+        let scenario = parse_scenario(&stem, name, &text, given).map_err(|mistakes| {
             Failure::Scenario(mistakes.iter().map(ToString::to_string).collect())
         })?;
-        scenario.excluding(&given.without)
+        scenario.with_faults_excluded(&given.without)
     }
 
     /// Marks the faults with these names as excluded. They still take part in planning, so that a
     /// seed produces the same plan for all other faults.
-    fn excluding(self, without: &[String]) -> Result<Self, Failure> {
+    fn with_faults_excluded(self, without: &[String]) -> Result<Self, Failure> {
         let words: BTreeSet<&str> = self.all_faults().map(|fault| fault.name).collect();
         let words = Vec::from_iter(words);
         let wrong = |word: &&String| !words.contains(&word.as_str());
@@ -222,7 +222,7 @@ impl Scenario {
 
     /// Returns a client builder with the scenario's settings. The user's settings are applied on
     /// top.
-    pub(crate) fn builder(&self) -> RedlockBuilder {
+    pub(crate) fn client_builder(&self) -> RedlockBuilder {
         let mut builder = Redlock::builder();
         for given in &self.settings {
             builder = builder.flag(&given.position.to_string(), &given.setting, &given.value);
@@ -231,7 +231,7 @@ impl Scenario {
     }
 
     /// Whether the faults with this name are excluded from the run.
-    pub(crate) fn excludes(&self, word: &str) -> bool {
+    pub(crate) fn excludes_fault(&self, word: &str) -> bool {
         self.without.iter().any(|left_out| left_out == word)
     }
 }
@@ -239,12 +239,12 @@ impl Scenario {
 #[cfg(test)]
 impl Scenario {
     pub(crate) fn of_text(text: &str) -> Self {
-        parse("test", "t.toml", text, &Overrides::default()).unwrap()
+        parse_scenario("test", "t.toml", text, &Overrides::default()).unwrap()
     }
 }
 
 /// Returns the name of a local node, as used in messages and scenario files.
-pub(crate) fn local_name(node: usize) -> String {
+pub(crate) fn local_node_name(node: usize) -> String {
     format!("node {node}")
 }
 
@@ -253,14 +253,14 @@ const DURABILITIES: &[(&str, Durability)] = &[
     ("volatile", Durability::Volatile),
 ];
 
-fn parse(
+fn parse_scenario(
     name: &str,
     file: &str,
     text: &str,
     given: &Overrides,
 ) -> Result<Scenario, Vec<ScenarioError>> {
     let (document, errors) = DeTable::parse_recoverable(text);
-    let source = Source::new(file, text);
+    let source = SourceFile::new(file, text);
     if !errors.is_empty() {
         // Stop after syntax errors: the document is only partly parsed, and validating it would
         // report spurious errors.
@@ -272,7 +272,7 @@ fn parse(
         }
         return Err(source.take_errors());
     }
-    let scenario = read(
+    let scenario = read_scenario(
         name,
         TableReader::new(&source, "", &(0..0), document.get_ref()),
         given,
@@ -290,19 +290,27 @@ pub(crate) fn check_duration(duration: Duration) -> Result<Duration, String> {
     }
 }
 
-fn read(name: &str, mut fields: TableReader<'_, '_>, given: &Overrides) -> Option<Scenario> {
-    let about = fields.required("about", "a scenario", values::text);
-    let count = fields.value("nodes", 5, values::number(1, NODES_MAX));
+fn read_scenario(
+    name: &str,
+    mut fields: TableReader<'_, '_>,
+    given: &Overrides,
+) -> Option<Scenario> {
+    let about = fields.read_required("about", "a scenario", values::parse_string);
+    let count = fields.read_or_default("nodes", 5, values::integer_parser(1, NODES_MAX));
     let nodes = given
         .nodes
         .clone()
-        .unwrap_or_else(|| (0..count).map(local_name).collect());
+        .unwrap_or_else(|| (0..count).map(local_node_name).collect());
     let durability = Durability::default();
-    let durability = fields.value("durability", durability, values::one_of(DURABILITIES));
-    let duration = fields.required("duration", "a scenario", |value| {
-        values::duration(value).and_then(check_duration)
+    let durability = fields.read_or_default(
+        "durability",
+        durability,
+        values::keyword_parser(DURABILITIES),
+    );
+    let duration = fields.read_required("duration", "a scenario", |value| {
+        values::parse_duration_value(value).and_then(check_duration)
     });
-    let own_clients = fields.value("clients", 8, values::number(1, CLIENTS_MAX));
+    let own_clients = fields.read_or_default("clients", 8, values::integer_parser(1, CLIENTS_MAX));
     let clients = given.clients.unwrap_or(own_clients);
     // Validate faults against the longer of both durations. If the user shortens the run, some
     // faults may fall outside it, and the verdict lists them as untested.
@@ -311,28 +319,28 @@ fn read(name: &str, mut fields: TableReader<'_, '_>, given: &Overrides) -> Optio
         .map(|(own, _)| *own)
         .chain(given.duration)
         .max();
-    let end = longest.map_or(Duration::MAX, faults_end);
+    let end = longest.map_or(Duration::MAX, fault_phase_end);
     let limits = FaultLimits {
         nodes: &nodes,
         clients,
         end,
     };
     let work = fields
-        .table("work", "work.")
-        .map_or_else(Workload::default, read_work);
+        .read_table("work", "work.")
+        .map_or_else(Workload::default, read_workload);
     let mut settings = Vec::new();
-    if let Some(value) = fields.take("settings") {
-        flatten(&fields.source, "", value.get_ref(), &mut settings);
+    if let Some(value) = fields.take_raw("settings") {
+        flatten_settings(&fields.source, "", value.get_ref(), &mut settings);
     }
-    let faults = fields.tables("fault", "");
+    let faults = fields.read_table_array("fault", "");
     let faults = faults
         .into_iter()
-        .filter_map(|fault| fault::read_scheduled(fault, limits))
+        .filter_map(|fault| fault::read_scheduled_fault(fault, limits))
         .collect();
     let random = fields
-        .table("random", "random.")
-        .and_then(|random| read_random(random, limits));
-    fields.finish();
+        .read_table("random", "random.")
+        .and_then(|random| read_random_faults(random, limits));
+    fields.reject_unknown_fields();
     Some(Scenario {
         name: name.to_owned(),
         about: about?.0,
@@ -348,47 +356,62 @@ fn read(name: &str, mut fields: TableReader<'_, '_>, given: &Overrides) -> Optio
     })
 }
 
-fn read_work(mut fields: TableReader<'_, '_>) -> Workload {
+fn read_workload(mut fields: TableReader<'_, '_>) -> Workload {
     let default = Workload::default();
-    let count = || values::number(1, RESOURCES_MAX);
-    let one_in = || values::number(0, u64::from(u32::MAX));
+    let count = || values::integer_parser(1, RESOURCES_MAX);
+    let one_in = || values::integer_parser(0, u64::from(u32::MAX));
     let work = Workload {
-        resources: fields.value("resources", default.resources, count()),
-        hold: fields.value("hold", default.hold, values::duration),
-        rest: fields.value("rest", default.rest, values::duration),
-        long_resources: fields.value("long_resources", default.long_resources, count()),
-        long_hold: fields.value("long_hold", default.long_hold, values::duration),
-        long_one_in: fields.value("long_one_in", default.long_one_in, one_in()),
-        shared_one_in: fields.value("shared_one_in", default.shared_one_in, one_in()),
-        multi_one_in: fields.value("multi_one_in", default.multi_one_in, one_in()),
-        slot_one_in: fields.value("slot_one_in", default.slot_one_in, one_in()),
-        lead_one_in: fields.value("lead_one_in", default.lead_one_in, one_in()),
-        slots: fields.value("slots", default.slots, values::number(1, 64)),
-        jobs: fields.value("jobs", default.jobs, values::number(0, CLIENTS_MAX)),
-        shortest_ttl: fields.value("shortest_ttl", default.shortest_ttl, values::ttl),
-        write_takes: fields.value("write_takes", default.write_takes, values::duration),
+        resources: fields.read_or_default("resources", default.resources, count()),
+        hold: fields.read_or_default("hold", default.hold, values::parse_duration_value),
+        rest: fields.read_or_default("rest", default.rest, values::parse_duration_value),
+        long_resources: fields.read_or_default("long_resources", default.long_resources, count()),
+        long_hold: fields.read_or_default(
+            "long_hold",
+            default.long_hold,
+            values::parse_duration_value,
+        ),
+        long_one_in: fields.read_or_default("long_one_in", default.long_one_in, one_in()),
+        shared_one_in: fields.read_or_default("shared_one_in", default.shared_one_in, one_in()),
+        multi_one_in: fields.read_or_default("multi_one_in", default.multi_one_in, one_in()),
+        slot_one_in: fields.read_or_default("slot_one_in", default.slot_one_in, one_in()),
+        lead_one_in: fields.read_or_default("lead_one_in", default.lead_one_in, one_in()),
+        slots: fields.read_or_default("slots", default.slots, values::integer_parser(1, 64)),
+        jobs: fields.read_or_default("jobs", default.jobs, values::integer_parser(0, CLIENTS_MAX)),
+        shortest_ttl: fields.read_or_default(
+            "shortest_ttl",
+            default.shortest_ttl,
+            values::parse_ttl,
+        ),
+        write_takes: fields.read_or_default(
+            "write_takes",
+            default.write_takes,
+            values::parse_duration_value,
+        ),
     };
-    fields.finish();
+    fields.reject_unknown_fields();
     work
 }
 
-fn read_random(mut fields: TableReader<'_, '_>, limits: FaultLimits<'_>) -> Option<RandomFaults> {
-    let every = fields.required("every", "[random]", values::interval);
-    let nodes = fields.value("nodes", Count::Minority, |value| {
-        Count::read(value, limits.nodes.len())
+fn read_random_faults(
+    mut fields: TableReader<'_, '_>,
+    limits: FaultLimits<'_>,
+) -> Option<RandomFaults> {
+    let every = fields.read_required("every", "[random]", values::parse_fault_interval);
+    let nodes = fields.read_or_default("nodes", VictimCount::Minority, |value| {
+        VictimCount::parse(value, limits.nodes.len())
     });
-    let clients = fields.value("clients", Count::Number(1), |value| {
-        Count::read(value, limits.clients)
+    let clients = fields.read_or_default("clients", VictimCount::Number(1), |value| {
+        VictimCount::parse(value, limits.clients)
     });
-    let tables = fields.tables("fault", "");
+    let tables = fields.read_table_array("fault", "");
     if tables.is_empty() {
         fields.add_error("random needs at least one [[random.fault]]");
     }
     let faults = tables
         .into_iter()
-        .filter_map(|fault| fault::read_weighted(fault, limits))
+        .filter_map(|fault| fault::read_weighted_fault(fault, limits))
         .collect();
-    fields.finish();
+    fields.reject_unknown_fields();
     Some(RandomFaults {
         every: every?.0,
         nodes,
@@ -398,18 +421,18 @@ fn read_random(mut fields: TableReader<'_, '_>, limits: FaultLimits<'_>) -> Opti
 }
 
 /// Flattens a nested table of settings into dotted names, as `--set` takes them.
-fn flatten(
-    source: &Rc<Source<'_>>,
+fn flatten_settings(
+    source: &Rc<SourceFile<'_>>,
     prefix: &str,
     table: &DeValue<'_>,
-    settings: &mut Vec<Assignment>,
+    settings: &mut Vec<SettingAssignment>,
 ) {
     let DeValue::Table(table) = table else { return };
     for (key, value) in table {
         let setting = format!("{prefix}{}", key.get_ref());
         let text = match value.get_ref() {
             DeValue::Table(_) => {
-                flatten(source, &format!("{setting}."), value.get_ref(), settings);
+                flatten_settings(source, &format!("{setting}."), value.get_ref(), settings);
                 continue;
             }
             DeValue::String(text) => text.to_string(),
@@ -428,7 +451,7 @@ fn flatten(
         unknown.into_iter().for_each(|mistake| {
             source.add_error(position.clone(), format_args!("settings.{mistake}"));
         });
-        settings.push(Assignment {
+        settings.push(SettingAssignment {
             setting,
             value: text,
             position,
@@ -455,7 +478,7 @@ fn setting_error(setting: &str, value: &str) -> Option<SettingsError> {
 
 /// Returns when the fault phase of a run of this duration ends. After that, clients have to acquire
 /// locks again.
-pub(crate) fn faults_end(duration: Duration) -> Duration {
+pub(crate) fn fault_phase_end(duration: Duration) -> Duration {
     duration.saturating_sub(FAULT_FREE_MAX.min(duration / FAULT_FREE_DIVISOR))
 }
 

@@ -109,7 +109,7 @@ fn a_mistake_is_told_with_what_is_wrong_and_where() {
     ];
     for (text, expected) in table {
         let text = format!("about = \"x\"\nduration = \"10s\"\n{text}");
-        let mistakes = parse("test", "t.toml", &text, &Overrides::default()).unwrap_err();
+        let mistakes = parse_scenario("test", "t.toml", &text, &Overrides::default()).unwrap_err();
         assert_eq!(mistakes.len(), 1, "{text}: {mistakes:#?}");
         let told = mistakes[0].to_string();
         assert!(told.contains(expected), "{text}: {told}");

@@ -43,13 +43,13 @@ impl fmt::Display for ScenarioError {
 
 /// The name and text of a scenario file, and the errors found in it so far.
 #[derive(Debug)]
-pub(super) struct Source<'a> {
+pub(super) struct SourceFile<'a> {
     file: &'a str,
     text: &'a str,
     errors: RefCell<Vec<ScenarioError>>,
 }
 
-impl<'a> Source<'a> {
+impl<'a> SourceFile<'a> {
     pub(super) fn new(file: &'a str, text: &'a str) -> Rc<Self> {
         Rc::new(Self {
             file,
@@ -85,7 +85,7 @@ impl<'a> Source<'a> {
 
 /// A reader for one TOML table. It tracks the fields that have not been consumed yet.
 pub(super) struct TableReader<'a, 'v> {
-    pub(super) source: Rc<Source<'a>>,
+    pub(super) source: Rc<SourceFile<'a>>,
     /// The position of the table itself.
     pub(super) position: Position,
     /// The table's name followed by a dot, for error messages. Empty for the top level.
@@ -97,7 +97,7 @@ pub(super) struct TableReader<'a, 'v> {
 
 impl<'a, 'v> TableReader<'a, 'v> {
     pub(super) fn new(
-        source: &Rc<Source<'a>>,
+        source: &Rc<SourceFile<'a>>,
         prefix: &'static str,
         span: &Bytes<usize>,
         table: &'v DeTable<'v>,
@@ -117,7 +117,7 @@ impl<'a, 'v> TableReader<'a, 'v> {
     }
 
     /// Consumes a field and returns its unparsed value.
-    pub(super) fn take(&mut self, name: &'static str) -> Option<&'v Spanned<DeValue<'v>>> {
+    pub(super) fn take_raw(&mut self, name: &'static str) -> Option<&'v Spanned<DeValue<'v>>> {
         self.known.push(name);
         let at = self.unread.iter().position(|(field, ..)| *field == name)?;
         Some(self.unread.swap_remove(at).2)
@@ -125,12 +125,12 @@ impl<'a, 'v> TableReader<'a, 'v> {
 
     /// Consumes and parses a field, and returns its value and position. Returns `None` if the field
     /// is absent or invalid. An invalid value is also recorded as an error.
-    pub(super) fn optional<T>(
+    pub(super) fn read_optional<T>(
         &mut self,
         name: &'static str,
         read: impl FnOnce(&DeValue<'_>) -> Result<T, String>,
     ) -> Option<(T, Position)> {
-        let value = self.take(name)?;
+        let value = self.take_raw(name)?;
         let position = self.source.position(&value.span());
         match read(value.get_ref()) {
             Ok(read) => Some((read, position)),
@@ -148,19 +148,19 @@ impl<'a, 'v> TableReader<'a, 'v> {
 
     /// Consumes a field like [`read_optional`](Self::read_optional), and returns its value or
     /// `default`.
-    pub(super) fn value<T>(
+    pub(super) fn read_or_default<T>(
         &mut self,
         name: &'static str,
         default: T,
         read: impl FnOnce(&DeValue<'_>) -> Result<T, String>,
     ) -> T {
-        self.optional(name, read)
+        self.read_optional(name, read)
             .map_or(default, |(value, _)| value)
     }
 
     /// Consumes a field like [`read_optional`](Self::read_optional), but records an error if the
     /// field is absent.
-    pub(super) fn required<T>(
+    pub(super) fn read_required<T>(
         &mut self,
         name: &'static str,
         what: &str,
@@ -169,7 +169,7 @@ impl<'a, 'v> TableReader<'a, 'v> {
         if !self.unread.iter().any(|(field, ..)| *field == name) {
             self.add_error(format_args!("{what} needs {name}"));
         }
-        self.optional(name, read)
+        self.read_optional(name, read)
     }
 
     /// Consumes a field like [`read_required`](Self::read_required), and stores its value in
@@ -181,18 +181,18 @@ impl<'a, 'v> TableReader<'a, 'v> {
         place: &mut T,
         read: impl FnOnce(&DeValue<'_>) -> Result<T, String>,
     ) {
-        if let Some((value, _)) = self.required(name, what, read) {
+        if let Some((value, _)) = self.read_required(name, what, read) {
             *place = value;
         }
     }
 
     /// Consumes a field that must be a table, and returns a reader for that table.
-    pub(super) fn table(
+    pub(super) fn read_table(
         &mut self,
         name: &'static str,
         prefix: &'static str,
     ) -> Option<TableReader<'a, 'v>> {
-        let value = self.take(name)?;
+        let value = self.take_raw(name)?;
         let Some(table) = value.get_ref().as_table() else {
             let text = format!(
                 "{}{name}: {}; must be a table",
@@ -207,18 +207,18 @@ impl<'a, 'v> TableReader<'a, 'v> {
     }
 
     /// Consumes the array of tables `[[name]]`, and returns a reader for each table.
-    pub(super) fn tables(
+    pub(super) fn read_table_array(
         &mut self,
         name: &'static str,
         prefix: &'static str,
     ) -> Vec<TableReader<'a, 'v>> {
-        let Some(value) = self.take(name) else {
+        let Some(value) = self.take_raw(name) else {
             return Vec::new();
         };
         let tables = value
             .get_ref()
             .as_array()
-            .and_then(|items| items.iter().map(table_of).collect());
+            .and_then(|items| items.iter().map(as_spanned_table).collect());
         let Some(tables): Option<Vec<_>> = tables else {
             let text = format!(
                 "{}{name}: must be tables, each under [[{}{name}]]",
@@ -240,14 +240,14 @@ impl<'a, 'v> TableReader<'a, 'v> {
     }
 
     /// Records an error for each unknown field, that is, each field that was not consumed.
-    pub(super) fn finish(self) {
-        self.finish_with(&[], |_| None);
+    pub(super) fn reject_unknown_fields(self) {
+        self.reject_unread_fields_with(&[], |_| None);
     }
 
     /// Like [`reject_unknown_fields`](Self::reject_unknown_fields), but also treats the names in
     /// `more` as known. For a leftover field with a known name, `why` returns the error message, or
     /// `None` to accept the field.
-    pub(super) fn finish_with(
+    pub(super) fn reject_unread_fields_with(
         mut self,
         more: &[&'static str],
         why: impl Fn(&str) -> Option<String>,
@@ -255,7 +255,7 @@ impl<'a, 'v> TableReader<'a, 'v> {
         self.known.extend(more);
         for (name, position, _) in &self.unread {
             let unknown = || {
-                let meant = suggestion(name, self.known.iter().copied());
+                let meant = spelling_suggestion(name, self.known.iter().copied());
                 Some(format!("{}{name}: no such field{meant}", self.prefix))
             };
             let text = if self.known.contains(name) {
@@ -269,7 +269,7 @@ impl<'a, 'v> TableReader<'a, 'v> {
     }
 }
 
-fn table_of<'v>(item: &'v Spanned<DeValue<'v>>) -> Option<(Bytes<usize>, &'v DeTable<'v>)> {
+fn as_spanned_table<'v>(item: &'v Spanned<DeValue<'v>>) -> Option<(Bytes<usize>, &'v DeTable<'v>)> {
     Some((item.span(), item.get_ref().as_table()?))
 }
 
@@ -281,12 +281,12 @@ pub(super) fn format_value(value: &DeValue<'_>) -> String {
         DeValue::Float(number) => number.as_str().to_owned(),
         DeValue::Boolean(is) => is.to_string(),
         DeValue::Datetime(date) => date.to_string(),
-        DeValue::Array(items) => list(items),
+        DeValue::Array(items) => format_array(items),
         DeValue::Table(_) => "a table".to_owned(),
     }
 }
 
-fn list(items: &DeArray<'_>) -> String {
+fn format_array(items: &DeArray<'_>) -> String {
     let items: Vec<String> = items
         .iter()
         .map(|item| format_value(item.get_ref()))
@@ -296,7 +296,7 @@ fn list(items: &DeArray<'_>) -> String {
 
 /// Returns "; did you mean ...?" with the known word closest to `word`, or an empty string if none
 /// is close. The edit distance may be at most a third of the known word's length.
-pub(super) fn suggestion<'k>(word: &str, known: impl Iterator<Item = &'k str>) -> String {
+pub(super) fn spelling_suggestion<'k>(word: &str, known: impl Iterator<Item = &'k str>) -> String {
     if word.len() > COMPARED_BYTES_MAX {
         return String::new();
     }

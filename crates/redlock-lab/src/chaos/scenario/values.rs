@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use toml::de::DeValue;
 
-use super::toml_reader::suggestion;
+use super::toml_reader::spelling_suggestion;
 use redlock_testing::support::Random;
 
 /// The minimum interval between two faults. Faults in quicker succession would act as one.
@@ -31,18 +31,21 @@ impl DurationRange {
     }
 
     pub(crate) fn draw(self, rng: &mut Random) -> Duration {
-        Duration::from_secs_f64(rng.between(self.low.as_secs_f64(), self.high.as_secs_f64()))
+        Duration::from_secs_f64(rng.f64_between(self.low.as_secs_f64(), self.high.as_secs_f64()))
     }
 }
 
-pub(super) fn range(value: &DeValue<'_>) -> Result<DurationRange, String> {
+pub(super) fn parse_duration_range(value: &DeValue<'_>) -> Result<DurationRange, String> {
     let (low, high) = match value
         .as_array()
         .map(|items| items.iter().collect::<Vec<_>>())
     {
-        None => (duration(value)?, duration(value)?),
+        None => (parse_duration_value(value)?, parse_duration_value(value)?),
         Some(items) => match items[..] {
-            [low, high] => (duration(low.get_ref())?, duration(high.get_ref())?),
+            [low, high] => (
+                parse_duration_value(low.get_ref())?,
+                parse_duration_value(high.get_ref())?,
+            ),
             [..] => {
                 return Err(
                     "must be a duration such as \"2s\", or two such as [\"1s\", \"3s\"]".to_owned(),
@@ -57,15 +60,15 @@ pub(super) fn range(value: &DeValue<'_>) -> Result<DurationRange, String> {
 }
 
 /// Parses the range of intervals between two faults.
-pub(super) fn interval(value: &DeValue<'_>) -> Result<DurationRange, String> {
-    let range = range(value)?;
+pub(super) fn parse_fault_interval(value: &DeValue<'_>) -> Result<DurationRange, String> {
+    let range = parse_duration_range(value)?;
     if range.low < INTERVAL_MIN {
         return Err(format!("must be at least {INTERVAL_MIN:?}"));
     }
     Ok(range)
 }
 
-pub(super) fn duration(value: &DeValue<'_>) -> Result<Duration, String> {
+pub(super) fn parse_duration_value(value: &DeValue<'_>) -> Result<Duration, String> {
     let expected = || "must be a duration with a unit, such as \"250ms\" or \"1m30s\"".to_owned();
     value
         .as_str()
@@ -74,8 +77,8 @@ pub(super) fn duration(value: &DeValue<'_>) -> Result<Duration, String> {
 }
 
 /// Parses the TTL of a lease.
-pub(super) fn ttl(value: &DeValue<'_>) -> Result<Duration, String> {
-    let ttl = duration(value)?;
+pub(super) fn parse_ttl(value: &DeValue<'_>) -> Result<Duration, String> {
+    let ttl = parse_duration_value(value)?;
     if ttl < TTL_MIN {
         Err(format!("must be at least {TTL_MIN:?}"))
     } else {
@@ -83,7 +86,7 @@ pub(super) fn ttl(value: &DeValue<'_>) -> Result<Duration, String> {
     }
 }
 
-pub(super) fn text(value: &DeValue<'_>) -> Result<String, String> {
+pub(super) fn parse_string(value: &DeValue<'_>) -> Result<String, String> {
     value
         .as_str()
         .map(str::to_owned)
@@ -91,7 +94,7 @@ pub(super) fn text(value: &DeValue<'_>) -> Result<String, String> {
 }
 
 /// Returns a parser for an integer from `least` to `most`.
-pub(super) fn number<T>(least: T, most: T) -> impl Fn(&DeValue<'_>) -> Result<T, String>
+pub(super) fn integer_parser<T>(least: T, most: T) -> impl Fn(&DeValue<'_>) -> Result<T, String>
 where
     T: Copy + PartialOrd + std::fmt::Display + TryFrom<i64>,
 {
@@ -107,7 +110,7 @@ where
 }
 
 /// Returns a parser that accepts one of the keywords in `words`, and yields its associated value.
-pub(super) fn one_of<T: Clone>(
+pub(super) fn keyword_parser<T: Clone>(
     words: &'static [(&'static str, T)],
 ) -> impl Fn(&DeValue<'_>) -> Result<T, String> {
     move |value| {
@@ -116,7 +119,7 @@ pub(super) fn one_of<T: Clone>(
         if let Some((_, meaning)) = words.iter().find(|(word, _)| *word == given) {
             return Ok(meaning.clone());
         }
-        let meant = suggestion(given, all.iter().copied());
+        let meant = spelling_suggestion(given, all.iter().copied());
         Err(format!("must be one of {}{meant}", all.join(", ")))
     }
 }

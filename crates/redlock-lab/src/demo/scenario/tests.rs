@@ -4,7 +4,7 @@ use super::*;
 use crate::chaos::plan::{self, FaultAction, PlannedFault};
 
 fn plan(nodes: usize, seed: u64) -> Vec<PlannedFault> {
-    plan::draw(&draw(nodes, 8, seed), Duration::ZERO, seed)
+    plan::plan_faults(&draw_scenario(nodes, 8, seed), Duration::ZERO, seed)
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn check(nodes: usize, plan: &[PlannedFault]) {
         BTreeSet::from([one.name, other.name]),
         BTreeSet::from(["kill", "pause"])
     );
-    let [first, second] = [one, other].map(|planned| match &planned.act {
+    let [first, second] = [one, other].map(|planned| match &planned.action {
         FaultAction::Node { node, .. } => *node,
         FaultAction::Client { .. } => panic!("{plan:?}"),
     });

@@ -11,7 +11,7 @@ fn tls_is_spoken_only_where_there_is_nothing_else() {
     ];
     for (command, expected) in table {
         let words: Vec<_> = command.split(' ').map(str::to_owned).collect();
-        assert_eq!(port_of(&words), expected, "{command}");
+        assert_eq!(server_port_and_tls(&words), expected, "{command}");
     }
 }
 
