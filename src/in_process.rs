@@ -155,7 +155,7 @@ impl InProcessCluster {
             .send_modify(|weather| weather.is_down = true);
     }
 
-    /// Undoes [`partition_temporarily`](Self::partition_temporarily). Clients reconnect within about a second.
+    /// Undoes [`cut_off`](Self::cut_off). Clients reconnect within about a second.
     pub fn reconnect(&self) {
         self.0
             .conditions

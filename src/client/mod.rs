@@ -448,7 +448,7 @@ impl Redlock {
         nodes.with_timers(tokens.check_clock()).await
     }
 
-    /// The longest `longest_announced_ttl` of all clients known to this client, capped at 20 s. Only clients of
+    /// The longest `max_ttl` of all clients known to this client, capped at 20 s. Only clients of
     /// an earlier version can raise it above the cap. A node that may have lost locks is in
     /// quarantine for this time, plus its drift, plus 2 s.
     #[must_use]
@@ -698,8 +698,8 @@ impl Redlock {
     /// calls this.
     ///
     /// Intended for an operator who knows that **no running client uses other nodes or a longer
-    /// `longest_announced_ttl`**: if such a client still runs, two clients can hold the same lock at the same
-    /// time. Without this call, a client's announcement expires a little more than its `longest_announced_ttl`
+    /// `max_ttl`**: if such a client still runs, two clients can hold the same lock at the same
+    /// time. Without this call, a client's announcement expires a little more than its `max_ttl`
     /// after it was last written, because all its leases must have expired by then.
     ///
     /// [`NodeResult::result`] contains the reason if a node was unreachable or did not reply.

@@ -88,7 +88,7 @@ impl Redlock {
 impl TokenLock {
     /// Acquires the lock. A quorum of nodes keeps it for `ttl` **from the moment that this
     /// returns**: the drift and the nodes' latency are added. `ttl` is at most the client's
-    /// `longest_announced_ttl`, which is 20 s by default. `value` may be any text of at most 512 bytes; other
+    /// `max_ttl`, which is 20 s by default. `value` may be any text of at most 512 bytes; other
     /// clients can read it with [`Holder::value`](crate::Holder::value).
     ///
     /// Never waits for another holder. An attempt that only collided with other attempts is

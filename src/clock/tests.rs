@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use super::*;
 
-/// Arms `timer` for a later and an earlier moment first: only the moment asked for last counts. A past
-/// moment is reached at once.
+/// Arms `timer` for a later and an earlier moment first: only the moment asked for last counts. A
+/// past moment is reached at once.
 async fn goes_off_at_the_moment_asked_for_last(timer: &mut dyn Timer) {
     let soon = SystemEnv.now() + Duration::from_millis(30);
     for other in [
@@ -29,7 +29,8 @@ async fn a_sleeper_is_never_early() {
     goes_off_at_the_moment_asked_for_last(&mut TokioTimer::new(Arc::new(SystemEnv))).await;
 }
 
-/// The bug: a machine that had just booted took the nodes for as young as itself, and had no lock for 22 s.
+/// The bug: a machine that had just booted took the nodes for as young as itself, and had no lock
+/// for 22 s.
 #[test]
 fn what_was_before_the_machine_started_has_a_moment() {
     let year = Duration::from_secs(365 * 24 * 60 * 60);

@@ -68,7 +68,7 @@ const DRIFT_FACTOR_MAX: f64 = 0.1;
 /// |---|---|---|
 /// | `quorum` | n/2 + 1 | the smallest number for which any two quorums have a node in common |
 /// | `ttl` | 10 s | a crashed holder blocks others for no longer than a TTL |
-/// | `longest_announced_ttl` | 20 s | a quarantine lasts for the longest lease, its drift and 2 s: 22.2 s, less than `max_wait` |
+/// | `max_ttl` | 20 s | a quarantine lasts for the longest lease, its drift and 2 s: 22.2 s, less than `max_wait` |
 /// | `clock_drift_factor`, `clock_drift_floor` | 0.01, 2 ms | the constants that most Redlock implementations use |
 /// | `min_validity` | a quarter of the TTL | a lease that is about to expire is of no use |
 /// | `node_timeout`, `connect_timeout` | 250 ms, 1 s | small against the TTL, large against a round trip |
@@ -305,12 +305,12 @@ impl RedlockBuilder {
         /// leaders.
         owner(label: impl Into<String>) => owner = Some(label.into());
 
-        /// Time to live of a lease, in whole milliseconds; from 10 ms to `longest_announced_ttl`. Each lock may
+        /// Time to live of a lease, in whole milliseconds; from 10 ms to `max_ttl`. Each lock may
         /// set its own TTL.
         ttl(ttl: Duration) => ttl = ttl;
 
         /// The longest TTL that any lock may request; from 10 ms to 24 h. A node that may have lost
-        /// locks is in quarantine for a little longer than the largest `longest_announced_ttl` of all clients of
+        /// locks is in quarantine for a little longer than the largest `max_ttl` of all clients of
         /// the nodes, up to 20 s.
         max_ttl(max_ttl: Duration) => max_ttl = max_ttl;
 
@@ -397,7 +397,7 @@ impl RedlockBuilder {
     }
 
     /// Makes the client read-only, for monitoring and tools. A read-only client announces neither
-    /// its node list nor its `longest_announced_ttl`, so it may list only some of the nodes, or different nodes
+    /// its node list nor its `max_ttl`, so it may list only some of the nodes, or different nodes
     /// than the clients that acquire locks. If it announced such a list, other clients would
     /// conclude that a node was replaced, and ignore that node's votes for a while.
     ///

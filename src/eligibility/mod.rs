@@ -441,8 +441,8 @@ impl EligibilityTracker {
             let before = member.view.take();
             let is_same = before.as_ref().is_none_or(|before| {
                 let [before, now] = [&before.record, &seen.record];
-                // After a `FLUSHALL`, the same server has a new record. With `NewNodeAssumption::Free`, the
-                // user vouches that no lock was lost.
+                // After a `FLUSHALL`, the same server has a new record. With
+                // `NewNodeAssumption::HoldNoLocks`, the user vouches that no lock was lost.
                 let is_vouched = self.settings.new_nodes == NewNodeAssumption::HoldNoLocks
                     && !now.run.is_empty();
                 before.id == now.id || is_vouched && before.run == now.run

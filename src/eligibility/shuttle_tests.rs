@@ -33,8 +33,8 @@ fn look(tracker: &EligibilityTracker, node: usize) {
     tracker.handle_observed(NodeId(node), seen, &Observation::default());
 }
 
-/// The bug: the look that came first wrote last that no clock was ahead, and which nodes we had met. The node whose
-/// clock was put ahead gave the client a lock that another one held.
+/// The bug: the look that came first wrote last that no clock was ahead, and which nodes we had
+/// met. The node whose clock was put ahead gave the client a lock that another one held.
 #[test]
 fn what_all_nodes_tell_is_seen_when_they_are_met_at_once() {
     explore(|| {
@@ -57,8 +57,8 @@ fn what_all_nodes_tell_is_seen_when_they_are_met_at_once() {
     });
 }
 
-/// The bug: the first reading after the step shows it, and the next one, of a grant, counted before the first had
-/// told anybody.
+/// The bug: the first reading after the step shows it, and the next one, of a grant, counted before
+/// the first had told anybody.
 #[test]
 fn a_grant_heeds_a_gain_that_another_reading_has_shown() {
     explore(|| {

@@ -1,5 +1,5 @@
-//! The texts of all errors and the causes behind them, compared with those of commit 931eaf8, on which
-//! programs rely.
+//! The texts of all errors and the causes behind them, compared with those of commit 931eaf8, on
+//! which programs rely.
 
 use std::error::Error;
 use std::time::Duration;
@@ -9,11 +9,12 @@ use crate::types::QuarantineCause;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Each error of commit 931eaf8 with its text, and its causes below it, as [`shown`] printed them there.
+/// Each error of commit 931eaf8 with its text, and its causes below it, as [`shown`] printed them
+/// there.
 const RELEASED: &str = include_str!("../../tests/released/errors.txt");
 
-/// The variants and the texts of errors, and below each its causes with the type by which `downcast_ref`
-/// finds it.
+/// The variants and the texts of errors, and below each its causes with the type by which
+/// `downcast_ref` finds it.
 fn shown<E: Error>(of: &str, errors: impl IntoIterator<Item = E>) -> String {
     let mut text = String::new();
     for error in errors {
@@ -47,10 +48,11 @@ fn votes() -> Votes {
     Votes::new(Quorum::majority(3), [("…".into(), NodeVote::NotAwaited)])
 }
 
-/// One error of each variant of that commit, with the name of its type. Later ones do not belong here.
+/// One error of each variant of that commit, with the name of its type. Later ones do not belong
+/// here.
 ///
-/// The bug: `Timeout` had lost its `source()`. A service that looked for `Contended` behind it answered 503
-/// in place of 409.
+/// The bug: `Timeout` had lost its `source()`. A service that looked for `Contended` behind it
+/// answered 503 in place of 409.
 #[test]
 fn errors_have_the_texts_and_causes_that_programs_rely_on() {
     let contended = || LockError::Contended {

@@ -31,7 +31,7 @@ impl VoteFilter {
     }
 
     /// The reason why a node's grant does not count at `now`, for a lease that has to start before
-    /// `latest_lease_start`; `None` if the grant counts.
+    /// `latest_start`; `None` if the grant counts.
     pub(crate) fn grant_refusal(
         &self,
         node: NodeId,
@@ -56,7 +56,7 @@ impl VoteFilter {
     }
 
     /// The reason why the clock guard rejects a grant of the node at `now`: a clock jump delays the
-    /// grant until `latest_lease_start` or later. `None` if the grant counts in time.
+    /// grant until `latest_start` or later. `None` if the grant counts in time.
     fn clock_refusal(
         &self,
         node: NodeId,

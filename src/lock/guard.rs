@@ -114,7 +114,7 @@ impl Guard {
         deadline_from_remaining(|| self.remaining())
     }
 
-    /// Extends the lease to `ttl` from now, 10 ms to `longest_announced_ttl`. Never shortens the lease: a quorum
+    /// Extends the lease to `ttl` from now, 10 ms to `max_ttl`. Never shortens the lease: a quorum
     /// of nodes keeps the lock at least as long as before. An extension beyond `max_hold` is
     /// capped: the result is `Ok`, and [`remaining`](Self::remaining) returns the time that is
     /// left.

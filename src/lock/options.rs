@@ -154,7 +154,7 @@ impl LockOptions {
 /// modifies its [`LockOptions`].
 macro_rules! setters {
     () => {
-        /// Sets the lease's time to live, overriding the client's default: 10 ms to `longest_announced_ttl`,
+        /// Sets the lease's time to live, overriding the client's default: 10 ms to `max_ttl`,
         /// rounded down to whole milliseconds. Locking fails with
         /// [`LockError::Invalid`](crate::LockError::Invalid) for a value outside these bounds.
         pub fn ttl(self, ttl: std::time::Duration) -> Self {

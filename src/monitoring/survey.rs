@@ -158,8 +158,8 @@ impl NodeGroup {
         })
     }
 
-    /// Takes `CLOCK_PROBES` readings of the node's clock, each paired with our wall clock just before it.
-    /// The result is sorted by round-trip time, and is never empty.
+    /// Takes `CLOCK_PROBES` readings of the node's clock, each paired with our wall clock just
+    /// before it. The result is sorted by round-trip time, and is never empty.
     async fn probe_clock(&self, link: &Arc<Link>) -> Result<Vec<(ClockReading, u64)>, NodeFailure> {
         let mut asked = FuturesUnordered::new();
         let mut answers = Vec::with_capacity(CLOCK_PROBES);

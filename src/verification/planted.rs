@@ -36,7 +36,7 @@ pub(crate) enum Fault {
     /// includes `StrangerBelieved`, because the check for a replaced server would otherwise hide
     /// it.
     UptimeBelieved,
-    /// The `longest_announced_ttl` values of other clients are read from a node only once.
+    /// The `max_ttl` values of other clients are read from a node only once.
     MaxTtlReadOnce,
     /// A restarted server that loads the previous process's record is assumed to be intact.
     RestartBelieved,

@@ -1,5 +1,5 @@
-//! Schedules of the waiters of one process, of releases, and of notifications. No timer helps a waiter that
-//! misses its wake-up: without one it sleeps for ever, and the test fails.
+//! Schedules of the waiters of one process, of releases, and of notifications. No timer helps a
+//! waiter that misses its wake-up: without one it sleeps for ever, and the test fails.
 
 use shuttle::sync::Mutex as Locked;
 use shuttle::{future, thread};
@@ -170,8 +170,8 @@ fn release_beside_waiters() {
     });
 }
 
-/// The bug: a waiter that had drawn its number first and joined last came before the head, whose registration
-/// then overwrote the notified waiter's step.
+/// The bug: a waiter that had drawn its number first and joined last came before the head, whose
+/// registration then overwrote the notified waiter's step.
 #[test]
 fn nobody_sleeps_beside_a_free_lock() {
     explore(release_beside_waiters);
@@ -187,9 +187,9 @@ fn a_head_that_takes_its_notification_along_is_found() {
     finds_planted(Fault::LostNotification, ALL_WAIT, release_beside_waiters);
 }
 
-/// The bug: a waiter that was woken by the shutdown took the queue of one that came later for its own, and
-/// slept on. The later one ends here when the lock is released, and in the library when its attempt is
-/// refused.
+/// The bug: a waiter that was woken by the shutdown took the queue of one that came later for its
+/// own, and slept on. The later one ends here when the lock is released, and in the library when
+/// its attempt is refused.
 #[test]
 fn a_shutdown_ends_all_waits() {
     explore(|| {

@@ -45,7 +45,7 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Handles a failed attempt. See [`WaiterState::handle_acquire_failed`].
+    /// Handles a failed attempt. See [`WaiterState::handle_failed`].
     pub(crate) fn handle_failed(
         &mut self,
         attempt: Attempt,

@@ -18,8 +18,8 @@ const KEY: &str = "job";
 /// The change takes this long, its drift and a few seconds. Renewals come in time although the machine stands
 /// still for a while.
 const TTL: Duration = Duration::from_secs(6);
-/// How long a change takes after its last client of the old list: `lease_horizon` of [`TTL`], and
-/// an observation.
+/// How long a change takes after its last client of the old list: `membership_in_use_period` of
+/// [`TTL`], and an observation.
 const CHANGE: Duration = Duration::from_secs(13);
 const CLIENTS: usize = 8;
 

@@ -79,7 +79,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         metrics,
         ..
     } = args;
-    // Each request brings its own TTL, but the default `ttl` must still not exceed `judge_max_ttl`.
+    // Each request brings its own TTL, but the default `ttl` must still not exceed `max_ttl`.
     let flag = |ttl: Duration| format!("{}ms", ttl.as_millis());
     let builder = nodes.builder().flag("--max-ttl", "max_ttl", &flag(max_ttl));
     // No client of this server can read a fencing token.

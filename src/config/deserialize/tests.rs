@@ -20,7 +20,8 @@ fn a_table_is_read_as_a_file_is() {
     };
     let given = ["ttl", "clock_drift_factor", "keep_alive", "retry.strategy"].map(effective);
     assert_eq!(given, ["5s", "0.02", "false", "fixed"]);
-    // As a configuration has them that is made of variables: `APP_LOCKS__NODES=redis://a,redis://b`.
+    // As a configuration has them that is made of variables:
+    // `APP_LOCKS__NODES=redis://a,redis://b`.
     let settings =
         read(r#"{"nodes": "redis://a,redis://b,redis://c", "quorum": "3", "keep_alive": "false"}"#);
     let settings = settings.unwrap().settings().unwrap();

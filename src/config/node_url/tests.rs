@@ -97,8 +97,8 @@ fn no_error_shows_a_password() {
     }
 }
 
-/// The order of events: digits before a `#`, `/` or `?` were taken for a port, and so the beginning of
-/// the password for an address, which the error then named.
+/// The order of events: digits before a `#`, `/` or `?` were taken for a port, and so the beginning
+/// of the password for an address, which the error then named.
 #[test]
 fn a_password_that_is_not_encoded_is_not_taken_for_an_address() {
     for scheme in [

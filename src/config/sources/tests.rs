@@ -81,8 +81,8 @@ fn the_example_file_describes_each_setting_in_the_order_of_the_table() {
     }
 }
 
-/// Each line of the example file, alone and without its `#`, is accepted. A line that claims to be the
-/// default changes nothing.
+/// Each line of the example file, alone and without its `#`, is accepted. A line that claims to be
+/// the default changes nothing.
 #[test]
 fn each_line_of_the_example_file_is_the_default() {
     let mut checked = 0;
@@ -125,7 +125,8 @@ fn every_method_of_the_builder_is_a_setting() {
             None => Some(line).filter(|row| row.contains(") => ") && row.ends_with(';')),
         })
         .map(|method| method.split(['(', '<']).next().unwrap())
-        // A file cannot give a provider of credentials, and the program knows whether it only looks.
+        // A file cannot give a provider of credentials, and the program knows whether it only
+        // looks.
         .filter(|method| !method.ends_with("credentials") && *method != "only_looks")
         .collect();
     assert!(methods.len() > 25, "{methods:?}");
@@ -366,8 +367,8 @@ fn what_others_put_into_the_environment_is_left_alone() {
     assert_eq!(others.settings().unwrap().ttl(), Duration::from_secs(10));
 }
 
-/// The order of events: `redlock run --slots` set `REDLOCK_SLOT`, and its command, a client of the same
-/// version, took the variable for a setting and did not start.
+/// The order of events: `redlock run --slots` set `REDLOCK_SLOT`, and its command, a client of the
+/// same version, took the variable for a setting and did not start.
 #[test]
 fn a_variable_is_a_mistake_only_if_a_setting_was_meant() {
     let unlike = toml(NODES).of_environment([

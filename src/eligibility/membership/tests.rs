@@ -58,8 +58,9 @@ fn observe_at(tracker: &EligibilityTracker, node: usize, id: &str, seconds: u64)
     tracker.handle_observed(NodeId(node), seen, &observation);
 }
 
-/// All nodes are flushed. The client announces `2 of b c x` to the first, and then meets `y` and `z`. The bug: it told
-/// the first node that it had left `2 of c x y`, and `2 of b c x` looked like the list of another client.
+/// All nodes are flushed. The client announces `2 of b c x` to the first, and then meets `y` and
+/// `z`. The bug: it told the first node that it had left `2 of c x y`, and `2 of b c x` looked like
+/// the list of another client.
 #[test]
 fn a_node_learns_that_the_list_is_left_which_it_was_told() {
     let tracker = client_of_three(Ttl::default(), Moment::default());
@@ -73,8 +74,8 @@ fn a_node_learns_that_the_list_is_left_which_it_was_told() {
     assert!(lists.iter().all(|list| !list.misses_ours), "{lists:#?}");
 }
 
-/// The bug: after a `FLUSHALL` on all nodes, "another client uses other nodes" until the list that a client had
-/// announced before it knew their new ids was over.
+/// The bug: after a `FLUSHALL` on all nodes, "another client uses other nodes" until the list that
+/// a client had announced before it knew their new ids was over.
 #[test]
 fn a_list_without_the_node_is_that_of_its_former_id() {
     let misses = |list: &str| {

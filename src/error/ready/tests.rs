@@ -3,8 +3,8 @@ use crate::error::NodeFailure;
 use crate::protocol::{Quorum, QuorumSize};
 use crate::types::{NodeId, QuarantineCause};
 
-/// The bug that services had: they counted the nodes that vote, and a quorum of the present list alone
-/// looked like enough.
+/// The bug that services had: they counted the nodes that vote, and a quorum of the present list
+/// alone looked like enough.
 #[test]
 fn both_lists_need_a_quorum_while_the_node_list_changes() {
     let nodes = |nodes: [usize; 3]| nodes.map(NodeId).into_iter().collect();

@@ -14,10 +14,10 @@ use crate::verification::support::WrongClock;
 const TTL: Duration = Duration::from_secs(8);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Each of several attempts sees the gain, and it counts once. New locks wait for as long as a lease of
-/// another client may outlast its keys. The bug: the clock of the client was put forward once for each
-/// attempt that shared a reading. Leases ended early, and so did the quarantine of a node that had forgotten
-/// locks.
+/// Each of several attempts sees the gain, and it counts once. New locks wait for as long as a
+/// lease of another client may outlast its keys. The bug: the clock of the client was put forward
+/// once for each attempt that shared a reading. Leases ended early, and so did the quarantine of a
+/// node that had forgotten locks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_short_standstill_costs_no_lock_and_delays_others_by_its_length() {
     let cluster = LocalCluster::start(3).unwrap();

@@ -14,7 +14,8 @@ fn claim() -> Claim {
 /// What one node says: the taken keys and their owners.
 type Says = &'static [(usize, &'static str)];
 
-/// The error after these nodes have denied, each with the keys that are taken there and their owners.
+/// The error after these nodes have denied, each with the keys that are taken there and their
+/// owners.
 fn error(nodes: &[Says]) -> LockError {
     let denials = nodes.iter().map(|node| {
         let taken = node.iter().map(|(key, value)| TakenKey {

@@ -1,5 +1,5 @@
-//! Fencing tokens on real servers: clients whose clocks disagree, nodes whose scores disagree, keys that
-//! vanish.
+//! Fencing tokens on real servers: clients whose clocks disagree, nodes whose scores disagree, keys
+//! that vanish.
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
@@ -22,7 +22,8 @@ use crate::{Fencing, Redlock, RedlockBuilder, Retry};
 const SECOND: u64 = 1_000_000;
 
 fn builder(cluster: &LocalCluster) -> RedlockBuilder {
-    // Longer than the machine stands still, because a node that answers in time must never count as silent.
+    // Longer than the machine stands still, because a node that answers in time must never count as
+    // silent.
     let patience = Duration::from_secs(4);
     Redlock::builder()
         .nodes(cluster.urls())
@@ -76,9 +77,9 @@ fn set_scores(cluster: &LocalCluster, node: usize, name: &str, score: u64) {
     );
 }
 
-/// The bug that this excludes: the token of a leader names the term that was proposed, and not the one that
-/// was won. The clocks are seconds apart, and candidates that are denied raise the scores between the steps
-/// of others.
+/// The bug that this excludes: the token of a leader names the term that was proposed, and not the
+/// one that was won. The clocks are seconds apart, and candidates that are denied raise the scores
+/// between the steps of others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leaders_token_names_its_term_whatever_its_clock_says() {
     let cluster = &LocalCluster::start(3).unwrap();
@@ -100,8 +101,8 @@ async fn a_leaders_token_names_its_term_whatever_its_clock_says() {
     join_all(candidates).await;
 }
 
-/// The bug: each attempt that lost a round against others doubled its margin. Two hundred readers of one name
-/// used up the tokens of 85 years within seconds, and nobody could lock that name.
+/// The bug: each attempt that lost a round against others doubled its margin. Two hundred readers
+/// of one name used up the tokens of 85 years within seconds, and nobody could lock that name.
 #[tokio::test(start_paused = true)]
 async fn a_crowd_of_readers_uses_few_more_tokens_than_its_time() {
     let cluster = InProcessCluster::new();
@@ -127,8 +128,9 @@ async fn a_crowd_of_readers_uses_few_more_tokens_than_its_time() {
     assert!(used < 20 * began.until(nodes.now()), "{used:?}");
 }
 
-/// 12 clients with wall clocks up to 22 s apart lock on 3 nodes whose scores disagree. Keys vanish as if by
-/// expiry or a clock step, so mutual exclusion is broken on purpose; the order of the tokens must still hold.
+/// 12 clients with wall clocks up to 22 s apart lock on 3 nodes whose scores disagree. Keys vanish
+/// as if by expiry or a clock step, so mutual exclusion is broken on purpose; the order of the
+/// tokens must still hold.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_are_unique_and_grow_in_real_time_whatever_the_clocks_say() {
     let cluster = &LocalCluster::start(3).unwrap();
@@ -175,7 +177,8 @@ async fn a_clock_that_lags_costs_one_round_trip_once() {
         assert!(token > last);
         last = token;
     }
-    // Each of the six locks reads the floor. Once the score and the floor are read for another token, which is raised.
+    // Each of the six locks reads the floor. Once the score and the floor are read for another
+    // token, which is raised.
     let reads = command_counts(&cluster, 0)["zscore"];
     assert!(reads <= 6 + 3, "{reads} reads on one node");
     assert!(last < first + SECOND, "no faster than they must");
@@ -192,8 +195,8 @@ async fn a_clock_that_is_far_off_is_refused() {
     assert!(cluster.keys(0).unwrap().is_empty());
 }
 
-/// The bug: fewer nodes than a quorum judged our clock. With one wrong clock among them, an outage became a
-/// clock error that ended every wait.
+/// The bug: fewer nodes than a quorum judged our clock. With one wrong clock among them, an outage
+/// became a clock error that ended every wait.
 #[tokio::test]
 async fn fewer_nodes_than_a_quorum_have_no_say_about_our_clock() {
     let cluster = LocalCluster::start(3).unwrap();
@@ -204,8 +207,8 @@ async fn fewer_nodes_than_a_quorum_have_no_say_about_our_clock() {
     assert!(matches!(error, LockError::NoQuorum { .. }), "{error}");
 }
 
-/// The nodes' clocks were read when we connected, and our clock counts on from there. The result is wrong if
-/// those clocks were corrected since, or if our clock did not count a suspend.
+/// The nodes' clocks were read when we connected, and our clock counts on from there. The result is
+/// wrong if those clocks were corrected since, or if our clock did not count a suspend.
 #[tokio::test]
 async fn the_nodes_are_asked_again_before_our_clock_is_refused() {
     let cluster = LocalCluster::start(3).unwrap();
@@ -216,7 +219,8 @@ async fn the_nodes_are_asked_again_before_our_clock_is_refused() {
     assert!(lock_once(&redlock).await > 0);
 }
 
-/// The bug: a client remembered the score that an operator removed, and would have written it again.
+/// The bug: a client remembered the score that an operator removed, and would have written it
+/// again.
 #[tokio::test]
 async fn a_removed_score_is_gone_for_a_client_that_has_met_it() {
     const POISON: u64 = 4_503_599_627_370_000;
@@ -327,9 +331,9 @@ async fn release_and_extension_leave_the_token_alone() {
     assert!(kept.count() >= 2, "{scores:?}");
 }
 
-/// The bug: the clock of a host with a node and a client stepped 8 days ahead. The client could not propose
-/// tokens, but it removed the token of a lock, which the node also took for older than a week. The next lock
-/// of that name got a lower token.
+/// The bug: the clock of a host with a node and a client stepped 8 days ahead. The client could not
+/// propose tokens, but it removed the token of a lock, which the node also took for older than a
+/// week. The next lock of that name got a lower token.
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_client_and_a_node_that_agree_on_a_wrong_time_forget_no_token() {
@@ -352,8 +356,8 @@ async fn a_client_and_a_node_that_agree_on_a_wrong_time_forget_no_token() {
             cluster.restart(2, Data::Kept).unwrap();
         }
         let wrong = connect_by(short(), STEP.cast_signed()).await;
-        // The survey waits for 50 answers of each node, so that the trimming that starts with the connection
-        // is done.
+        // The survey waits for 50 answers of each node, so that the trimming that starts with the
+        // connection is done.
         drop(wrong.survey().await);
         wrong.shutdown().await;
         let kept = score(&cluster, 0, "once");
@@ -393,7 +397,8 @@ async fn old_tokens_are_forgotten_once_a_quorum_of_nodes_is_met() {
     assert!(has("young-0"));
 }
 
-/// The token is removed, and then all clocks go back behind it. Without the floor, the next one is lower.
+/// The token is removed, and then all clocks go back behind it. Without the floor, the next one is
+/// lower.
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_removed_token_is_exceeded_after_all_clocks_have_gone_back() {
@@ -436,7 +441,8 @@ async fn a_removed_token_is_exceeded_after_all_clocks_have_gone_back() {
     }
 }
 
-/// Removal catches up with the tokens that become old. If it rests for ten seconds then, the names of this time are left.
+/// Removal catches up with the tokens that become old. If it rests for ten seconds then, the names
+/// of this time are left.
 #[tokio::test(start_paused = true)]
 async fn names_that_are_used_once_leave_nothing() {
     const NAMES: usize = 1000;

@@ -8,7 +8,8 @@ use crate::protocol::EndReason;
 use crate::verification::planted::Fault;
 use crate::verification::shuttle_harness::{explore, finds_planted, with_client};
 
-/// The answer to a command that was sent at this time comes as the lease expires, while the holder looks.
+/// The answer to a command that was sent at this time comes as the lease expires, while the holder
+/// looks.
 fn expire_beside(answer: fn(Arc<SharedLease>, Moment)) {
     with_client(|coordinator, clock| {
         let lease = hold(&coordinator).unwrap();
@@ -44,8 +45,8 @@ fn restored(lease: Arc<SharedLease>, sent_at: Moment) {
     lease.update_state(|hold, now| hold.handle_restored(NODE, sent_at, Vote::Granted, now));
 }
 
-/// The bug: an answer that waited for the lock of the lease was handled with the time from before. A lease
-/// that its holder had seen end was valid again.
+/// The bug: an answer that waited for the lock of the lease was handled with the time from before.
+/// A lease that its holder had seen end was valid again.
 #[test]
 fn a_lease_that_is_over_is_never_valid_again() {
     explore(|| expire_beside(renewed));
@@ -82,8 +83,8 @@ fn renew_beside<const N: usize>(others: [fn(&Arc<SharedLease>); N]) {
     });
 }
 
-/// The bug: whoever had read the clock before the renewal, and got the lock of the lease after it, took the lease
-/// for over.
+/// The bug: whoever had read the clock before the renewal, and got the lock of the lease after it,
+/// took the lease for over.
 #[test]
 fn a_lease_that_is_renewed_beside_a_look_goes_on() {
     explore(|| {

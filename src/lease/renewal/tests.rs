@@ -13,10 +13,10 @@ fn one_key_that_is_not_ours_is_a_no_for_its_lock_alone() {
     );
 }
 
-/// A writer becomes a reader on another thread while the renewals of its client are written. The bug: the
-/// writer was sorted among the locks that exclude others, and its command was then written for readers,
-/// so that the keys of all others in the command became readers' keys. Readers got in beside the holders
-/// of mutexes.
+/// A writer becomes a reader on another thread while the renewals of its client are written. The
+/// bug: the writer was sorted among the locks that exclude others, and its command was then written
+/// for readers, so that the keys of all others in the command became readers' keys. Readers got in
+/// beside the holders of mutexes.
 #[test]
 fn a_downgrade_while_renewals_are_written_concerns_no_other_lock() {
     let (_home, coordinator) = unconnected(SystemEnv);

@@ -4,7 +4,8 @@ use super::*;
 use crate::clock::SystemEnv;
 use crate::lease::shared::tests::{unconnected, won};
 
-/// The bug: the runtime dropped the task before its first poll, but the keeper took the task for running.
+/// The bug: the runtime dropped the task before its first poll, but the keeper took the task for
+/// running.
 #[test]
 fn a_lease_that_is_won_as_the_runtime_ends_is_refused() {
     let (home, coordinator) = unconnected(SystemEnv);

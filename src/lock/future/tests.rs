@@ -69,8 +69,8 @@ async fn every_line_has_the_same_error() {
     }
 }
 
-/// The bug: `let Ok(guard) = mutex.try_lock().await else { return }` took an outage for another holder, and no
-/// host made the report.
+/// The bug: `let Ok(guard) = mutex.try_lock().await else { return }` took an outage for another
+/// holder, and no host made the report.
 #[tokio::test(start_paused = true)]
 async fn only_a_holder_makes_a_try_none() {
     let (cluster, redlock) = connect().await;
@@ -100,7 +100,8 @@ async fn only_a_holder_makes_a_try_none() {
     assert!(matches!(outage, LockError::NoQuorum { .. }), "{outage}");
 }
 
-/// The bug: three hosts began a job in the same moment, each got one node, and the job ran on none of them.
+/// The bug: three hosts began a job in the same moment, each got one node, and the job ran on none
+/// of them.
 #[tokio::test(start_paused = true)]
 async fn attempts_that_are_in_each_others_way_are_repeated() {
     let (cluster, redlock) = connect().await;
@@ -121,8 +122,8 @@ async fn attempts_that_are_in_each_others_way_are_repeated() {
     assert!(refused.unwrap_err().is_contended());
 }
 
-/// The bug: a charge that ran while another client held its lock succeeded, and one whose release was late
-/// failed.
+/// The bug: a charge that ran while another client held its lock succeeded, and one whose release
+/// was late failed.
 #[tokio::test(start_paused = true)]
 async fn the_end_of_work_fails_only_if_the_lock_was_lost() {
     let (cluster, redlock) = connect().await;

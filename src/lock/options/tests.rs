@@ -5,8 +5,8 @@ use crate::error::SettingsError;
 use crate::testing::InProcessCluster;
 use crate::{LockError, Redlock};
 
-/// The bug: in a process that was forked after `connect`, `lock` hung for ever, because none of the client's
-/// tasks is there.
+/// The bug: in a process that was forked after `connect`, `lock` hung for ever, because none of the
+/// client's tasks is there.
 #[tokio::test(start_paused = true)]
 async fn a_client_of_another_process_is_refused() {
     let nodes = ["redis://a", "redis://b", "redis://c"];

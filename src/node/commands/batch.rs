@@ -66,7 +66,7 @@ pub(crate) struct Batcher {
     /// The releases and acquires of the current batch, each with its slot.
     releases: Vec<(usize, Arc<ScriptCall>)>,
     acquires: Vec<(usize, Arc<EncodedAcquire>)>,
-    /// The total number of keys in `removes` and `sets`.
+    /// The total number of keys in `releases` and `acquires`.
     keys: usize,
     /// The number of fencing tokens sent since the last garbage collection step.
     fences_since_gc: u64,

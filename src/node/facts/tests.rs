@@ -172,7 +172,8 @@ fn which_servers_tear_messages() {
     }
 }
 
-/// All clients connect at once to a server that has restarted. Only another one makes each look for several.
+/// All clients connect at once to a server that has restarted. Only another one makes each look for
+/// several.
 #[test]
 fn a_server_that_has_restarted_is_no_other_one() {
     let lost = Moment::from_nanos(1);

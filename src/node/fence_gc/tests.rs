@@ -45,8 +45,8 @@ fn trim(server: &Server, client: u64) -> u64 {
     removed
 }
 
-/// The floor is the highest token that was removed. The time limit in its place would be above all tokens after one
-/// wrong clock.
+/// The floor is the highest token that was removed. The time limit in its place would be above all
+/// tokens after one wrong clock.
 #[test]
 fn old_names_go_in_steps_and_leave_the_highest_token() {
     let server = Server::start();
@@ -140,8 +140,8 @@ fn tokens_are_kept_for_as_long_as_any_client_wants() {
     assert_eq!(trim(&server, now), GC_STEP_SIZE);
 }
 
-/// Names that were used once have filled the memory. The server then refuses all that adds, the floor as well, unless
-/// the script has removed something before.
+/// Names that were used once have filled the memory. The server then refuses all that adds, the
+/// floor as well, unless the script has removed something before.
 #[test]
 fn full_memory_is_freed() {
     let server = Server::start();
@@ -152,7 +152,8 @@ fn full_memory_is_freed() {
     assert_eq!(floor(&server), Some(now - RETENTION - SECOND));
 }
 
-/// The rule of 0.1.0, which lacks many commands for sorted sets. Operators need not change it for the upgrade.
+/// The rule of 0.1.0, which lacks many commands for sorted sets. Operators need not change it for
+/// the upgrade.
 #[test]
 fn the_first_rule_for_users_is_enough() {
     const RULE: &str = "on nopass ~* resetchannels &redlock-quorum:wake:* -@all +info +config|get +time +script|load \

@@ -48,7 +48,8 @@ impl Node {
         join_all(claims.into_iter().map(remove))
     }
 
-    /// Gives each of these replies to one write. Returns what came of the calls, and the names of the commands.
+    /// Gives each of these replies to one write. Returns what came of the calls, and the names of
+    /// the commands.
     async fn play<T>(&mut self, calls: impl Future<Output = T>, replies: &[&str]) -> (T, String) {
         let play = async {
             let mut names = Vec::new();
@@ -60,9 +61,8 @@ impl Node {
         join(calls, play).await
     }
 
-    /// Replies to one write, in lines for which spaces stand; `TIME` is the reply to that command, and `_` is nothing, as
-    /// a node without a floor says. Returns the names of
-    /// the commands.
+    /// Replies to one write, in lines for which spaces stand; `TIME` is the reply to that command,
+    /// and `_` is nothing, as a node without a floor says. Returns the names of the commands.
     async fn reply(&mut self, reply: &str) -> String {
         let mut received = vec![0; 1 << 16];
         let length = self.peer.read(&mut received).await.unwrap();
@@ -217,8 +217,9 @@ async fn a_lock_that_is_refused_keeps_nobody_else_from_theirs() {
     assert!(is_one_refused, "{taken:?}");
 }
 
-/// The bug: a command that had gone out again counted as never sent when it was withdrawn, although the first
-/// call of the script may have set the key before it failed for another lock. Nobody released the key.
+/// The bug: a command that had gone out again counted as never sent when it was withdrawn, although
+/// the first call of the script may have set the key before it failed for another lock. Nobody
+/// released the key.
 #[tokio::test]
 async fn a_command_that_was_sent_before_is_not_withdrawn() {
     let mut node = Node::new();
@@ -235,7 +236,8 @@ async fn a_command_that_was_sent_before_is_not_withdrawn() {
     assert!(!again.withdraw());
 }
 
-/// An attempt that was given up releases behind its own `SET`; first, it would leave the key behind.
+/// An attempt that was given up releases behind its own `SET`; first, it would leave the key
+/// behind.
 #[tokio::test]
 async fn a_release_stays_behind_the_set_of_its_key() {
     let mut node = Node::new();
@@ -283,7 +285,8 @@ async fn a_step_that_removes_old_tokens_goes_out_with_every_fiftieth_token() {
     }
 }
 
-/// The reply to a merged `ZADD` does not say which token was not raised, so that none counts as raised.
+/// The reply to a merged `ZADD` does not say which token was not raised, so that none counts as
+/// raised.
 #[tokio::test]
 async fn a_fencing_token_that_was_not_raised_makes_those_beside_it_stale_once() {
     let mut node = Node::new();
@@ -343,7 +346,8 @@ async fn releases_go_out_again_where_the_node_has_forgotten_their_script() {
     assert_eq!(were_ours(removed), [true, false]);
 }
 
-/// Where the server refuses its own command, the script decides: at once, and for all further releases.
+/// Where the server refuses its own command, the script decides: at once, and for all further
+/// releases.
 #[tokio::test]
 async fn a_server_deletes_by_its_own_command_until_it_refuses() {
     let mut node = Node::new();
@@ -385,9 +389,10 @@ async fn a_node_that_knows_no_script_is_not_asked_for_ever() {
     assert!(is_refused, "{removed:?}");
 }
 
-/// What Valkey 9.0 may make of a message that a connection publishes to itself: the text comes before the
-/// reply to the release that published it, and the rest behind it, where it takes in the next reply. The bug:
-/// the reply to the release passed for the grant of two locks that another client held.
+/// What Valkey 9.0 may make of a message that a connection publishes to itself: the text comes
+/// before the reply to the release that published it, and the rest behind it, where it takes in the
+/// next reply. The bug: the reply to the release passed for the grant of two locks that another
+/// client held.
 #[tokio::test]
 async fn a_torn_message_grants_nothing() {
     let mut node = Node::new();
@@ -398,7 +403,8 @@ async fn a_torn_message_grants_nothing() {
     assert!(removed[0].is_err() && taken[0].is_err());
 }
 
-/// A reply that a command never gives belongs to another command, so that nothing behind it can be believed.
+/// A reply that a command never gives belongs to another command, so that nothing behind it can be
+/// believed.
 #[tokio::test]
 async fn no_command_takes_the_reply_to_another_one() {
     let semaphore = Resource::named("a").to_semaphore(0..2);

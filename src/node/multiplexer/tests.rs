@@ -202,9 +202,9 @@ fn release(name: &str) -> EncodedCall {
     delete_key(&Claim::mutex(name), b"me", KeySet::EMPTY, Duration::ZERO).packed
 }
 
-/// Locks are set and released as their runtime ends: some before the driver is dropped, and some behind it.
-/// The bug: no release went out, and others waited for the whole TTL. A command that sets a lock must not go
-/// out either.
+/// Locks are set and released as their runtime ends: some before the driver is dropped, and some
+/// behind it. The bug: no release went out, and others waited for the whole TTL. A command that
+/// sets a lock must not go out either.
 #[tokio::test]
 async fn a_driver_that_is_dropped_lets_releases_out_and_nothing_else() {
     let (mux, driver, mut peer) = wired(Arc::default());
@@ -321,8 +321,8 @@ async fn replies_are_decoded_wherever_they_are_cut() {
     }
 }
 
-/// A peer that is out of step might grant a lock by the reply to another command. Nobody knows which reply is
-/// the odd one.
+/// A peer that is out of step might grant a lock by the reply to another command. Nobody knows
+/// which reply is the odd one.
 #[tokio::test]
 async fn a_reply_to_nothing_ends_the_connection() {
     let (mux, mut peer) = connected();
@@ -339,8 +339,8 @@ async fn nonsense_ends_the_connection() {
         "$x\r\n",
         "$-2\r\n",
         "*99999999999\r\n",
-        // A line that ends without a carriage return takes the next one for its own. What follows is no
-        // length.
+        // A line that ends without a carriage return takes the next one for its own. What follows
+        // is no length.
         "*2\r\n_\n$22\r\n*9223372036854775807\r\n\r\n",
         "$5\r\nabcdefg\r\n",
         ":x\r\n",
@@ -396,8 +396,9 @@ async fn slow_answers_keep_the_connection_and_their_end_is_noticed_soon() {
     assert!(is_closed(&mux));
 }
 
-/// The bug: the driver waited behind thousands of tasks with the answer unread, while another task found the server silent.
-/// After a pause of the whole process, the timer may go off before the answer is seen.
+/// The bug: the driver waited behind thousands of tasks with the answer unread, while another task
+/// found the server silent. After a pause of the whole process, the timer may go off before the
+/// answer is seen.
 #[tokio::test(start_paused = true)]
 async fn a_driver_that_does_not_run_takes_no_server_for_hung() {
     let (mux, mut driver, mut peer) = wired(Arc::default());

@@ -6,11 +6,13 @@ fn at(seconds: u64) -> Moment {
     Moment::from_nanos(seconds * 1_000_000_000)
 }
 
-/// The bug: a server that accepts, greets and closes was connected to again at once, 1,586 times in 5 s.
+/// The bug: a server that accepts, greets and closes was connected to again at once, 1,586 times in
+/// 5 s.
 #[test]
 fn a_connection_that_is_lost_soon_is_made_ever_more_rarely() {
     for random in [0, u128::MAX / 2, u128::MAX] {
-        // The first server refuses, and the others close each connection after this many milliseconds.
+        // The first server refuses, and the others close each connection after this many
+        // milliseconds.
         for lived in [None, Some(0), Some(50), Some(999)] {
             let mut pauses = ReconnectBackoff::default();
             let mut now = at(1);

@@ -52,7 +52,8 @@ fn an_answered_set_needs_no_release_after_its_ttl() {
     assert_eq!(backlog.len(), 0);
 }
 
-/// A SET that a stopped node has not read runs when the node resumes, however long after it was sent.
+/// A SET that a stopped node has not read runs when the node resumes, however long after it was
+/// sent.
 #[test]
 fn an_unanswered_set_is_remembered_until_a_ttl_after_the_reconnect() {
     let mut backlog = Backlog::of(SetStatus::Unanswered(OLD), at(10));
@@ -98,8 +99,8 @@ fn strays_are_told_again_in_few_commands_ever_more_rarely() {
     assert_eq!(backlog.len(), 11_600);
 }
 
-/// A command is limited by its keys, and a release with many keys is never too large for a command of its
-/// own.
+/// A command is limited by its keys, and a release with many keys is never too large for a command
+/// of its own.
 #[test]
 fn several_keys_count_as_several() {
     let mut backlog = Backlog::default();

@@ -10,11 +10,11 @@ use crate::types::Ttl;
 /// announcement and the first grant.
 pub(super) const QUARANTINE_MARGIN: Duration = Duration::from_secs(2);
 
-/// The upper limit for `longest_announced_ttl`. A lock that outlives its crashed holder by more than a day is a
+/// The upper limit for `max_ttl`. A lock that outlives its crashed holder by more than a day is a
 /// configuration error.
 pub(crate) const LONGEST_LEASE: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The longest lease length that a client announces, which is also the default `longest_announced_ttl`.
+/// The longest lease length that a client announces, which is also the default `max_ttl`.
 ///
 /// Quarantines cover only leases up to this length, so that one client's long lock does not make
 /// all other clients wait. A longer lease is renewed as often as a lease of this length; see
@@ -26,7 +26,7 @@ pub(super) const OBSERVATION_INTERVAL_MAX: Duration = Duration::from_millis(2500
 /// The shortest observation interval. Each observation costs a server about 0.1 ms.
 const OBSERVATION_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
-/// Returns the observation interval of a client with this `longest_announced_ttl`. The interval allows several
+/// Returns the observation interval of a client with this `max_ttl`. The interval allows several
 /// observations during the client's longest lease.
 pub(crate) fn observation_interval(max_ttl: Ttl) -> Duration {
     (max_ttl.as_duration() / 8).clamp(OBSERVATION_INTERVAL_MIN, OBSERVATION_INTERVAL_MAX)

@@ -74,8 +74,8 @@ pub(crate) struct MembershipUsage {
     /// such a period.
     pub(crate) first_announced: u64,
     pub(crate) last_announced: u64,
-    /// Whether a client has switched from this membership to another one, and `last` has not been
-    /// refreshed since.
+    /// Whether a client has switched from this membership to another one, and `last_announced` has
+    /// not been refreshed since.
     pub(crate) was_left_by_client: bool,
     /// The state of the change on this node. Always `Begun` for a membership that is not a change.
     pub(crate) progress: ChangeProgress,

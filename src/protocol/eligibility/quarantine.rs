@@ -5,7 +5,7 @@
 //! delay. The grants of a node that has lost a lock do not count until that lock would have expired
 //! anyway, so the node cannot help a second client to a quorum.
 //!
-//! Example with a `longest_announced_ttl` of 20 s and a drift factor of 0.01: a node that lost all its data at 90
+//! Example with a `max_ttl` of 20 s and a drift factor of 0.01: a node that lost all its data at 90
 //! s is in quarantine until 90 + 20 + 0.2 + 2 = 112.2 s. Every lease that relied on the node was
 //! granted before 90 s, and has expired by 110.2 s.
 
@@ -32,7 +32,7 @@ pub(crate) struct RestartGuard {
     pub(crate) guarding: GuardMode,
     pub(crate) clock_drift_factor: f64,
     pub(crate) eviction: Eviction,
-    /// The lease length that the client announces: its own `longest_announced_ttl`, capped at
+    /// The lease length that the client announces: its own `max_ttl`, capped at
     /// [`ANNOUNCED_TTL_MAX`](super::intervals::ANNOUNCED_TTL_MAX).
     pub(crate) max_ttl: Ttl,
     /// Whether all nodes have addresses on this machine, which cannot lead to a different server.
@@ -276,8 +276,8 @@ impl EligibilityCheck<'_> {
     /// Returns the quarantine for the node's last state loss. It covers the longest lease that had
     /// been announced by the time of the loss.
     ///
-    /// For example, after a state loss at 90 s, a `longest_announced_ttl` of 20 s announced at 0 s counts, but a
-    /// `longest_announced_ttl` of 60 s announced at 93 s does not.
+    /// For example, after a state loss at 90 s, a `max_ttl` of 20 s announced at 0 s counts, but a
+    /// `max_ttl` of 60 s announced at 93 s does not.
     fn state_loss_quarantine(&self) -> Option<Quarantine> {
         let intact_since = self.intact_since()?;
         let known = self.known.iter().flatten();

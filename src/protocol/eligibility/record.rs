@@ -164,7 +164,7 @@ pub(crate) struct Observation<'a> {
     /// The client's longest lease, capped at
     /// [`ANNOUNCED_TTL_MAX`](super::intervals::ANNOUNCED_TTL_MAX).
     pub(crate) max_ttl: Ttl,
-    /// The age of the client. During this time it may have held leases of `longest_announced_ttl` on other nodes.
+    /// The age of the client. During this time it may have held leases of `max_ttl` on other nodes.
     pub(crate) client_age: Duration,
     /// The client's retention time for fencing tokens, in seconds.
     pub(crate) retention: u64,

@@ -76,7 +76,7 @@ enum Stage {
     Acquiring,
     /// Too few nodes accepted the fencing token, because their scores were already as high. Since
     /// `began`, we have been reading their scores and raising them to a new token, which exceeds
-    /// all of them by `margin`.
+    /// all of them by `fence_margin`.
     Raising { began: Moment },
     /// A quorum has raised its scores to the new fencing token.
     Raised,

@@ -6,8 +6,8 @@
 //! - *Proposing* a fencing token from a wrong clock uses up token numbers, but refusing to propose
 //!   fails the lock. [`skew_from_median`] therefore rejects only a clock that is certainly far off.
 //! - *Removing* old scores by a wrong clock lets the next holder get a lower token, whereas keeping
-//!   a score only costs 100 bytes for a while. [`is_confirmed_by_quorum`] therefore accepts only a clock that
-//!   is certainly right.
+//!   a score only costs 100 bytes for a while. [`is_confirmed_by_quorum`] therefore accepts only a
+//!   clock that is certainly right.
 
 use std::time::Duration;
 

@@ -75,7 +75,7 @@ impl Retry {
     }
 
     /// Like [`fifo`](Self::fifo), but a waiter that is not notified sleeps for at least half of
-    /// `poll_interval_min`. Intended for tests of notifications, which must distinguish a missed
+    /// `look_again`. Intended for tests of notifications, which must distinguish a missed
     /// notification from a briefly paused machine.
     #[cfg(feature = "testing")]
     #[doc(hidden)]

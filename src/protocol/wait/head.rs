@@ -79,7 +79,7 @@ pub(super) struct HeadState {
     /// Our rank on the queue node at the last poll that found the lock held; `None` if there was no
     /// such poll since our last attempt.
     rank: Option<usize>,
-    /// When `ahead` last changed.
+    /// When `rank` last changed.
     rank_since: Moment,
     /// Whether the queue node has notified us that we are first in line since our last poll.
     is_told_first: bool,
@@ -304,7 +304,7 @@ impl HeadState {
     /// Handles the loss of the queue node: the registration failed, the connection for
     /// notifications closed, or the queue has moved to another node.
     pub(super) fn handle_queue_node_lost(&mut self, now: Moment, random: u64) {
-        // Also check `ahead`: the first in line may plan an attempt next, but is still registered
+        // Also check `rank`: the first in line may plan an attempt next, but is still registered
         // on the lost node.
         if matches!(self.next, HeadAction::Register(_)) || self.rank.is_some() {
             let sleeps_until = if self

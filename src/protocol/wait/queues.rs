@@ -1,6 +1,6 @@
 //! The state that all waiters of a client share: one wait queue per lock, and the set of locks that
-//! other clients want. Releases and notifications are handled here. [`Wait`](super::state::Wait) is
-//! the state of a single waiter.
+//! other clients want. Releases and notifications are handled here.
+//! [`WaiterState`](super::state::WaiterState) is the state of a single waiter.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The state machine of one waiter, from the call until it gets the lock or an error.
 //!
 //! The inputs are replies and the time, and the output is the next [`WaitStep`].
-//! `src/lease/acquire.rs` executes the steps. `src/wait/` sends the [messages](QueueMessage) and wakes
-//! waiters.
+//! `src/lease/acquire.rs` executes the steps. `src/wait/` sends the [messages](QueueMessage) and
+//! wakes waiters.
 //!
 //! The *head* is the first waiter for a lock in this process, and the others are *followers*. The
 //! *queue node* hosts the lock's queue between clients.
@@ -103,7 +103,7 @@ pub(crate) enum WaitMode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum WaitStep {
     /// Make an attempt, then call [`WaiterState::handle_acquired`] or
-    /// [`WaiterState::handle_acquire_failed`].
+    /// [`WaiterState::handle_failed`].
     Attempt(Attempt),
     /// Register on the queue node. Call [`WaiterState::begin_registration`] before sending the
     /// request, and [`WaiterState::handle_register_outcome`] with its outcome.

@@ -109,7 +109,7 @@ impl ClientBarrier {
 pub(super) struct LeaseLengths {
     /// In milliseconds, as are `max_ttls` and `longest_hold`.
     pub(super) shortest_ttl: u64,
-    /// The possible values of `longest_announced_ttl`: the usual value, a longer one and a shorter one.
+    /// The possible values of `max_ttl`: the usual value, a longer one and a shorter one.
     pub(super) max_ttls: [u64; 3],
     /// The probability that a process does not use the first value of `max_ttls`.
     pub(super) other_max_ttl_share: f64,
@@ -126,7 +126,7 @@ pub(super) struct LeaseLengths {
     pub(super) observation_window: Duration,
 }
 
-/// When processes with a longer `longest_announced_ttl` than usual may start.
+/// When processes with a longer `max_ttl` than usual may start.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LongerLeaseTiming {
     FromTheStart,

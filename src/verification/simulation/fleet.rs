@@ -23,7 +23,7 @@ const SERVICE_TIME: Duration = Duration::from_millis(3);
 const RIVAL_EVERY: usize = 10;
 const TTL: Duration = Duration::from_secs(10);
 
-/// A test fixture: three nodes without persistence, and a network for up to [`CLIENT_COUNTS`] clients.
+/// A test fixture: three nodes without persistence, and a network for up to [`CLIENTS`] clients.
 pub(super) struct Fleet {
     pub(super) time: TrueTime,
     pub(super) network: Arc<SimulatedNetwork>,

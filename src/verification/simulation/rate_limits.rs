@@ -48,7 +48,7 @@ impl PeakTraffic {
 }
 
 impl RateOracle {
-    /// Counts a connection. One connection attempt may open `immediate` connections.
+    /// Counts a connection. One connection attempt may open `at_once` connections.
     pub(super) fn handle_connect(&self, path: Path, at_once: usize, now: Duration) {
         let TrafficCounts {
             connects,

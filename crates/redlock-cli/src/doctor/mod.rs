@@ -61,7 +61,7 @@ pub(crate) struct Args {
 }
 
 /// Clock rates with a larger uncertainty are discarded as meaningless. The limit is a tenth of the
-/// default `judge_clock_drift_factor`.
+/// default `clock_drift_factor`.
 const UNCERTAINTY_MAX_PPM: f64 = 1000.0;
 /// Upper bound of `--sample`. Clock rates vary with temperature, so a longer sample would not be
 /// more accurate.

@@ -14,7 +14,7 @@ use crate::tune::rules::{self, ROUND_TRIPS_IN_TTL, Verdict};
 
 /// Returns the findings about the settings.
 ///
-/// `longest_max_ttl` is the largest `judge_max_ttl` among all clients. `skew` is the local clock's
+/// `longest_max_ttl` is the largest `max_ttl` among all clients. `skew` is the local clock's
 /// distance from the nodes' clocks, and is only given if it is too large to acquire a lock.
 pub(super) fn findings(
     nodes: &[SurveyedNode],
@@ -136,7 +136,7 @@ fn slow_round_trip_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<
     findings
 }
 
-/// Returns findings for nodes whose writes take longer than `judge_node_timeout`, so that their grants
+/// Returns findings for nodes whose writes take longer than `node_timeout`, so that their grants
 /// arrive too late.
 fn slow_write_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
     let late = [

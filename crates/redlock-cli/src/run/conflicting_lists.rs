@@ -27,7 +27,7 @@ pub(super) enum ConflictPolicy {
     Allowed,
 }
 
-/// Checks for conflicting node lists. First waits for at most `judge_node_timeout` until every node has
+/// Checks for conflicting node lists. First waits for at most `node_timeout` until every node has
 /// reported what other clients use. Nodes that are down are not waited for.
 ///
 /// # Errors

@@ -137,7 +137,7 @@ impl CommonArgs {
         if let Some(wait) = wait {
             builder = builder.max_wait(wait);
         }
-        // Never raise `judge_max_ttl` silently, because that would lengthen the quarantine for all
+        // Never raise `max_ttl` silently, because that would lengthen the quarantine for all
         // clients.
         let is_too_long = |mistake: &SettingsError| {
             matches!(

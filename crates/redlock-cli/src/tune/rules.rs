@@ -18,7 +18,7 @@ pub(crate) enum Verdict<T> {
 }
 
 impl<T> Verdict<T> {
-    /// Returns the proposed value, or `active_conflicting_lists` if the verdict is to keep it.
+    /// Returns the proposed value, or `in_use` if the verdict is to keep it.
     pub(crate) fn proposed_or(self, in_use: T) -> T {
         match self {
             Self::Keep => in_use,
@@ -50,12 +50,12 @@ const TCP_RETRANSMIT_DELAY: Duration = Duration::from_secs(1);
 /// How many node timeouts it takes to recover from a stall: four until the client abandons the
 /// connection, and one for the reply on the next connection.
 const NODE_TIMEOUTS_TO_RECOVER: u32 = 5;
-/// The smallest safe `judge_clock_drift_factor`. Both ntpd and adjtime slew a clock by up to 0.05 %, and
+/// The smallest safe `clock_drift_factor`. Both ntpd and adjtime slew a clock by up to 0.05 %, and
 /// two clocks may be slewed in opposite directions.
 const DRIFT_FACTOR_MIN: f64 = 0.001;
-/// The largest `judge_clock_drift_factor` that is proposed. The setting must be below 0.1.
+/// The largest `clock_drift_factor` that is proposed. The setting must be below 0.1.
 const DRIFT_FACTOR_MAX: f64 = 0.09;
-/// `judge_clock_drift_floor` is wasteful if it exceeds the TTL divided by this number. Users set such a
+/// `clock_drift_floor` is wasteful if it exceeds the TTL divided by this number. Users set such a
 /// large value to cover clock steps, but a node loses its vote after a step anyway.
 const FLOORS_IN_TTL: u32 = 20;
 
@@ -70,7 +70,7 @@ fn default_setting_text(name: &str) -> String {
     setting.map(Setting::default_text).unwrap_or_default()
 }
 
-/// Judges the current value `active_conflicting_lists`. It is unsafe if it is below `least`, and wasteful if it
+/// Judges the current value `in_use`. It is unsafe if it is below `least`, and wasteful if it
 /// exceeds `proposal` multiplied by `waste`. Otherwise it is kept.
 fn judge_duration(
     in_use: Duration,
@@ -85,7 +85,7 @@ fn judge_duration(
     }
 }
 
-/// Judges `judge_node_timeout`. `slowest` is the 99th percentile vote latency of the slowest node, whose
+/// Judges `node_timeout`. `slowest` is the 99th percentile vote latency of the slowest node, whose
 /// vote is needed when other nodes fail.
 pub(crate) fn judge_node_timeout(in_use: Duration, slowest: Duration) -> Verdict<Duration> {
     // Cap at a quarter of the longest lease that every quarantine outlasts.
@@ -133,7 +133,7 @@ pub(crate) fn judge_ttl(in_use: Duration, shortest: Duration) -> Verdict<Duratio
     judge_duration(in_use, shortest.min(most), proposal.min(most), 4)
 }
 
-/// Whether a restart can put a node in quarantine, which lasts slightly longer than `judge_max_ttl`.
+/// Whether a restart can put a node in quarantine, which lasts slightly longer than `max_ttl`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RestartEffect {
     AreFree,
@@ -152,7 +152,7 @@ pub(super) fn judge_max_ttl(
     }
 }
 
-/// Judges `judge_clock_drift_factor`. `apart` is a lower bound on the relative difference between the
+/// Judges `clock_drift_factor`. `apart` is a lower bound on the relative difference between the
 /// rates of a node's clock and the local clock.
 pub(super) fn judge_clock_drift_factor(in_use: f64, apart: f64) -> Verdict<f64> {
     if in_use >= DRIFT_FACTOR_MIN.max(apart * 2.0) {

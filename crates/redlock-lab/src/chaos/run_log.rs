@@ -518,7 +518,7 @@ impl RunLog {
 }
 
 impl ClientLog {
-    /// Returns the entry of `lives` for this process, and creates it if it is missing.
+    /// Returns the entry of `kill_times` for this process, and creates it if it is missing.
     fn kill_time_entry(&mut self, life: usize) -> &mut Option<u64> {
         let lives = self.kill_times.len().max(life);
         self.kill_times.resize(lives, None);

@@ -20,8 +20,8 @@ async fn is_done(lock: &LockHandle, command: &str) -> bool {
     [Ok(Reply::ok()), Ok(Reply::Int(1))].contains(&lock.run_command(&request).await)
 }
 
-/// The bug: the host's entry stayed after the release. Names that were used once pushed out the lock of a late
-/// holder, whose `DEL` then ended the lock of another host.
+/// The bug: the host's entry stayed after the release. Names that were used once pushed out the
+/// lock of a late holder, whose `DEL` then ended the lock of another host.
 #[tokio::test(start_paused = true)]
 async fn a_released_lock_takes_no_room_from_those_that_are_held() {
     let cluster = InProcessCluster::new();
@@ -35,8 +35,8 @@ async fn a_released_lock_takes_no_room_from_those_that_are_held() {
     );
 }
 
-/// The bug: only a release ended an outage. A server whose clients let their locks run out said at its end that too
-/// few nodes answer, waited for them, and named the locks of an outage long ago.
+/// The bug: only a release ended an outage. A server whose clients let their locks run out said at
+/// its end that too few nodes answer, waited for them, and named the locks of an outage long ago.
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_is_taken_shows_that_an_outage_is_over() {
     let cluster = InProcessCluster::new();

@@ -4,8 +4,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// The clients of each overlap; each client with too small a token, with the largest token that it should
-/// have exceeded; and the number of reused tokens.
+/// The clients of each overlap; each client with too small a token, with the largest token that it
+/// should have exceeded; and the number of reused tokens.
 type Findings = (Vec<[String; 2]>, Vec<(String, u64, Order)>, usize);
 
 proptest! {
@@ -103,8 +103,8 @@ fn sweep(sections: &[Section]) -> Findings {
     (overlaps, behind, reused)
 }
 
-/// Histories with few instants, tokens and resources, so that sections collide. Each section has its own
-/// client.
+/// Histories with few instants, tokens and resources, so that sections collide. Each section has
+/// its own client.
 fn histories() -> impl Strategy<Value = Vec<Section>> {
     let section = (
         0..2_u8,

@@ -208,7 +208,8 @@ fn what_a_breach_allows_is_set_apart() {
         from,
         until,
     };
-    // From 20 to 30, b holds while a still holds, with a larger token. c has a smaller token than b.
+    // From 20 to 30, b holds while a still holds, with a larger token. c has a smaller token than
+    // b.
     let sections = [
         held("a", 10, 30, 1),
         held("b", 20, 40, 5),

@@ -106,7 +106,8 @@ fn a_lock_is_removed_when_all_its_keys_are() {
     }
 }
 
-/// Other clients' commands wait for the end of a script, so that the number of its commands has a limit.
+/// Other clients' commands wait for the end of a script, so that the number of its commands has a
+/// limit.
 #[test]
 fn a_batch_takes_few_commands() {
     let server = Server::start();

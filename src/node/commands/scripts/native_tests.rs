@@ -21,8 +21,9 @@ const X: &str = "x:00000000000000000000000000000001";
 /// The second was taken with a value.
 const Y: &str = "y:00000000000080000000000000000002";
 
-/// What callers could ask for: a script, its keys and its arguments. Each word is one of those between its bars; `X` and
-/// `Y` are the owners, and `L` is one of two locks. There are so few names that calls meet the keys of others.
+/// What callers could ask for: a script, its keys and its arguments. Each word is one of those
+/// between its bars; `X` and `Y` are the owners, and `L` is one of two locks. There are so few
+/// names that calls meet the keys of others.
 static CALLS: [(&LazyLock<LuaScript>, &str, &str); 17] = [
     (&ACQUIRE_MANY, "a|b a|b", "40|300 1 X|Y X|Y"),
     (&ACQUIRE_MANY, "a b b c", "40|300 2 X|Y X|Y"),
@@ -175,7 +176,8 @@ fn each_script_does_what_its_lua_file_does() {
     assert!(answers.len() > 100, "the calls meet: {}", answers.len());
 }
 
-/// The bug: two readers whose releases went out together notified a writer, and then the reader behind it.
+/// The bug: two readers whose releases went out together notified a writer, and then the reader
+/// behind it.
 #[test]
 fn readers_that_leave_together_notify_one_client() {
     for is_native in [false, true] {
@@ -193,8 +195,8 @@ fn readers_that_leave_together_notify_one_client() {
     }
 }
 
-/// One line for all: readers that are next to each other are let in together, and a writer that came later
-/// follows them, also if it keeps new readers out.
+/// One line for all: readers that are next to each other are let in together, and a writer that
+/// came later follows them, also if it keeps new readers out.
 #[test]
 fn each_is_notified_in_its_turn() {
     let mut scene = Scene::new(false, "one two writer late");

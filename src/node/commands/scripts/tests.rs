@@ -6,8 +6,8 @@ use super::*;
 use crate::testing::Reply;
 use crate::verification::support::Server;
 
-/// The bug: PEXPIRE came after the write. Where it was not permitted any more, a reader's key, an intent or a
-/// queue stayed for good, and a reader's key keeps everybody from writing.
+/// The bug: PEXPIRE came after the write. Where it was not permitted any more, a reader's key, an
+/// intent or a queue stayed for good, and a reader's key keeps everybody from writing.
 #[test]
 fn no_key_is_made_that_cannot_expire() {
     let server = Server::start();
@@ -26,8 +26,8 @@ fn no_key_is_made_that_cannot_expire() {
     assert!(server.run_command("PTTL written").int() > Some(0));
 }
 
-/// The bug: the release took a lock that it could not read for another owner's, and the lock stayed for its
-/// whole TTL.
+/// The bug: the release took a lock that it could not read for another owner's, and the lock stayed
+/// for its whole TTL.
 #[test]
 fn a_lock_that_cannot_be_read_is_not_taken_for_released() {
     let server = Server::start();
@@ -54,8 +54,8 @@ fn a_lock_that_cannot_be_read_is_not_taken_for_released() {
     }
 }
 
-/// Several callers in one call get what each would get alone: none has a lock of another one, and one that is
-/// denied leaves nothing to the next.
+/// Several callers in one call get what each would get alone: none has a lock of another one, and
+/// one that is denied leaves nothing to the next.
 #[test]
 fn callers_of_one_call_exclude_each_other() {
     let server = Server::start();
@@ -77,8 +77,8 @@ fn callers_of_one_call_exclude_each_other() {
     assert_eq!(server.run_command("GET slot:1:s"), text("first"));
 }
 
-/// The bug: the field of a writer that had died lived on for as long as other writers came, and kept readers
-/// out in between.
+/// The bug: the field of a writer that had died lived on for as long as other writers came, and
+/// kept readers out in between.
 #[test]
 fn a_dead_writers_intent_does_not_live_on_with_the_others() {
     let server = Server::start();

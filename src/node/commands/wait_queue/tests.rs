@@ -198,8 +198,8 @@ fn nobody_comes_before_those_that_wait() {
     assert_eq!(server.queue(), "called a, b, late");
 }
 
-/// A host stands still with two waiters, and the node takes their connections for alive. The bug: each of them
-/// was notified in vain, and kept the lock free until somebody looked again.
+/// A host stands still with two waiters, and the node takes their connections for alive. The bug:
+/// each of them was notified in vain, and kept the lock free until somebody looked again.
 #[test]
 fn where_a_notified_client_does_not_come_the_lock_is_for_whoever_asks() {
     let (server, _clients) = Server::start().with_waiting("a b alive");
@@ -215,8 +215,8 @@ fn the_turn_is_told_to_whoever_asks_first_of_all() {
     assert_eq!(server.register("b 2"), 0, "free, and nobody else is there");
     assert_eq!(server.queue(), "called b");
     assert!(server.register("a 1") > 0);
-    // The attempt failed against a holder whose key is not on this node: the client is back in the queue, as
-    // patient.
+    // The attempt failed against a holder whose key is not on this node: the client is back in the
+    // queue, as patient.
     let patient = server.answer(&format!("b 2 patient {GRACE}"));
     assert_eq!(patient[0], -2);
     assert_eq!(server.queue(), "a, b");
@@ -264,8 +264,8 @@ fn where_nobody_can_be_called_the_first_is_waited_for() {
     assert_eq!(server.queue(), "called b", "and its release takes it out");
 }
 
-/// The bug: a notified client was expected for an hour and a grace, because the time since its notification
-/// was negative.
+/// The bug: a notified client was expected for an hour and a grace, because the time since its
+/// notification was negative.
 #[test]
 fn a_call_of_the_future_keeps_nobody_waiting() {
     type Find = fn(&Server) -> i64;
@@ -335,7 +335,8 @@ fn a_queue_ends_by_itself_and_nobody_shortens_its_life() {
     assert!((200_000..=250_000).contains(&left()));
 }
 
-/// Where many wait, they sleep for long, and nobody would keep readers out for a writer that has become the first.
+/// Where many wait, they sleep for long, and nobody would keep readers out for a writer that has
+/// become the first.
 #[test]
 fn where_many_wait_the_first_is_told_so() {
     let (server, mut clients) = Server::start().with_waiting("a b c");
@@ -365,8 +366,8 @@ fn each_learns_whether_others_wait_before_it() {
     assert_eq!(ahead("b 2"), 0, "a client that was notified is not counted");
 }
 
-/// A writer gives up at once, on a node that has forgotten its scripts. The bug: the intent was sent
-/// again after `NOSCRIPT`, ran behind its removal, and kept readers out.
+/// A writer gives up at once, on a node that has forgotten its scripts. The bug: the intent was
+/// sent again after `NOSCRIPT`, ran behind its removal, and kept readers out.
 #[tokio::test]
 async fn an_intent_does_not_run_behind_its_removal() {
     let server = Server::start();

@@ -1,6 +1,7 @@
 use super::*;
 
-/// Texts of real servers. The first words are how redis-rs displays an error without a code of its own.
+/// Texts of real servers. The first words are how redis-rs displays an error without a code of its
+/// own.
 #[test]
 fn errors_without_a_code_are_told_apart_by_their_text() {
     let kind_of = |said: &str| from_generic_error(said).kind();

@@ -55,7 +55,8 @@ fn the_members_and_the_master_of_our_slot_are_read() {
     ));
     assert_eq!(hosts(&report), ["10.0.0.1", "10.0.0.2", "seed", "seed"]);
     assert_eq!(report.members[0].certified_as.as_deref(), Some("a.test"));
-    // The bug: a member that had got another address told its old one, and some clients followed it.
+    // The bug: a member that had got another address told its old one, and some clients followed
+    // it.
     let restarted = parse(false, NODES, "aa").unwrap().members;
     assert_eq!(restarted[0], server("aa", "seed", 1));
     let alone = parse(

@@ -117,8 +117,8 @@ fn a_majority_of_all_sentinels_has_to_name_the_latest_master() {
     }
 }
 
-/// Whatever three sentinels name, after failovers with a majority or without one, and whichever of them
-/// each client reaches.
+/// Whatever three sentinels name, after failovers with a majority or without one, and whichever of
+/// them each client reaches.
 #[test]
 fn two_clients_never_find_different_masters() {
     let known =

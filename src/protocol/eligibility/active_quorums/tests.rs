@@ -4,11 +4,12 @@ fn nodes(nodes: &[usize]) -> NodeSet {
     nodes.iter().copied().map(NodeId).collect()
 }
 
-/// The bugs: whoever had the former list, the next one or only some of the nodes was told that nobody
-/// held a held lock.
+/// The bugs: whoever had the former list, the next one or only some of the nodes was told that
+/// nobody held a held lock.
 #[test]
 fn keys_count_by_the_lists_that_clients_use() {
-    // The lists in use, the ids of our nodes, those with the key; and whether somebody holds it, or may.
+    // The lists in use, the ids of our nodes, those with the key; and whether somebody holds it, or
+    // may.
     type Row = (
         &'static [&'static str],
         &'static [&'static str],

@@ -97,7 +97,8 @@ fn small_steps_add_up() {
         let readings: Vec<_> = (0..count).map(|i| (1_000 + 100 * i, percent * i)).collect();
         gained(rule(), &readings)
     };
-    // Each is less than 3 ms, which two clocks may run apart between two readings; 18 ms in 0.9 s are not.
+    // Each is less than 3 ms, which two clocks may run apart between two readings; 18 ms in 0.9 s
+    // are not.
     assert_eq!(of_percent(2, 2), 0);
     assert!((7..=9).contains(&of_percent(2, 10)));
     // A hundredth of 20 s.
@@ -106,7 +107,8 @@ fn small_steps_add_up() {
 }
 
 proptest! {
-    /// A clock within the drift never costs a vote, however long round trips take and whenever it is read.
+    /// A clock within the drift never costs a vote, however long round trips take and whenever it
+    /// is read.
     #[test]
     fn a_clock_within_the_drift_keeps_its_vote(
         rate in -0.01f64..=0.01,
@@ -124,9 +126,9 @@ proptest! {
         }
     }
 
-    /// Whenever a node is read, and whatever its clock does: a key that was set at one reading may be gone at
-    /// a later one. Then its lease has ended, and another's grant counts no earlier than a lease ends that
-    /// did not notice.
+    /// Whenever a node is read, and whatever its clock does: a key that was set at one reading may
+    /// be gone at a later one. Then its lease has ended, and another's grant counts no earlier than
+    /// a lease ends that did not notice.
     #[test]
     fn no_grant_counts_while_a_lease_is_alive_whose_key_is_gone(
         steps in prop::collection::vec((1u64..1_500, 0u64..100, 0u64..60), 2..100),

@@ -50,8 +50,8 @@ fn a_standstill_of_our_own_clock_is_over_soon() {
     assert_eq!(delay(&gains, 2), None);
 }
 
-/// The bug: the lease of a client whose machine had stood still seemed to go on where one node did not
-/// answer, and another one had renewed it.
+/// The bug: the lease of a client whose machine had stood still seemed to go on where one node did
+/// not answer, and another one had renewed it.
 #[test]
 fn a_standstill_of_our_own_clock_concerns_nodes_that_do_not_answer() {
     let gains = gains(3);
@@ -80,8 +80,8 @@ fn a_lease_ends_earlier_by_what_a_reading_may_hide() {
     assert_eq!(gains.max_jump_since(NodeId(0), at(13)), Duration::ZERO);
 }
 
-/// The bug: the first gain was forgotten with the second one. The lease then went on for longer than its keys,
-/// and another client had the lock.
+/// The bug: the first gain was forgotten with the second one. The lease then went on for longer
+/// than its keys, and another client had the lock.
 #[test]
 fn a_long_lease_ends_earlier_by_all_gains_since_it_was_taken() {
     let gains = gains(1);

@@ -15,8 +15,8 @@ const BACK: &str = "2 of c d e > 2 of a b c";
 /// A client of both lists that has not met `a`.
 const PARTLY: &str = "2 of b c ~ > 2 of c d e";
 
-/// How long after their last announcement clients may hold leases, in seconds: leases of 20 s with a tenth of drift
-/// and 2 s, and two and a half observation intervals of 2.5 s.
+/// How long after their last announcement clients may hold leases, in seconds: leases of 20 s with
+/// a tenth of drift and 2 s, and two and a half observation intervals of 2.5 s.
 const LATELY: u64 = 22 + 2 + 6;
 
 #[test]
@@ -58,8 +58,8 @@ fn a_list_is_the_beginning_of_one_with_more_nodes_met() {
     }
 }
 
-/// A record in the hands of clients that announce lists to its node, and the node's clock. An announcement takes two
-/// seconds.
+/// A record in the hands of clients that announce lists to its node, and the node's clock. An
+/// announcement takes two seconds.
 struct Node {
     record: NodeRecord,
     now: u64,
@@ -78,8 +78,8 @@ impl Node {
         }
     }
 
-    /// `left` is the list that the client had before. `is_closed_on_current_quorum`: it knows that a quorum of the present list
-    /// is closed.
+    /// `left` is the list that the client had before. `is_present_closed`: it knows that a quorum
+    /// of the present list is closed.
     fn announced(&self, list: &str, left: &str, is_present_closed: bool) -> Self {
         let mut node = self.later(2);
         let observation = Observation {
@@ -148,8 +148,8 @@ fn a_change_goes_on_when_the_clients_of_the_list_before_are_gone() {
     assert_eq!(node.later(500).told(OLD).told(BOTH).votes(), "both new");
 }
 
-/// The bug: clients of the next list alone had votes, because each quorum of the present one had one of their
-/// nodes, until its clients met the node that had been down.
+/// The bug: clients of the next list alone had votes, because each quorum of the present one had
+/// one of their nodes, until its clients met the node that had been down.
 #[test]
 fn a_node_that_comes_back_brings_nobody_together_who_is_apart() {
     let votes = |node: &Node, lists: &[&str]| {
@@ -166,8 +166,8 @@ fn a_node_that_comes_back_brings_nobody_together_who_is_apart() {
     ];
     let node = Node::new().told(change);
     assert_eq!(votes(&node, &lists), [true, true, false, false, false]);
-    // A client that has met other nodes is not known as one of the present list. When the change is not used,
-    // it has votes.
+    // A client that has met other nodes is not known as one of the present list. When the change is
+    // not used, it has votes.
     let unused = node.later(LATELY + 2);
     assert_eq!(votes(&unused, &lists), [true, true, true, false, false]);
     let closed = node.used(change, LATELY + 2);
@@ -226,15 +226,15 @@ fn a_change_back_is_a_change_in_the_other_direction() {
     assert_eq!(back.votes(), "old both");
 }
 
-/// The bug: a node that had closed the list to change back from, and was down when the change back was done,
-/// let clients of that list vote as soon as the next change to it began. Together with a node that was down
-/// before, they had a quorum beside clients of the list in use.
+/// The bug: a node that had closed the list to change back from, and was down when the change back
+/// was done, let clients of that list vote as soon as the next change to it began. Together with a
+/// node that was down before, they had a quorum beside clients of the list in use.
 #[test]
 fn nobody_comes_too_early_after_a_change_back_that_nodes_have_missed() {
     let quorum = |are_so: [bool; 3]| are_so.into_iter().filter(|is_so| *is_so).count() >= 2;
     let mut in_use = 0;
-    // The node that is down while the change back begins, while it is closed, and while it is done; 5 is
-    // none.
+    // The node that is down while the change back begins, while it is closed, and while it is done;
+    // 5 is none.
     for [begun, closed, done] in (0..6 * 6 * 6).map(|i| [i / 36, i / 6 % 6, i % 6]) {
         let mut nodes = [(); 5].map(|()| Node::new().changed(BOTH).later(150));
         for down in iter::repeat_n(begun, 16).chain([closed, done, done]) {
@@ -260,8 +260,8 @@ fn nobody_comes_too_early_after_a_change_back_that_nodes_have_missed() {
     assert!(in_use > 0, "the old list is in use again");
 }
 
-/// The bug: a client that was cut off during a change back went on with the former change by what it had seen
-/// before.
+/// The bug: a client that was cut off during a change back went on with the former change by what
+/// it had seen before.
 #[test]
 fn a_node_that_we_have_lost_does_not_count_as_closed() {
     let closed = Node::new().used(BOTH, 40);
@@ -286,8 +286,8 @@ fn one_change_after_the_other() {
     }
 }
 
-/// The bug: the same change began anew for a client that had met fewer nodes, and excluded the clients of the
-/// next list.
+/// The bug: the same change began anew for a client that had met fewer nodes, and excluded the
+/// clients of the next list.
 #[test]
 fn a_client_that_has_met_fewer_nodes_does_not_begin_the_change_anew() {
     for (node, progress) in [
@@ -300,8 +300,8 @@ fn a_client_that_has_met_fewer_nodes_does_not_begin_the_change_anew() {
     }
 }
 
-/// The bug: the change began anew when a client of both lists met the node that had been down, and a client
-/// of the old list that had come too late had votes again.
+/// The bug: the change began anew when a client of both lists met the node that had been down, and
+/// a client of the old list that had come too late had votes again.
 #[test]
 fn a_client_that_meets_the_last_node_does_not_begin_the_change_anew() {
     let done = Node::new().changed(PARTLY).told(NEW);
@@ -321,8 +321,8 @@ fn a_late_client_that_has_not_met_all_nodes_ends_no_change_that_was_given_up() {
     assert_eq!(late.used(NEW, 300).votes(), "both new");
 }
 
-/// The bug: a change that had been made under another id of a node counted as done when it was made again,
-/// and the change back excluded the clients of the next list for good.
+/// The bug: a change that had been made under another id of a node counted as done when it was made
+/// again, and the change back excluded the clients of the next list for good.
 #[test]
 fn a_change_that_is_made_again_with_another_node_closes_the_change_back() {
     let former = Node::new().changed("2 of b c x > 2 of c d e");
@@ -354,8 +354,8 @@ fn a_change_that_only_looks_like_a_former_one_begins_anew() {
     }
 }
 
-/// The bug: the change under the other id excluded all clients but those of the old list for ever, because
-/// nobody could end it.
+/// The bug: the change under the other id excluded all clients but those of the old list for ever,
+/// because nobody could end it.
 #[test]
 fn a_change_under_another_id_of_a_node_ends_with_the_change_that_follows() {
     let other = "2 of a b x > 2 of c d e";
@@ -439,7 +439,8 @@ fn a_restart_after_a_change_with_dead_nodes_leaves_only_the_former_list_out() {
     }
 }
 
-/// `c` dies, and `a` restarts as `y` before the change. The record cannot tell which of the two is dead.
+/// `c` dies, and `a` restarts as `y` before the change. The record cannot tell which of the two is
+/// dead.
 #[test]
 fn each_node_that_may_be_the_dead_one_stays_excluded() {
     let done = Node::of_list(OLD).changed("2 of b y ~ > 2 of b d y");
@@ -519,7 +520,8 @@ fn a_longer_list_keeps_a_part_out_only_while_it_is_in_use() {
     assert!(!is_kept_out("1 of a", &[&node.later(LATELY + 1)]));
 }
 
-/// The bug: after `a` had restarted as `x`, the list in use counted as new, and as a part of a later one.
+/// The bug: after `a` had restarted as `x`, the list in use counted as new, and as a part of a
+/// later one.
 #[test]
 fn the_list_that_was_in_use_first_has_priority() {
     let five = "3 of b c d e x";

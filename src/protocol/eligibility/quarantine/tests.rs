@@ -61,8 +61,8 @@ fn told(first: u64, last: u64) -> AnnouncementTimes {
     AnnouncementTimes { first, last }
 }
 
-/// A node that was observed at 100 s of our clock, whose memory is unbroken since `whole`, and to which
-/// leases of 20 s were announced long ago.
+/// A node that was observed at 100 s of our clock, whose memory is unbroken since `whole`, and to
+/// which leases of 20 s were announced long ago.
 fn node(id: &str, whole: u64) -> NodeView {
     let record = NodeRecord {
         id: id.into(),
@@ -141,9 +141,9 @@ fn a_longer_lease_counts_whichever_node_tells_of_it_unless_it_was_announced_afte
     }
 }
 
-/// All nodes lose their data while a client that is cut off holds a lock. A monitor is the first to meet them
-/// again, and announces no lease. A job comes three seconds later, when its own announcement is too late to
-/// count.
+/// All nodes lose their data while a client that is cut off holds a lock. A monitor is the first to
+/// meet them again, and announces no lease. A job comes three seconds later, when its own
+/// announcement is too late to count.
 #[test]
 fn a_node_that_only_lookers_have_met_since_it_forgot_may_have_forgotten_leases_like_ours() {
     for announced in [BTreeMap::new(), BTreeMap::from([(20_000, told(93, 100))])] {
@@ -203,8 +203,8 @@ fn another_server_at_the_name_waits_since_this_client_saw_it() {
     assert_eq!(replaced, Some((123, QuarantineCause::Replaced)));
 }
 
-/// The server `d` is node 0 now, and the other nodes' records have these lists. They were announced to `d` at `met`.
-/// Returns when the quarantine of `d` ends.
+/// The server `d` is node 0 now, and the other nodes' records have these lists. They were announced
+/// to `d` at `met`. Returns when the quarantine of `d` ends.
 fn newcomer(lists: &[(&str, MembershipUsage)], met: Option<u64>) -> Option<u64> {
     until(|known| {
         known[0] = node("d", 0);
@@ -230,8 +230,8 @@ const WITHOUT: &str = "2 of a b c";
 
 #[test]
 fn a_newcomer_waits_until_nobody_uses_the_nodes_without_it() {
-    // The quarantine ends two and a half intervals of 2.5 s, and 24 s, after the last use without `d`; at the
-    // earliest 24 s after the others were first announced to `d`.
+    // The quarantine ends two and a half intervals of 2.5 s, and 24 s, after the last use without
+    // `d`; at the earliest 24 s after the others were first announced to `d`.
     let without = [(WITHOUT, used(0, 80))];
     assert_eq!(newcomer(&without, Some(10)), Some(80 + 6 + 24));
     assert_eq!(newcomer(&without, Some(95)), Some(95 + 24));
@@ -253,7 +253,8 @@ fn whoever_joins_has_no_say_about_those_who_are_there() {
             vec![(WITHOUT, used(0, 100)), (WITH, used(50, 100))],
             Some(130),
         ),
-        // A node whose list was unused and is used again counts as a newcomer, however old the list is.
+        // A node whose list was unused and is used again counts as a newcomer, however old the list
+        // is.
         (
             vec![(WITH, used(0, 60)), (WITHOUT, used(62, 98))],
             Some(128),
@@ -265,7 +266,8 @@ fn whoever_joins_has_no_say_about_those_who_are_there() {
         ),
         // The leases of a list that was left may live.
         (vec![(WITHOUT, left)], Some(128)),
-        // The unmet node of a client that has not met all of its nodes may be `d`; `x` is another one.
+        // The unmet node of a client that has not met all of its nodes may be `d`; `x` is another
+        // one.
         (vec![("2 of b c ~", used(0, 100))], None),
         (vec![("2 of b x ~", used(0, 100))], Some(130)),
     ] {

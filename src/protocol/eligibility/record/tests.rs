@@ -153,8 +153,8 @@ fn a_promotion_breaks_and_a_replica_that_attaches_does_not() {
     }
 }
 
-/// The bug: after a failover people were told that a backup was loaded, as soon as a client told the node of
-/// the last changes of its former master.
+/// The bug: after a failover people were told that a backup was loaded, as soon as a client told
+/// the node of the last changes of its former master.
 #[test]
 fn what_a_promoted_replica_lacks_is_no_rollback() {
     let mut look = Observation {
@@ -259,10 +259,10 @@ fn a_longest_lease_is_forgotten_after_as_long_and_no_earlier() {
     }
 }
 
-/// The bug: a client that was up to 2.5 s older than the first that announced a `longest_announced_ttl` was written down as
-/// no older. It may have taken such a lease, while this node was away, before another node was wiped; the
-/// length then seemed to be announced after the wipe, by more than the margin of 2 s, and did not count for
-/// the quarantine.
+/// The bug: a client that was up to 2.5 s older than the first that announced a `max_ttl` was
+/// written down as no older. It may have taken such a lease, while this node was away, before
+/// another node was wiped; the length then seemed to be announced after the wipe, by more than the
+/// margin of 2 s, and did not count for the quarantine.
 #[test]
 fn a_lease_length_counts_from_its_oldest_client_on() {
     // The second difference is drift, and not written.
@@ -333,8 +333,9 @@ fn a_longer_list_stands_for_the_shorter_ones_that_it_covers() {
     assert_eq!(told.list("2 of n b c").first_announced, 20 * S);
 }
 
-/// A node has restarted, and clients meet its new id one after the other. The bug: each client that had not met it yet took the
-/// mark back. Every write made the others ask for `INFO` again, and 3,000 clients lost locks in that load.
+/// A node has restarted, and clients meet its new id one after the other. The bug: each client that
+/// had not met it yet took the mark back. Every write made the others ask for `INFO` again, and
+/// 3,000 clients lost locks in that load.
 #[test]
 fn clients_that_leave_a_list_one_after_the_other_write_once() {
     let stay = tell(20, "2 of n b c");
@@ -360,13 +361,13 @@ fn a_list_is_left_until_somebody_uses_it_again() {
     );
     let again = left.then(&tell(22, "2 of n b c"));
     assert!(!again.list("2 of n b c").was_left_by_client);
-    // It is the same client, of which a node got another id. Otherwise a client that has come with other nodes
-    // before it would be the earlier one.
+    // It is the same client, of which a node got another id. Otherwise a client that has come with
+    // other nodes before it would be the earlier one.
     assert_eq!(left.list("2 of n b d").first_announced, 20 * S);
 }
 
-/// A monitor that named one node alone announced `1 of n`, and its own `longest_announced_ttl`. The next job took the other
-/// nodes for new servers, and counted none of their votes.
+/// A monitor that named one node alone announced `1 of n`, and its own `max_ttl`. The next job took
+/// the other nodes for new servers, and counted none of their votes.
 #[test]
 fn a_client_that_only_looks_writes_what_it_sees_of_the_node_alone() {
     let clock = ClockOffset {
@@ -406,7 +407,8 @@ fn a_client_that_only_looks_writes_what_it_sees_of_the_node_alone() {
     };
     assert_eq!(told(&restarted), told(&old));
 
-    // What nobody announces any more is forgotten all the same, so that the client sees what others will see.
+    // What nobody announces any more is forgotten all the same, so that the client sees what others
+    // will see.
     looks.now = 60 * S;
     assert!(old.then(&looks).announced_ttls.is_empty());
 }
@@ -425,8 +427,8 @@ fn a_look_that_sees_nothing_new_writes_nothing() {
 }
 
 proptest::proptest! {
-    /// In any order of events, memory begins at a break or stays, and never begins before the record was made
-    /// or after now.
+    /// In any order of events, memory begins at a break or stays, and never begins before the
+    /// record was made or after now.
     #[test]
     fn whole_moves_forward_only(looks in proptest::collection::vec((1u64..9, 0usize..3, 0usize..4, proptest::bool::ANY), 1..20)) {
         let (mut now, mut old) = (10, None);
@@ -465,8 +467,8 @@ fn the_longest_retention_counts_while_its_client_may_be_there() {
     }
 }
 
-/// A server of this machine restarts at 45 s, and its first client comes at 50 s. The bug: memory counted from then,
-/// so that the first lock after a night took 22 s.
+/// A server of this machine restarts at 45 s, and its first client comes at 50 s. The bug: memory
+/// counted from then, so that the first lock after a night took 22 s.
 #[test]
 fn a_process_that_nobody_had_used_has_nothing_to_forget_since_its_start() {
     let mut unused = Observation {

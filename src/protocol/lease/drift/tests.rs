@@ -75,8 +75,8 @@ fn validity_never_underflows() {
 }
 
 proptest! {
-    /// A node's clock is fast and the client's clock is slow, together by at most the factor. The key
-    /// still exists at the client's deadline.
+    /// A node's clock is fast and the client's clock is slow, together by at most the factor. The
+    /// key still exists at the client's deadline.
     #[test]
     fn the_deadline_comes_before_the_key_is_gone(
         ms in 10u64..60_000,
@@ -84,8 +84,9 @@ proptest! {
         share in 0.0f64..=1.0,
     ) {
         let drift = Drift { factor, floor: Duration::from_millis(2) };
-        // A node that is fast by `node_rate` drops the key after ttl / (1 + node_rate) real seconds. A
-        // client that is slow by `client_rate` reaches its deadline after validity / (1 - client_rate).
+        // A node that is fast by `node_rate` drops the key after ttl / (1 + node_rate) real
+        // seconds. A client that is slow by `client_rate` reaches its deadline after validity /
+        // (1 - client_rate).
         let (node_rate, client_rate) = (factor * share, factor * (1.0 - share));
         let key_lives = ms as f64 / (1.0 + node_rate);
         let deadline = drift.validity(ttl(ms)).as_secs_f64() * 1e3 / (1.0 - client_rate);

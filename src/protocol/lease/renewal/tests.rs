@@ -35,8 +35,8 @@ fn leases_taken_together_are_renewed_apart_and_never_later_than_a_third_of_the_t
     }
 }
 
-/// The bug: a lease of ten minutes was renewed after three. By then two of three nodes that had lost their
-/// data voted again, and let a second holder in.
+/// The bug: a lease of ten minutes was renewed after three. By then two of three nodes that had
+/// lost their data voted again, and let a second holder in.
 #[test]
 fn a_long_lease_is_renewed_within_the_quarantine_of_a_node_that_forgot_it() {
     let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();

@@ -51,7 +51,8 @@ impl LeaseState {
             .collect()
     }
 
-    /// The node answers an extension, which was sent at one time, and whose answer is known at the other.
+    /// The node answers an extension, which was sent at one time, and whose answer is known at the
+    /// other.
     fn extended(&mut self, node: usize, sent: u64, now: u64, vote: Vote) {
         self.handle_extended(NodeId(node), at(sent), TTL, vote, at(now));
     }
@@ -90,8 +91,8 @@ fn held() -> LeaseState {
     hold
 }
 
-/// Node 0 loses our key, so that another client may get the lock from it and nodes 3 and 4. It releases the lock, and
-/// only then does node 3 execute our first command.
+/// Node 0 loses our key, so that another client may get the lock from it and nodes 3 and 4. It
+/// releases the lock, and only then does node 3 execute our first command.
 #[test]
 fn a_late_grant_never_revives_a_lock_that_was_lost() {
     let mut hold = asked(5, FenceProposal::Off);
@@ -236,8 +237,9 @@ fn no_command_asks_for_more_than_is_left_of_max_hold() {
     );
 }
 
-/// The last renewal asks for the rest of `max_hold`, and then the node's clock gains 100 ms. The bug: the renewal counted for
-/// a whole TTL, which hid the gain, so that the guard was valid after the key had expired.
+/// The last renewal asks for the rest of `max_hold`, and then the node's clock gains 100 ms. The
+/// bug: the renewal counted for a whole TTL, which hid the gain, so that the guard was valid after
+/// the key had expired.
 #[test]
 fn a_renewal_counts_for_no_longer_than_max_hold_lets_it_ask_for() {
     let mut hold = of_exact_clocks(1, QuorumSize::Majority);
@@ -306,8 +308,8 @@ fn a_denied_extension_takes_the_node_away() {
     assert_eq!(hold.poll_end(at(501)), Some(EndReason::Denied));
 }
 
-/// Node 1 restarts empty, while the answers of node 2 do not count yet, which has restarted before. The bug: the lock was
-/// lost, although nobody else could get it.
+/// Node 1 restarts empty, while the answers of node 2 do not count yet, which has restarted before.
+/// The bug: the lock was lost, although nobody else could get it.
 #[test]
 fn a_node_that_has_forgotten_our_keys_counts_until_their_deadline() {
     let mut hold = held();
@@ -398,8 +400,8 @@ fn a_restored_key_does_not_revive_the_lock() {
     assert_eq!(hold.deadline(at(991)), None);
 }
 
-/// The first SET was never answered, and its connection is gone. A stopped node may run that SET at any
-/// time, even after it has answered the second one.
+/// The first SET was never answered, and its connection is gone. A stopped node may run that SET at
+/// any time, even after it has answered the second one.
 #[test]
 fn a_stray_key_is_released_whatever_the_node_answers_later() {
     for (epoch, vote, status) in [

@@ -88,8 +88,9 @@ fn the_bound_belongs_to_what_is_near() {
     );
 }
 
-/// The bug: a client with a right clock was refused, because the median was that of the known clocks. The
-/// clocks of two of five nodes are wrong, and these two are among the three that answer first.
+/// The bug: a client with a right clock was refused, because the median was that of the known
+/// clocks. The clocks of two of five nodes are wrong, and these two are among the three that answer
+/// first.
 #[test]
 fn a_minority_of_wrong_clocks_never_refuses_a_right_one() {
     let (right, wrong) = (1_000, 900_000);

@@ -108,8 +108,8 @@ fn set(nodes: &[usize]) -> NodeSet {
     nodes.iter().copied().map(NodeId).collect()
 }
 
-/// The present list is the first `n` nodes, the next one any set of up to 8 nodes; quorums from the majority
-/// up.
+/// The present list is the first `n` nodes, the next one any set of up to 8 nodes; quorums from the
+/// majority up.
 fn joints() -> impl Strategy<Value = Quorum> {
     (1usize..=6, 1u32..256, 0usize..3, 0usize..3).prop_map(|(n, next, above, next_above)| {
         // Without a gap: every node is on one of the lists.
@@ -133,8 +133,8 @@ fn subsets(quorum: Quorum) -> impl Iterator<Item = NodeSet> {
 }
 
 proptest! {
-    /// Clients of the present list alone, of both, and of the next list alone: only the first and the last
-    /// may miss each other.
+    /// Clients of the present list alone, of both, and of the next list alone: only the first and
+    /// the last may miss each other.
     #[test]
     fn a_joint_quorum_meets_every_quorum_of_either_list(quorum in joints()) {
         for both in subsets(quorum).filter(|nodes| quorum.is_met_by(*nodes)) {

@@ -124,8 +124,8 @@ fn the_first_in_line_attempts_now_and_then_and_nobody_else() {
     }
 }
 
-/// The bug: clients that no node could notify tried again after random pauses, which began anew after each
-/// lock. Who had just had the lock had it again, and others waited for ever.
+/// The bug: clients that no node could notify tried again after random pauses, which began anew
+/// after each lock. Who had just had the lock had it again, and others waited for ever.
 #[test]
 fn without_notifications_the_first_in_line_looks_most_often() {
     let mut head_state = waiting(others(60_000));
@@ -141,8 +141,8 @@ fn without_notifications_the_first_in_line_looks_most_often() {
     }
 }
 
-/// The bug: the next head slept until its next check, beside a free lock. A notified client asks all nodes at once;
-/// when it is dropped half way, the next one does.
+/// The bug: the next head slept until its next check, beside a free lock. A notified client asks
+/// all nodes at once; when it is dropped half way, the next one does.
 #[test]
 fn an_attempt_that_is_given_up_half_way_is_made_by_the_next() {
     for reply in [
@@ -184,7 +184,8 @@ fn a_call_that_comes_during_an_attempt_is_not_lost() {
     );
 }
 
-/// A queue node that lacks the key of a lock that others hold says "your turn" each time it is asked.
+/// A queue node that lacks the key of a lock that others hold says "your turn" each time it is
+/// asked.
 #[test]
 fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
     let mut head_state = waiting(QueueReply::OurTurn);

@@ -51,8 +51,8 @@ fn whoever_gives_up_leaves_at_once_and_the_next_goes_on() {
     assert_eq!(line.remove_waiter(4), AfterLeaving::Empty);
 }
 
-/// The bug: the queue was empty for a moment after each hand-over, and the process forgot how often it
-/// had handed the lock over. Two tasks kept it from all other processes.
+/// The bug: the queue was empty for a moment after each hand-over, and the process forgot how often
+/// it had handed the lock over. Two tasks kept it from all other processes.
 #[test]
 fn a_lock_is_handed_over_once_to_each_who_was_there() {
     let mut line = line(3);
@@ -108,9 +108,9 @@ fn a_lock_is_handed_over_to_a_head_that_is_next_among_all() {
     assert_eq!(line.plan_release_notification(), NotifyTarget::Next);
 }
 
-/// Several slots of a semaphore may be released before the head has answered for the first. The bug: two
-/// that were released at once were both handed to it, or one while it took another one, and another
-/// process slept beside a free one.
+/// Several slots of a semaphore may be released before the head has answered for the first. The
+/// bug: two that were released at once were both handed to it, or one while it took another one,
+/// and another process slept beside a free one.
 #[test]
 fn one_release_at_a_time_is_handed_over() {
     let mut line = line(3);

@@ -64,8 +64,8 @@ fn while_all_is_well_a_release_calls_where_everybody_waits() {
     }
 }
 
-/// If the waiter's queue is on a node that the releaser reaches, the release notifies there, whatever
-/// other nodes the waiter cannot use or the releaser cannot reach.
+/// If the waiter's queue is on a node that the releaser reaches, the release notifies there,
+/// whatever other nodes the waiter cannot use or the releaser cannot reach.
 #[test]
 fn when_something_is_wrong_a_release_calls_wherever_somebody_may_wait() {
     let subsets = |mask: u32| {

@@ -305,8 +305,8 @@ fn an_attempt_that_the_end_of_the_wait_cuts_short_is_not_the_reason() {
     assert_eq!(wait.give_up_reason(&mut queues).0, Some("taken"));
 }
 
-/// A reader has left its error in the wait queue, while the single attempt asked the queue node. The bug: an outage was told
-/// as "taken".
+/// A reader has left its error in the wait queue, while the single attempt asked the queue node.
+/// The bug: an outage was told as "taken".
 #[test]
 fn a_single_attempt_fails_with_its_own_error() {
     let claim = Claim::mutex("job");

@@ -184,8 +184,8 @@ enum SecondRound {
     Answered(Raised),
 }
 
-/// The result of a raise. Unlike [`RaiseOutcome`](crate::protocol::RaiseOutcome), it implements `Ord`, so that
-/// nodes can be sorted.
+/// The result of a raise. Unlike [`RaiseOutcome`](crate::protocol::RaiseOutcome), it implements
+/// `Ord`, so that nodes can be sorted.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 enum Raised {
     Yes,

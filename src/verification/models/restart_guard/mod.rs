@@ -44,7 +44,7 @@ enum Rule {
     RecreatedRecordTrusted,
     /// Clients do not notice that a different server has replaced a node's server.
     ReplacementNotNoticed,
-    /// A quarantine covers only the client's own `longest_announced_ttl`, and not those of other clients.
+    /// A quarantine covers only the client's own `max_ttl`, and not those of other clients.
     OwnTtlOnly,
     /// The TTLs announced on other nodes are not read again before a quarantine ends.
     TtlNotReadAgain,
@@ -80,7 +80,7 @@ struct RestartGuardModel {
 /// The configuration of a client in a scenario.
 #[derive(Clone, Debug)]
 struct ClientSpec {
-    /// The client's `longest_announced_ttl`, which is also the TTL of its lease, in steps.
+    /// The client's `max_ttl`, which is also the TTL of its lease, in steps.
     ttl: u8,
     /// The nodes that the client can reach, and observes, when it starts an attempt.
     reaches: Vec<usize>,

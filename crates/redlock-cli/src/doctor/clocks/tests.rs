@@ -29,8 +29,8 @@ fn a_clock_that_a_step_would_set_right_at_a_lease_s_cost_is_a_problem() {
             None,
             &["Step its clock, by chronyc makestep"],
         ),
-        // All nodes agree, so this machine's clock is wrong. The difference costs nothing until tokens are
-        // refused.
+        // All nodes agree, so this machine's clock is wrong. The difference costs nothing until
+        // tokens are refused.
         ([30_000, 30_005, 29_990], None, &[]),
         (
             [-61_000; 3],

@@ -3,7 +3,8 @@ use redlock_quorum::{ClockRate, Redlock};
 use super::*;
 use crate::node_report::Measurements;
 
-/// Checks what is said, with the default settings, of three nodes that vote: a part of each finding.
+/// Checks what is said, with the default settings, of three nodes that vote: a part of each
+/// finding.
 #[track_caller]
 fn assert_told(measured: [Measurements; 3], expected: &[&str]) {
     let node = |(name, measured): (&str, Measurements)| SurveyedNode {

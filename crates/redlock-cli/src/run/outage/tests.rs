@@ -1,6 +1,7 @@
 use super::*;
 
-/// The bug: "enough nodes answer again" as soon as they did, while all were in quarantine for another 26 s.
+/// The bug: "enough nodes answer again" as soon as they did, while all were in quarantine for
+/// another 26 s.
 #[test]
 fn an_outage_is_over_when_there_are_votes() {
     let mut outage = OutageDetector::default();

@@ -157,7 +157,8 @@ fn an_overlap_is_excused_by_what_breaks_an_assumption_and_by_nothing_else() {
         (Nemesis::ClockRate { ppm: 10_001 }, 100, true),
         (Nemesis::ClockRate { ppm: 10_000 }, 100, false),
         (Nemesis::Pause, 100, false),
-        // The restart guard protects against lost data. Without the guard the violation has to be found.
+        // The restart guard protects against lost data. Without the guard the violation has to be
+        // found.
         (Nemesis::Kill { data: Data::Lost }, 100, false),
     ];
     for (nemesis, from, is_excused) in table {
@@ -279,8 +280,8 @@ fn a_renewed_lease_lasts_until_its_last_deadline() {
     );
 }
 
-/// The bug: the next life took the place of one that was killed before it was ready, and its key seemed to be left
-/// behind.
+/// The bug: the next life took the place of one that was killed before it was ready, and its key
+/// seemed to be left behind.
 #[test]
 fn each_life_that_was_killed_is_remembered_ready_or_not() {
     let mut log = run(1);

@@ -1,7 +1,7 @@
 use super::*;
 
-/// The bug: a run on a busy machine was not clean, because no moment was found at which all clients had
-/// all nodes.
+/// The bug: a run on a busy machine was not clean, because no moment was found at which all clients
+/// had all nodes.
 #[test]
 fn a_node_is_found_once() {
     let mut log = RunLog::new(1, vec!["one".into(), "two".into()]);

@@ -15,8 +15,8 @@ fn tls_is_spoken_only_where_there_is_nothing_else() {
     }
 }
 
-/// The bug: docker 29 says "invalid IP" of a container on the host's network, which was taken for one that does not
-/// run.
+/// The bug: docker 29 says "invalid IP" of a container on the host's network, which was taken for
+/// one that does not run.
 #[test]
 fn a_container_on_the_host_s_network_has_the_host_s_address() {
     let host = |found| {
