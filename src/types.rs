@@ -2,18 +2,18 @@
 
 mod bit_set;
 mod claim;
+mod credentials;
 mod ended_label;
 mod guard_settings;
 mod leader_label;
 mod lock_value;
-mod logging;
-mod login;
-mod published;
+mod log_muting;
 mod resource;
 #[cfg(feature = "serde")]
 pub(crate) mod serialize;
 pub(crate) mod sync;
 mod wait_messages;
+mod watched;
 
 use std::fmt;
 use std::ops::Add;
@@ -25,19 +25,19 @@ use futures::future::BoxFuture;
 
 pub(crate) use bit_set::{BitSet, NodeSet};
 pub(crate) use claim::{Claim, KEYS_MAX, KeySet};
+pub use credentials::Login;
 pub(crate) use ended_label::EndedLabel;
 pub use guard_settings::QuarantineCause;
 pub(crate) use guard_settings::{Eviction, GuardMode, NewNodeAssumption};
 pub(crate) use leader_label::{LeaderLabel, format_leader_label};
 pub(crate) use lock_value::LockValue;
-pub(crate) use logging::{is_thread_muted, log, mute_thread};
-pub use login::Login;
-pub(crate) use published::Watched;
+pub(crate) use log_muting::{is_thread_muted, log, mute_thread};
 pub(crate) use resource::{Resource, name_of_key, parse_slot_key};
 pub(crate) use wait_messages::{
     AccessMode, Channel, NotifyTarget, QueueReply, ReaderPrecedence, RegisterReply, Subscription,
     Ticket,
 };
+pub(crate) use watched::Watched;
 
 /// The maximum length of the key prefix in bytes. The prefix is part of every command.
 const PREFIX_BYTES_MAX: usize = 64;

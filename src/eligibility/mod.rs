@@ -15,7 +15,7 @@ use crate::error::NodeFailure;
 use crate::protocol::{
     ClockReading, Eligibility, Membership, NodeRecord, NodeSet, NodeView, Observation, Quorum,
     RestartGuard, StateLoss, VotePurpose, is_announced_to_all, longest_lease, missing_versions,
-    observation_interval, observation_validity, wall_clock,
+    observation_interval, observation_validity, wall_clock_check,
 };
 use crate::types::{Env, Moment, NewNodeAssumption, NodeId, Ttl, Watched, log};
 pub(crate) use clock_guard::ClockGuard;
@@ -310,7 +310,7 @@ impl EligibilityTracker {
     /// judging by their last observations.
     pub(crate) fn quorum_confirms_clock(&self, ours: u64, now: Moment, max_skew: Duration) -> bool {
         self.members.read_with(|members| {
-            wall_clock::is_confirmed_by_quorum(
+            wall_clock_check::is_confirmed_by_quorum(
                 self.quorum,
                 wall_clocks(members, now),
                 ours,

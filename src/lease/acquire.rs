@@ -8,7 +8,7 @@ use tracing::{Instrument as _, warn};
 
 use super::attempt::{LockRequest, attempt};
 use super::denials::{resource_to_wait_for, with_holder};
-use super::shared::SharedLease;
+use super::shared_lease::SharedLease;
 use super::{Coordinator, renewer};
 use crate::error::{LockError, NodeFailure, NodeVote};
 use crate::protocol::{RetryableFailure, RoundFailure, Strategy, WaitMode, WaitStep, WaitTerms};

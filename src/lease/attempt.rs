@@ -12,7 +12,7 @@ use super::Coordinator;
 use super::denials::{
     AttemptFailure, ImmediateRetry, attempt_failure, holders_are_tied, keys_to_notify, random_slot,
 };
-use super::shared::{SharedLease, handle_acquire_reply};
+use super::shared_lease::{SharedLease, handle_acquire_reply};
 use crate::clock::TokioTimer;
 use crate::config::{HoldOptions, LeaseTerms};
 use crate::error::{LockError, NodeVote};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::FutureExt as _;
 
-use super::loss::{already_ended_error, extend_error};
-use super::shared::SharedLease;
+use super::loss_errors::{already_ended_error, extend_error};
+use super::shared_lease::SharedLease;
 use crate::error::{ExtendError, Released};
 use crate::node::{extend, leave_to_expire};
 use crate::protocol::Decision;

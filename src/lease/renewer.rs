@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::closed_error;
 use super::renewal::InFlightRenewals;
 use super::schedule::{CHECKS_MAX, RenewerStatus, Schedule};
-use super::shared::SharedLease;
+use super::shared_lease::SharedLease;
 use super::watchdog::ensure_watchdog;
 use crate::config::HoldOptions;
 use crate::error::LockError;

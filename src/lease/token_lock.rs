@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Coordinator;
 use super::attempt::{LockRequest, attempt};
-use super::loss::{already_ended_error, extend_error};
+use super::loss_errors::{already_ended_error, extend_error};
 use super::release::{send_releases, unconfirmed_error};
 use crate::config::LeaseTerms;
 use crate::error::{ExtendError, LockError, ReleaseError, Released};

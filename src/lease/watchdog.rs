@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Coordinator;
 use super::renewal::{InFlightRenewals, group_by_node};
-use super::shared::SharedLease;
+use super::shared_lease::SharedLease;
 use crate::group::{NodeGroup, SideRuntime};
 use crate::node::Node;
 use crate::types::sync::{AtomicBool, spawn_thread};

@@ -3,7 +3,7 @@
 // Nothing in this module runs on the path of a successful acquire.
 
 mod inspection;
-mod locks;
+mod lock_operations;
 mod status;
 mod survey;
 
@@ -21,7 +21,7 @@ pub use crate::node::{Certificate, Declared, NodeFacts};
 pub use crate::protocol::ChangeProgress;
 pub use crate::types::{Persistence, QuarantineCause};
 pub use inspection::{Holder, Inspection, KeyContent, LockState, NodeInspection, Waiter, WorkEnd};
-pub use locks::Removal;
+pub use lock_operations::Removal;
 pub use status::{ClockRate, NodeResult, NodeStatus, NodeSurvey};
 
 fn vote_from_failure(failure: Option<NodeFailure>) -> NodeVote {

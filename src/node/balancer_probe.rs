@@ -16,8 +16,8 @@ use super::NodeContext;
 use super::commands::RECORD_KEY;
 use super::connection::{Pipeline, ReplyShape, Request, read_time};
 use super::dial::Dialer;
-use super::facts::NodeFacts;
 use super::multiplexer::Multiplexer;
+use super::server_facts::NodeFacts;
 use crate::types::{Login, Moment, internal_key};
 
 /// How many connections a probe opens, all at once. If a balancer picks one of two masters at

@@ -7,11 +7,11 @@ use redis::ProtocolVersion;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::{CLUSTER_MODE, MonitoredStream};
-use super::facts::not_standalone_failure;
 use super::multiplexer::Multiplexer;
 use super::reconnect::PeerResponse;
+use super::server_facts::not_standalone_failure;
 use super::transport::{Certificate, ClusterMemberAction, OpenedStream, TaggedStream, log_in};
-use super::{NodeContext, failure};
+use super::{NodeContext, classify_errors};
 use crate::error::{FailureCause, NodeFailure};
 use crate::types::sync::Mutex;
 use crate::types::{Login, Moment};
@@ -71,7 +71,7 @@ impl Dialer {
     pub(super) fn timeout_failure(&self, began: Moment) -> NodeFailure {
         let limit = self.config.connect_timeout;
         if began.until(self.config.env.now()) < limit / 2 {
-            return failure::unreachable(PAUSED_TIME_DETAIL);
+            return classify_errors::unreachable(PAUSED_TIME_DETAIL);
         }
         let detail = match *self.step.lock() {
             ConnectStep::Credentials => {
@@ -84,7 +84,7 @@ impl Dialer {
             }
             ConnectStep::Observation => format!("{} {limit:?}", FailureCause::TooSlow),
         };
-        failure::unreachable(detail)
+        classify_errors::unreachable(detail)
     }
 
     /// Awaits a handshake step, but fails as soon as discovery names another master. A hung server

@@ -7,7 +7,7 @@ use futures::future::join;
 use redis::{PushInfo, PushKind, Value};
 use tracing::warn;
 
-use super::connection::{ReplyShape, Request, failure};
+use super::connection::{ReplyShape, Request, classify_errors};
 use super::multiplexer::Multiplexer;
 use crate::types::{Channel, Claim, KeySet, NodeId, Subscription};
 
@@ -62,7 +62,7 @@ impl Notifications {
         match subscribed.and(published) {
             Ok(_) => Subscription::Active,
             Err(error) => {
-                let reason = failure::from_command_error(error).to_string();
+                let reason = classify_errors::from_command_error(error).to_string();
                 self.warn_once(node, &reason);
                 Subscription::Absent
             }

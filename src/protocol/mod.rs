@@ -23,12 +23,12 @@ pub(crate) use eligibility::{
         Membership, MembershipRefusal, MembershipUsage, VoterSet, find_excluding_superset,
         membership_to_adopt,
     },
+    node_record::{
+        AnnouncementTimes, Durability, KnownPeer, NodeRecord, Observation, RecordVersion, StateLoss,
+    },
     quarantine::{
         Eligibility, NodeView, Quarantine, RestartGuard, VotePurpose, is_announced_to_all,
         longest_lease, missing_versions,
-    },
-    record::{
-        AnnouncementTimes, Durability, KnownPeer, NodeRecord, Observation, RecordVersion, StateLoss,
     },
 };
 pub(crate) use lease::{
@@ -36,7 +36,7 @@ pub(crate) use lease::{
     fencing::{RaiseOutcome, ScoreTooHigh, TOKEN_MAX, propose_token, token_above_scores},
     renewal::{RenewalState, stagger_fraction},
     state::{AttemptStep, EndReason, FenceProposal, LeaseState, LeaseTerms, SetStatus},
-    wall_clock,
+    wall_clock_check,
 };
 pub(crate) use votes::{
     quorum::{ListQuorum, NODES_MAX, Quorum, QuorumError, QuorumSize},

@@ -1,30 +1,15 @@
 //! The `redlock` command-line tool, built on the library's public API.
 
-mod bench;
-mod break_lock;
-mod config;
 mod confirm;
-mod doctor;
 mod exit_codes;
 mod help;
-mod holders;
-mod init;
-mod inspect;
-mod leader;
-mod list;
-mod man;
-mod members;
-mod node_lists;
+mod holder_format;
+mod node_list_format;
 mod node_report;
-mod nodes;
-mod nodes_forget;
-mod nodes_wait;
 mod progress;
 mod prometheus;
-mod run;
-mod serve;
+mod subcommands;
 mod time_format;
-mod tune;
 mod usage_errors;
 mod watch;
 
@@ -34,6 +19,11 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use redlock_console::{Exit, Failure, Report, ReportArgs, Threads};
 use redlock_lab::{chaos, demo, dev};
+
+use crate::subcommands::{
+    bench, break_lock, config, doctor, init, inspect, leader, list, man_and_completions, members,
+    nodes, run, serve, tune,
+};
 
 /// Locks over N independent Redis masters: a majority decides, a minority may die.
 #[derive(Parser)]
@@ -61,7 +51,7 @@ enum Command {
     Chaos(chaos::Args),
     #[command(hide = true)]
     ChaosClient(chaos::client::Args),
-    Completions(man::CompletionsArgs),
+    Completions(man_and_completions::CompletionsArgs),
     Config(config::Args),
     Demo(demo::Args),
     Dev(dev::Args),
@@ -73,12 +63,12 @@ enum Command {
     Leader(leader::Args),
     #[command(visible_alias = "locks")]
     List(list::Args),
-    Man(man::ManArgs),
+    Man(man_and_completions::ManArgs),
     Members(members::Args),
     Nodes(nodes::Args),
     Run(run::Args),
     #[command(hide = true)]
-    RunExec(run::exec::Args),
+    RunExec(run::exec_shim::Args),
     #[command(hide = true)]
     RunGuardian(run::guardian::Args),
     Serve(serve::Args),
@@ -120,7 +110,9 @@ async fn dispatch(command: Command, report: Report) -> Result<Exit, Failure> {
         Command::Break(args) => break_lock::run(args, report).await,
         Command::Chaos(args) => chaos::run(args, report).await,
         Command::ChaosClient(args) => chaos::client::run(args).await,
-        Command::Completions(args) => man::print_completions(&args, &build_clap_command()),
+        Command::Completions(args) => {
+            man_and_completions::print_completions(&args, &build_clap_command())
+        }
         Command::Config(args) => config::run(args),
         Command::Demo(args) => demo::run(args, report).await,
         Command::Dev(args) => dev::run(args, report).await,
@@ -130,11 +122,11 @@ async fn dispatch(command: Command, report: Report) -> Result<Exit, Failure> {
         Command::Inspect(args) => inspect::run(args).await,
         Command::Leader(args) => leader::run(args, report).await,
         Command::List(args) => list::run(args).await,
-        Command::Man(args) => man::output_man_pages(args, build_clap_command()),
+        Command::Man(args) => man_and_completions::output_man_pages(args, build_clap_command()),
         Command::Members(args) => members::run(args).await,
         Command::Nodes(args) => nodes::run(args, report).await,
         Command::Run(args) => run::run(args, report).await,
-        Command::RunExec(args) => run::exec::run(args),
+        Command::RunExec(args) => run::exec_shim::run(args),
         Command::RunGuardian(args) => run::guardian::run(args).await,
         Command::Serve(args) => serve::run(args, report).await,
         Command::Tune(args) => tune::run(args, report).await,

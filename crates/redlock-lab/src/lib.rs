@@ -5,4 +5,4 @@ pub mod chaos;
 pub mod demo;
 pub mod dev;
 mod seed;
-mod unavailable_nodes;
+mod unavailable_node_report;

@@ -10,14 +10,14 @@ use redlock_quorum::{
 
 use crate::coalesce::{AttemptOutcome, AttemptQueues, QueueTicket};
 use crate::commands::Client;
+use crate::error_replies::Refusal;
 use crate::log_limit::warn_rate_limited;
-use crate::refusal::Refusal;
-use crate::stale_delete::{LastLock, LastLocks, LockUser};
+use crate::stale_delete_guard::{LastLock, LastLocks, LockUser};
 use crate::transaction::{
     Change, HeldLock, LockDraft, LockIdentity, SetCondition, SetOptions, refuse_overwrite,
     split_command,
 };
-use crate::unconfirmed::UnconfirmedReleases;
+use crate::unconfirmed_releases::UnconfirmedReleases;
 use redlock_resp::{Reply, Request};
 
 /// The maximum number of times that a command is tried when other clients keep changing the lock

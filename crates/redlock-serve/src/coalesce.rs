@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use crate::refusal::Refusal;
+use crate::error_replies::Refusal;
 
 /// The attempt queues, by lock name, of all locks that have a command in progress.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::backend::LockHandle;
-use crate::refusal::Refusal;
+use crate::error_replies::Refusal;
 use crate::transaction::{
     HeldLock, LockDraft, lock_names, parse_integer, split_command, upper_keyword,
 };

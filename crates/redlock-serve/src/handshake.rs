@@ -1,8 +1,8 @@
 //! The connection and server commands that clients send during their handshake and as health
 //! checks: `HELLO`, `AUTH`, `PING`, `CLIENT`, `INFO` and others.
 
+use crate::error_replies::Refusal;
 use crate::log_limit::warn_rate_limited;
-use crate::refusal::Refusal;
 use crate::session::Session;
 use crate::transaction::{parse_integer, upper_keyword};
 use redlock_resp::{Protocol, Reply};

@@ -9,7 +9,7 @@ use mlua::{
     VmState,
 };
 
-use crate::refusal::Refusal;
+use crate::error_replies::Refusal;
 use crate::transaction::LockDraft;
 use redlock_resp::{Reply, lua as values};
 

@@ -9,7 +9,7 @@ use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, Promet
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::refusal::Refusal;
+use crate::error_replies::Refusal;
 use redlock_resp::Reply;
 
 const COMMANDS_METRIC: &str = "redlock_serve_commands_total";

@@ -8,9 +8,9 @@ use futures::future::{BoxFuture, FutureExt as _};
 
 use crate::backend::now;
 use crate::commands::Client;
+use crate::error_replies::Refusal;
 use crate::handshake;
 use crate::metrics;
-use crate::refusal::Refusal;
 use crate::transaction::{HeldLock, lock_names, split_command};
 use redlock_resp::{Protocol, Reply, Request};
 

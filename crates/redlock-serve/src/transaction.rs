@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use crate::refusal::Refusal;
-use crate::wakeups::WakeupCommands;
+use crate::error_replies::Refusal;
+use crate::wakeup_commands::WakeupCommands;
 use redlock_resp::Reply;
 
 /// A held lock as clients see it. The state was either read from the nodes or guessed; if a guess

@@ -3,7 +3,7 @@
 use shuttle::thread;
 
 use super::*;
-use crate::lease::shared::shuttle_tests::{NODE, hold, watch};
+use crate::lease::shared_lease::shuttle_tests::{NODE, hold, watch};
 use crate::protocol::EndReason;
 use crate::verification::planted::Fault;
 use crate::verification::shuttle_harness::{explore, finds_planted, with_client};

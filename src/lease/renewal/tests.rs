@@ -1,6 +1,6 @@
 use super::*;
 use crate::clock::SystemEnv;
-use crate::lease::shared::tests::{unconnected, won};
+use crate::lease::shared_lease::tests::{unconnected, won};
 
 #[test]
 fn one_key_that_is_not_ours_is_a_no_for_its_lock_alone() {

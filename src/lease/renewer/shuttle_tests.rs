@@ -5,7 +5,7 @@ use shuttle::{future, thread};
 use super::*;
 use crate::lease::Coordinator;
 use crate::lease::schedule::EXIT_DELAY;
-use crate::lease::shared::shuttle_tests::hold;
+use crate::lease::shared_lease::shuttle_tests::hold;
 use crate::verification::shuttle_harness::{explore, finds, with_client};
 
 /// A lease is taken while the task of an earlier one ends.

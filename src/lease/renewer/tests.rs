@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::clock::SystemEnv;
-use crate::lease::shared::tests::{unconnected, won};
+use crate::lease::shared_lease::tests::{unconnected, won};
 
 /// The bug: the runtime dropped the task before its first poll, but the keeper took the task for
 /// running.

@@ -12,8 +12,8 @@ use super::script_call::{ScriptCall, push_call};
 use super::scripts::UncachedScripts;
 use crate::error::NodeFailure;
 use crate::node::connection::{
-    Argument as _, Pipeline, ReplyShape, Request, check_reply, closed_connection_error, failure,
-    parse,
+    Argument as _, Pipeline, ReplyShape, Request, check_reply, classify_errors,
+    closed_connection_error, parse,
 };
 use crate::protocol::{ClockReading, RaiseOutcome};
 use crate::types::{Claim, FencingToken, internal_key};
@@ -158,8 +158,12 @@ impl Replies {
     pub(crate) fn peek_checked(&self) -> Result<&Value, NodeFailure> {
         match &self.first {
             Some(reply) => check_reply(reply),
-            None if self.needs_retry => Err(failure::unexpected("it does not run a script")),
-            None => Err(failure::from_command_error(closed_connection_error())),
+            None if self.needs_retry => {
+                Err(classify_errors::unexpected("it does not run a script"))
+            }
+            None => Err(classify_errors::from_command_error(
+                closed_connection_error(),
+            )),
         }
     }
 
@@ -171,7 +175,8 @@ impl Replies {
     /// Like [`peek_checked`](Self::peek_checked), but takes the reply.
     pub(crate) fn take_checked(&mut self) -> Result<Value, NodeFailure> {
         self.peek_checked()?;
-        self.take_first().map_err(failure::from_command_error)
+        self.take_first()
+            .map_err(classify_errors::from_command_error)
     }
 
     /// Takes the first reply and converts it to `R`. `command` names the command in the failure

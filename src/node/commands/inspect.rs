@@ -10,7 +10,7 @@ use super::fencing::{FENCES, parse_score, read_score};
 use super::wait_queue::queue_key;
 use crate::error::NodeFailure;
 use crate::node::connection::{
-    self, Info, Pipeline, ReplyShape, Request, failure, parse_wall_micros, read_time,
+    self, Info, Pipeline, ReplyShape, Request, classify_errors, parse_wall_micros, read_time,
 };
 use crate::node::transport::CLIENT_NAME_PREFIX;
 use crate::types::{Channel, Claim, LockValue, Resource, internal_key};
@@ -134,7 +134,7 @@ fn parse_snapshot(replies: Replies) -> Result<KeySnapshot, NodeFailure> {
         waiting_for_slots,
     ] = <[Value; SNAPSHOT_REPLIES]>::try_from(replies).map_err(|replies| {
         let commands = "GET, PTTL, ZREVRANGE, TIME, ZSCORE, GET, ZRANGEBYSCORE and ZRANGEBYSCORE";
-        failure::unexpected_reply(commands, &Value::Array(replies))
+        classify_errors::unexpected_reply(commands, &Value::Array(replies))
     })?;
     let mut key = parse_plain_key(value)?;
     let ttl_ms = u64::try_from(connection::parse::<i64>("PTTL", &ttl)?).ok();
@@ -163,9 +163,9 @@ fn parse_plain_key(reply: Value) -> Result<FoundKey, NodeFailure> {
     match reply.extract_error() {
         Ok(Value::Nil) => Ok(FoundKey::Absent),
         Ok(Value::BulkString(value)) => Ok(FoundKey::Plain(LockValue::new(&value))),
-        Ok(other) => Err(failure::unexpected_reply("GET", &other)),
+        Ok(other) => Err(classify_errors::unexpected_reply("GET", &other)),
         Err(error) if error.code() == Some("WRONGTYPE") => Ok(FoundKey::Other),
-        Err(error) => Err(failure::from_command_error(error)),
+        Err(error) => Err(classify_errors::from_command_error(error)),
     }
 }
 
@@ -178,7 +178,7 @@ fn parse_readers(
     let readers: Vec<(Vec<u8>, f64)> = match reply {
         Ok(reply) => redis::from_redis_value_ref(&reply).unwrap_or_default(),
         Err(error) if error.code() == Some("WRONGTYPE") => Vec::new(),
-        Err(error) => return Err(failure::from_command_error(error)),
+        Err(error) => return Err(classify_errors::from_command_error(error)),
     };
     let now = Duration::from_micros(now_micros);
     let readers = readers.into_iter().filter_map(|(token, until_ms)| {
@@ -251,7 +251,7 @@ pub(crate) fn test_write(has_tokens: bool) -> Command<()> {
     Command::new(pipeline, |replies| {
         let mut replies = replies.into_values().into_iter();
         let tried = replies.try_for_each(|reply| reply.extract_error().map(drop));
-        tried.map_err(failure::from_command_error)
+        tried.map_err(classify_errors::from_command_error)
     })
 }
 
@@ -263,7 +263,9 @@ pub(crate) fn count_clients() -> Command<u64> {
             let text: String = replies.parse("INFO")?;
             let count = Info::new(&text).get("connected_clients");
             let count = count.and_then(|count| count.parse().ok());
-            count.ok_or_else(|| failure::unexpected_reply("INFO", &Value::SimpleString(text)))
+            count.ok_or_else(|| {
+                classify_errors::unexpected_reply("INFO", &Value::SimpleString(text))
+            })
         },
     )
 }

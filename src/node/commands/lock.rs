@@ -13,7 +13,7 @@ use super::scripts::{
 };
 use super::wait_queue::{intent_key, queue_key};
 use crate::error::NodeFailure;
-use crate::node::connection::{Argument, failure};
+use crate::node::connection::{Argument, classify_errors};
 use crate::protocol::{ClockReading, RaiseOutcome};
 use crate::types::{
     Claim, FencingToken, KEYS_MAX, KeySet, LockValue, ReaderPrecedence, Token, Ttl,
@@ -198,7 +198,7 @@ fn parse_acquire(mut replies: Replies) -> Result<AcquireReply, NodeFailure> {
                 free: slots.filter(|slot| digits[*slot] == b'1').collect(),
             })
         }
-        other => return Err(failure::unexpected_reply("EVAL", &other)),
+        other => return Err(classify_errors::unexpected_reply("EVAL", &other)),
     };
     let fence = replies.raised.unwrap_or(Ok(RaiseOutcome::NoToken))?;
     let acquired = denial.map_or(AcquireOutcome::Granted(fence), AcquireOutcome::Denied);
@@ -215,7 +215,10 @@ fn parse_taken_keys(reply: Vec<Value>) -> Result<Box<[TakenKey]>, NodeFailure> {
     let taken: Option<Box<[_]>> = pairs.iter().map(parse_taken_key).collect();
     match taken {
         Some(taken) if !taken.is_empty() && rest.is_empty() => Ok(taken),
-        Some(_) | None => Err(failure::unexpected_reply("EVAL", &Value::Array(reply))),
+        Some(_) | None => Err(classify_errors::unexpected_reply(
+            "EVAL",
+            &Value::Array(reply),
+        )),
     }
 }
 
@@ -356,7 +359,7 @@ pub(crate) fn parse_delete(replies: &Replies) -> Result<DeleteReply, NodeFailure
         return Ok(combine_delete_bits([*bits].into_iter()));
     }
     let Value::BulkString(digits) = reply else {
-        return Err(failure::unexpected_reply("EVALSHA", reply));
+        return Err(classify_errors::unexpected_reply("EVALSHA", reply));
     };
     Ok(combine_delete_bits(
         digits.iter().map(|digit| i64::from(digit & 3)),

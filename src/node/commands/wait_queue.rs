@@ -9,7 +9,7 @@ use super::command::{Command, Replies};
 use super::script_call::ScriptCall;
 use super::scripts::{INTEND, LEAVE, LuaScript, REGISTER};
 use crate::error::NodeFailure;
-use crate::node::connection::{ReplyShape, Request, failure};
+use crate::node::connection::{ReplyShape, Request, classify_errors};
 use crate::protocol::{QUEUE_TTL, SLOW_QUEUE_TTL, SLOW_RANK};
 use crate::types::{
     AccessMode, Channel, INTERNAL_PREFIX, LockValue, NotifyTarget, QueueReply, RegisterReply,
@@ -89,7 +89,7 @@ fn parse_register(mut replies: Replies) -> Result<RegisterReply, NodeFailure> {
             is_held_by_reader: *readers == 1,
         });
     }
-    Err(failure::unexpected_reply("EVALSHA", &reply))
+    Err(classify_errors::unexpected_reply("EVALSHA", &reply))
 }
 
 fn decode_queue_reply(wait: i64, ahead: i64) -> QueueReply {

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use redis::{ErrorKind, FromRedisValue, RedisError, Value, VerbatimFormat};
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::failure;
+use super::classify_errors;
 use super::request::{ReplyShape, Request, TIME_MIN};
 use crate::error::NodeFailure;
 
@@ -247,7 +247,9 @@ fn parse_short_integer(line: &[u8]) -> Option<i64> {
 /// Converts an error reply into a failure, and returns any other reply unchanged.
 pub(crate) fn check_reply(reply: &Value) -> Result<&Value, NodeFailure> {
     if let Value::ServerError(error) = reply {
-        return Err(failure::from_command_error(RedisError::from(error.clone())));
+        return Err(classify_errors::from_command_error(RedisError::from(
+            error.clone(),
+        )));
     }
     Ok(reply)
 }
@@ -255,7 +257,7 @@ pub(crate) fn check_reply(reply: &Value) -> Result<&Value, NodeFailure> {
 /// Converts a reply to `T`. `command` names the command in the failure message.
 pub(crate) fn parse<T: FromRedisValue>(command: &str, reply: &Value) -> Result<T, NodeFailure> {
     redis::from_redis_value_ref(check_reply(reply)?)
-        .map_err(|_| failure::unexpected_reply(command, reply))
+        .map_err(|_| classify_errors::unexpected_reply(command, reply))
 }
 
 /// Builds the `TIME` request, which reads the server's wall clock.
@@ -276,7 +278,7 @@ pub(crate) fn parse_wall_micros(time: &Value) -> Result<u64, NodeFailure> {
     {
         return Ok(seconds.saturating_mul(1_000_000).saturating_add(micros));
     }
-    Err(failure::unexpected_reply("TIME", time))
+    Err(classify_errors::unexpected_reply("TIME", time))
 }
 
 /// Returns the error for a call on a closed connection: "broken pipe", as in redis-rs.

@@ -3,9 +3,9 @@
 //!
 //! This module knows nothing about locks, fencing tokens, scripts or discovery.
 
+pub(super) mod classify_errors;
 mod decode;
 mod encode;
-pub(super) mod failure;
 mod info;
 mod pending_calls;
 mod request;

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::failure;
+use super::classify_errors;
 use crate::error::NodeFailure;
 use crate::types::sync::{AtomicBool, Notify, OnceLock};
 
@@ -62,14 +62,14 @@ impl ConnectionStatus {
 
     fn handle_read(&self, bytes: &[u8]) {
         if !self.heard.swap(true, Ordering::Relaxed)
-            && let Some(fault) = failure::from_first_bytes(bytes)
+            && let Some(fault) = classify_errors::from_first_bytes(bytes)
         {
             let _ = self.fault.set(fault);
         }
     }
 
     fn handle_error(&self, error: io::Error) -> io::Error {
-        if let Some(fault) = failure::from_tls_error(&error) {
+        if let Some(fault) = classify_errors::from_tls_error(&error) {
             // Keep the first fault, because it causes the later ones.
             let _ = self.fault.set(fault);
         }

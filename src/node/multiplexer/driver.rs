@@ -9,11 +9,11 @@ use redis::{ErrorKind, PushInfo, PushKind, RedisResult, Value};
 use tokio::io::AsyncWrite;
 
 use super::{DeferredWake, DriverCallbacks, EncodedCall, Shared};
+use crate::node::classify_errors;
 use crate::node::commands::batch::Batcher;
 use crate::node::connection::{
     MonitoredStream, ReadBuffer, StallDetector, closed_connection_error,
 };
-use crate::node::failure;
 
 /// Maximum number of read and write rounds in one poll before the driver yields. Without a limit, a
 /// peer that keeps sending would starve other tasks.
@@ -75,7 +75,7 @@ impl Future for Driver {
             return Poll::Pending;
         };
         if cause.kind() == ErrorKind::Parse {
-            stream.handle_fault(failure::from_command_error(&cause));
+            stream.handle_fault(classify_errors::from_command_error(&cause));
         }
         self.shared.close(cause, None);
         Poll::Ready(())
@@ -136,7 +136,7 @@ impl Driver {
         if let Some(limit) = self.stall_timeout
             && self.stall_detector.poll_stalled(limit, cx).is_ready()
         {
-            stream.handle_fault(failure::from_stall(limit));
+            stream.handle_fault(classify_errors::from_stall(limit));
             stream.status().abandon();
             return Err(closed_connection_error());
         }

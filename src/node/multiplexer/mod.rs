@@ -25,11 +25,11 @@ use std::time::Duration;
 use futures::future::FutureExt as _;
 use redis::{PushInfo, RedisError, RedisResult, Value};
 
+use super::classify_errors;
 use super::commands::command::{Command, CompareAndDelete, EncodedCall, Replies};
 use super::commands::lock::{DeleteReply, parse_delete};
 use super::commands::script_call::ScriptCall;
 use super::connection::{ConnectionStatus, MonitoredStream, PendingCalls, Pipeline, Request};
-use super::failure;
 use super::release_retry::SentRelease;
 use crate::counters::NodeCounters;
 use crate::error::NodeFailure;
@@ -262,7 +262,8 @@ impl<R> Future for PendingReply<R> {
     type Output = Result<R, NodeFailure>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let replies = ready!(self.call.poll_unpin(cx)).map_err(failure::from_command_error)?;
+        let replies =
+            ready!(self.call.poll_unpin(cx)).map_err(classify_errors::from_command_error)?;
         let answer = (self.read)(replies);
         if let Err(NodeFailure::ReadOnly { .. } | NodeFailure::Cluster { .. }) = answer {
             // The server has stopped being the master since we observed it.

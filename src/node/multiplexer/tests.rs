@@ -375,7 +375,7 @@ async fn a_single_unanswered_write_ends_the_connection_and_silence_after_an_answ
     sleep(LIMIT / 5).await;
     assert!(call.now_or_never().unwrap().is_err());
     let fault = mux.status().fault();
-    assert_eq!(fault, Some(failure::from_stall(LIMIT)));
+    assert_eq!(fault, Some(classify_errors::from_stall(LIMIT)));
 }
 
 #[tokio::test(start_paused = true)]

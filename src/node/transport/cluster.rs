@@ -19,7 +19,7 @@ use super::master_discovery::{
 };
 use super::tcp::{Tcp, Transport};
 use crate::error::NodeFailure;
-use crate::node::connection::{self, Stream, failure};
+use crate::node::connection::{self, Stream, classify_errors};
 use crate::types::Login;
 
 /// Part of the error with which a server outside a cluster rejects `CLUSTER` commands.
@@ -147,7 +147,7 @@ impl DiscoveryProtocol for ClusterMembers {
         voter: &Server,
     ) -> Result<MasterReport, NodeFailure> {
         let reply = send_request(stream, redis::cmd("CLUSTER").arg("NODES")).await;
-        let reply = reply.map_err(failure::from_first_command_error)?;
+        let reply = reply.map_err(classify_errors::from_first_command_error)?;
         let mut report = self.parse_cluster_nodes(
             &connection::parse::<String>("CLUSTER NODES", &reply)?,
             voter,
@@ -259,7 +259,7 @@ impl ClusterMembers {
         lines.retain(|line| !line.has_flag("handshake"));
         let Some(this) = lines.iter().find(|line| line.has_flag("myself")) else {
             let reply = Value::SimpleString(text.to_owned());
-            return Err(failure::unexpected_reply("CLUSTER NODES", &reply));
+            return Err(classify_errors::unexpected_reply("CLUSTER NODES", &reply));
         };
         if !voter.id.is_empty() && voter.id != this.server.id {
             return Err(self.failure("another server has taken the address of a member".to_owned()));

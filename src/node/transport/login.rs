@@ -12,7 +12,7 @@ use redis::{Cmd, ProtocolVersion, RedisError, RedisResult, Value};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use crate::error::NodeFailure;
-use crate::node::connection::{self, CLUSTER_MODE, Info, ReadBuffer, failure};
+use crate::node::connection::{self, CLUSTER_MODE, Info, ReadBuffer, classify_errors};
 use crate::types::Login;
 
 /// An async function that supplies the current value of something that may change, such as
@@ -64,13 +64,14 @@ pub(crate) async fn log_in(
     };
     if db != 0 {
         let selected = send_request(stream, redis::cmd("SELECT").arg(db)).await;
-        selected.map_err(failure::from_connect_error)?;
+        selected.map_err(classify_errors::from_connect_error)?;
     }
     if let Some(mode) = mode {
         return Ok(mode == CLUSTER_MODE);
     }
     let info = send_request(stream, redis::cmd("INFO").arg("server")).await;
-    let info: String = connection::parse("INFO", &info.map_err(failure::from_connect_error)?)?;
+    let info: String =
+        connection::parse("INFO", &info.map_err(classify_errors::from_connect_error)?)?;
     Ok(Info::new(&info).mode() == Some(CLUSTER_MODE))
 }
 
@@ -138,13 +139,13 @@ pub(crate) async fn send_auth(
 fn login_failure(error: impl Borrow<RedisError>) -> NodeFailure {
     let error = error.borrow();
     let Some(code) = error.code() else {
-        return failure::from_first_command_error(error);
+        return classify_errors::from_first_command_error(error);
     };
     let message = error.detail().unwrap_or_default();
     let known = QUOTABLE_ERRORS
         .iter()
         .find(|words| message.contains(**words));
-    failure::from_error_reply(code, known.unwrap_or(&"it refuses the login"))
+    classify_errors::from_error_reply(code, known.unwrap_or(&"it refuses the login"))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use super::connector::{Connector, OpenedStream};
 use super::login::{AsyncSupplier, send_auth};
 use super::tcp::{Tcp, Transport};
 use crate::error::NodeFailure;
-use crate::node::connection::{Stream, failure};
+use crate::node::connection::{Stream, classify_errors};
 use crate::types::Login;
 use crate::types::sync::Mutex;
 
@@ -241,7 +241,9 @@ impl<V: DiscoveryProtocol> Connector for MasterDiscovery<V> {
                     return failure;
                 };
                 // Add the master's address, because the node's name is a voter's address.
-                failure::unreachable(format_args!("{detail}, at the present master {master}"))
+                classify_errors::unreachable(format_args!(
+                    "{detail}, at the present master {master}"
+                ))
             })
         })
     }

@@ -9,7 +9,7 @@ use redis::{RedisError, Value};
 use super::login::send_request;
 use super::master_discovery::{DiscoveryProtocol, MasterReport, Server, VoterTally};
 use crate::error::NodeFailure;
-use crate::node::connection::{self, Stream, failure};
+use crate::node::connection::{self, Stream, classify_errors};
 
 /// The values of `failover-state` before a replica is promoted. In these states, the Sentinel that
 /// leads the failover reports the old master with the old epoch. In later states, `SENTINEL MASTER`
@@ -41,7 +41,7 @@ impl DiscoveryProtocol for Sentinels {
         _: &Server,
     ) -> Result<MasterReport, NodeFailure> {
         let reply = self.send_subcommand(stream, "MASTER").await;
-        let reply = reply.map_err(failure::from_first_command_error)?;
+        let reply = reply.map_err(classify_errors::from_first_command_error)?;
         match parse(&reply)? {
             MasterReply::Master(report) => Ok(report),
             MasterReply::OldMaster(report) => {
@@ -104,7 +104,7 @@ fn parse(reply: &Value) -> Result<MasterReply, NodeFailure> {
         parse_field(&fields, "config-epoch"),
         parse_field::<u16>(&fields, "num-other-sentinels"),
     ) else {
-        return Err(failure::unexpected_reply("SENTINEL MASTER", reply));
+        return Err(classify_errors::unexpected_reply("SENTINEL MASTER", reply));
     };
     let report = MasterReport {
         master: require_resolved(host, port)?,
@@ -135,7 +135,7 @@ fn parse_address(reply: &Value) -> Result<Server, NodeFailure> {
 /// means that the Sentinel has not resolved the master's host name yet.
 fn require_resolved(host: String, port: u16) -> Result<Server, NodeFailure> {
     if host.is_empty() {
-        return Err(failure::unexpected(
+        return Err(classify_errors::unexpected(
             "the sentinel cannot resolve the master's host name",
         ));
     }
@@ -144,7 +144,7 @@ fn require_resolved(host: String, port: u16) -> Result<Server, NodeFailure> {
 
 /// Translates an error of `SENTINEL GET-MASTER-ADDR-BY-NAME`, which is sent only during a failover.
 fn master_address_failure(error: RedisError) -> NodeFailure {
-    let failure = failure::from_connect_error(error);
+    let failure = classify_errors::from_connect_error(error);
     if !matches!(failure, NodeFailure::Permission { .. }) {
         return failure;
     }

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use super::connector::{Connector, OpenedStream};
 use super::dns;
 use crate::error::NodeFailure;
-use crate::node::connection::{Stream, failure};
+use crate::node::connection::{Stream, classify_errors};
 
 /// The interval of keepalive probes, which detect a vanished peer on an idle connection.
 const KEEPALIVE: Duration = Duration::from_secs(15);
@@ -94,7 +94,7 @@ impl Tcp {
         };
         opening
             .await
-            .map_err(|error| failure::from_socket_error(&error))
+            .map_err(|error| classify_errors::from_socket_error(&error))
     }
 }
 

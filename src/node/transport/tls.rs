@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{CertificateError, ClientConfig, Error as TlsError, Ro
 use super::connector::{Certificate, OpenedStream};
 use super::login::AsyncSupplier;
 use crate::error::{NodeFailure, TlsCause};
-use crate::node::connection::{Stream, failure};
+use crate::node::connection::{Stream, classify_errors};
 
 /// The settings for the TLS handshake on a TCP connection.
 #[derive(Clone)]
@@ -49,11 +49,11 @@ impl TlsClient {
         let greeted = timeout(self.limit, connector.connect(server_name, stream)).await;
         let Ok(greeted) = greeted else {
             let limit = self.limit;
-            return Err(failure::unreachable(format_args!(
+            return Err(classify_errors::unreachable(format_args!(
                 "the server did not answer within {limit:?} of connecting; if it does not speak TLS, use redis://"
             )));
         };
-        let stream = greeted.map_err(|error| failure::from_socket_error(&error))?;
+        let stream = greeted.map_err(|error| classify_errors::from_socket_error(&error))?;
         let theirs = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let ours = own.as_ref().map_or(&[][..], |own| &own.cert);
         let chains = [(theirs, false), (ours, true)].into_iter();

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::intervals::ALL_CLIENTS_OBSERVE_WITHIN;
-use super::record::{NodeRecord, Observation, evict_lowest_ranked, is_refresh_due};
+use super::node_record::{NodeRecord, Observation, evict_lowest_ranked, is_refresh_due};
 use crate::types::saturating_micros;
 
 /// The maximum number of memberships in a record. More than a few memberships in use indicate a

@@ -7,5 +7,5 @@ pub(crate) mod clock_jumps;
 pub(crate) mod clock_offsets;
 pub(crate) mod intervals;
 pub(crate) mod membership;
+pub(crate) mod node_record;
 pub(crate) mod quarantine;
-pub(crate) mod record;

@@ -21,7 +21,7 @@ use super::intervals::{
 use super::membership::{
     ChangeProgress, Membership, MembershipRefusal, MembershipUsage, membership_refusal,
 };
-use super::record::{NodeRecord, RecordVersion, StateLoss};
+use super::node_record::{NodeRecord, RecordVersion, StateLoss};
 use crate::types::{
     Eviction, GuardMode, Moment, Persistence, QuarantineCause, Ttl, saturating_micros,
 };

@@ -5,4 +5,4 @@ pub(crate) mod drift;
 pub(crate) mod fencing;
 pub(crate) mod renewal;
 pub(crate) mod state;
-pub(crate) mod wall_clock;
+pub(crate) mod wall_clock_check;

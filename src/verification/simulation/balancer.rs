@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
-use super::fleet::{Fleet, NODES};
+use super::fleet_scenarios::{Fleet, NODES};
 use super::outcome::Outcome;
 use super::sockets::Sockets;
 use crate::config::NodeUrl;

@@ -12,8 +12,8 @@ use tokio::time::sleep;
 
 use super::clock::ClientEnv;
 use super::fault_kind::{DataLoss, FaultKind};
-use super::faults::{Fault, WorldSize, log_uniform_duration};
-use super::fleet::{Fleet, NODES};
+use super::fault_schedule::{Fault, WorldSize, log_uniform_duration};
+use super::fleet_scenarios::{Fleet, NODES};
 use super::sockets::Sockets;
 use crate::group::TAKEOVERS_MAX;
 use crate::{Guard, Redlock, RedlockBuilder};

@@ -12,11 +12,11 @@ use super::clock::{ClientEnv, MachineClock};
 use super::locks::LOCK_KEYS;
 use super::membership::{MembershipPhase, NodeLists};
 use super::network::SimulatedNetwork;
-use super::oracle::{Oracle, Process};
-use super::quarantines;
-use super::rate_limits::RateOracle;
+use super::quarantine_oracle;
+use super::safety_oracle::{Oracle, Process};
 use super::sockets::Sockets;
 use super::stalled_waiters::Obstacle;
+use super::traffic_oracle::RateOracle;
 use super::workload::{
     LockKindMix, Session, acquire_all_after_healing, contend_continuously, contend_with_obstacle,
     run_calm_phase, run_fault_phase,
@@ -122,7 +122,7 @@ pub(super) struct LeaseLengths {
     /// It is a minute, or more if the locks of killed processes take long to expire.
     pub(super) recovery_max: Duration,
     pub(super) faults_end: Range<Duration>,
-    /// See [`WorldSize::observation_window`](super::faults::WorldSize::observation_window).
+    /// See [`WorldSize::observation_window`](super::fault_schedule::WorldSize::observation_window).
     pub(super) observation_window: Duration,
 }
 
@@ -339,7 +339,7 @@ impl Client {
             () = self.shutdown_requests.wait_for_change_since(requests) => ProcessExit::ShutDown,
             () = tokio::time::sleep(lasts), if is_job => ProcessExit::ShutDown,
             () = working => ProcessExit::RunFinished,
-            never = quarantines::check_votes_continuously(world, process, redlock) => match never {},
+            never = quarantine_oracle::check_votes_continuously(world, process, redlock) => match never {},
         };
         if exit == ProcessExit::RunFinished {
             tokio::time::sleep_until(time.to_instant(world.faults_end + HEALING_DELAY_MAX)).await;

@@ -92,7 +92,7 @@ impl FaultKind {
     }
 
     /// Whether clients are sure to notice the fault only if it lasts for at least
-    /// [`WorldSize::observation_window`](super::faults::WorldSize::observation_window).
+    /// [`WorldSize::observation_window`](super::fault_schedule::WorldSize::observation_window).
     pub(super) fn needs_observation_window(self) -> bool {
         matches!(
             self,

@@ -9,7 +9,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::fault_kind::{DataLoss, FaultKind};
-use super::faults::{Fault, WorldSize, log_uniform_duration};
+use super::fault_schedule::{Fault, WorldSize, log_uniform_duration};
 
 /// The probability that a crash with data loss, or a killed client, has a follow-up fault.
 const FOLLOW_UP_SHARE: f64 = 0.7;

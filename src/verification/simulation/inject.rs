@@ -8,10 +8,10 @@ use redlock_sim::{Data, Server, Snapshot};
 use super::HEALTHY_ROUTE;
 use super::clients::Client;
 use super::fault_kind::{DataLoss, FaultKind};
-use super::faults::{Fault, FaultTrigger, TRIGGER_WAIT_MAX};
+use super::fault_schedule::{Fault, FaultTrigger, TRIGGER_WAIT_MAX};
 use super::locks::LOCK_KEYS;
 use super::network::{RouteState, SimServer, SimulatedNetwork};
-use super::oracle::Oracle;
+use super::safety_oracle::Oracle;
 
 /// The interval at which [`FaultKind::DeleteKeys`] deletes the keys.
 const DELETE_EVERY: Duration = Duration::from_millis(40);
@@ -22,7 +22,7 @@ pub(super) struct FaultInjector {
     pub(super) network: Arc<SimulatedNetwork>,
     pub(super) clients: Vec<Arc<Client>>,
     pub(super) oracle: Arc<Oracle>,
-    /// See [`WorldSize::observation_window`](super::faults::WorldSize::observation_window).
+    /// See [`WorldSize::observation_window`](super::fault_schedule::WorldSize::observation_window).
     pub(super) observation_window: Duration,
 }
 

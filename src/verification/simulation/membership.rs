@@ -11,7 +11,7 @@ use rand::seq::SliceRandom as _;
 use redlock_sim::Data;
 
 use super::clients::{Client, LeaseLengths, World, connect_operator};
-use super::faults::log_uniform_duration;
+use super::fault_schedule::log_uniform_duration;
 use super::locks::LOCK_KEYS;
 use super::mistaken_lists::MisconfiguredClient;
 use crate::config::RedlockBuilder;

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use tokio::time::{sleep, sleep_until};
 
 use super::clients::{HEALING_DELAY_MAX, World, connect_operator};
-use super::faults::log_uniform_duration;
+use super::fault_schedule::log_uniform_duration;
 use super::membership::{MembershipPhase, node_urls, restart_without_data};
 use crate::Redlock;
 use crate::lock::Guard;

@@ -19,31 +19,31 @@ mod balancer;
 mod blocked_runtime;
 mod clients;
 mod clock;
-mod connections;
 mod fault_kind;
-mod faults;
-mod fence_gc;
-mod fleet;
+mod fault_schedule;
+mod fence_gc_scenarios;
+mod fleet_scenarios;
 mod follow_up_faults;
-mod idle;
+mod idle_scenarios;
 mod inject;
-mod liveness;
+mod liveness_oracle;
 mod locks;
 mod membership;
 mod mistaken_lists;
 mod network;
-mod node_lists;
-mod oracle;
+mod node_list_scenarios;
 mod outcome;
-mod quarantines;
-mod rate_limits;
-mod restarts;
-mod revivals;
+mod quarantine_oracle;
+mod reconnect_scenarios;
+mod revived_key_oracle;
+mod rolling_restarts;
+mod safety_oracle;
 mod shrink;
 mod sockets;
 mod stalled_waiters;
 mod summary;
 mod tests;
+mod traffic_oracle;
 mod unrenewed_locks;
 mod wire_trace;
 mod workload;
@@ -61,15 +61,15 @@ use crate::verification::planted;
 use clients::{Client, ClientBarrier, LeaseLengths, LongerLeaseTiming, World};
 use clock::{ClientEnv, MachineClock, TrueTime};
 use fault_kind::FaultKind;
-use faults::{FaultSchedule, WorldSize};
+use fault_schedule::{FaultSchedule, WorldSize};
 use inject::FaultInjector;
 use membership::{ChangeProcedure, NodeLists, Operator};
 use network::{RouteState, SimulatedNetwork};
-use oracle::Oracle;
 use outcome::Outcome;
-use rate_limits::RateOracle;
-use revivals::RevivalOracle;
+use revived_key_oracle::RevivalOracle;
+use safety_oracle::Oracle;
 use stalled_waiters::Obstacle;
+use traffic_oracle::RateOracle;
 use workload::LockKindMix;
 
 /// The range of times at which the last fault is healed. Most runs are short, because many short
@@ -161,7 +161,7 @@ async fn simulate(plan: &RunConfig) -> Outcome {
         addresses: members.address_count(),
         minority: members.minority_size(),
         spares: random.random_range(1..=3),
-        faults_end: faults::log_uniform_duration(&mut random, &scale.faults_end)
+        faults_end: fault_schedule::log_uniform_duration(&mut random, &scale.faults_end)
             + members.draw_extra_fault_time(&mut membership_random, &scale),
         observation_window: scale.observation_window,
     };
@@ -191,7 +191,7 @@ async fn simulate(plan: &RunConfig) -> Outcome {
     let FaultSchedule {
         mut list,
         exclusion,
-    } = faults::random_schedule(&mut random, size);
+    } = fault_schedule::random_schedule(&mut random, size);
     list.retain(|fault| !keeps_data || !fault.kind.loses_data());
     // docs/safety.md: restoring a backup from before a change requires `redlock nodes forget`.
     list.retain(|fault| {

@@ -14,8 +14,8 @@ use tokio::io::ReadBuf;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::clock::{MachineClock, TrueTime};
-use super::rate_limits::Path;
-use super::revivals;
+use super::revived_key_oracle;
+use super::traffic_oracle::Path;
 use super::wire_trace::trace_bytes;
 use crate::error::NodeFailure;
 use crate::types::Watched;
@@ -269,7 +269,7 @@ impl SimulatedNetwork {
             server.wait_for_processing().await;
             *self.delivered_packets.lock().unwrap() += 1;
             if packets.sender_strong_count() == 0 {
-                let late = revivals::tokens_in_acquire_requests(&bytes);
+                let late = revived_key_oracle::tokens_in_acquire_requests(&bytes);
                 self.late_acquire_tokens.lock().unwrap().extend(late);
             }
             server.receive(id, &bytes);

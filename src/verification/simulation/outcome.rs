@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::rate_limits::PeakTraffic;
+use super::traffic_oracle::PeakTraffic;
 
 #[derive(Debug, Default)]
 pub(super) struct Outcome {

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 
 use super::clock::TrueTime;
 use super::network::{ClientEndpoint, SimulatedNetwork};
-use super::rate_limits::RateOracle;
+use super::traffic_oracle::RateOracle;
 use crate::config::NodeUrl;
 use crate::error::NodeFailure;
 use crate::group::{Network, SideRuntime, TAKEOVERS_MAX};

@@ -8,7 +8,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 
-use super::liveness::{FREE_TIME_MAX, POLL_LATENCY_MAX};
+use super::liveness_oracle::{FREE_TIME_MAX, POLL_LATENCY_MAX};
 use super::network::{SimServer, SimulatedNetwork};
 
 /// For each kind of obstacle, the share of runs in which it follows the calm phase.

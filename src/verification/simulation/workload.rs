@@ -11,7 +11,7 @@ use super::RESOURCES;
 use super::clients::World;
 use super::locks::{self, AcquireOptions, LockKind};
 use super::membership::MembershipPhase;
-use super::oracle::{Process, TrackedLock};
+use super::safety_oracle::{Process, TrackedLock};
 use super::stalled_waiters::{self, Obstacle};
 use super::unrenewed_locks;
 use crate::Redlock;

@@ -22,7 +22,7 @@ use super::event_writer::{ReportedLease, emit_event, emit_event_at};
 use super::scenario::Workload;
 use super::shared_counter::Counter;
 use super::workload::NextLock;
-use crate::unavailable_nodes::UnavailableNode;
+use crate::unavailable_node_report::UnavailableNode;
 use redlock_testing::support::Random;
 
 /// How often a holder checks its deadline, and how often a client checks its connections.

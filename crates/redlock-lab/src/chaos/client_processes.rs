@@ -14,7 +14,7 @@ use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::sync::mpsc;
 
 use super::event::Event;
-use super::targets::Targets;
+use super::target_nodes::Targets;
 
 /// The capacity of the channel from the pipe readers to the parent. When the channel is full, the
 /// pipes fill up and the clients block.

@@ -7,7 +7,7 @@
 use redlock_testing::history;
 use serde::{Deserialize, Serialize};
 
-use crate::unavailable_nodes::UnavailableNode;
+use crate::unavailable_node_report::UnavailableNode;
 
 /// One event of a client, sent as one line of JSON. Times are nanoseconds on the machine's clock
 /// (see [`redlock_console::clock`]). Resources are identified by number.

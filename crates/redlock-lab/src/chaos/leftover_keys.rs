@@ -11,7 +11,7 @@ use super::Run;
 use super::client_processes::parse_owner;
 use super::judge::leftovers::was_node_faulty;
 use super::run_log::RunLog;
-use super::targets::{self, ObservedKey};
+use super::target_nodes::{self, ObservedKey};
 
 /// How long releases may take to arrive after the clients have exited. The limit is capped at a
 /// third of the TTL, because a leaked key has to be seen before it expires.
@@ -35,7 +35,7 @@ pub(crate) async fn find_leftover_keys(
         .filter(|node| !was_node_faulty(log, &run.guarantees, *node, &ended));
     loop {
         let nodes = reached.clone().collect();
-        let found = targets::read_keys(&run.targets, nodes, keys.to_vec()).await?;
+        let found = target_nodes::read_keys(&run.targets, nodes, keys.to_vec()).await?;
         let left: Vec<LeftKey> = found
             .into_iter()
             .filter(|ObservedKey { value, .. }| {

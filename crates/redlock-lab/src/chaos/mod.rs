@@ -16,7 +16,7 @@ pub(crate) mod run_log;
 pub(crate) mod runner;
 pub(crate) mod scenario;
 pub(crate) mod shared_counter;
-pub(crate) mod targets;
+pub(crate) mod target_nodes;
 mod user_program;
 mod workload;
 
@@ -40,7 +40,7 @@ use self::report::ReportData;
 use self::run_log::RunLog;
 use self::runner::{RunEnd, Runner, Setup};
 use self::scenario::{BUILT_IN, CLIENTS_MAX, Overrides, Scenario};
-use self::targets::{NodeSource, Targets};
+use self::target_nodes::{NodeSource, Targets};
 use self::user_program::Program;
 
 const ABOUT: &str = "\
@@ -401,7 +401,7 @@ impl Run {
             let found = match self.node_source {
                 NodeSource::Local => return BTreeSet::new(),
                 NodeSource::Docker | NodeSource::Containers(_) | NodeSource::Urls(_) => {
-                    targets::read_keys(&self.targets, nodes, keys.to_vec()).await
+                    target_nodes::read_keys(&self.targets, nodes, keys.to_vec()).await
                 }
             };
             // An unresponsive node is reported later by the clients.

@@ -12,7 +12,7 @@ use super::client_processes;
 use super::event::{Event, EventKind, MissReason, Sharing};
 use super::fenced_store::FencedStore;
 use super::plan::{FaultAction, FaultOrigin, PlannedFault};
-use crate::unavailable_nodes::UnavailableNode;
+use crate::unavailable_node_report::UnavailableNode;
 
 /// Everything that was recorded during one run.
 #[derive(Debug, Default)]

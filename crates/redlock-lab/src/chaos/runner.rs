@@ -22,7 +22,7 @@ use super::plan::{self, FaultAction, PlannedFault};
 use super::progress::Progress;
 use super::run_log::RunLog;
 use super::scenario::fault_phase_end;
-use super::targets::{self, ObservedKey};
+use super::target_nodes::{self, ObservedKey};
 use super::user_program::Program;
 use super::{Run, leftover_keys};
 
@@ -468,7 +468,7 @@ impl<'a> Runner<'a> {
             let began = clock::now();
             TaskResult::KeysScanned {
                 began,
-                found: targets::read_keys(&targets, nodes, keys).await,
+                found: target_nodes::read_keys(&targets, nodes, keys).await,
             }
         });
     }
@@ -533,7 +533,7 @@ impl Runner<'_> {
             FaultAction::Node { node, nemesis } => {
                 let targets = Arc::clone(&self.run.targets);
                 self.tasks.spawn(async move {
-                    let result = targets::apply_node_fault(&targets, node, nemesis).await;
+                    let result = target_nodes::apply_node_fault(&targets, node, nemesis).await;
                     TaskResult::Applied {
                         planned,
                         at,
@@ -575,7 +575,7 @@ impl Runner<'_> {
                     self.tasks.spawn(async move {
                         TaskResult::Healed {
                             fault_index,
-                            result: targets::heal_node_fault(&targets, node, nemesis).await,
+                            result: target_nodes::heal_node_fault(&targets, node, nemesis).await,
                         }
                     });
                 }

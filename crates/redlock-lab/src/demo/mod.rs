@@ -20,7 +20,7 @@ use crate::chaos::report::ReportData;
 use crate::chaos::runner::{IncrementGoal, RunEnd, Setup};
 use crate::chaos::scenario::Scenario;
 use crate::chaos::shared_counter::Counter;
-use crate::chaos::targets::NodeSource;
+use crate::chaos::target_nodes::NodeSource;
 use crate::chaos::{Run, client_scenario_arguments, open_targets};
 use crate::seed;
 

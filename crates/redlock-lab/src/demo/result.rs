@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::chaos::judge::{Judgement, RunVerdict};
 use crate::chaos::plan::FaultAction;
 use crate::chaos::run_log::{AppliedFault, Hold, HoldEnd, RunLog};
-use crate::unavailable_nodes::UnavailableNode;
+use crate::unavailable_node_report::UnavailableNode;
 
 /// The maximum number of failures listed in the JSON field `verdict`.
 const FAILURES_LISTED: usize = 10;

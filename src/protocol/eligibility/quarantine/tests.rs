@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use super::super::record::{AnnouncementTimes, KnownPeer};
+use super::super::node_record::{AnnouncementTimes, KnownPeer};
 use super::*;
 use crate::protocol::observation_interval;
 

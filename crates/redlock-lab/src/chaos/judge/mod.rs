@@ -1,10 +1,10 @@
 //! The judge: computes the verdict on a run as a pure function of its log.
 
 mod availability;
-mod coverage;
 mod guarantees;
 mod latency;
 pub(super) mod leftovers;
+mod plan_coverage;
 mod starvation;
 #[cfg(test)]
 mod tests;
@@ -113,7 +113,7 @@ pub(crate) fn judge_run(log: &RunLog, guarantees: &Guarantees, scenario: &Scenar
         violations: verdict.violations().to_vec(),
         excused: verdict.excused().to_vec(),
         counts: count_events(log),
-        untested: coverage::describe_untested_parts(log, scenario),
+        untested: plan_coverage::describe_untested_parts(log, scenario),
         starved: starvation::find_starved(log, &availability.gaps),
         availability,
         latency: Latency::of(log),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::super::event::MissReason;
 use super::super::run_log::{ClientLog, FailedWait, RunLog, WaitOutcome};
 use super::availability::AvailabilityGap;
-use crate::unavailable_nodes::UnavailableNode;
+use crate::unavailable_node_report::UnavailableNode;
 
 /// A period in which a client could not acquire a lock: either no live client held the lock, or the
 /// client never acquired any lock in the run.

@@ -6,7 +6,7 @@ use super::super::event::{Event, EventKind, MissReason, Sharing};
 use super::super::plan::{FaultAction, FaultOrigin};
 use super::super::run_log::AppliedFault;
 use super::*;
-use crate::unavailable_nodes::UnavailableNode;
+use crate::unavailable_node_report::UnavailableNode;
 
 const BEGAN: u64 = 1_000_000_000_000;
 

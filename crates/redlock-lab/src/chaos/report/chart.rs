@@ -7,7 +7,7 @@ use redlock_console::output::percentile;
 use redlock_console::picture::Picture;
 
 use super::ReportData;
-use super::scale::{LEFT, RIGHT, TimeAxis, WIDTH, format_compact};
+use super::time_axis::{LEFT, RIGHT, TimeAxis, WIDTH, format_compact};
 use super::timeline::{draw_label, draw_time_axis};
 
 const HEIGHT: f64 = 170.0;

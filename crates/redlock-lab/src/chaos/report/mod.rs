@@ -3,11 +3,11 @@
 
 mod chart;
 mod edn;
+mod html_page;
 mod json;
 mod junit;
-mod page;
-mod scale;
 mod text;
+mod time_axis;
 mod timeline;
 
 use std::fs;
@@ -45,7 +45,7 @@ impl ReportData<'_> {
         )?;
         fs::write(directory.join("junit.xml"), junit::render(self))?;
         fs::write(directory.join("history.edn"), edn::render(self.log))?;
-        fs::write(directory.join("report.html"), page::render(self))
+        fs::write(directory.join("report.html"), html_page::render(self))
     }
 
     /// Converts a timestamp to seconds since the beginning of the run.

@@ -8,7 +8,7 @@ use redlock_console::picture::{Picture, tooltip};
 use redlock_testing::{ClientFault, Clients, FaultDuration, Link, Nemesis};
 
 use super::ReportData;
-use super::scale::{COLUMNS, LEFT, RIGHT, TimeAxis, WIDTH, format_compact};
+use super::time_axis::{COLUMNS, LEFT, RIGHT, TimeAxis, WIDTH, format_compact};
 use crate::chaos::event::resource_name;
 use crate::chaos::plan::FaultAction;
 use crate::chaos::run_log::{AppliedFault, HoldEnd, RunLog};

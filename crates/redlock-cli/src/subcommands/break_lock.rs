@@ -1,0 +1,493 @@
+//! `redlock break`: forcibly removes a lock from its holder.
+
+use redlock_console::output::{Medium, Tone, short};
+use redlock_console::settings::after_help;
+use redlock_console::{Exit, Failure, Report};
+use redlock_quorum::{
+    Holder, Inspection, KeyContent, LockState, NodeResult, Removal, SettingsError,
+};
+use serde_json::{Value, json};
+
+use crate::confirm::{self, Change, ChangeArgs, Client, NodeOutcome, Outcome};
+use crate::holder_format::{self, InspectedResource};
+
+const ABOUT: &str = "\
+Take a lock from its holder
+
+Shows the holder, asks, and removes its key from every node that answers. Whoever has taken the lock since the question \
+is shown in turn. Readers, and the permits of a semaphore, whose slots `redlock inspect` numbers, have to be asked for. The holder continues until it notices the loss: \
+a holder that uses redlock at its next renewal, at most a third of the TTL later; any other holder at its deadline. \
+Until then the old and the next holder may work at the same time; a store that checks fencing tokens refuses the old \
+one. Use this for a holder that is gone or hangs, when you cannot wait for the TTL or the next renewal.";
+
+const EXAMPLES: &str = "\
+Examples:
+  redlock inspect invoice:42
+  redlock break invoice:42
+  redlock break --yes --json invoice:42
+  redlock break --readers index
+  redlock break --slot 2 exports";
+
+const WARNING: &str = "\
+The holder continues until it notices, and until then it and the next holder may work at the same time.";
+/// Replaces [`WARNING`] for locks whose job has ended and has left the keys to expire.
+const WARNING_AFTER_END: &str = "Nobody works under it. The next host that starts the job, or still waits for it, runs it again.";
+
+/// The options of `redlock break`. Has no `Debug`, because URLs hold passwords.
+#[derive(clap::Args)]
+#[command(name = "break", about = "Take a lock from its holder", long_about = ABOUT, after_long_help = after_help(EXAMPLES))]
+pub(crate) struct Args {
+    #[command(flatten)]
+    change: ChangeArgs,
+    #[command(flatten)]
+    what: Break,
+}
+
+#[derive(clap::Args)]
+struct Break {
+    /// Take the lock from its readers, too.
+    #[arg(long)]
+    readers: bool,
+    /// Take this slot of a semaphore from its holder. May be given several times.
+    #[arg(long, value_name = "NUMBER")]
+    slot: Vec<usize>,
+    /// The semaphore has N slots. Needed only where no node knows the number.
+    #[arg(long, value_name = "N")]
+    slots: Option<usize>,
+    /// The lock: the name of the Redis key.
+    key: String,
+}
+
+pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
+    confirm::run(args.change, args.what, report).await
+}
+
+/// A lock or semaphore slot that may be broken, with its state before the change.
+struct Target {
+    slot: Option<Slot>,
+    before: Inspection,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Slot {
+    number: usize,
+    of: usize,
+}
+
+impl Change for Break {
+    /// Either one lock, or the selected slots of a semaphore.
+    type Before = Vec<Target>;
+
+    const QUESTION: &'static str = "Break it?";
+    const DECLINED: &'static str = "nothing was broken";
+
+    async fn read_state(&self, client: &Client) -> Result<Vec<Target>, Failure> {
+        // `--slot` always refers to the semaphore, not to the plain lock of the same name, even if
+        // no node knows the number of slots any more.
+        let last = self.slot.iter().max().map(|last| last.saturating_add(1));
+        let slots = self.slots.or(last);
+        let InspectedResource { lock, slots } =
+            InspectedResource::inspect(&client.redlock, &self.key, slots).await?;
+        let of = slots.len();
+        if let Some(slot) = self.slot.iter().find(|slot| 0 < of && of <= **slot) {
+            return Err(SettingsError::OutOfRange {
+                setting: "slot",
+                value: slot.to_string(),
+                bound: format!("below {of}, the number of slots"),
+            }
+            .into());
+        }
+        let mut targets = Vec::new();
+        if !self.slot.is_empty() || self.slots.is_some() || !holder_format::is_held(&lock) {
+            for (number, before) in slots.into_iter().enumerate() {
+                let is_meant = if self.slot.is_empty() {
+                    self.slots.is_some() || before.state() != LockState::NotHeld
+                } else {
+                    self.slot.contains(&number)
+                };
+                if is_meant {
+                    let slot = Some(Slot { number, of });
+                    targets.push(Target { slot, before });
+                }
+            }
+        }
+        if targets.is_empty() {
+            targets.push(Target {
+                slot: None,
+                before: lock,
+            });
+        }
+        Ok(targets)
+    }
+
+    fn describe_change(&self, _: &Client, before: &Vec<Target>) -> Option<String> {
+        let medium = Medium::of_stderr();
+        let mut text = String::new();
+        for target in before
+            .iter()
+            .filter(|target| self.has_keys_to_remove(target))
+        {
+            let holder = format!(
+                "{}{}",
+                target.message_prefix(),
+                holder_format::describe_lock_state(&target.before)
+            );
+            text += &format!("{}.\n", medium.fill("", &holder));
+            for other in self.describe_non_holder_keys(target) {
+                text += &format!("{}\n", medium.fill("  ", &other));
+            }
+        }
+        let mut meant = before
+            .iter()
+            .filter(|target| self.has_keys_to_remove(target));
+        let meaning = if meant.all(Target::has_work_ended) {
+            WARNING_AFTER_END
+        } else {
+            WARNING
+        };
+        (!text.is_empty()).then(|| text + &medium.fill("", meaning))
+    }
+
+    /// Whether the confirmation still covers every target. A holder that arrived after the prompt
+    /// keeps the lock. If only such holders are left, the operator is prompted again.
+    fn is_confirmation_still_valid(&self, shown: &Vec<Target>, now: &Vec<Target>) -> bool {
+        let was_shown = |now: &Target| {
+            let present = holder_format::current_holders(&now.before);
+            let former = shown.iter().filter(|shown| shown.slot == now.slot);
+            let former: Vec<_> = former
+                .flat_map(|shown| holder_format::current_holders(&shown.before))
+                .collect();
+            present.is_empty() || present.iter().any(|holder| is_among(holder, &former))
+        };
+        now.iter()
+            .filter(|target| self.has_keys_to_remove(target))
+            .all(was_shown)
+    }
+
+    async fn apply(&self, client: &Client, before: Vec<Target>) -> Result<Outcome, Failure> {
+        let medium = Medium::of_stdout();
+        let mut nodes = Vec::new();
+        let mut text = Vec::new();
+        let mut objects = Vec::new();
+        // The variants of `BreakOutcome` are ordered from best to worst.
+        let mut worst = BreakOutcome::NothingThere;
+        for target in &before {
+            let broken = self.break_target(client, target).await?;
+            let prefix = target.message_prefix();
+            nodes.extend(broken.nodes.iter().map(|node| node_outcome(node, &prefix)));
+            let sentence = format!("{prefix}{}", broken.conclusion(&target.before, medium));
+            text.push(medium.fill("", &sentence));
+            objects.push(broken.as_json(target));
+            worst = worst.max(broken.end);
+        }
+        let json = match before[..] {
+            [Target { slot: None, .. }] => objects.remove(0),
+            _ => json!({ "result": worst.json_name(), "slots": objects }),
+        };
+        let exit = match worst {
+            BreakOutcome::NothingThere | BreakOutcome::Broken => Exit::SUCCESS,
+            BreakOutcome::ReadersRemain | BreakOutcome::PermitsRemain | BreakOutcome::OtherData => {
+                Exit::UNCLEAN
+            }
+            BreakOutcome::MayStillBeHeld => Exit::NO_QUORUM,
+        };
+        Ok(Outcome {
+            nodes,
+            conclusion: text.join("\n"),
+            json,
+            exit,
+        })
+    }
+}
+
+impl Break {
+    async fn break_target(&self, client: &Client, target: &Target) -> Result<BreakResult, Failure> {
+        let Target { slot, before } = target;
+        let redlock = &client.redlock;
+        let nodes = if !self.has_keys_to_remove(target) {
+            Vec::new()
+        } else if self.readers && target.has_readers() {
+            redlock.dangerous_break_seen_readers(before).await?
+        } else {
+            redlock.dangerous_break_seen(before).await?
+        };
+        let after = match slot {
+            _ if nodes.is_empty() => before.clone(),
+            None => redlock.inspect(&self.key).await?,
+            Some(Slot { number, of }) => {
+                let mut slots = redlock.inspect_semaphore(&self.key, *of).await?;
+                slots.swap_remove(*number)
+            }
+        };
+        let end = BreakOutcome::of(target, &nodes, &after);
+        Ok(BreakResult { nodes, after, end })
+    }
+
+    /// Whether any node has a key of `target` that the command line asks to remove.
+    fn has_keys_to_remove(&self, target: &Target) -> bool {
+        let is_meant = |content: KeyContent| match content {
+            KeyContent::Lock(_) => target.slot.is_none() || !self.slot.is_empty(),
+            KeyContent::Readers(_) => self.readers,
+            KeyContent::Nothing | KeyContent::Other | _ => false,
+        };
+        let mut contents = target.before.nodes().filter_map(|node| node.content());
+        contents.any(is_meant)
+    }
+
+    /// Describes the keys whose owners do not hold the lock, one line for each node and owner.
+    /// Breaking the lock removes these keys too.
+    fn describe_non_holder_keys(&self, target: &Target) -> Vec<String> {
+        let holders = holder_format::current_holders(&target.before);
+        let mut others = Vec::new();
+        for node in target.before.nodes() {
+            let owners = match node.content() {
+                Some(KeyContent::Lock(holder)) => vec![holder],
+                Some(KeyContent::Readers(readers)) if self.readers => readers,
+                Some(_) | None => Vec::new(),
+            };
+            for owner in owners.iter().filter(|owner| !is_among(owner, &holders)) {
+                others.push(format!("{} has a key of {}", node.name(), owner.owner()));
+            }
+        }
+        others
+    }
+}
+
+fn is_among(holder: &Holder, former: &[Holder]) -> bool {
+    former.iter().any(|former| holder.is_still(former))
+}
+
+impl Target {
+    /// Whether the holder has recorded that its work has ended.
+    fn has_work_ended(&self) -> bool {
+        matches!(self.before.state(), LockState::Held(holder) if holder.ended().is_some())
+    }
+
+    /// Whether any node has readers, with or without a quorum.
+    fn has_readers(&self) -> bool {
+        self.before
+            .nodes()
+            .any(|node| matches!(node.content(), Some(KeyContent::Readers(_))))
+    }
+
+    /// The prefix of messages about this target: `slot N: `, or empty for a plain lock.
+    fn message_prefix(&self) -> String {
+        self.slot
+            .map(|slot| format!("slot {}: ", slot.number))
+            .unwrap_or_default()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum BreakOutcome {
+    NothingThere,
+    /// The previous holders have lost their quorum.
+    Broken,
+    /// Readers hold the lock, and were not removed.
+    ReadersRemain,
+    /// A semaphore permit is held, and was not removed.
+    PermitsRemain,
+    /// The key holds application data, and was not removed.
+    OtherData,
+    /// The lock may still be held, through nodes that did not reply or may have lost their state.
+    MayStillBeHeld,
+}
+
+impl BreakOutcome {
+    fn of(
+        Target { before, slot }: &Target,
+        broken: &[NodeResult<Removal>],
+        after: &Inspection,
+    ) -> Self {
+        if before.is_other_data() {
+            return Self::OtherData;
+        }
+        if broken.is_empty() {
+            return match before.state() {
+                LockState::NotHeld => Self::NothingThere,
+                LockState::HeldByReaders(_) => Self::ReadersRemain,
+                LockState::Held(_) if slot.is_some() => Self::PermitsRemain,
+                LockState::Held(_) | LockState::Unknown | _ => Self::MayStillBeHeld,
+            };
+        }
+        let former = holder_format::current_holders(before);
+        let present = holder_format::current_holders(after);
+        // A new holder may have acquired the lock. The old holder may also still have it, through
+        // nodes that did not reply earlier and are back now.
+        let is_former =
+            |holder: &Holder| before.state() == LockState::Unknown || is_among(holder, &former);
+        if after.state() == LockState::Unknown || present.iter().any(is_former) {
+            Self::MayStillBeHeld
+        } else {
+            Self::Broken
+        }
+    }
+
+    fn json_name(self) -> &'static str {
+        match self {
+            Self::NothingThere => "nothing_there",
+            Self::Broken => "broken",
+            Self::ReadersRemain => "readers",
+            Self::PermitsRemain => "permits",
+            Self::OtherData => "other_data",
+            Self::MayStillBeHeld => "not_known",
+        }
+    }
+}
+
+/// The result of trying to break one target.
+struct BreakResult {
+    /// The result on each node. Empty if there was nothing to remove.
+    nodes: Vec<NodeResult<Removal>>,
+    after: Inspection,
+    end: BreakOutcome,
+}
+
+impl BreakResult {
+    /// Returns the summary sentence that is printed below the per-node lines.
+    fn conclusion(&self, before: &Inspection, medium: Medium) -> String {
+        let key = before.resource();
+        match self.end {
+            BreakOutcome::Broken => match before.state() {
+                LockState::Held(holder) => {
+                    let owner = holder.owner();
+                    let left = self.leftover_warning(before);
+                    format!(
+                        "{owner} does not hold {key:?} any more{}{left}",
+                        self.new_holder_clause()
+                    )
+                }
+                LockState::HeldByReaders(_) => {
+                    let left = self.leftover_warning(before);
+                    format!(
+                        "the readers do not hold {key:?} any more{}{left}",
+                        self.new_holder_clause()
+                    )
+                }
+                LockState::NotHeld | LockState::Unknown | _ => {
+                    format!("nobody holds {key:?} through the removed keys")
+                }
+            },
+            BreakOutcome::ReadersRemain => format!(
+                "readers hold {key:?}, and are not removed without --readers; each ends with its TTL"
+            ),
+            BreakOutcome::PermitsRemain => format!(
+                "held by {}; --slot takes it away",
+                holder_format::format_owners([before])
+            ),
+            BreakOutcome::OtherData => format!(
+                "{key:?} is no lock, and was let be: {}",
+                holder_format::OTHER_DATA_ADVICE
+            ),
+            BreakOutcome::NothingThere => {
+                format!("nobody holds {key:?}; there is nothing to break")
+            }
+            BreakOutcome::MayStillBeHeld => {
+                let is_any_silent = self.nodes.iter().any(|node| node.result().is_err())
+                    || holder_format::describe_node_failures(&self.after)
+                        .next()
+                        .is_some();
+                let text = if is_any_silent {
+                    format!(
+                        "somebody may still hold {key:?} through the nodes that did not answer; run this again when they are back"
+                    )
+                } else {
+                    holder_format::describe_lock_state(&self.after)
+                };
+                // If nothing was removed, there are no per-node lines to show the failures.
+                if self.nodes.is_empty() {
+                    holder_format::failure_lines(before, medium) + &text
+                } else {
+                    text
+                }
+            }
+        }
+    }
+
+    /// Returns a warning that the nodes that did not reply may still have the key, or an empty
+    /// string if all replied. Once they are back and other nodes are down, the lock appears to be
+    /// held.
+    fn leftover_warning(&self, before: &Inspection) -> String {
+        let silent = self.nodes.iter().filter(|node| node.result().is_err());
+        let silent: Vec<_> = silent.map(NodeResult::name).collect();
+        if silent.is_empty() {
+            return String::new();
+        }
+        let times: Option<Vec<_>> = holder_format::current_holders(before)
+            .iter()
+            .map(Holder::remaining)
+            .collect();
+        let time = match times.and_then(|times| times.into_iter().max()) {
+            Some(longest) => format!("for another {}", short(longest)),
+            None => "for ever".to_owned(),
+        };
+        format!(
+            ". {} did not answer, and may keep the key {time}: run this again when it is back",
+            silent.join(", ")
+        )
+    }
+
+    /// Returns a clause that names the new holder, or an empty string if the lock is not held.
+    fn new_holder_clause(&self) -> String {
+        if holder_format::is_held(&self.after) {
+            format!(
+                "; taken since by {}",
+                holder_format::format_owners([&self.after])
+            )
+        } else {
+            String::new()
+        }
+    }
+
+    fn as_json(&self, target: &Target) -> Value {
+        let nodes: Vec<_> = self.nodes.iter().map(node_as_json).collect();
+        let mut object = json!({
+            "result": self.end.json_name(),
+            "before": holder_format::as_json(&target.before),
+            "nodes": nodes,
+        });
+        if let Some(slot) = target.slot {
+            object["slot"] = slot.number.into();
+        }
+        object
+    }
+}
+
+fn node_outcome(node: &NodeResult<Removal>, prefix: &str) -> NodeOutcome {
+    let (word, tone, details) = match node.result() {
+        Ok(Removal::Removed) => ("removed", Tone::Good, String::new()),
+        Ok(Removal::Absent) => ("nothing there", Tone::Faint, String::new()),
+        Ok(Removal::TooLate) => (
+            "let be",
+            Tone::Doubtful,
+            ": the lock ended or has another holder by now".to_owned(),
+        ),
+        Ok(Removal::NoLock) => (
+            "let be",
+            Tone::Doubtful,
+            ": a key of another type, which is no lock".to_owned(),
+        ),
+        Ok(_) => ("let be", Tone::Doubtful, String::new()),
+        Err(failure) => ("not known", Tone::Bad, format!(": {failure}")),
+    };
+    NodeOutcome {
+        name: format!("{prefix}{}", node.name()),
+        word,
+        tone,
+        details,
+    }
+}
+
+fn node_as_json(node: &NodeResult<Removal>) -> Value {
+    let removal = match node.result() {
+        Ok(Removal::Removed) => Some("removed"),
+        Ok(Removal::Absent) => Some("absent"),
+        Ok(Removal::TooLate) => Some("too_late"),
+        Ok(Removal::NoLock) => Some("no_lock"),
+        Ok(Removal::Readers) => Some("readers"),
+        Ok(_) => Some("let_be"),
+        Err(_) => None,
+    };
+    let failure = node.result().err().map(ToString::to_string);
+    json!({ "name": node.name(), "removal": removal, "failure": failure })
+}

@@ -1,0 +1,233 @@
+//! `redlock doctor`: checks the health of the nodes, and gives advice.
+
+mod client_limit;
+mod clocks;
+mod findings;
+mod prometheus;
+mod report;
+pub(crate) mod settings_checks;
+
+use std::time::Duration;
+
+use redlock_console::output::{self, Format, Medium};
+use redlock_console::settings::{NodeArgs, after_help, checked, duration_of};
+use redlock_console::{Exit, Failure};
+use redlock_quorum::{LockError, Settings};
+use serde_json::Value;
+
+use findings::{Finding, Severity};
+
+use crate::node_list_format::PossiblyMovedNodes;
+use crate::node_report::{self, SurveyedNode, form_quorum};
+use crate::subcommands::run::conflicting_lists;
+use crate::watch::{View, WatchArgs};
+
+const ABOUT: &str = "\
+Examine the nodes: what they are, whether their votes count, and what to do about it
+
+Shows a table of the nodes, then what is wrong or could be better, and last whether locks can be taken and how many \
+more nodes may be lost. CLOCK is how far a node's wall clock is ahead of this machine's. RATE is how much faster it runs, \
+in parts in a million (ppm), or \"not measured\" where --sample is too short for the round trips. The round trips are \
+those of fifty small commands. Changes nothing, but notes on a node what it sees of it, such as a restart.";
+
+const EXAMPLES: &str = "\
+Examples:
+  redlock doctor
+  redlock doctor --config /etc/redlock.toml
+  redlock doctor --sample 1m
+  redlock doctor --json | jq '.findings[] | .what'
+  redlock doctor >/dev/null || echo 'see to the lock nodes' | mail ops
+  redlock doctor --prometheus >redlock.new
+  test -s redlock.new && mv redlock.new redlock.prom
+
+On a terminal the result is a table, elsewhere tab-separated lines.";
+
+/// The options of `redlock doctor`. Has no `Debug`, because URLs hold passwords.
+#[derive(clap::Args)]
+#[command(about = "Examine the nodes, and say what to do", long_about = ABOUT, after_long_help = after_help(EXAMPLES))]
+pub(crate) struct Args {
+    #[command(flatten)]
+    nodes: NodeArgs,
+    /// How long to follow the clocks before their rates are told. The longer, the more exact; up to 1h.
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_sample)]
+    sample: Duration,
+    #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
+    watch: WatchArgs,
+    /// Print gauges for Prometheus instead, as its node exporter reads them from a file.
+    #[arg(long, conflicts_with_all = ["json", "watch"])]
+    prometheus: bool,
+}
+
+/// Clock rates with a larger uncertainty are discarded as meaningless. The limit is a tenth of the
+/// default `clock_drift_factor`.
+const UNCERTAINTY_MAX_PPM: f64 = 1000.0;
+/// Upper bound of `--sample`. Clock rates vary with temperature, so a longer sample would not be
+/// more accurate.
+const SAMPLE_MAX: Duration = Duration::from_secs(3600);
+
+fn parse_sample(text: &str) -> Result<Duration, String> {
+    duration_of(text, Duration::ZERO..=SAMPLE_MAX, "must be at most 1h")
+}
+
+/// Whether locks can be acquired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Health {
+    Healthy,
+    /// Locks can be acquired, but something needs attention.
+    Degraded,
+    NoQuorum,
+}
+
+/// The quorum status: how many nodes are configured, how many must grant, and how many vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct QuorumStatus {
+    nodes: usize,
+    needed: usize,
+    /// Whether the node list is being changed, so that a lock needs a quorum of each list.
+    has_two_lists: bool,
+    voting: usize,
+    /// Whether the voting nodes form a quorum.
+    is_met: bool,
+    /// How many more nodes may fail.
+    spare: usize,
+    /// The reason why this host cannot acquire locks although the nodes vote, if there is one.
+    obstacle: Option<LockObstacle>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LockObstacle {
+    /// The local clock is too far from the nodes' clocks to get a fencing token.
+    Clock,
+    /// `redlock run` refuses to start, because other clients use other nodes.
+    OtherLists,
+}
+
+/// The complete result of one health check.
+struct Diagnosis {
+    nodes: Vec<SurveyedNode>,
+    findings: Vec<Finding>,
+    quorum: QuorumStatus,
+    health: Health,
+}
+
+pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
+    let Args {
+        nodes,
+        sample,
+        format,
+        watch,
+        prometheus,
+    } = args;
+    let settings = checked(nodes.builder().only_looks())?;
+    if prometheus {
+        let examined = run_health_check(&settings, sample).await;
+        let Diagnosis {
+            nodes,
+            findings,
+            quorum,
+            ..
+        } = &examined;
+        output::print(&prometheus::as_gauges(nodes, findings, *quorum))?;
+        return Ok(examined.exit());
+    }
+    let look = async || Ok(run_health_check(&settings, sample).await);
+    watch.show_once_or_watch(format, look).await
+}
+
+/// Runs one health check. Each check connects a new client, because a client reads a node's facts
+/// when it connects.
+async fn run_health_check(settings: &Settings, sample: Duration) -> Diagnosis {
+    let redlock = settings.clone().connect().await;
+    let earlier = redlock.survey().await;
+    tokio::time::sleep(sample).await;
+    let surveys = redlock.survey().await;
+    let mut nodes: Vec<_> = earlier.iter().map(SurveyedNode::with_baseline).collect();
+    node_report::add_surveys(&mut nodes, &surveys, settings.node_timeout());
+    for measured in nodes.iter_mut().filter_map(|node| node.measured.as_mut()) {
+        let rate = measured.clock_rate.take();
+        measured.clock_rate = rate.filter(|rate| rate.uncertainty_ppm <= UNCERTAINTY_MAX_PPM);
+    }
+    let skew = match redlock.check_clock().await {
+        Err(LockError::ClockSkew { skew, .. }) => Some(skew),
+        Ok(()) | Err(_) => None,
+    };
+    let others = conflicting_lists::active_conflicting_lists(&redlock.nodes(), settings);
+    let moved = PossiblyMovedNodes::detect(&redlock.nodes());
+    let longest = redlock.longest_max_ttl();
+    let findings = findings::collect_findings(&nodes, &others, moved, settings, longest, skew);
+    let voting = nodes.iter().filter(|node| node.is_voting()).count();
+    let lost = settings.nodes() - voting;
+    let quorum = QuorumStatus {
+        nodes: settings.nodes(),
+        needed: settings.quorum(),
+        has_two_lists: settings.changes_nodes(),
+        voting,
+        is_met: form_quorum(&nodes, settings, SurveyedNode::is_voting),
+        spare: settings.tolerated_failures().saturating_sub(lost),
+        obstacle: match skew {
+            Some(_) => Some(LockObstacle::Clock),
+            None if others.iter().any(|other| other.keeps_ours_out) => {
+                Some(LockObstacle::OtherLists)
+            }
+            None if !conflicting_lists::conflicting_nodes(&redlock.nodes(), settings)
+                .is_empty() =>
+            {
+                Some(LockObstacle::OtherLists)
+            }
+            None => None,
+        },
+    };
+    let health = quorum.health(&findings);
+    Diagnosis {
+        nodes,
+        findings,
+        quorum,
+        health,
+    }
+}
+
+impl View for Diagnosis {
+    fn as_json(&self) -> Value {
+        report::as_json(&self.nodes, &self.findings, self.quorum, self.health)
+    }
+
+    fn as_text(&self, medium: Medium) -> String {
+        report::as_text(
+            &self.nodes,
+            &self.findings,
+            self.quorum,
+            self.health,
+            medium,
+        )
+    }
+
+    fn exit(&self) -> Exit {
+        match self.health {
+            Health::Healthy => Exit::SUCCESS,
+            Health::Degraded => Exit::UNCLEAN,
+            Health::NoQuorum => Exit::NO_QUORUM,
+        }
+    }
+}
+
+impl QuorumStatus {
+    /// Whether a client on this host can acquire a lock.
+    fn can_lock(self) -> bool {
+        self.is_met && self.obstacle != Some(LockObstacle::Clock)
+    }
+
+    fn health(self, findings: &[Finding]) -> Health {
+        if !self.can_lock() {
+            Health::NoQuorum
+        } else if findings
+            .iter()
+            .any(|finding| finding.severity == Severity::Problem)
+        {
+            Health::Degraded
+        } else {
+            Health::Healthy
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Checks that compare the settings with the measurements, and with other clients' settings. Does
+//! no IO.
+
+use std::time::Duration;
+
+use redlock_console::output::{setting, short};
+use redlock_console::settings::value_of;
+use redlock_quorum::{NodeFailure, Settings};
+
+use super::clocks;
+use super::findings::{Finding, Severity, note, problem};
+use crate::node_report::{SurveyedNode, VoteTimeliness};
+use crate::subcommands::tune::rules::{self, ROUND_TRIPS_IN_TTL, Verdict};
+
+/// Returns the findings about the settings.
+///
+/// `longest_max_ttl` is the largest `max_ttl` among all clients. `skew` is the local clock's
+/// distance from the nodes' clocks, and is only given if it is too large to acquire a lock.
+pub(super) fn findings(
+    nodes: &[SurveyedNode],
+    settings: &Settings,
+    longest_max_ttl: Duration,
+    skew: Option<Duration>,
+) -> Vec<Finding> {
+    let mut findings = clocks::findings(nodes, settings, skew);
+    findings.extend(clock_rate_findings(nodes, settings));
+    findings.extend(disabled_restart_guard_finding(settings));
+    findings.extend(disabled_clock_guard_finding(settings));
+    findings.extend(slow_round_trip_findings(nodes, settings));
+    findings.extend(slow_write_findings(nodes, settings));
+    findings.extend(longer_max_ttl_finding(settings, longest_max_ttl));
+    // During a membership change there are two node lists, so the total count is meaningless.
+    if !settings.changes_nodes() {
+        findings.extend(node_count_finding(nodes));
+    }
+    findings
+}
+
+/// Returns a finding for each node whose clock rate differs from the local one by more than the
+/// drift allows.
+///
+/// A fast node expires leases early. A slow node means that the local clock is too fast relative to
+/// it. In both cases the node keeps its vote.
+fn clock_rate_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
+    let drift_factor = value_of(settings, "clock_drift_factor");
+    let allowed_ppm = drift_factor.parse().unwrap_or(0.0) * 1e6;
+    let finding = |node: &SurveyedNode| {
+        let rate = node.clock_rate()?;
+        let is_certain = rate.ppm.abs() - rate.uncertainty_ppm > allowed_ppm;
+        is_certain.then(|| {
+            problem(
+                vec![node.name.clone()],
+                format!(
+                    "its clock runs {:+.1} % against this machine's, and clock_drift_factor allows {} %",
+                    rate.ppm / 1e4,
+                    allowed_ppm / 1e4
+                ),
+                "See what slews the clock, this machine's or the node's; chrony's fastest slewing needs a clock_drift_factor of \
+                 0.09.",
+            )
+        })
+    };
+    nodes.iter().filter_map(finding).collect()
+}
+
+fn disabled_restart_guard_finding(settings: &Settings) -> Option<Finding> {
+    settings.quarantine().is_zero().then(|| {
+        note(
+            Vec::new(),
+            "dangerous_no_restart_guard is set: nodes that forgot their locks in a restart vote at once".to_owned(),
+            "Remove it, unless your nodes keep every write or are kept away after a crash for longer than max_ttl.",
+        )
+    })
+}
+
+fn disabled_clock_guard_finding(settings: &Settings) -> Option<Finding> {
+    let is_off = value_of(settings, "dangerous_no_clock_guard") == "true";
+    is_off.then(|| {
+        note(
+            Vec::new(),
+            "dangerous_no_clock_guard is set: nodes whose clocks were stepped while locks were held vote at once".to_owned(),
+            "Remove it, unless the clocks of your nodes are never stepped.",
+        )
+    })
+}
+
+fn slow_round_trip_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
+    let measured = nodes
+        .iter()
+        .filter(|node| node.is_voting())
+        .filter_map(|node| Some((node, node.measured.as_ref()?.p99)));
+    let mut measured: Vec<_> = measured.collect();
+    measured.sort_by_key(|(_, p99)| *p99);
+    // Lock latency is determined by the slowest node of the fastest quorum.
+    let Some((slowest, p99)) = measured
+        .get(settings.quorum().min(measured.len()).saturating_sub(1))
+        .copied()
+    else {
+        return Vec::new();
+    };
+    let mut findings = Vec::new();
+    let mut node_timeout = settings.node_timeout();
+    if let Verdict::Unsafe(proposal) = rules::judge_node_timeout(node_timeout, p99) {
+        let severity = if p99 < node_timeout {
+            Severity::Note
+        } else {
+            Severity::Problem
+        };
+        findings.push(Finding {
+            severity,
+            nodes: vec![slowest.name.clone()],
+            what: format!(
+                "a round trip takes {} at times, and node_timeout is {}: votes that take longer are lost",
+                short(p99),
+                setting(node_timeout)
+            ),
+            advice: format!("Set node_timeout to {} or more.", setting(proposal)),
+        });
+        node_timeout = proposal;
+    }
+    let ttl = settings.ttl();
+    let shortest = rules::shortest_ttl(node_timeout, p99);
+    if p99 * ROUND_TRIPS_IN_TTL > ttl
+        && let Verdict::Unsafe(proposal) = rules::judge_ttl(ttl, shortest)
+    {
+        findings.push(note(
+            vec![slowest.name.clone()],
+            format!(
+                "a round trip takes {} at times, and ttl is {}: much of each lease is spent on acquiring and renewing it",
+                short(p99),
+                setting(ttl)
+            ),
+            format!("Set ttl to {}.", setting(proposal)),
+        ));
+    }
+    findings
+}
+
+/// Returns findings for nodes whose writes take longer than `node_timeout`, so that their grants
+/// arrive too late.
+fn slow_write_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Finding> {
+    let late = [
+        (VoteTimeliness::TooLate, "its votes come too late"),
+        (
+            VoteTimeliness::LateAtTimes,
+            "some of its votes come too late, and locks are slow",
+        ),
+    ];
+    late.into_iter()
+        .filter_map(|(pace, effect)| slow_write_finding(nodes, settings, pace, effect))
+        .collect()
+}
+
+fn slow_write_finding(
+    nodes: &[SurveyedNode],
+    settings: &Settings,
+    pace: VoteTimeliness,
+    effect: &str,
+) -> Option<Finding> {
+    let slow = nodes
+        .iter()
+        .filter(|node| node.failure.is_none() && node.pace == pace);
+    let longest = slow
+        .clone()
+        .filter_map(|node| node.vote_latency(100))
+        .max()?;
+    let node_timeout = settings.node_timeout();
+    let often = match pace {
+        VoteTimeliness::LateAtTimes => " at times",
+        VoteTimeliness::InTime | VoteTimeliness::TooLate => "",
+    };
+    Some(problem(
+        slow.map(|node| node.name.clone()).collect(),
+        format!(
+            "a write takes {}{often}, and node_timeout is {}: {effect}",
+            short(longest),
+            setting(node_timeout)
+        ),
+        match rules::judge_node_timeout(node_timeout, longest) {
+            Verdict::Keep => {
+                "See what keeps its disk busy, because appendfsync always waits for it.".to_owned()
+            }
+            Verdict::Unsafe(proposal) | Verdict::Wasteful(proposal) => format!(
+                "See what keeps its disk busy, because appendfsync always waits for it; or set node_timeout to {} or more.",
+                setting(proposal)
+            ),
+        },
+    ))
+}
+
+fn longer_max_ttl_finding(settings: &Settings, longest: Duration) -> Option<Finding> {
+    let ours = settings.max_ttl();
+    (longest > ours).then(|| {
+        note(
+            Vec::new(),
+            format!(
+                "leases of other clients last for up to {}, yours for up to {}: the longest one decides how long a node \
+                 that may have forgotten locks is in quarantine",
+                setting(longest),
+                setting(ours)
+            ),
+            "Where leases are renewed, they can be short. The nodes forget the long one when it is over; if its holder has \
+             died, at once by: redlock nodes forget.",
+        )
+    })
+}
+
+fn node_count_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
+    let is_duplicate =
+        |node: &SurveyedNode| matches!(node.failure, Some(NodeFailure::Duplicate { .. }));
+    // Users may have listed every member of a Redis Cluster, although the cluster is one node.
+    if nodes.iter().any(is_duplicate) {
+        return None;
+    }
+    match nodes.len() {
+        1 => Some(note(
+            Vec::new(),
+            "a single node is a single point of failure".to_owned(),
+            "Use 3 nodes to survive the loss of one, 5 to survive that of two.",
+        )),
+        even if even.is_multiple_of(2) => Some(note(
+            Vec::new(),
+            format!("{even} nodes survive no more losses than {} do", even - 1),
+            format!("Use {} nodes, or {}.", even - 1, even + 1),
+        )),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,345 @@
+//! `redlock list`: lists the locks that are currently held.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use redlock_console::output::{self, Format, Medium, Table, plain, short};
+use redlock_console::settings::{NodeArgs, after_help, checked};
+use redlock_console::{Exit, Failure};
+use redlock_quorum::{
+    Holder, Inspection, KeyContent, LockState, NodeInspection, Redlock, Settings, SettingsError,
+    Waiter,
+};
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use crate::holder_format::{
+    self, HoldStatus, InspectedResource, explain_unknown_state, format_not_known_line,
+};
+use crate::node_report::SurveyedNode;
+use crate::prometheus::{escape_label_value, write_gauge_header};
+use crate::watch::{self, View, WatchArgs};
+
+/// The maximum number of names that are inspected. Each name costs a request to every node.
+const INSPECTED_NAMES_MAX: usize = 1000;
+
+/// The name of a semaphore that is never acquired, used as a probe. If its slot is reported as
+/// unknown instead of free, a lock could be held although no node listed it, so the list may be
+/// incomplete. Every Redis user that may take locks can read this name.
+const PROBE_SEMAPHORE: &str = "a name for redlock list alone";
+
+/// The longest remaining TTL for which the quarantine prevents a second holder after nodes restart.
+/// Locks with more time left are marked with `*`.
+const PROTECTED_TTL_MAX: Duration = Duration::from_secs(20);
+
+const HELD_GAUGE_HELP: &str = "How long the lock has been held, while the work under it goes on";
+const EXIT_CODE_GAUGE_HELP: &str = "The exit code of the job that has left the lock taken";
+
+/// The footnote for the locks that are marked with `*`.
+const LONG_TTL_FOOTNOTE: &str =
+    "A restart of the nodes may end it, if nobody renews it: use `redis-cli shutdown save` before.";
+
+const ABOUT: &str = "\
+List the locks and the slots of semaphores that are held now
+
+Searches all keys of the nodes, a thousand at a time, so the user needs the permission for SCAN (+scan). Every text that \
+expires, on a quorum of the nodes, counts as a lock: on nodes that applications use as well, give a PREFIX that only locks have. The settings' \
+key_prefix is put before it.
+
+A job that has ended and left its lock taken has a sixth column, ENDED: the time, and the exit code if it failed.
+
+A lock with a * has more than 20 s left. If nobody renews it, only the nodes remember it: restart them by `redis-cli shutdown save`.";
+
+const EXAMPLES: &str = "\
+Examples:
+  redlock list
+  redlock list invoice:
+  redlock list --json | jq '.locks[] | select(.held_ms > 60000)'";
+
+/// The options of `redlock list`. Has no `Debug`, because URLs hold passwords.
+#[derive(clap::Args)]
+#[command(about = "List the locks that are held now", long_about = ABOUT, after_long_help = after_help(EXAMPLES))]
+pub(crate) struct Args {
+    #[command(flatten)]
+    nodes: NodeArgs,
+    #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
+    watch: WatchArgs,
+    /// Print gauges for Prometheus instead: how long each lock has been held, and the exit codes of jobs.
+    #[arg(long, conflicts_with_all = ["json", "watch"])]
+    prometheus: bool,
+    /// What the names of the locks begin with [default: any].
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: String,
+}
+
+/// A listed lock or semaphore slot, with its waiters.
+struct Row {
+    name: String,
+    slot: Option<usize>,
+    lock: Inspection,
+    waiting: Vec<Waiter>,
+}
+
+/// The result of a search for locks.
+struct LockListing {
+    held: Vec<Row>,
+    /// Locks that may or may not be held.
+    unknown: Vec<Row>,
+    /// The number of names that were not inspected because of [`INSPECTED_NAMES_MAX`].
+    left_out: usize,
+    /// The reasons why the list may be incomplete.
+    failures: Vec<String>,
+    exit: Exit,
+    /// The node states that `--watch` shows below the locks.
+    nodes: Vec<SurveyedNode>,
+}
+
+pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
+    let Args {
+        nodes,
+        format,
+        watch,
+        prometheus,
+        prefix,
+    } = args;
+    let settings = checked(nodes.builder().only_looks())?;
+    let redlock = settings.clone().connect().await;
+    if prometheus {
+        let listed = find_locks(&redlock, &settings, &prefix).await?;
+        output::print(&listed.as_gauges())?;
+        return Ok(listed.exit);
+    }
+    let look = async || {
+        let mut listed = find_locks(&redlock, &settings, &prefix).await?;
+        listed.nodes = watch.survey_if_watching(&redlock, &settings).await;
+        Ok(listed)
+    };
+    watch.show_once_or_watch(format, look).await
+}
+
+/// Finds the locks whose names begin with `prefix`.
+async fn find_locks(
+    redlock: &Redlock,
+    settings: &Settings,
+    prefix: &str,
+) -> Result<LockListing, Failure> {
+    let mut names = BTreeSet::new();
+    let mut failures = Vec::new();
+    for node in redlock.search(prefix).await {
+        match node.result() {
+            Ok(found) => names.extend(found.iter().cloned()),
+            Err(failure) => failures.push(format!("{}: {failure}", node.name())),
+        }
+    }
+    let left_out = names.len().saturating_sub(INSPECTED_NAMES_MAX);
+    let mut looks = JoinSet::new();
+    for name in names.into_iter().take(INSPECTED_NAMES_MAX) {
+        looks.spawn(inspect_name(redlock.clone(), name));
+    }
+    let mut rows: Vec<Row> = Vec::new();
+    while let Some(found) = looks.join_next().await {
+        rows.extend(found.map_err(|error| Failure::Internal(error.to_string()))??);
+    }
+    rows.sort_unstable_by(|one, other| (&one.name, one.slot).cmp(&(&other.name, other.slot)));
+    let answer = HoldStatus::of(rows.iter().map(|row| &row.lock));
+    let (held, unknown): (Vec<Row>, _) = rows
+        .into_iter()
+        .partition(|row| holder_format::is_held(&row.lock));
+    let unseen = redlock
+        .inspect_semaphore(PROBE_SEMAPHORE, 1)
+        .await?
+        .remove(0);
+    // A held lock has keys on a quorum, so the search found it if fewer than a quorum of nodes
+    // failed.
+    let is_searched = failures.len() < settings.quorum() && unseen.state() != LockState::Unknown;
+    // The names that were not inspected may include locks.
+    let is_complete = is_searched && (left_out == 0 || answer == HoldStatus::Held);
+    // A node may allow this user to search, but not to read a lock.
+    if let Some(row) = unknown.first().filter(|_| failures.is_empty()) {
+        failures.extend(holder_format::describe_node_failures(&row.lock));
+    }
+    if unseen.state() == LockState::Unknown {
+        failures.push(format!(
+            "whether there are other locks: {}",
+            explain_unknown_state(&unseen)
+        ));
+    }
+    Ok(LockListing {
+        held,
+        unknown,
+        left_out,
+        failures,
+        exit: if is_complete {
+            answer.exit()
+        } else {
+            Exit::NO_QUORUM
+        },
+        nodes: Vec::new(),
+    })
+}
+
+/// Inspects the lock and the semaphore slots called `name`. Returns a row for each of them that is
+/// held or may be held.
+async fn inspect_name(redlock: Redlock, name: String) -> Result<Vec<Row>, SettingsError> {
+    // An application's key may have a name that is invalid for a lock.
+    let Ok(InspectedResource { lock, slots }) =
+        InspectedResource::inspect(&redlock, &name, None).await
+    else {
+        return Ok(Vec::new());
+    };
+    let waiting = lock.waiters();
+    let slots = slots.into_iter().enumerate();
+    let slots = slots.map(|(number, slot)| (Some(number), slot));
+    let all = [(None, lock)].into_iter().chain(slots);
+    let shown = all.filter(|(_, lock)| match lock.state() {
+        LockState::Held(holder) => holder.remaining().is_some(),
+        LockState::HeldByReaders(_) => true,
+        LockState::NotHeld => false,
+        LockState::Unknown | _ => !lock.nodes().any(has_application_data),
+    });
+    let row = |(slot, lock)| Row {
+        name: name.clone(),
+        slot,
+        lock,
+        waiting: waiting.clone(),
+    };
+    Ok(shown.map(row).collect())
+}
+
+/// Whether the node's key has no expiry, which marks it as application data.
+fn has_application_data(node: &NodeInspection) -> bool {
+    matches!(node.content(), Some(KeyContent::Lock(holder)) if holder.remaining().is_none())
+}
+
+impl View for LockListing {
+    fn as_text(&self, medium: Medium) -> String {
+        let mut header = vec!["LOCK", "OWNER", "HELD FOR", "LEFT", "WAITING"];
+        let mut all = self
+            .held
+            .iter()
+            .flat_map(|row| holder_format::current_holders(&row.lock));
+        if all.any(|holder| holder.ended().is_some()) {
+            header.push("ENDED");
+        }
+        let mut table = Table::new(&header);
+        let mut is_any_long = false;
+        for row in &self.held {
+            for holder in holder_format::current_holders(&row.lock) {
+                let held = holder.held().map_or_else(|| "-".to_owned(), short);
+                let is_long = holder.remaining() > Some(PROTECTED_TTL_MAX);
+                let ended = holder.ended().map(holder_format::ended_cell);
+                let [owner, mut left] =
+                    holder_format::owner_and_remaining_cells(Some(KeyContent::Lock(holder)));
+                if is_long {
+                    left.0 += " *";
+                    is_any_long = true;
+                }
+                let waiting = plain(&row.waiting.len());
+                let mut cells = vec![
+                    plain(&row.display_name()),
+                    owner,
+                    plain(&held),
+                    left,
+                    waiting,
+                ];
+                cells.extend(ended);
+                table.row(cells);
+            }
+        }
+        let mut text = table.render(medium);
+        if let Medium::Terminal { .. } = medium {
+            // The slots of a semaphore have the same waiters.
+            for rows in self.held.chunk_by(|one, next| one.name == next.name) {
+                let Row { name, waiting, .. } = &rows[0];
+                if !waiting.is_empty() {
+                    let head = format!("waiting for {name}: ");
+                    let _ = writeln!(
+                        text,
+                        "{}",
+                        medium.fill(&head, &holder_format::describe_waiters(waiting))
+                    );
+                }
+            }
+        }
+        if is_any_long {
+            let _ = writeln!(text, "\n{}", medium.fill("* ", LONG_TTL_FOOTNOTE));
+        }
+        let mut unknown = self.failures.clone();
+        if let Some(row) = self.unknown.first() {
+            let titles: Vec<_> = self.unknown.iter().map(Row::display_name).collect();
+            let why = explain_unknown_state(&row.lock);
+            unknown.push(format!("who holds {}: {why}", titles.join(", ")));
+        }
+        if self.left_out > 0 {
+            unknown.push(format!(
+                "whether there are locks among {} names that come behind these; give a PREFIX that only locks have",
+                self.left_out
+            ));
+        }
+        for what in unknown {
+            let _ = write!(text, "\n{}", format_not_known_line(&what, medium));
+        }
+        text + &watch::node_table(&self.nodes, medium)
+    }
+
+    fn as_json(&self) -> Value {
+        json!({
+            "locks": self.held.iter().map(Row::as_json).collect::<Vec<_>>(),
+            "unknown": self.unknown.iter().map(Row::as_json).collect::<Vec<_>>(),
+            "left_out": self.left_out,
+            "failures": self.failures,
+        })
+    }
+
+    fn exit(&self) -> Exit {
+        self.exit
+    }
+}
+
+impl LockListing {
+    /// Formats the held locks as Prometheus gauges: the job's exit code for a lock that was left to
+    /// expire, and the time held for any other lock.
+    fn as_gauges(&self) -> String {
+        let mut held = String::new();
+        write_gauge_header(&mut held, "redlock_lock_held_seconds", HELD_GAUGE_HELP);
+        let mut codes = String::new();
+        write_gauge_header(&mut codes, "redlock_lock_exit_code", EXIT_CODE_GAUGE_HELP);
+        for row in &self.held {
+            let lock = escape_label_value(&row.display_name());
+            let holders = holder_format::current_holders(&row.lock);
+            let ended = holders.iter().find_map(Holder::ended);
+            if let Some(code) = ended.and_then(|ended| ended.exit_code()) {
+                let _ = writeln!(codes, "redlock_lock_exit_code{{lock=\"{lock}\"}} {code}");
+            }
+            let longest = holders.iter().filter_map(Holder::held).max();
+            if let Some(longest) = longest.filter(|_| ended.is_none()) {
+                let seconds = longest.as_secs_f64();
+                let _ = writeln!(
+                    held,
+                    "redlock_lock_held_seconds{{lock=\"{lock}\"}} {seconds}"
+                );
+            }
+        }
+        held + &codes
+    }
+}
+
+impl Row {
+    fn display_name(&self) -> String {
+        match self.slot {
+            Some(slot) => format!("{} slot {slot}", self.name),
+            None => self.name.clone(),
+        }
+    }
+
+    fn as_json(&self) -> Value {
+        let mut value = holder_format::as_json(&self.lock);
+        value["key"] = self.name.clone().into();
+        value["slot"] = self.slot.into();
+        value["waiting"] = self.waiting.len().into();
+        value
+    }
+}

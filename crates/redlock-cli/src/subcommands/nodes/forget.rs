@@ -1,0 +1,194 @@
+//! `redlock nodes forget`: removes the clients' announcements from the nodes' records.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use redlock_console::output::{Medium, Tone, setting};
+use redlock_console::settings::after_help;
+use redlock_console::{Exit, Failure, Report};
+use redlock_quorum::{NodeResult, NodeStatus, OtherClients, Settings};
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+
+use crate::confirm::{self, Change, ChangeArgs, Client, NodeOutcome, Outcome};
+use crate::node_list_format::{self, OtherListClients, format_node_list};
+use crate::subcommands::run::conflicting_lists::{self, ConflictingList};
+
+const ABOUT: &str = "\
+Have the nodes forget what clients have announced
+
+Each client announces to the nodes which nodes and quorum it uses, and how long its leases last. The nodes \
+remember that, and forget by themselves what no client uses any more, once its longest lease would have expired. With \
+this command you declare that it is out of use now: after a node was replaced, or after all clients with another node \
+list or longer leases are gone. Running clients announce their settings again within seconds. Locks are not \
+changed.
+
+A node that is in quarantine because it replaced another one then votes at once. As long as a client with another node \
+list is there, nothing is forgotten. A client that is cut off or paused, and uses other nodes or has a longer lease, is not \
+seen. If such a client is left, or a lock is held on the replaced server, two clients can hold one lock at the same time.";
+
+/// The longest interval at which a running client announces its node list.
+const ANNOUNCE_INTERVAL_MAX: Duration = Duration::from_secs(4);
+/// How often to check whether a conflicting node list is still being announced.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+const EXAMPLES: &str = "\
+Examples:
+  redlock doctor
+  redlock nodes forget
+  redlock nodes forget --yes --node redis://a --node redis://b
+  redlock nodes forget --yes --json | jq '.nodes[] | select(.failure)'";
+
+/// Explains the consequences of confirming. Shown before the prompt.
+const WARNING: &str = "\
+Answer yes only if no client is left that uses other nodes, another quorum or longer leases, and nobody can hold a \
+lock on a server that was replaced: otherwise two clients can hold one lock at the same time. When in doubt, wait until \
+the longest lease would have expired: then the nodes forget it by themselves.";
+
+/// The options of `redlock nodes forget`. Has no `Debug`, because URLs hold passwords.
+#[derive(clap::Args)]
+#[command(about = "Have the nodes forget what clients have announced", long_about = ABOUT, after_long_help = after_help(EXAMPLES))]
+pub(crate) struct Args {
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
+    confirm::run(args.change, Forget, report).await
+}
+
+struct Forget;
+
+/// The announcements that the nodes' records currently hold.
+struct Announcements {
+    nodes: Vec<NodeStatus>,
+    longest_max_ttl: Duration,
+}
+
+impl Change for Forget {
+    type Before = Announcements;
+
+    const QUESTION: &'static str = "Forget what clients have announced?";
+    const DECLINED: &'static str = "nothing was forgotten";
+
+    async fn read_state(&self, client: &Client) -> Result<Announcements, Failure> {
+        // The survey ensures that every node has been contacted.
+        client.redlock.survey().await;
+        // A client that has just exited still appears active, so wait for its announcement to age.
+        let are_gone = async {
+            while active_conflicting_list(&client.redlock.nodes(), &client.settings).is_some() {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        if timeout(ANNOUNCE_INTERVAL_MAX * 2, are_gone).await.is_err() {
+            let nodes = client.redlock.nodes();
+            if let Some(other) = active_conflicting_list(&nodes, &client.settings) {
+                return Err(Failure::OthersThere {
+                    list: format_node_list(&other.list, &nodes),
+                    advice: other.advice(),
+                    clients: OtherListClients::from_client_lists(&client.redlock.clients().await)
+                        .describe(),
+                });
+            }
+        }
+        Ok(Announcements {
+            nodes: client.redlock.nodes(),
+            longest_max_ttl: client.redlock.longest_max_ttl(),
+        })
+    }
+
+    fn describe_change(&self, client: &Client, before: &Announcements) -> Option<String> {
+        Some(prompt_text(before, client.settings.max_ttl()))
+    }
+
+    fn is_confirmation_still_valid(&self, shown: &Announcements, now: &Announcements) -> bool {
+        let is_new = |(shown, now): (&NodeStatus, &NodeStatus)| {
+            matches!(now.other_clients(), OtherClients::Different(_))
+                && now.other_clients() != shown.other_clients()
+        };
+        confirm::are_same_servers(&shown.nodes, &now.nodes)
+            && !shown.nodes.iter().zip(&now.nodes).any(is_new)
+            && now.longest_max_ttl <= shown.longest_max_ttl
+    }
+
+    async fn apply(&self, client: &Client, _: Announcements) -> Result<Outcome, Failure> {
+        let settings = &client.settings;
+        let results = client.redlock.dangerous_forget_clients().await;
+        let forgotten = results.iter().filter(|node| node.result().is_ok()).count();
+        Ok(Outcome {
+            nodes: results.iter().map(node_outcome).collect(),
+            conclusion: format!(
+                "{forgotten} of {} nodes have forgotten it",
+                settings.nodes()
+            ),
+            json: as_json(&results, settings, forgotten),
+            exit: match forgotten {
+                all if all == results.len() => Exit::SUCCESS,
+                some if some < settings.quorum() => Exit::NO_QUORUM,
+                _ => Exit::UNCLEAN,
+            },
+        })
+    }
+}
+
+/// Returns a node list that running clients still announce, and whose locks may not exclude ours.
+fn active_conflicting_list(nodes: &[NodeStatus], settings: &Settings) -> Option<ConflictingList> {
+    let is_there = |other: &ConflictingList| {
+        let mut lists = nodes.iter().flat_map(NodeStatus::lists);
+        lists.any(|list| list.list == other.list && list.announced <= ANNOUNCE_INTERVAL_MAX)
+    };
+    conflicting_lists::active_conflicting_lists(nodes, settings)
+        .into_iter()
+        .find(is_there)
+}
+
+/// Returns the text shown before the prompt: the announced node lists and the longest lease.
+fn prompt_text(before: &Announcements, ours: Duration) -> String {
+    let Announcements {
+        nodes,
+        longest_max_ttl: longest,
+    } = before;
+    let medium = Medium::of_stderr();
+    let mut text = node_list_format::node_list_table(nodes).render(medium);
+    if *longest > ours {
+        let _ = writeln!(
+            text,
+            "The longest lease lasts {}, yours {}.",
+            setting(*longest),
+            setting(ours)
+        );
+    }
+    let _ = write!(text, "\n{}", medium.fill("", WARNING));
+    text
+}
+
+fn node_outcome(node: &NodeResult<()>) -> NodeOutcome {
+    let (word, tone, details) = match node.result() {
+        Ok(()) => ("forgotten", Tone::Good, String::new()),
+        Err(failure) => (
+            "not forgotten",
+            Tone::Bad,
+            format!(": {failure}; correct that and run this again"),
+        ),
+    };
+    NodeOutcome {
+        name: node.name().to_owned(),
+        word,
+        tone,
+        details,
+    }
+}
+
+fn as_json(results: &[NodeResult<()>], settings: &Settings, forgotten: usize) -> Value {
+    let node = |node: &NodeResult<()>| {
+        json!({
+            "name": node.name(),
+            "forgotten": node.result().is_ok(),
+            "failure": node.result().err().map(ToString::to_string),
+        })
+    };
+    json!({
+        "nodes": results.iter().map(node).collect::<Vec<_>>(),
+        "quorum": { "nodes": settings.nodes(), "needed": settings.quorum(), "forgotten": forgotten },
+    })
+}

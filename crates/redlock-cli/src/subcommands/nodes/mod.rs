@@ -1,0 +1,31 @@
+//! `redlock nodes`: subcommands for node maintenance.
+
+mod forget;
+mod wait;
+
+use redlock_console::{Exit, Failure, Report};
+
+/// Restart nodes one by one, and manage what they remember
+#[derive(clap::Args)]
+#[command(after_long_help = "\
+Examples:
+  redlock nodes wait
+  redlock nodes forget
+  redlock nodes forget --help")]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(clap::Subcommand)]
+enum Action {
+    Forget(forget::Args),
+    Wait(wait::Args),
+}
+
+pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
+    match args.action {
+        Action::Forget(args) => forget::run(args, report).await,
+        Action::Wait(args) => wait::run(args, report).await,
+    }
+}

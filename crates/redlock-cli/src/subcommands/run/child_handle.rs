@@ -1,0 +1,334 @@
+//! The handle through which `redlock run` controls the user's command: normally through the
+//! guardian process, or directly if the guardian was killed.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::os::unix::net;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use nix::unistd::{getpgrp, tcgetpgrp};
+use redlock_console::{Failure, clock};
+use redlock_quorum::Guard;
+use rustix::process::{Pid, Signal, kill_process};
+use serde::{Deserialize, Serialize};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::timeout;
+
+use super::descendants::{Descendants, KILL_TIMEOUT};
+use super::exec_shim;
+use super::guardian::GuardianConfig;
+use super::guardian_protocol::{Channel, FromGuardian, ToGuardian};
+use super::platform::{
+    GROUP_OUTSIDE_NAMESPACE, is_trusted_peer, own_executable_command, random_socket_name,
+    read_process, remove_socket, socket_address,
+};
+use super::reaper::{Reaped, Reaper};
+
+/// An environment variable for the command, as (name, value). The name begins with [`PREFIX`].
+pub(super) type EnvVariable = (&'static str, String);
+
+/// The prefix of the environment variables that are set for the command. If the command is itself a
+/// client of this library, it interprets an unknown variable with this prefix as a setting.
+const PREFIX: &str = "REDLOCK_";
+/// The prefix of a second name for each variable. No client interprets that name as a setting.
+const ALIAS_PREFIX: &str = "REDLOCKRUN_";
+
+/// The environment variable that holds the lock's resource name.
+const RESOURCE_VARIABLE: &str = "REDLOCK_RESOURCE";
+/// The environment variable that holds the fencing token. A store can use the token to reject a
+/// command whose lock another owner has acquired since.
+const FENCING_TOKEN_VARIABLE: &str = "REDLOCK_FENCING_TOKEN";
+
+/// How long the guardian may take to start and connect, even on a busy machine.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+/// Extra time for the guardian after the command should have ended. The guardian is then killed.
+const GUARDIAN_GRACE_PERIOD: Duration = Duration::from_secs(2);
+
+/// The policy for terminating the command and its descendants.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct TerminationPolicy {
+    /// Time from SIGTERM to SIGKILL.
+    pub(super) kill_after: Duration,
+    /// Whether a forwarded SIGTERM is also followed by SIGKILL after `kill_after`.
+    pub(super) limit_passed_on: bool,
+    /// Whether descendants may keep running after the command has exited by itself.
+    pub(super) leave_running: bool,
+}
+
+impl TerminationPolicy {
+    /// The longest time that terminating the command and its descendants can take.
+    pub(super) fn max_duration(self) -> Duration {
+        self.kill_after + KILL_TIMEOUT + GUARDIAN_GRACE_PERIOD
+    }
+}
+
+/// A handle to the running command and its guardian process.
+#[derive(Debug)]
+pub(super) struct Command {
+    channel: Channel,
+    /// The socket that receives the error number if `exec` of the command fails.
+    listener: net::UnixListener,
+    socket: String,
+    program: OsString,
+    guardian: Pid,
+    pid: Option<Pid>,
+    /// The status from `waitpid`, if this process has reaped the command.
+    reaped: Option<i32>,
+    descendants: Descendants,
+    kill_after: Duration,
+}
+
+impl Command {
+    /// Starts the guardian, which starts `command`, a program and its arguments. The command
+    /// inherits our stdin, stdout and stderr. If there is a terminal, the command also joins our
+    /// process group, so that keyboard signals reach it.
+    pub(super) async fn start(
+        command: &[OsString],
+        guard: &Guard,
+        variables: &[EnvVariable],
+        ending: TerminationPolicy,
+        reaper: &mut Reaper,
+    ) -> Result<Self, Failure> {
+        let failed = Failure::refused("start the command's guardian");
+        let program = command
+            .first()
+            .ok_or(Failure::Usage("no command given after `--`"))?
+            .clone();
+        let descendants = Descendants::new(None, Descendants::own_children());
+        let socket = random_socket_name()?;
+        let listener =
+            socket_address(&socket).and_then(|address| net::UnixListener::bind_addr(&address));
+        let listener = listener.map_err(failed)?;
+        let group = File::open("/dev/tty").ok().map(|_| getpgrp().as_raw());
+        let config = GuardianConfig {
+            group,
+            lease_until: lease_deadline_nanos(guard),
+            ending,
+        };
+        // Numbers and flags can always be serialized.
+        let config = serde_json::to_string(&config).unwrap_or_default();
+        let mut guardian = own_executable_command().map_err(failed)?;
+        guardian.args(["run-guardian", "--socket", &socket]);
+        guardian.args(["--charge", &config, "--"]);
+        guardian.args(command);
+        let about_lock = [
+            (RESOURCE_VARIABLE, guard.resource().to_owned()),
+            (FENCING_TOKEN_VARIABLE, guard.fencing_token().to_string()),
+        ];
+        for (name, value) in about_lock.iter().chain(variables) {
+            guardian
+                .env(name, value)
+                .env(name.replacen(PREFIX, ALIAS_PREFIX, 1), value);
+        }
+        for name in exec_shim::SYSTEMD_PID_VARIABLES {
+            if std::env::var(name).is_ok_and(|pid| pid == std::process::id().to_string()) {
+                guardian.env(name, exec_shim::PID_PLACEHOLDER);
+                // Newer systemd versions also identify the process by LISTEN_PIDFDID. Without that
+                // variable, LISTEN_PID applies.
+                guardian.env_remove("LISTEN_PIDFDID");
+            }
+        }
+        // Give the guardian its own process group, so that it survives a signal that kills ours.
+        // The exception is a sandbox in which our group has no id: the command could not join that
+        // group, and has to inherit it through the guardian.
+        if group != Some(GROUP_OUTSIDE_NAMESPACE) {
+            guardian.process_group(0);
+        }
+        let guardian = Pid::from_child(&guardian.spawn().map_err(failed)?);
+        let stream = accept_guardian(&listener, guardian, reaper)
+            .await
+            .map_err(failed)?;
+        let pid = None;
+        let reaped = None;
+        Ok(Self {
+            channel: Channel::new(stream),
+            listener,
+            socket,
+            program,
+            guardian,
+            pid,
+            reaped,
+            descendants,
+            kill_after: ending.kill_after,
+        })
+    }
+
+    /// Receives the guardian's next message, or `None` if the guardian was killed. Cancel safe.
+    pub(super) async fn next_guardian_message(&mut self) -> Option<FromGuardian> {
+        let message = self.channel.receive().await;
+        if let Some(FromGuardian::Started(pid)) = message {
+            self.pid = Pid::from_raw(pid);
+        }
+        message
+    }
+
+    /// Returns the failure if the process ended because the command could not be executed.
+    pub(super) fn exec_failure(&self) -> Option<Failure> {
+        let source = exec_shim::receive_exec_error(&self.listener)?;
+        Some(Failure::Command {
+            program: self.program.clone(),
+            source,
+        })
+    }
+
+    /// Forwards a signal that we received, unless the terminal has sent it to the command as well.
+    pub(super) async fn forward_signal(&mut self, signal: Signal) {
+        // Some commands, such as `timeout`, create their own process group, which terminal signals
+        // do not reach.
+        let command = self
+            .pid
+            .and_then(|pid| read_process(pid.as_raw_nonzero().get()));
+        let is_reached = command.is_none_or(|command| command.group == getpgrp().as_raw());
+        match guess_signal_origin(signal) {
+            SignalOrigin::Terminal if is_reached => {}
+            SignalOrigin::Terminal | SignalOrigin::Process => {
+                self.channel
+                    .send(&ToGuardian::Signal(signal.as_raw()))
+                    .await;
+            }
+        }
+    }
+
+    pub(super) async fn terminate(&mut self) {
+        self.channel.send(&ToGuardian::End).await;
+    }
+
+    pub(super) async fn send_deadline(&mut self, guard: &Guard) {
+        if guard.is_valid() {
+            self.channel
+                .send(&ToGuardian::LeaseUntil(lease_deadline_nanos(guard)))
+                .await;
+        }
+    }
+
+    /// Kills an unresponsive guardian, which also kills the command.
+    pub(super) fn kill_guardian(&self) {
+        let _ = kill_process(self.guardian, Signal::KILL);
+    }
+
+    /// Reaps the children that have ended.
+    pub(super) fn reap_children(&mut self) {
+        while let Reaped::Ended(pid, status) = Reaper::try_reap() {
+            if Some(pid) == self.pid {
+                self.reaped = Some(status);
+            }
+        }
+    }
+
+    /// Terminates the descendants that a killed guardian has left behind. The kernel has already
+    /// killed the command itself. Returns the command's status and the processes that could not be
+    /// killed.
+    pub(super) async fn terminate_without_guardian(
+        &mut self,
+        reaper: &mut Reaper,
+    ) -> (ExitStatus, Vec<String>) {
+        let stuck = {
+            let Self {
+                descendants,
+                kill_after,
+                ..
+            } = self;
+            descendants.terminate_and_wait(*kill_after).await
+        };
+        // Once the guardian has exited, the command is reparented to us, and we can reap its
+        // status.
+        let _ = timeout(GUARDIAN_GRACE_PERIOD, async {
+            self.reap_children();
+            while self.reaped.is_none() {
+                reaper.wait_for_child_exit().await;
+                self.reap_children();
+            }
+        })
+        .await;
+        (
+            ExitStatus::from_raw(self.reaped.unwrap_or(Signal::KILL.as_raw())),
+            stuck,
+        )
+    }
+}
+
+impl Drop for Command {
+    fn drop(&mut self) {
+        remove_socket(&self.socket);
+    }
+}
+
+/// Accepts the guardian's connection. Fails if the guardian exits without connecting, or times out.
+async fn accept_guardian(
+    listener: &net::UnixListener,
+    guardian: Pid,
+    reaper: &mut Reaper,
+) -> io::Result<UnixStream> {
+    listener.set_nonblocking(true)?;
+    let accepts = UnixListener::from_std(listener.try_clone()?)?;
+    let accepted = async {
+        loop {
+            tokio::select! {
+                accepted = accepts.accept() => {
+                    let (stream, _) = accepted?;
+                    if is_trusted_peer(&stream, Some(guardian)) {
+                        return Ok(stream);
+                    }
+                }
+                () = reaper.wait_for_child_exit() => {
+                    while let Reaped::Ended(pid, status) = Reaper::try_reap() {
+                        if pid == guardian {
+                            let status = ExitStatus::from_raw(status);
+                            let ended = || io::Error::other(format!("it ended at once with {status}"));
+                            return accept_pending(listener, guardian)?.ok_or_else(ended);
+                        }
+                    }
+                }
+            }
+        }
+    };
+    timeout(START_TIMEOUT, accepted)
+        .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}
+
+/// Accepts the pending connection of a guardian that has already exited, if there is one. On a busy
+/// machine, command and guardian may both finish before we accept. Their messages can still be read
+/// from the connection.
+fn accept_pending(listener: &net::UnixListener, guardian: Pid) -> io::Result<Option<UnixStream>> {
+    while let Ok((stream, _)) = listener.accept() {
+        if is_trusted_peer(&stream, Some(guardian)) {
+            stream.set_nonblocking(true)?;
+            return Ok(Some(UnixStream::from_std(stream)?));
+        }
+    }
+    Ok(None)
+}
+
+fn lease_deadline_nanos(guard: &Guard) -> u64 {
+    clock::now().saturating_add(clock::nanos(guard.remaining()))
+}
+
+/// The origin of a signal.
+enum SignalOrigin {
+    /// The keyboard. The terminal sends the signal to the whole foreground process group.
+    Terminal,
+    /// Another process, which has signalled only this one.
+    Process,
+}
+
+/// Guesses where a signal came from. The terminal sends keyboard signals to its whole foreground
+/// process group. A signal does not carry its origin, so SIGINT and SIGQUIT count as keyboard
+/// signals whenever this process is in the foreground.
+fn guess_signal_origin(signal: Signal) -> SignalOrigin {
+    if signal != Signal::INT && signal != Signal::QUIT {
+        return SignalOrigin::Process;
+    }
+    // Opening fails without a controlling terminal.
+    let foreground = File::open("/dev/tty")
+        .ok()
+        .and_then(|terminal| tcgetpgrp(&terminal).ok());
+    if foreground == Some(getpgrp()) {
+        SignalOrigin::Terminal
+    } else {
+        SignalOrigin::Process
+    }
+}

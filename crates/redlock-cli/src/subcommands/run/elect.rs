@@ -1,0 +1,128 @@
+//! `redlock elect`: runs a command on the one host that wins an election, and fails over to another
+//! host when the leader is lost.
+
+use std::convert::Infallible;
+use std::ffi::OsString;
+use std::fs::File;
+use std::future::pending;
+
+use redlock_console::settings::after_help;
+use redlock_console::{Exit, Failure, Report};
+use rustix::process::Signal;
+
+use super::job::{Job, MinimumHold};
+use super::locks::LockKind;
+use super::nested::{EnclosingLocks, HELD_LOCKS_VARIABLE};
+use super::options::{Client, CommonArgs, ProcessEvents};
+use super::{conflicting_lists, help, outage_notices};
+use crate::holder_format::OTHER_DATA_ADVICE;
+
+/// The options of `redlock elect`. Has no `Debug`, because URLs hold passwords.
+#[derive(clap::Args)]
+#[command(about = help::ELECT_SHORT, long_about = help::ELECT_LONG, after_long_help = after_help(help::ELECT_EXAMPLES))]
+pub(crate) struct Args {
+    #[command(flatten)]
+    common: CommonArgs,
+    /// What the leader says of itself to `redlock leader`, such as its address: at most 256 bytes [default:
+    /// the host and the process id].
+    #[arg(long, value_name = "TEXT")]
+    value: Option<String>,
+    /// The election: the name of the Redis key.
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// The command of the leader, and its arguments.
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+/// Campaigns for leadership and runs the command. Campaigns again after a loss, until the command
+/// ends while this process is still the leader.
+pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
+    let Args {
+        common,
+        value,
+        name,
+        command,
+    } = args;
+    let work = async |client: &Client, events: &mut ProcessEvents| {
+        let mut election = client.redlock.election(&name)?;
+        if let Some(value) = value {
+            election = election.value(value);
+        }
+        let held = EnclosingLocks::of(client, LockKind::Exclusive);
+        held.check_not_held_by_ancestor(std::slice::from_ref(&name), Exit::CONTENDED)?;
+        let variables = [(
+            HELD_LOCKS_VARIABLE,
+            held.env_value_with(std::slice::from_ref(&name)),
+        )];
+        let has_terminal = File::open("/dev/tty").is_ok();
+        loop {
+            let elected = async {
+                let leadership = tokio::select! {
+                    leadership = election.campaign() => leadership?,
+                    // Runs concurrently with the campaign, which a node that drops packets would
+                    // otherwise delay.
+                    never = report_blocking_application_data(client, &name) => match never {},
+                };
+                conflicting_lists::check_no_conflict(client).await?;
+                Ok::<_, Failure>(leadership)
+            };
+            let leadership = tokio::select! {
+                elected = elected => elected?,
+                signal = next_terminating_signal(events, has_terminal) => return Ok(Exit::by_signal(signal)),
+                never = outage_notices::report_outages(client) => match never {},
+            };
+            report.notice(format_args!("leads {name:?} in term {}", leadership.term()));
+            let job = Job {
+                guard: leadership.into(),
+                minimum_hold: MinimumHold::default(),
+                client,
+            };
+            match job.run(&command, &variables, events).await {
+                // Do not campaign again if the command was asked to stop, because it should not
+                // restart on this host. Likewise under systemd: the command may have reported that
+                // the service is stopping, and systemd would then kill the next command.
+                Err(lost @ Failure::LockLost { .. })
+                    if !events.is_ending && std::env::var_os("NOTIFY_SOCKET").is_none() =>
+                {
+                    report.notice(format_args!("{lost}\nA candidate for {name:?} again"));
+                }
+                ended => return ended,
+            }
+        }
+    };
+    common.with_client(None, report, work).await
+}
+
+/// Reports once if application data under the lock's key blocks all candidates. Never returns.
+async fn report_blocking_application_data(client: &Client, name: &str) -> Infallible {
+    let inspection = client.redlock.inspect(name).await;
+    if inspection.is_ok_and(|inspection| inspection.is_other_data()) {
+        client.report.notice(format_args!(
+            "{name:?} is no lock: {OTHER_DATA_ADVICE}\nWaiting until the key is gone"
+        ));
+    }
+    pending().await
+}
+
+/// Waits for the next signal that terminates a candidate.
+///
+/// A leader forwards all signals to its command, which may use SIGUSR1, SIGUSR2 or SIGHUP to reload
+/// or to rotate logs, so a candidate ignores these. However, SIGHUP does terminate a candidate that
+/// had a terminal.
+///
+/// `has_terminal` must be sampled at startup, because the terminal is already gone when SIGHUP
+/// arrives.
+async fn next_terminating_signal(events: &mut ProcessEvents, has_terminal: bool) -> Signal {
+    loop {
+        let signal = events.next_terminating_signal().await;
+        let is_for_the_command = match signal {
+            Signal::USR1 | Signal::USR2 => true,
+            Signal::HUP => !has_terminal,
+            _ => false,
+        };
+        if !is_for_the_command {
+            return signal;
+        }
+    }
+}

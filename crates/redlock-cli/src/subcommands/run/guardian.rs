@@ -1,0 +1,325 @@
+//! The guardian: a small supervisor process between `redlock run` and the command.
+//!
+//! Every descendant of the command is also a descendant of the guardian. The guardian outlives
+//! `redlock run`, even if that is killed, so it can always terminate them.
+
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::os::unix::net;
+use std::os::unix::process::CommandExt as _;
+use std::time::Duration;
+
+use redlock_console::signals::{ALL, ENDING, Signals};
+use redlock_console::{Exit, Failure, clock};
+use rustix::process::{Pid, Signal, getpid, kill_process};
+use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
+use serde::{Deserialize, Serialize};
+use tokio::net::UnixStream;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::child_handle::TerminationPolicy;
+use super::descendants::{Descendants, KILL_TIMEOUT, POLL_INTERVAL, now};
+use super::guardian_protocol::{Channel, FromGuardian, ToGuardian};
+use super::platform::{
+    GROUP_OUTSIDE_NAMESPACE, adopt_orphans, children_of_shell, own_executable_command,
+    socket_address,
+};
+use super::reaper::{Reaped, Reaper};
+
+/// How long descendants may take to exit by themselves after the command: long enough to drain a
+/// pipe.
+const LINGER: Duration = Duration::from_millis(500);
+/// The longest interval between checks of the lease deadline. One long timer is not enough, because
+/// timers do not advance while the machine is suspended.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The options with which `redlock run` starts the guardian.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The socket on which `redlock run` listens.
+    #[arg(long)]
+    socket: String,
+    /// As JSON.
+    #[arg(long, value_parser = |text: &str| serde_json::from_str::<GuardianConfig>(text))]
+    charge: GuardianConfig,
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+}
+
+/// The guardian's initial configuration, passed on its command line.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct GuardianConfig {
+    /// The process group that the command joins. [`GROUP_OUTSIDE_NAMESPACE`] means the guardian's
+    /// own group, and `None` gives the command a new group.
+    pub(super) group: Option<i32>,
+    /// The lease deadline, in the format of [`ToGuardian::LeaseUntil`].
+    pub(super) lease_until: u64,
+    pub(super) ending: TerminationPolicy,
+}
+
+pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
+    let failed = Failure::refused("guard the command");
+    let mut reaper = Reaper::start()?;
+    // Signals that end `redlock run` are often sent to all processes of a service, and must not end
+    // the guardian. Install a handler instead of ignoring them, because the command would inherit
+    // ignored signals.
+    let _handlers = Signals::listen(ALL)?;
+    adopt_orphans();
+    let mut wire = Channel::new(connect(&args.socket).map_err(failed)?);
+    let command = match spawn_command(&args) {
+        Ok(command) => command,
+        Err(error) => {
+            wire.send(&FromGuardian::NotStarted(
+                error.raw_os_error().unwrap_or_default(),
+            ))
+            .await;
+            return Ok(Exit::SYSTEM);
+        }
+    };
+    // Close our copies of the standard streams, so that readers of the command's pipes see EOF when
+    // the command exits.
+    let _ = close_standard_streams();
+    wire.send(&FromGuardian::Started(command.as_raw_nonzero().get()))
+        .await;
+    let descendants = Descendants::new(
+        args.charge.group.is_none().then_some(command),
+        HashSet::new(),
+    );
+    let guardian = Guardian {
+        config: args.charge,
+        wire,
+        descendants,
+        command: Some(command),
+        state: State::Running,
+        kill_at: None,
+        parent: Parent::Lives,
+    };
+    guardian.supervise(&mut reaper).await;
+    Ok(Exit::SUCCESS)
+}
+
+fn connect(socket: &str) -> io::Result<UnixStream> {
+    let stream = net::UnixStream::connect_addr(&socket_address(socket)?)?;
+    stream.set_nonblocking(true)?;
+    UnixStream::from_std(stream)
+}
+
+fn spawn_command(args: &Args) -> io::Result<Pid> {
+    let mut command = own_executable_command()?;
+    command
+        .args(["run-exec", "--socket", &args.socket, "--parent"])
+        .arg(getpid().as_raw_nonzero().to_string());
+    command.arg("--").args(&args.command);
+    let group = args.charge.group;
+    if group != Some(GROUP_OUTSIDE_NAMESPACE) {
+        command.process_group(group.unwrap_or(0));
+    }
+    Ok(Pid::from_child(&command.spawn()?))
+}
+
+fn close_standard_streams() -> io::Result<()> {
+    let null = File::options().read(true).write(true).open("/dev/null")?;
+    dup2_stdin(&null)?;
+    dup2_stdout(&null)?;
+    dup2_stderr(&null)?;
+    Ok(())
+}
+
+struct Guardian {
+    config: GuardianConfig,
+    wire: Channel,
+    descendants: Descendants,
+    /// The command's pid. `None` once the command has been reaped, because the pid may then be
+    /// reused.
+    command: Option<Pid>,
+    state: State,
+    /// When the remaining processes get SIGKILL. A forwarded SIGTERM may set this while the command
+    /// is still running.
+    kill_at: Option<Instant>,
+    parent: Parent,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Running,
+    /// The command has exited by itself. Its descendants have until this instant to exit too.
+    Lingering(Instant),
+    /// The command and its descendants have been sent SIGTERM.
+    Terminating,
+}
+
+/// Whether the `redlock run` process is still alive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Parent {
+    Lives,
+    Died,
+}
+
+/// Whether the guardian keeps running or exits.
+enum LoopControl {
+    Continue,
+    Exit,
+}
+
+impl Guardian {
+    /// The guardian's event loop. Runs until no descendant is left.
+    async fn supervise(mut self, reaper: &mut Reaper) {
+        loop {
+            if let LoopControl::Exit = self.reap_children().await {
+                return;
+            }
+            self.read_pending_messages().await;
+            if let LoopControl::Exit = self.handle_timers(now()).await {
+                return;
+            }
+            let pause = self.time_to_next_event(now());
+            let Self { wire, parent, .. } = &mut self;
+            tokio::select! {
+                () = reaper.wait_for_child_exit() => {}
+                message = wire.receive(), if *parent == Parent::Lives => self.handle_message(message),
+                () = sleep(pause) => {}
+            }
+        }
+    }
+
+    /// If the lease appears to have expired, reads the messages that arrived while this process was
+    /// paused. They may contain a later deadline.
+    async fn read_pending_messages(&mut self) {
+        while self.parent == Parent::Lives
+            && self.state != State::Terminating
+            && clock::now() >= self.config.lease_until
+            && let Ok(message) = timeout(POLL_INTERVAL, self.wire.receive()).await
+        {
+            self.handle_message(message);
+        }
+    }
+
+    async fn reap_children(&mut self) -> LoopControl {
+        loop {
+            match Reaper::try_reap() {
+                Reaped::Ended(pid, status) if Some(pid) == self.command => {
+                    self.command = None;
+                    self.wire.send(&FromGuardian::Ended(status)).await;
+                    if self.state == State::Running {
+                        if self.config.ending.leave_running {
+                            return LoopControl::Exit;
+                        }
+                        self.state = State::Lingering(now() + LINGER);
+                    }
+                }
+                Reaped::Ended(..) => {}
+                Reaped::NoneExited => return LoopControl::Continue,
+                // Only on Linux are orphaned descendants reparented to us.
+                Reaped::Childless
+                    if cfg!(not(target_os = "linux")) && !self.descendants.have_all_exited() =>
+                {
+                    return LoopControl::Continue;
+                }
+                // Without children there are no descendants.
+                Reaped::Childless => {
+                    self.wire.send(&FromGuardian::Gone).await;
+                    return LoopControl::Exit;
+                }
+            }
+        }
+    }
+
+    async fn handle_timers(&mut self, now: Instant) -> LoopControl {
+        if let Some(kill_at) = self.kill_at.filter(|kill_at| now >= *kill_at) {
+            if now >= kill_at + KILL_TIMEOUT {
+                self.wire
+                    .send(&FromGuardian::Stuck(self.descendants.running_names()))
+                    .await;
+                return LoopControl::Exit;
+            }
+            self.descendants.signal_all(Signal::KILL);
+            return LoopControl::Continue;
+        }
+        match self.state {
+            State::Running | State::Lingering(_) if clock::now() >= self.config.lease_until => {
+                self.terminate(now, self.config.ending.kill_after);
+            }
+            State::Lingering(until) if now >= until => {
+                self.wire
+                    .send(&FromGuardian::Left(self.descendants.running_names()))
+                    .await;
+                self.terminate(now, self.config.ending.kill_after);
+            }
+            State::Running | State::Lingering(_) | State::Terminating => {}
+        }
+        LoopControl::Continue
+    }
+
+    fn handle_message(&mut self, message: Option<ToGuardian>) {
+        let now = now();
+        match message {
+            Some(ToGuardian::LeaseUntil(until)) => self.config.lease_until = until,
+            Some(ToGuardian::End) => self.terminate(now, self.config.ending.kill_after),
+            Some(ToGuardian::Signal(number)) => {
+                if let Some(signal) = Signal::from_named_raw(number) {
+                    self.forward_signal(signal, now);
+                }
+            }
+            None => {
+                self.parent = Parent::Died;
+                // The lease will not be renewed any more, so kill the command by its deadline.
+                let left =
+                    Duration::from_nanos(self.config.lease_until.saturating_sub(clock::now()));
+                self.terminate(now, self.config.ending.kill_after.min(left));
+            }
+        }
+    }
+
+    /// Forwards a signal to the command but not to its workers, because the command knows what they
+    /// must finish first.
+    ///
+    /// Shells are the exception. A shell forwards no signals, and runs a trap only after its
+    /// foreground child has exited, so a terminating signal is sent to a shell's children too.
+    fn forward_signal(&mut self, signal: Signal, now: Instant) {
+        if let Some(command) = self.command {
+            // List the children before signalling, so that programs started by a trap are spared.
+            let children = if ENDING.contains(&signal) {
+                children_of_shell(command)
+            } else {
+                Vec::new()
+            };
+            // Signal the shell first, or it would continue with its next command.
+            for process in [command].into_iter().chain(children) {
+                let _ = kill_process(process, signal);
+            }
+        }
+        if signal == Signal::TERM && self.config.ending.limit_passed_on {
+            self.schedule_kill_by(now + self.config.ending.kill_after);
+        }
+    }
+
+    fn terminate(&mut self, now: Instant, kill_after: Duration) {
+        self.schedule_kill_by(now + kill_after);
+        if self.state != State::Terminating {
+            self.descendants.terminate();
+            self.state = State::Terminating;
+        }
+    }
+
+    fn schedule_kill_by(&mut self, at: Instant) {
+        let earlier = self.kill_at.unwrap_or(at);
+        self.kill_at = Some(at.min(earlier));
+    }
+
+    /// Returns how long to sleep until the next timed event.
+    fn time_to_next_event(&self, now: Instant) -> Duration {
+        let until = |at: Instant| at.saturating_duration_since(now);
+        let lease = Duration::from_nanos(self.config.lease_until.saturating_sub(clock::now()))
+            .min(LEASE_CHECK_INTERVAL);
+        let next = match self.state {
+            // Poll, because outside Linux we are not notified when an orphan exits.
+            State::Terminating => POLL_INTERVAL,
+            State::Lingering(at) => until(at).min(lease),
+            State::Running => lease,
+        };
+        let kill = self.kill_at.map(|at| until(at).max(POLL_INTERVAL));
+        kill.map_or(next, |kill| kill.min(next))
+    }
+}

@@ -1,0 +1,263 @@
+//! A job: a command that runs under a lock. The lock is held until the command and all its
+//! descendants have exited.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::process::ExitStatusExt as _;
+use std::pin::pin;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use redlock_console::output::setting;
+use redlock_console::{Exit, Failure};
+use redlock_quorum::{ExtendError, Guard, Loss, Released};
+use rustix::process::Signal;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use super::child_handle::{Command, EnvVariable};
+use super::descendants::now;
+use super::guardian_protocol::FromGuardian;
+use super::options::{Client, ProcessEvents};
+use super::platform::adopt_orphans;
+use super::terminal::SavedTerminalModes;
+
+/// How many times per TTL the lease deadline is sent to the guardian. For comparison, the lease is
+/// renewed after a third of the TTL.
+const DEADLINE_UPDATES_PER_TTL: u32 = 10;
+const UPDATE_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const UPDATE_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// A practically infinite timeout, used while there is no reason to kill the guardian.
+const FOR_EVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+
+pub(super) struct Job<'a> {
+    pub(super) guard: Guard,
+    pub(super) minimum_hold: MinimumHold,
+    pub(super) client: &'a Client,
+}
+
+/// How long the lock remains held after the command has exited (`--hold-at-least`).
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct MinimumHold {
+    /// The minimum hold time, counted from the acquisition.
+    pub(super) at_least: Duration,
+    /// Whether the minimum also applies if the command has failed.
+    pub(super) after_failure: bool,
+}
+
+/// The outcome of a command.
+struct CommandOutcome {
+    status: ExitStatus,
+    loss: Option<Loss>,
+    /// Whether a signal was forwarded to the command. If so, a SIGKILL may be due to
+    /// `--kill-after`.
+    was_signalled: bool,
+}
+
+impl Job<'_> {
+    /// Runs the command to completion, and then releases the lock or leaves it to expire. On an
+    /// error, dropping the guard hands the release to the client, whose shutdown waits for it.
+    pub(super) async fn run(
+        self,
+        command: &[OsString],
+        variables: &[EnvVariable],
+        events: &mut ProcessEvents,
+    ) -> Result<Exit, Failure> {
+        // If the guardian is killed, the command's descendants become our children.
+        adopt_orphans();
+        let ending = self.client.ending;
+        let terminal = SavedTerminalModes::save();
+        let reaper = &mut events.reaper;
+        let mut command = Command::start(command, &self.guard, variables, ending, reaper).await?;
+        let CommandOutcome {
+            status,
+            loss,
+            was_signalled,
+        } = self.wait_for_exit(&mut command, events).await?;
+        if let Some(failure) = command.exec_failure() {
+            return Err(failure);
+        }
+        if let Some(terminal) = terminal
+            && (loss.is_some() || status.signal().is_some())
+        {
+            terminal.restore();
+        }
+        // After a suspend, the command's exit and the lease's expiry may be noticed at the same
+        // time.
+        if loss.is_some() || !self.guard.is_valid() {
+            return Err(self.lock_lost_failure(status, loss.as_ref()));
+        }
+        // Report a possible OOM kill, which the kernel only writes to its own log.
+        if Exit::of_command(status) == Exit::by_signal(Signal::KILL) && !was_signalled {
+            self.client.report.notice(
+                "the command was killed (SIGKILL), and not by redlock: the kernel does so when memory is short, see dmesg",
+            );
+        }
+        let MinimumHold {
+            at_least,
+            after_failure,
+        } = self.minimum_hold;
+        if at_least.is_zero() || !(status.success() || after_failure) {
+            return self.release_lock(status).await;
+        }
+        self.leave_lock_to_expire(status).await
+    }
+
+    /// Waits until the command and its descendants have exited, or have proved impossible to kill.
+    async fn wait_for_exit(
+        &self,
+        command: &mut Command,
+        events: &mut ProcessEvents,
+    ) -> Result<CommandOutcome, Failure> {
+        let ProcessEvents {
+            signals,
+            reaper,
+            is_ending,
+        } = events;
+        let ending = self.client.ending;
+        let ttl = self.client.settings.ttl();
+        let mut ended = None;
+        let mut loss = None;
+        let mut was_signalled = false;
+        let mut tick = interval(
+            (ttl / DEADLINE_UPDATES_PER_TTL).clamp(UPDATE_INTERVAL_MIN, UPDATE_INTERVAL_MAX),
+        );
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut patience = pin!(sleep(FOR_EVER));
+        loop {
+            tokio::select! {
+                biased;
+                message = command.next_guardian_message() => match message {
+                    Some(FromGuardian::Started(_)) => {}
+                    Some(FromGuardian::NotStarted(number)) => {
+                        let source = io::Error::from_raw_os_error(number);
+                        return Err(Failure::System { action: "start the command", source });
+                    }
+                    Some(FromGuardian::Ended(status)) => {
+                        ended = Some(ExitStatus::from_raw(status));
+                        if ending.leave_running && loss.is_none() {
+                            break;
+                        }
+                    }
+                    Some(FromGuardian::Left(names)) => self.report_leftovers(&names),
+                    Some(FromGuardian::Gone) => break,
+                    Some(FromGuardian::Stuck(names)) => {
+                        *is_ending |= !names.is_empty();
+                        self.report_unkillable(&names);
+                        break;
+                    }
+                    None => {
+                        let (status, stuck) = command.terminate_without_guardian(reaper).await;
+                        ended = ended.or(Some(status));
+                        *is_ending |= !stuck.is_empty();
+                        self.report_unkillable(&stuck);
+                        break;
+                    }
+                },
+                lost = self.guard.lost(), if loss.is_none() => {
+                    loss = Some(lost);
+                    command.terminate().await;
+                    patience.as_mut().reset(now() + ending.max_duration());
+                }
+                signal = signals.next() => {
+                    was_signalled = true;
+                    *is_ending |= matches!(signal, Signal::INT | Signal::TERM);
+                    command.forward_signal(signal).await;
+                }
+                _ = tick.tick() => command.send_deadline(&self.guard).await,
+                () = reaper.wait_for_child_exit() => command.reap_children(),
+                () = patience.as_mut() => {
+                    command.kill_guardian();
+                    patience.as_mut().reset(now() + FOR_EVER);
+                }
+            }
+        }
+        Ok(CommandOutcome {
+            status: ended.unwrap_or_else(|| ExitStatus::from_raw(Signal::KILL.as_raw())),
+            loss,
+            was_signalled,
+        })
+    }
+
+    fn report_leftovers(&self, names: &[String]) {
+        if !names.is_empty() {
+            self.client.report.notice(format_args!(
+                "the command left these running, which get SIGTERM now, and SIGKILL {} later (--kill-after; \
+                 --leave-running would leave them alone): {}",
+                setting(self.client.ending.kill_after),
+                names.join(", ")
+            ));
+        }
+    }
+
+    fn report_unkillable(&self, names: &[String]) {
+        if !names.is_empty() {
+            self.client.report.notice(format_args!(
+                "warning: these could not be ended, and continue without the lock: {}",
+                names.join(", ")
+            ));
+        }
+    }
+
+    fn lock_lost_failure(&self, command: ExitStatus, loss: Option<&Loss>) -> Failure {
+        let key = self.guard.resource().to_owned();
+        Failure::LockLost {
+            key,
+            command,
+            loss: loss.cloned().map(Box::new),
+        }
+    }
+
+    /// Stops renewing the lock, and leaves its keys on the nodes until `--hold-at-least` has
+    /// elapsed.
+    async fn leave_lock_to_expire(self, status: ExitStatus) -> Result<Exit, Failure> {
+        let Self {
+            guard,
+            minimum_hold: MinimumHold { at_least, .. },
+            client,
+        } = self;
+        let key = guard.resource().to_owned();
+        let exit = Exit::of_command(status);
+        match guard.leave_with_exit_code(at_least, exit.code()).await {
+            Ok(()) => {}
+            Err(ExtendError::Lost { .. }) => {
+                return Err(Failure::LockLost {
+                    key,
+                    command: status,
+                    loss: None,
+                });
+            }
+            Err(error) => {
+                let time = setting(at_least);
+                client.report.notice(format_args!(
+                    "warning: {key:?} was to be held for {time}, and may be free earlier: {error}"
+                ));
+            }
+        }
+        Ok(exit)
+    }
+
+    async fn release_lock(self, status: ExitStatus) -> Result<Exit, Failure> {
+        let was_held = self.guard.is_valid();
+        let Self { guard, client, .. } = self;
+        let key = guard.resource().to_owned();
+        match guard.release().await {
+            Ok(Released::InTime) => {}
+            // The lock was lost after the command had exited, and the loss has been reported.
+            Ok(_) if !was_held => {}
+            Ok(Released::AlreadyExpired | _) => {
+                return Err(Failure::LockLost {
+                    key,
+                    command: status,
+                    loss: None,
+                });
+            }
+            Err(error) => {
+                let ttl = setting(client.settings.ttl());
+                client.report.notice(format_args!(
+                    "warning: {error}; others may have to wait for up to {ttl}"
+                ));
+            }
+        }
+        Ok(Exit::of_command(status))
+    }
+}

@@ -1,0 +1,80 @@
+//! The waiting policy for a job that many hosts start at the same time, and that only one of them
+//! may run.
+//!
+//! A host that waits for longer than another host's `--hold-at-least` would run the job a second
+//! time. So while another owner holds the lock, a host waits for at most half of that time. While
+//! there is no quorum, no host can start the job, and the wait continues for almost the whole time.
+
+use std::time::Duration;
+
+use redlock_quorum::{LockError, Redlock};
+use tokio::time::Instant;
+
+use super::descendants::now;
+use super::locks::{AcquiredLock, LockHandle};
+use super::skip_message::SAME_RUN_DIVISOR;
+
+/// The wait ends at least this long before `--hold-at-least` has elapsed. Another host may have
+/// started this much earlier, and acquired the lock just before the quorum was lost. That host's
+/// lock would then expire this much earlier too.
+const START_SKEW_MARGIN: Duration = Duration::from_secs(1);
+/// How long the hosts contend once the quorum is back: long enough for one of them to win even if
+/// their first attempts collide.
+const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
+/// The minimum remaining time for another attempt. With less, the attempt would only report a
+/// timeout.
+const ATTEMPT_MIN: Duration = Duration::from_millis(100);
+
+/// The time limits for acquiring a job's lock.
+pub(super) struct JobWaitPolicy {
+    /// When this run began.
+    pub(super) began: Instant,
+    pub(super) hold_at_least: Duration,
+    /// The longest wait that the user allows.
+    pub(super) max_wait: Duration,
+    pub(super) node_timeout: Duration,
+}
+
+impl JobWaitPolicy {
+    pub(super) async fn lock(
+        &self,
+        redlock: &Redlock,
+        locks: &LockHandle,
+    ) -> Result<AcquiredLock, LockError> {
+        let if_contended = self.max_wait.min(self.hold_at_least / SAME_RUN_DIVISOR);
+        let longest = self
+            .max_wait
+            .min(self.hold_at_least.saturating_sub(START_SKEW_MARGIN));
+        let mut last = match locks.lock(if_contended).await {
+            Err(LockError::Timeout { last, .. })
+                if !last.is_contended() && longest > if_contended =>
+            {
+                last
+            }
+            ended => return ended,
+        };
+        let round = CONTENTION_PERIOD + self.node_timeout;
+        let left = || longest.saturating_sub(now() - self.began);
+        let waited = loop {
+            // If the quorum does not come back, the last round reports why.
+            let _ = redlock.ready(left().saturating_sub(round)).await;
+            if left() < ATTEMPT_MIN {
+                break longest;
+            }
+            last = match locks.lock(left().min(round)).await {
+                Err(LockError::Timeout { last, .. }) => last,
+                ended => return ended,
+            };
+            if last.is_contended() {
+                break Duration::from_secs((now() - self.began).as_secs());
+            }
+        };
+        Err(LockError::Timeout {
+            max_wait: waited,
+            last,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

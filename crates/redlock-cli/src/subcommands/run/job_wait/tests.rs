@@ -1,0 +1,68 @@
+#![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
+
+use redlock_quorum::testing::InProcessCluster;
+use tokio::time::sleep;
+
+use super::*;
+use crate::subcommands::run::locks::LockKind;
+
+const HOLD: Duration = Duration::from_secs(50);
+
+/// Waits for the lock `job` while `events` take place. Returns the result and the whole seconds
+/// that it took. The nodes are cut off at first.
+async fn wait(
+    max_wait: u64,
+    events: impl AsyncFnOnce(&InProcessCluster),
+) -> (Result<(), LockError>, u64) {
+    let cluster = InProcessCluster::new();
+    let redlock = cluster.connect().await;
+    let locks = LockHandle::new(&redlock, LockKind::Exclusive, &["job".to_owned()]).unwrap();
+    cluster.cut_off();
+    let wait = JobWaitPolicy {
+        began: now(),
+        hold_at_least: HOLD,
+        max_wait: Duration::from_secs(max_wait),
+        node_timeout: Duration::from_millis(50),
+    };
+    let waiting = async {
+        let result = wait.lock(&redlock, &locks).await;
+        (result.map(drop), (now() - wait.began).as_secs())
+    };
+    tokio::join!(waiting, events(&cluster)).0
+}
+
+/// The bug: the wait ended after 25 s, and no host ran the job.
+#[tokio::test(start_paused = true)]
+async fn a_job_runs_when_the_quorum_is_back_after_half_of_the_hold_time() {
+    let (result, _) = wait(60, async |cluster| {
+        sleep(Duration::from_secs(30)).await;
+        cluster.reconnect();
+    })
+    .await;
+    assert_eq!(result, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_quorum_the_wait_ends_before_the_hold_time() {
+    for (max_wait, expected) in [(10, 10), (40, 40), (60, 49)] {
+        let (result, waited) = wait(max_wait, async |_| {}).await;
+        let error = result.unwrap_err();
+        let is_outage = matches!(error.reason(), LockError::NoQuorum { .. });
+        assert!(is_outage, "{error}");
+        assert_eq!(waited, expected);
+    }
+}
+
+/// Another host started 5 s earlier, and took the lock before the outage.
+#[tokio::test(start_paused = true)]
+async fn the_lock_of_another_host_is_not_outwaited_after_an_outage() {
+    let (result, _) = wait(60, async |cluster| {
+        cluster.take("job");
+        sleep(Duration::from_secs(30)).await;
+        cluster.reconnect();
+        sleep(Duration::from_secs(15)).await;
+        cluster.remove("job");
+    })
+    .await;
+    assert!(result.unwrap_err().is_contended());
+}

@@ -1,0 +1,125 @@
+//! One interface to the kinds of locks that `redlock run` can acquire.
+
+use std::time::Duration;
+
+use redlock_console::Failure;
+use redlock_quorum::{
+    Guard, LockError, Multi, Mutex, Permit, Redlock, RwLock, Semaphore, SettingsError,
+};
+
+use crate::holder_format;
+
+/// The kind of lock that the command line asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LockKind {
+    /// An exclusive lock on all keys or none.
+    Exclusive,
+    /// A read lock on one key.
+    Shared,
+    /// One slot of a semaphore with this many slots.
+    Slots(usize),
+}
+
+impl LockKind {
+    pub(super) fn of(shared: bool, slots: Option<usize>, keys: &[String]) -> Result<Self, Failure> {
+        match (shared, slots, keys) {
+            (false, None, _) => Ok(Self::Exclusive),
+            (true, _, [_]) => Ok(Self::Shared),
+            (false, Some(slots), [_]) => Ok(Self::Slots(slots)),
+            (true, _, _) => Err(Failure::Usage(
+                "--shared takes one KEY; several are locked for one owner alone",
+            )),
+            (false, Some(_), _) => Err(Failure::Usage("--slots takes one KEY")),
+        }
+    }
+}
+
+/// The library's lock handle for the requested kind of lock.
+#[derive(Clone)]
+pub(super) enum LockHandle {
+    One(Mutex),
+    Several(Multi),
+    Reader(RwLock),
+    Slot(Semaphore),
+}
+
+/// An acquired lock, with its slot number if it is a semaphore permit.
+pub(super) struct AcquiredLock {
+    pub(super) guard: Guard,
+    pub(super) slot: Option<usize>,
+}
+
+impl LockHandle {
+    pub(super) fn new(
+        redlock: &Redlock,
+        kind: LockKind,
+        keys: &[String],
+    ) -> Result<Self, SettingsError> {
+        match (kind, keys) {
+            (LockKind::Shared, [key]) => redlock.rwlock(key).map(Self::Reader),
+            (LockKind::Slots(slots), [key]) => redlock.semaphore(key, slots).map(Self::Slot),
+            (LockKind::Exclusive, [key]) => redlock.mutex(key).map(Self::One),
+            (LockKind::Exclusive | LockKind::Shared | LockKind::Slots(_), keys) => {
+                redlock.multi(keys).map(Self::Several)
+            }
+        }
+    }
+
+    pub(super) async fn lock(&self, max_wait: Duration) -> Result<AcquiredLock, LockError> {
+        match self.clone() {
+            Self::One(mutex) => mutex.max_wait(max_wait).lock().await.map(AcquiredLock::of),
+            Self::Several(multi) => multi.max_wait(max_wait).lock().await.map(AcquiredLock::of),
+            Self::Reader(lock) => lock.max_wait(max_wait).read().await.map(AcquiredLock::of),
+            Self::Slot(semaphore) => {
+                let semaphore = semaphore.max_wait(max_wait);
+                semaphore.acquire().await.map(AcquiredLock::of_permit)
+            }
+        }
+    }
+
+    /// Tries to acquire the lock without waiting. Hosts that start at the same time can split the
+    /// vote, so a denial is retried if the lock has no holder, as in [`Redlock::try_lock`].
+    pub(super) async fn try_lock(
+        &self,
+        redlock: &Redlock,
+        keys: &[String],
+    ) -> Result<AcquiredLock, LockError> {
+        let tried = match self {
+            Self::One(mutex) => mutex.try_lock().await.map(AcquiredLock::of),
+            Self::Several(multi) => multi.try_lock().await.map(AcquiredLock::of),
+            Self::Reader(lock) => lock.try_read().await.map(AcquiredLock::of),
+            // No retry here, because the retry's guard would not carry the slot number.
+            Self::Slot(semaphore) => {
+                return semaphore.try_acquire().await.map(AcquiredLock::of_permit);
+            }
+        };
+        let refusal = match tried {
+            Err(error) if error.is_contended() => error,
+            tried => return tried,
+        };
+        for key in keys {
+            let found = redlock.inspect(key).await?;
+            if holder_format::is_held(&found) || found.is_other_data() {
+                return Err(refusal);
+            }
+        }
+        let guard = match self {
+            Self::Reader(_) => redlock.try_lock_shared(&keys[0]).await?,
+            Self::One(_) | Self::Several(_) | Self::Slot(_) => redlock.try_lock_all(keys).await?,
+        };
+        guard.map(AcquiredLock::of).ok_or(refusal)
+    }
+}
+
+impl AcquiredLock {
+    fn of(guard: Guard) -> Self {
+        Self { guard, slot: None }
+    }
+
+    fn of_permit(permit: Permit) -> Self {
+        Self {
+            slot: Some(permit.slot()),
+            guard: permit.into(),
+        }
+    }
+}

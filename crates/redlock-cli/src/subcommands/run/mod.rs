@@ -1,0 +1,150 @@
+//! `redlock run`: runs a command only while a lock is held.
+
+mod child_handle;
+pub(crate) mod conflicting_lists;
+mod descendants;
+pub(crate) mod elect;
+pub(crate) mod exec_shim;
+pub(crate) mod guardian;
+mod guardian_protocol;
+mod help;
+mod job;
+mod job_wait;
+mod locks;
+mod nested;
+mod options;
+mod outage_notices;
+mod platform;
+mod reaper;
+mod skip_message;
+mod terminal;
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use redlock_console::settings::{after_help, duration};
+use redlock_console::{Exit, Failure, Report, clock};
+
+use self::job::{Job, MinimumHold};
+use self::job_wait::JobWaitPolicy;
+use self::locks::{AcquiredLock, LockHandle, LockKind};
+use self::nested::{EnclosingLocks, HELD_LOCKS_VARIABLE};
+use self::options::{Client, CommonArgs, ProcessEvents};
+use self::skip_message::SkipContext;
+
+/// The environment variable that holds the semaphore slot number.
+const SLOT_VARIABLE: &str = "REDLOCK_SLOT";
+
+/// The options of `redlock run`. Has no `Debug`, because URLs hold passwords.
+#[derive(clap::Args)]
+#[command(about = help::SHORT, long_about = help::LONG, after_long_help = after_help(help::EXAMPLES))]
+pub(crate) struct Args {
+    #[command(flatten)]
+    common: CommonArgs,
+    /// How long to wait for the lock: 250ms, 10s, 1m30s [default: 30s]. With --conflict-exit-code
+    /// 0, at most half of --hold-at-least; while there is no quorum, until a second before its end.
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    wait: Option<Duration>,
+    /// Try once, and give up if another owner holds the lock.
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    /// The exit code when another owner holds the lock, 0 to 255 [default: 75]. With 0 only a terminal is told, and
+    /// --hold-at-least may say more.
+    #[arg(long, value_name = "N")]
+    conflict_exit_code: Option<u8>,
+    /// Keep the lock for this long after it was acquired, even if the command has ended or failed earlier. For jobs
+    /// that many hosts start by cron: a little less than the time between two runs.
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    hold_at_least: Option<Duration>,
+    /// Release the lock at once if the command fails. A host that still waits then runs it again.
+    #[arg(long, requires = "hold_at_least")]
+    release_on_failure: bool,
+    /// Share KEY with other readers, that is with others who lock it with --shared.
+    #[arg(long)]
+    shared: bool,
+    /// Take one of N slots of KEY, so that at most N commands run at once. From 1 to 64; while clients give
+    /// several numbers, the largest counts.
+    #[arg(long, value_name = "N", conflicts_with = "shared")]
+    slots: Option<usize>,
+    /// The lock: the name of the Redis key. Of several, all or none are locked.
+    #[arg(required = true, value_name = "KEY")]
+    keys: Vec<String>,
+    /// The command and its arguments.
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
+    let Args {
+        common,
+        wait,
+        no_wait,
+        conflict_exit_code,
+        hold_at_least,
+        release_on_failure,
+        shared,
+        slots,
+        keys,
+        command,
+    } = args;
+    let kind = LockKind::of(shared, slots, &keys)?;
+    let skipping = SkipContext {
+        exit: conflict_exit_code.map_or(Exit::CONTENDED, Exit::chosen),
+        hold_at_least,
+        began: clock::now(),
+        config: common.config_option(),
+    };
+    let began = descendants::now();
+    // If a skipped run exits with success, the user expects only one of the hosts to run the job.
+    let job_hold = hold_at_least.filter(|_| skipping.exit == Exit::SUCCESS);
+    let work = async |client: &Client, events: &mut ProcessEvents| {
+        let redlock = &client.redlock;
+        let locks = LockHandle::new(redlock, kind, &keys)?;
+        let held = EnclosingLocks::of(client, kind);
+        held.check_not_held_by_ancestor(&keys, skipping.exit)?;
+        let taken = async {
+            let taken = if no_wait {
+                locks.try_lock(redlock, &keys).await
+            } else if let Some(hold_at_least) = job_hold {
+                let wait = JobWaitPolicy {
+                    began,
+                    hold_at_least,
+                    max_wait: client.settings.max_wait(),
+                    node_timeout: client.settings.node_timeout(),
+                };
+                wait.lock(redlock, &locks).await
+            } else {
+                locks.lock(client.settings.max_wait()).await
+            };
+            let taken = match taken {
+                Ok(taken) => taken,
+                Err(error) => {
+                    return Err(skipping
+                        .failure_from_error(redlock, kind, &keys, error)
+                        .await);
+                }
+            };
+            conflicting_lists::check_no_conflict(client).await?;
+            Ok(taken)
+        };
+        let AcquiredLock { guard, slot } = tokio::select! {
+            taken = taken => taken?,
+            // Dropping the attempt rolls back its keys.
+            signal = events.next_terminating_signal() => return Ok(Exit::by_signal(signal)),
+            failure = conflicting_lists::wait_for_conflict(client) => return Err(failure),
+            never = outage_notices::report_outages(client) => match never {},
+        };
+        let mut variables = vec![(HELD_LOCKS_VARIABLE, held.env_value_with(&keys))];
+        variables.extend(slot.map(|slot| (SLOT_VARIABLE, slot.to_string())));
+        let job = Job {
+            guard,
+            minimum_hold: MinimumHold {
+                at_least: hold_at_least.unwrap_or_default(),
+                after_failure: !release_on_failure,
+            },
+            client,
+        };
+        job.run(&command, &variables, events).await
+    };
+    common.with_client(wait, report, work).await
+}

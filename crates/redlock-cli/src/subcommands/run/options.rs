@@ -1,0 +1,156 @@
+//! The options and the client setup that `redlock run` and `redlock elect` share.
+
+use std::time::Duration;
+
+use redlock_console::settings::{NodeArgs, duration};
+use redlock_console::signals::{ALL, Signals};
+use redlock_console::{Exit, Failure, Report};
+use redlock_quorum::{Redlock, Settings, SettingsError};
+use rustix::process::Signal;
+
+use super::child_handle::TerminationPolicy;
+use super::conflicting_lists::{ConflictPolicy, check_not_subset};
+use super::reaper::Reaper;
+
+/// The smallest valid TTL. Used to tell a `--ttl` that is too short from one that is too long.
+const TTL_MIN: Duration = Duration::from_millis(10);
+
+/// Default time from SIGTERM to SIGKILL.
+const KILL_AFTER: Duration = Duration::from_secs(5);
+
+/// Has no `Debug`, because URLs hold passwords.
+#[derive(clap::Args)]
+pub(super) struct CommonArgs {
+    #[command(flatten)]
+    nodes: NodeArgs,
+    /// TTL of the lock, which others have to wait for if redlock dies; the lease is renewed at a third of it.
+    /// 10ms to --max-ttl [default: 10s].
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    ttl: Option<Duration>,
+    /// The longest --ttl. All clients should use the same value, because a node that may have lost locks
+    /// waits that long before it votes again. 10ms to 24h [default: 20s].
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    max_ttl: Option<Duration>,
+    /// Time from SIGTERM to SIGKILL when the command has to end [default: 5s]. If given, the limit also
+    /// applies to a SIGTERM that is passed on.
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    kill_after: Option<Duration>,
+    /// Leave alone what the command leaves running when it ends by itself, such as a daemon.
+    #[arg(long)]
+    leave_running: bool,
+    /// Run even if other clients use these nodes together with other nodes, or with another quorum.
+    #[arg(long)]
+    allow_other_lists: bool,
+}
+
+/// A connected client, with the options for running a command.
+pub(super) struct Client {
+    pub(super) redlock: Redlock,
+    pub(super) settings: Settings,
+    pub(super) ending: TerminationPolicy,
+    pub(super) other_lists: ConflictPolicy,
+    pub(super) report: Report,
+}
+
+/// The process's event sources: signals and exiting children.
+pub(super) struct ProcessEvents {
+    pub(super) signals: Signals,
+    pub(super) reaper: Reaper,
+    /// Whether no further command may start, because SIGINT or SIGTERM was received, or because a
+    /// process could not be killed.
+    pub(super) is_ending: bool,
+}
+
+impl ProcessEvents {
+    /// Waits for a signal that terminates redlock while no command is running. Reaps orphans in the
+    /// meantime. Cancel safe.
+    pub(super) async fn next_terminating_signal(&mut self) -> Signal {
+        tokio::select! {
+            signal = self.signals.next_ending() => signal,
+            never = self.reaper.reap_forever() => match never {},
+        }
+    }
+}
+
+impl CommonArgs {
+    /// Returns the `--config` option, for use in a suggested command line.
+    pub(super) fn config_option(&self) -> String {
+        self.nodes.config_option()
+    }
+
+    /// Connects, runs `work`, and shuts the client down. `wait` overrides the setting `max_wait`.
+    pub(super) async fn with_client(
+        self,
+        wait: Option<Duration>,
+        report: Report,
+        work: impl AsyncFnOnce(&Client, &mut ProcessEvents) -> Result<Exit, Failure>,
+    ) -> Result<Exit, Failure> {
+        let ending = TerminationPolicy {
+            kill_after: self.kill_after.unwrap_or(KILL_AFTER),
+            limit_passed_on: self.kill_after.is_some(),
+            leave_running: self.leave_running,
+        };
+        let other_lists = if self.allow_other_lists {
+            ConflictPolicy::Allowed
+        } else {
+            ConflictPolicy::Refused
+        };
+        let settings = self.into_settings(wait)?;
+        let mut events = ProcessEvents {
+            signals: Signals::listen(ALL)?,
+            // Start reaping before the client connects: SIGCHLD may be ignored, and as PID 1 of a
+            // container, redlock is the parent of all orphans.
+            reaper: Reaper::start()?,
+            is_ending: false,
+        };
+        let redlock = tokio::select! {
+            redlock = settings.clone().connect() => redlock,
+            signal = events.next_terminating_signal() => return Ok(Exit::by_signal(signal)),
+        };
+        let client = Client {
+            redlock,
+            settings,
+            ending,
+            other_lists,
+            report,
+        };
+        let result = match check_not_subset(&client.redlock) {
+            Ok(()) => work(&client, &mut events).await,
+            Err(failure) => Err(failure),
+        };
+        tokio::select! {
+            () = client.redlock.shutdown() => {}
+            never = events.reaper.reap_forever() => match never {},
+        }
+        result
+    }
+
+    fn into_settings(self, wait: Option<Duration>) -> Result<Settings, Failure> {
+        // Always renew automatically, because the command cannot extend the lock itself.
+        let mut builder = self.nodes.builder().keep_alive(true);
+        if let Some(ttl) = self.ttl {
+            builder = builder.ttl(ttl);
+        }
+        if let Some(max_ttl) = self.max_ttl {
+            builder = builder.max_ttl(max_ttl);
+        }
+        if let Some(wait) = wait {
+            builder = builder.max_wait(wait);
+        }
+        // Never raise `max_ttl` silently, because that would lengthen the quarantine for all
+        // clients.
+        let is_too_long = |mistake: &SettingsError| {
+            matches!(
+                mistake.reason(),
+                SettingsError::OutOfRange { setting: "ttl", .. }
+            ) && self.ttl > Some(TTL_MIN)
+        };
+        builder.settings().map_err(|mistakes| {
+            if mistakes.iter().any(is_too_long) {
+                Failure::TtlTooLong(mistakes)
+            } else {
+                Failure::Settings(mistakes)
+            }
+        })
+    }
+}

@@ -1,0 +1,199 @@
+//! The message for a run that was skipped because another owner holds the lock, and the decision
+//! whether to print it.
+
+use std::time::Duration;
+
+use redlock_console::output::{setting, short};
+use redlock_console::{Audience, Exit, Failure, clock, quote};
+use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
+
+use super::locks::LockKind;
+use crate::holder_format;
+
+/// Runs on two hosts count as the same scheduled run if their start times differ by no more than
+/// `--hold-at-least` divided by this number. This works because `--hold-at-least` is slightly less
+/// than the interval between scheduled runs.
+pub(super) const SAME_RUN_DIVISOR: u32 = 2;
+
+/// The information needed to report a skipped run.
+pub(super) struct SkipContext {
+    /// The exit code of a skipped run, which `--conflict-exit-code` may override.
+    pub(super) exit: Exit,
+    pub(super) hold_at_least: Option<Duration>,
+    /// When this run began, from [`clock::now`].
+    pub(super) began: u64,
+    /// The `--config` option, for use in suggested commands.
+    pub(super) config: String,
+}
+
+impl SkipContext {
+    fn same_run_window(&self) -> Option<Duration> {
+        self.hold_at_least.map(|time| time / SAME_RUN_DIVISOR)
+    }
+
+    /// Whether `holder` acquired the lock so long before this run began that it must belong to an
+    /// earlier scheduled run.
+    fn is_of_earlier_run(&self, holder: &Holder) -> bool {
+        let held = holder.held().unwrap_or_default();
+        let before = held.saturating_sub(clock::since(self.began));
+        self.same_run_window().is_some_and(|same| before > same)
+    }
+
+    /// Converts the error of a failed attempt into a [`Failure`]. If another owner holds the lock,
+    /// the message names that owner where possible.
+    pub(super) async fn failure_from_error(
+        &self,
+        redlock: &Redlock,
+        kind: LockKind,
+        keys: &[String],
+        error: LockError,
+    ) -> Failure {
+        let LockError::Contended {
+            resource, taken, ..
+        } = error.reason()
+        else {
+            return error.into();
+        };
+        let found = inspect_locks(redlock, kind, keys).await;
+        if let Some(data) = found.iter().find(|lock| lock.is_other_data()) {
+            return Failure::OtherData {
+                key: data.resource().to_owned(),
+                what: holder_format::OTHER_DATA_ADVICE,
+                exit: self.exit,
+            };
+        }
+        let blocker = self.select_blocker(kind, &found);
+        let text = match &blocker {
+            Some(Blocker {
+                holder,
+                break_command: freed_by,
+                ..
+            }) if holder.ended().is_some() => format!(
+                "{}; nothing was run. To run it again now: `{freed_by}`, and then this command without --hold-at-least",
+                describe_holders(kind, &found, taken)
+            ),
+            Some(Blocker {
+                holder,
+                break_command: freed_by,
+                ..
+            }) if holder.remaining().is_none() => format!(
+                "{}; nothing was run. If it is data of an application, give the lock another name. Otherwise `{freed_by}` removes it",
+                describe_holders(kind, &found, taken)
+            ),
+            Some(Blocker {
+                holder,
+                break_command: freed_by,
+                is_of_earlier_run: true,
+            }) => format!(
+                "is held by {}, and has been for {}; nothing was run. If the command there hangs, `{freed_by}` ends it. The \
+                 setting max_hold ends each command that takes too long",
+                holder.owner(),
+                short(holder.held().unwrap_or_default())
+            ),
+            _ => {
+                let waited = if let LockError::Timeout { max_wait, .. } = &error {
+                    format!(" after waiting {}", setting(*max_wait))
+                } else {
+                    String::new()
+                };
+                let held = describe_holders(kind, &found, taken);
+                format!("{held}{waited}; try again later, or give it longer with --wait")
+            }
+        };
+        let audience = match blocker {
+            Some(blocker) if blocker.is_of_earlier_run => Audience::Everybody,
+            // A key without an expiry blocks all later runs as well.
+            Some(blocker) if blocker.holder.remaining().is_none() => Audience::Everybody,
+            _ => Audience::Terminal,
+        };
+        Failure::Held {
+            text: format!("{resource:?} {text}"),
+            exit: self.exit,
+            audience,
+        }
+    }
+
+    /// Selects the holder to report, preferring one that belongs to an earlier scheduled run.
+    fn select_blocker(&self, kind: LockKind, found: &[Inspection]) -> Option<Blocker> {
+        let mut blockers: Vec<Blocker> = Vec::new();
+        for (number, lock) in found.iter().enumerate() {
+            let option = match kind {
+                LockKind::Slots(_) => format!("--slot {number} "),
+                LockKind::Shared | LockKind::Exclusive if is_held_by_readers(lock) => {
+                    "--readers ".to_owned()
+                }
+                LockKind::Shared | LockKind::Exclusive => String::new(),
+            };
+            let name = quote(lock.resource());
+            blockers.extend(
+                holder_format::current_holders(lock)
+                    .into_iter()
+                    .map(|holder| Blocker {
+                        is_of_earlier_run: self.is_of_earlier_run(&holder),
+                        break_command: format!("redlock break {}{option}{name}", self.config),
+                        holder,
+                    }),
+            );
+        }
+        blockers.sort_by_key(|blocker| !blocker.is_of_earlier_run);
+        blockers.into_iter().next()
+    }
+}
+
+/// A holder that prevents this run from acquiring its lock.
+struct Blocker {
+    holder: Holder,
+    is_of_earlier_run: bool,
+    /// The `redlock break` command line that removes this holder.
+    break_command: String,
+}
+
+/// Inspects the requested locks or slots. Omits any that cannot be inspected.
+async fn inspect_locks(redlock: &Redlock, kind: LockKind, keys: &[String]) -> Vec<Inspection> {
+    let mut found = Vec::new();
+    for key in keys {
+        if let LockKind::Slots(slots) = kind {
+            found.extend(
+                redlock
+                    .inspect_semaphore(key, slots)
+                    .await
+                    .unwrap_or_default(),
+            );
+        } else {
+            found.extend(redlock.inspect(key).await);
+        }
+    }
+    found
+}
+
+fn is_held_by_readers(lock: &Inspection) -> bool {
+    matches!(lock.state(), LockState::HeldByReaders(_))
+}
+
+/// Describes the holders in a phrase that follows the lock's name, such as "is held by ...".
+fn describe_holders(kind: LockKind, found: &[Inspection], taken: &[Taken]) -> String {
+    let another = || "is held by another owner".to_owned();
+    match (kind, found) {
+        (LockKind::Slots(slots), _) => format!(
+            "is held {slots} times, by {}",
+            holder_format::format_owners(found)
+        ),
+        (LockKind::Exclusive | LockKind::Shared, [lock]) => {
+            match (holder_format::describe_holder(lock), lock.state()) {
+                // Readers do not block other readers, so a waiting writer must be the cause.
+                (Some(description), LockState::HeldByReaders(_)) if kind == LockKind::Shared => {
+                    description + ", and wanted by a writer, who comes first"
+                }
+                (Some(description), _) => description,
+                // The lock has been released in the meantime, or its state is unknown.
+                (None, _) => another(),
+            }
+        }
+        // With several keys, the nodes' replies name the keys that are held.
+        (LockKind::Exclusive | LockKind::Shared, _) if !taken.is_empty() => {
+            let taken: Vec<_> = taken.iter().map(ToString::to_string).collect();
+            format!("is taken: {}", taken.join(", "))
+        }
+        (LockKind::Exclusive | LockKind::Shared, _) => another(),
+    }
+}

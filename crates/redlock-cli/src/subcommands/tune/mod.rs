@@ -1,0 +1,193 @@
+//! `redlock tune`: measures the nodes, and proposes settings.
+
+mod plot;
+mod proposals;
+mod result;
+pub(crate) mod rules;
+mod settings_writer;
+
+use std::cell::RefCell;
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use redlock_console::output::Format;
+use redlock_console::settings::{NodeArgs, after_help, checked, duration_of, value_of};
+use redlock_console::{Exit, Failure, Report};
+use redlock_quorum::{Redlock, SettingOrigin};
+
+use plot::Plot;
+use proposals::Proposal;
+
+use crate::node_report::{self, SurveyedNode};
+use crate::progress;
+
+const DURATION_MIN: Duration = Duration::from_secs(1);
+/// Upper bound of `--duration`. Clock rates vary with temperature, so a longer measurement would
+/// not be more accurate.
+const DURATION_MAX: Duration = Duration::from_secs(3600);
+/// The minimum connect timeout during the measurement, so that nodes that are too distant for the
+/// configured timeout are measured too.
+const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+/// The pause between two surveys, which keeps the load on production nodes low. Each survey sends
+/// about sixty small requests.
+const PAUSE_BETWEEN_SURVEYS: Duration = Duration::from_millis(100);
+
+const ABOUT: &str = "\
+Measure the nodes, and propose settings for them
+
+Run this where your clients run, because they use the same network. The command measures how long votes take, by writes to a \
+key of its own, and how fast the clocks run. The result has each setting in use with a proposal, the reason and the cost, \
+and what each possible quorum would mean. A setting is kept unless it is unsafe or wasteful.
+
+A short measurement does not show rare delays. Measure for longer, and while the nodes are busy, before you rely on it.";
+
+const EXAMPLES: &str = "\
+Examples:
+  redlock tune
+  redlock tune --duration 10m --plot votes.svg
+  redlock tune --write /etc/redlock.toml       comments stay
+  redlock tune --check --quiet >/dev/null || echo 'see to the settings'
+  redlock tune --json | jq '.settings[] | select(.verdict != \"keep\")'";
+
+/// The options of `redlock tune`. Has no `Debug`, because URLs hold passwords.
+#[derive(clap::Args)]
+#[command(about = "Measure the nodes, and propose settings for them", long_about = ABOUT, after_long_help = after_help(EXAMPLES))]
+pub(crate) struct Args {
+    #[command(flatten)]
+    nodes: NodeArgs,
+    /// How long to measure: 1s to 1h.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_tune_duration)]
+    duration: Duration,
+    /// Write the proposals into this settings file, which is also read as --config is.
+    #[arg(long, value_name = "FILE")]
+    write: Option<PathBuf>,
+    /// End with exit code 1 if a setting in use is unsafe or wasteful.
+    #[arg(long, conflicts_with = "write")]
+    check: bool,
+    /// Draw how long votes take, and the time limits, into this SVG file.
+    #[arg(long, value_name = "FILE")]
+    plot: Option<PathBuf>,
+    #[command(flatten)]
+    format: Format,
+}
+
+fn parse_tune_duration(text: &str) -> Result<Duration, String> {
+    duration_of(text, DURATION_MIN..=DURATION_MAX, "must be 1s to 1h")
+}
+
+pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
+    let Args {
+        nodes,
+        duration,
+        write,
+        check,
+        plot,
+        format,
+    } = args;
+    let builder = nodes.with_file(write.clone()).builder().only_looks();
+    let settings = checked(builder.clone())?;
+    if settings.changes_nodes() {
+        return Err(Failure::Usage(
+            "the nodes are being changed (next_nodes); tune when the change is done",
+        ));
+    }
+    if let Some(path) = &write {
+        settings_writer::check_writable_toml(path)?;
+    }
+    let in_use = value_of(&settings, "connect_timeout");
+    let in_use = humantime::parse_duration(&in_use).unwrap_or_default();
+    let patient = builder
+        .clone()
+        .connect_timeout(in_use.max(CONNECT_TIMEOUT_MIN));
+    let patient = checked(patient)?;
+    let redlock = patient.connect().await;
+    let nodes = survey_repeatedly(&redlock, settings.node_timeout(), duration, report).await;
+    let Some(proposals) = proposals::propose(&settings, &nodes) else {
+        let failures = nodes.iter().filter_map(|node| {
+            Some(format!(
+                "\n  {}: {}",
+                node.name,
+                node.survey_failure.as_ref()?
+            ))
+        });
+        report.notice(format!(
+            "too few nodes answered to judge the settings:{}",
+            failures.collect::<String>()
+        ));
+        return Ok(Exit::NO_QUORUM);
+    };
+    format.print(
+        || result::as_json(&settings, &nodes, &proposals),
+        |medium| result::as_text(&settings, &nodes, &proposals, medium),
+    )?;
+    if let Some(path) = plot {
+        let plot = Plot::new(&nodes, &proposals).as_svg();
+        fs::write(path, plot).map_err(Failure::refused("write the plot"))?;
+    }
+    let new: Vec<_> = proposals
+        .into_iter()
+        .filter(Proposal::changes_value)
+        .collect();
+    if let Some(path) = write {
+        // Validate first: a proposal may conflict with a setting that is not tuned, such as
+        // `min_validity`.
+        let flag = |builder: redlock_quorum::RedlockBuilder, new: &Proposal| {
+            builder.flag(
+                "the proposal",
+                new.setting,
+                &new.proposed_value().to_string(),
+            )
+        };
+        checked(new.iter().fold(builder, flag))?;
+        settings_writer::write_proposals(&path, &new)?;
+        for Proposal {
+            setting, origin, ..
+        } in &new
+        {
+            if let SettingOrigin::Environment { .. } | SettingOrigin::Flag { .. } = origin {
+                report.notice(format!(
+                    "{setting} is set elsewhere as well, which wins over the file: {origin}"
+                ));
+            }
+        }
+    }
+    Ok(if check && !new.is_empty() {
+        Exit::UNCLEAN
+    } else {
+        Exit::SUCCESS
+    })
+}
+
+/// Surveys the nodes repeatedly for `duration`, and at least once.
+async fn survey_repeatedly(
+    redlock: &Redlock,
+    node_timeout: Duration,
+    duration: Duration,
+    report: Report,
+) -> Vec<SurveyedNode> {
+    let nodes = RefCell::new(Vec::new());
+    let survey = async || {
+        let surveys = redlock.survey().await;
+        node_report::add_surveys(&mut nodes.borrow_mut(), &surveys, node_timeout);
+    };
+    let measuring = async {
+        loop {
+            survey().await;
+            tokio::time::sleep(PAUSE_BETWEEN_SURVEYS).await;
+        }
+    };
+    let done = || {
+        let nodes = nodes.borrow();
+        let votes = nodes.iter().map(|node| node.vote_latency_samples().len());
+        format!("{} votes of each node", votes.min().unwrap_or(0))
+    };
+    tokio::select! {
+        () = progress::show_bar_for(duration, report, done) => {}
+        () = measuring => {}
+    }
+    if nodes.borrow().is_empty() {
+        survey().await;
+    }
+    nodes.into_inner()
+}

@@ -1,0 +1,546 @@
+//! The shared handle of a lease, used by the attempt, the guard and the renewer from the acquire
+//! request to the last release. `protocol/lease/state.rs` makes the decisions, and this module
+//! carries them out.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use super::Coordinator;
+use super::loss_errors::build_loss;
+use super::release::{send_releases, unconfirmed_error};
+use crate::clock::TokioTimer;
+use crate::config::{HoldOptions, LeaseTerms, Settings};
+use crate::error::{Loss, NodeVote, ReleaseError, Released};
+use crate::group::{Fanout, PendingAcquire, Reply, take_ready_reply, vote_of};
+use crate::node::{AcquireOutcome, DeleteReply, PendingReply, Release};
+use crate::protocol::{
+    EndReason, FenceProposal, LeaseState, NodeSet, RaiseOutcome, RenewalState, Vote,
+    stagger_fraction,
+};
+use crate::types::sync::{Mutex, MutexGuard, OnceLock};
+use crate::types::{
+    Claim, FencingToken, KeySet, Moment, NodeId, Timer as _, Token, Ttl, is_thread_muted,
+};
+use crate::wait::NotifyTargets;
+
+/// The delay between the acquisition of a lease and the renewer's first check. That check handles
+/// the replies that arrived after the attempt was decided, and frees their memory: pending replies
+/// are large. A healthy node has replied by then, and most short leases have already ended.
+const FIRST_CHECK_DELAY: Duration = Duration::from_millis(20);
+
+/// How long after the acquire request we still await replies from nodes that missed the decision.
+///
+/// Each pending reply takes 300 bytes, and a hung or lagging node may owe very many after a burst
+/// of locks. After this time, a command that has not left the process is withdrawn, and a later
+/// renewal restores the key on that node.
+const LATE_REPLY_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// A lease that is being acquired or is held.
+///
+/// One mutex orders the end of the lease and every command that sets one of its keys. So no key is
+/// set after the end, and the end releases every key that was set before.
+pub(crate) struct SharedLease {
+    /// The number of the lease, unique within this client.
+    pub(super) number: u64,
+    pub(crate) coordinator: Arc<Coordinator>,
+    claim: Claim,
+    /// The reader's claim that replaces `claim` once a write lock has been downgraded.
+    pub(super) downgraded: OnceLock<Claim>,
+    pub(super) token: Token,
+    /// The TTL that renewals request.
+    pub(super) ttl: Ttl,
+    inner: Mutex<LeaseInner>,
+    /// Cancelled when the lease ends. Created lazily, because most holders never wait for that.
+    ended: OnceLock<CancellationToken>,
+}
+
+pub(super) struct LeaseInner {
+    pub(super) state: LeaseState,
+    /// The replies that were still pending when the attempt was decided. They are kept because they
+    /// still count for the lease, and because dropping one would withdraw a command that has not
+    /// left the process.
+    pub(super) late_replies: Vec<(NodeId, PendingAcquire)>,
+    /// When the renewer checks the lease next.
+    check_at: Moment,
+    /// Why the lease was lost. Boxed, because most leases are released and never need it.
+    loss: Option<Box<Loss>>,
+}
+
+impl SharedLease {
+    /// Creates the lease for an attempt whose acquire request is about to be sent.
+    pub(super) fn new(
+        coordinator: &Arc<Coordinator>,
+        claim: &Claim,
+        token: Token,
+        terms: LeaseTerms,
+        fence: FenceProposal,
+    ) -> Arc<Self> {
+        let nodes = &coordinator.nodes;
+        let quorum = nodes.settings.quorum;
+        let drift = nodes.settings.values.drift;
+        let jumps = Arc::clone(&nodes.tracker.clock_guard.clock_jumps);
+        let state = LeaseInner {
+            state: LeaseState::new(quorum, drift, jumps, terms, fence, nodes.now()),
+            late_replies: Vec::new(),
+            check_at: Moment::NEVER,
+            loss: None,
+        };
+        Arc::new(Self {
+            number: coordinator.schedule.next_lease_number(),
+            coordinator: Arc::clone(coordinator),
+            claim: claim.clone(),
+            downgraded: OnceLock::new(),
+            token,
+            ttl: terms.ttl,
+            inner: Mutex::new(state),
+            ended: OnceLock::new(),
+        })
+    }
+
+    /// Starts the holding phase of a lock that was just won. Returns the time of the renewer's
+    /// first check.
+    pub(super) fn handle_won(&self, keep: HoldOptions) -> Moment {
+        self.coordinator.nodes.counters.record_lease_start();
+        let now = self.coordinator.nodes.now();
+        let mut state = self.lock_state();
+        let renewal = keep.keep_alive.then(|| {
+            RenewalState::new(
+                self.ttl,
+                state.state.sent_at(),
+                stagger_fraction(self.number),
+            )
+        });
+        state.state.start_holding(renewal, keep.max_hold, now);
+        state.check_at = state.next_check(now).min(now + FIRST_CHECK_DELAY);
+        state.check_at
+    }
+
+    /// Returns the current claim. A downgrade can change it between two calls, so call this once
+    /// wherever several uses must agree.
+    pub(crate) fn claim(&self) -> &Claim {
+        self.downgraded.get().unwrap_or(&self.claim)
+    }
+
+    pub(crate) fn token(&self) -> &Token {
+        &self.token
+    }
+
+    pub(crate) fn fencing_token(&self) -> FencingToken {
+        FencingToken::new(self.lock_state().state.fence().unwrap_or(0))
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.coordinator.nodes.settings
+    }
+
+    /// Returns the current time, and the deadline until which the lock is exclusively ours. `None`
+    /// once the lease has ended.
+    pub(crate) fn now_and_deadline(&self) -> Option<(Moment, Moment)> {
+        let state = self.lock_state();
+        // Read the clock under the mutex. A renewal may have been counted while we waited for the
+        // mutex, and its grants do not count at a time before it was sent.
+        let now = self.coordinator.nodes.now();
+        Some((now, state.state.deadline(now)?))
+    }
+
+    /// Time left until the deadline; zero once the lease has ended.
+    pub(crate) fn remaining(&self) -> Duration {
+        self.now_and_deadline()
+            .map_or(Duration::ZERO, |(now, deadline)| now.until(deadline))
+    }
+
+    /// Returns why the lease was lost; `None` while it is held or if it was released. The first
+    /// call after the deadline ends the lease.
+    pub(crate) fn loss(&self) -> Option<Loss> {
+        if self.check_held(self.lock_state()).is_some() {
+            return None;
+        }
+        self.lock_state().loss.as_deref().cloned()
+    }
+
+    /// Returns a token that is cancelled when the lease ends for any reason.
+    pub(crate) fn cancellation_token(&self) -> CancellationToken {
+        let token = self.ended.get_or_init(CancellationToken::new).clone();
+        // The lease may have ended before the token existed, or just now.
+        if self.now_and_deadline().is_none() {
+            token.cancel();
+        }
+        token
+    }
+
+    /// Waits until the lease has ended. Returns the loss, or `None` if the lease was released.
+    pub(crate) async fn wait_until_ended(&self) -> Option<Loss> {
+        let ended = self.cancellation_token();
+        let mut ended = pin!(ended.cancelled());
+        let mut alarm = TokioTimer::new(Arc::clone(&self.coordinator.nodes.env));
+        poll_fn(|cx| {
+            loop {
+                // Checked first, so that the first poll after a process pause or a suspend reports
+                // the loss, even if no timer has fired.
+                if let loss @ Some(_) = self.loss() {
+                    return Poll::Ready(loss);
+                }
+                let over = ended.as_mut().poll(cx).is_ready();
+                match self.now_and_deadline() {
+                    // Use our own timer, because the renewer's runtime may be blocked. When the
+                    // timer fires, loop: a renewal may have moved the deadline.
+                    Some((_, deadline)) if !over => ready!(alarm.poll_reached(deadline, cx)),
+                    // The lease may have ended since the call to `loss` above.
+                    Some(_) | None => return Poll::Ready(self.loss()),
+                }
+            }
+        })
+        .await
+    }
+
+    pub(super) fn lock_state(&self) -> MutexGuard<'_, LeaseInner> {
+        self.inner.lock()
+    }
+
+    // While the lock is held
+
+    /// The renewer's periodic check. Ends the lease if it is lost. Otherwise schedules the next
+    /// check, and returns the subset of the `live` nodes to send a renewal to. That renewal counts
+    /// from `sent_at`.
+    pub(super) fn check_and_plan_renewal(
+        self: &Arc<Self>,
+        live: NodeSet,
+        sent_at: Moment,
+    ) -> NodeSet {
+        let schedule = &self.coordinator.schedule;
+        let mut state = self.lock_state();
+        let now = self.coordinator.nodes.now();
+        state.handle_late_replies(now);
+        let Some(mut state) = self.check_held(state) else {
+            return NodeSet::EMPTY;
+        };
+        if state.state.is_renewal_overdue(now) {
+            schedule.is_any_late.store(true, Ordering::Relaxed);
+        }
+        let asked = state.state.nodes_to_renew(live, sent_at);
+        state.check_at = state.next_check(now);
+        let scheduled = schedule.add(state.check_at, self.number, Arc::clone(self));
+        drop(state);
+        let Err(closed) = scheduled else {
+            return asked;
+        };
+        self.end(closed);
+        NodeSet::EMPTY
+    }
+
+    /// Whether the renewal of this lease is long overdue.
+    pub(super) fn is_renewal_overdue(&self, now: Moment) -> bool {
+        self.lock_state().state.is_renewal_overdue(now)
+    }
+
+    /// Returns the subset of the `live` nodes to which the watchdog sends a renewal over its side
+    /// connections.
+    pub(super) fn nodes_to_renew_on_takeover(&self, live: NodeSet) -> NodeSet {
+        self.update_state(|hold, now| hold.nodes_to_renew_on_takeover(live, now))
+    }
+
+    /// Returns the TTL for a renewal that is sent now, capped by `max_hold`.
+    pub(super) fn renewal_ttl(&self) -> Ttl {
+        let now = self.coordinator.nodes.now();
+        self.lock_state().state.cap_ttl(self.ttl, now)
+    }
+
+    /// Handles the reply of `node` to a renewal. Returns the nodes on which the key may be
+    /// restored.
+    pub(super) fn handle_renewed(&self, node: NodeId, sent_at: Moment, vote: Vote) -> NodeSet {
+        self.handle_vote(node, vote, |hold, now| {
+            hold.handle_renewed(node, sent_at, vote, now)
+        })
+    }
+
+    /// Applies the vote of `node` on an extension or renewal through
+    /// [`update_state`](Self::update_state). If the node denied because it has lost state, records
+    /// that first.
+    pub(super) fn handle_vote<T>(
+        &self,
+        node: NodeId,
+        vote: Vote,
+        handle: impl FnOnce(&mut LeaseState, Moment) -> T,
+    ) -> T {
+        let lost_at = match vote {
+            Vote::Denied => self.coordinator.nodes.filter.state_lost_at(node),
+            Vote::Granted | Vote::Unknown => None,
+        };
+        self.update_state(|hold, now| {
+            if let Some(lost_at) = lost_at {
+                hold.handle_state_loss(node, lost_at);
+            }
+            handle(hold, now)
+        })
+    }
+
+    /// Applies an event, such as a node's reply or a call by the holder, to the lease state. Then
+    /// ends the lease if it is lost, and otherwise reschedules its next check.
+    pub(super) fn update_state<T>(&self, handle: impl FnOnce(&mut LeaseState, Moment) -> T) -> T {
+        let mut state = self.lock_state();
+        // Read the clock under the mutex. A reply that had to wait for the mutex must not extend a
+        // lease that other threads have already seen end.
+        let now = self.coordinator.nodes.now();
+        // Handle the replies to the acquire request first, because they precede this event.
+        state.handle_late_replies(now);
+        let handled = handle(&mut state.state, now);
+        if let Some(mut state) = self.check_held(state) {
+            let schedule = &self.coordinator.schedule;
+            state.check_at =
+                schedule.reschedule(state.check_at, state.next_check(now), self.number);
+        }
+        handled
+    }
+
+    // Ending the lease
+
+    /// Sends a release to every node that may hold our key, and returns when a quorum has confirmed
+    /// it. Returns at once if the lease has already ended.
+    ///
+    /// # Cancel safety
+    ///
+    /// When the future is dropped after its first poll, the release continues in the background.
+    pub(crate) async fn release(&self) -> Result<Released, ReleaseError> {
+        if !self.end_by_holder() {
+            return Ok(Released::AlreadyExpired);
+        }
+        let nodes = &self.coordinator.nodes;
+        let mut fanout = self.release_and_wake(EndReason::Released);
+        let round = fanout.wait_until_won_or_denied(nodes.settings.node_timeout(), |_, _| {});
+        let round = nodes.with_timers(round).await;
+        if round.is_denied() {
+            // A short lease ends before any renewal could detect that its keys are gone, so record
+            // the loss here.
+            self.record_loss_after_end(fanout.votes);
+            Ok(Released::AlreadyExpired)
+        } else if round.has_quorum_of_replies() {
+            Ok(Released::InTime)
+        } else {
+            Err(unconfirmed_error(nodes, self.claim(), fanout.votes))
+        }
+    }
+
+    /// Ends the lease for the given `reason`, and releases its keys in the background. Never
+    /// blocks. Does nothing if the lease has already ended.
+    pub(crate) fn end(&self, reason: EndReason) {
+        if let Some(end) = self.end_locally(reason) {
+            self.release_and_wake(end);
+        }
+    }
+
+    /// Ends the lease on behalf of its holder. If this returns `true`, the caller is responsible
+    /// for the keys. Returns `false` if the lease had already ended or was lost.
+    pub(super) fn end_by_holder(&self) -> bool {
+        let end = self.end_locally(EndReason::Released);
+        if let Some(lost) = end.filter(|end| *end != EndReason::Released) {
+            self.release_and_wake(lost);
+        }
+        end == Some(EndReason::Released)
+    }
+
+    /// Ends the lease locally, without releasing its keys. Returns the actual reason; `None` if the
+    /// lease had already ended.
+    fn end_locally(&self, reason: EndReason) -> Option<EndReason> {
+        let mut state = self.lock_state();
+        let end = state.state.end(reason, self.coordinator.nodes.now())?;
+        self.publish_end(state, end);
+        Some(end)
+    }
+
+    /// Returns `state` if the lease is still held. If the lease turns out to be lost, ends it and
+    /// releases its keys.
+    fn check_held<'a>(
+        &self,
+        mut state: MutexGuard<'a, LeaseInner>,
+    ) -> Option<MutexGuard<'a, LeaseInner>> {
+        let Some(end) = state.state.poll_end(self.coordinator.nodes.now()) else {
+            return state.state.is_held().then_some(state);
+        };
+        self.publish_end(state, end);
+        self.release_and_wake(end);
+        None
+    }
+
+    /// Publishes the end of the lease within this process: to the log, the counters, the renewer's
+    /// schedule and the cancellation token. On the watchdog thread, logging and counting are
+    /// delegated to the client's runtime.
+    fn publish_end(&self, mut state: MutexGuard<'_, LeaseInner>, end: EndReason) {
+        let coordinator = &*self.coordinator;
+        let now = coordinator.nodes.now();
+        let claim = self.claim();
+        let held = state.state.held_since().until(now);
+        let loss = build_loss(coordinator, claim, &state.state, end, state.check_at);
+        state.loss = loss.clone().map(Box::new);
+        let counts = &coordinator.nodes.counters;
+        if !is_thread_muted() {
+            counts.record_lease_end(loss.as_ref(), held);
+        }
+        coordinator
+            .schedule
+            .remove(state.check_at, self.number, now);
+        state.withdraw_unsent_acquires(now);
+        // Unlock first, because loggers and wakers run foreign code that may block.
+        drop(state);
+        if is_thread_muted() {
+            let counts = Arc::clone(counts);
+            let claim = claim.clone();
+            coordinator.nodes.spawn(async move {
+                counts.record_lease_end(loss.as_ref(), held);
+                log_end(&claim, loss.as_ref(), held);
+            });
+        } else {
+            log_end(claim, loss.as_ref(), held);
+        }
+        if let Some(token) = self.ended.get() {
+            token.cancel();
+        }
+    }
+
+    /// Records a loss that the nodes' replies revealed only after the holder had ended the lease.
+    /// The holder reads it next, through [`loss`](Self::loss).
+    pub(super) fn record_loss_after_end(&self, votes: Vec<NodeVote>) {
+        let nodes = &self.coordinator.nodes;
+        let loss = Loss::Denied {
+            resource: self.claim().name().to_owned(),
+            votes: nodes.named_votes(votes),
+            quarantined: Vec::new(),
+        };
+        tracing::warn!(resource = self.claim().name(), %loss, "lease lost");
+        nodes.counters.record_lost_before_release(&loss);
+        self.lock_state().loss = Some(Box::new(loss));
+    }
+
+    /// Releases the keys of a lease that has ended, and wakes the next waiters. The releases
+    /// continue even if the returned fan-out is dropped.
+    fn release_and_wake(&self, end: EndReason) -> Fanout<PendingReply<DeleteReply>> {
+        let queues = &self.coordinator.queues;
+        let claim = self.claim();
+        let handed_over = if end == EndReason::Released {
+            queues.update(|local| local.promise_hand_over(claim))
+        } else {
+            KeySet::EMPTY
+        };
+        let notifying = queues.notify_targets(claim, claim.all_keys().without(handed_over));
+        let fanout = self.release_keys(&self.token, &notifying, handed_over);
+        // Wake the waiters only now, so that the next local attempt is queued behind the releases.
+        // Nodes that got no release are notified separately, because other clients may be waiting
+        // there.
+        queues.handle_released(claim, handed_over, &notifying.without(fanout.targets));
+        fanout
+    }
+
+    /// Ends a failed attempt and releases its keys. The releases notify the next waiters of the
+    /// keys in `notified`. Does nothing if the lock was won or the attempt has already ended.
+    pub(super) fn roll_back(&self, notified: KeySet) {
+        let Coordinator { nodes, queues, .. } = &*self.coordinator;
+        let mut state = self.lock_state();
+        if state.state.is_attempt_in_progress() {
+            state.withdraw_unsent_acquires(nodes.now());
+            drop(state);
+            let notifying = queues.notify_targets(&self.claim, notified);
+            self.release_keys(&self.token, &notifying, KeySet::EMPTY);
+        }
+    }
+
+    /// Sends a release to each node on which our keys may be set to `value`.
+    pub(super) fn release_keys(
+        &self,
+        value: &Token,
+        notifying: &NotifyTargets,
+        handed_over: KeySet,
+    ) -> Fanout<PendingReply<DeleteReply>> {
+        let nodes = &self.coordinator.nodes;
+        let hold = &mut self.lock_state().state;
+        let ttl = hold.longest_ttl();
+        let expires = nodes.now() + ttl.as_duration();
+        send_releases(nodes, handed_over, |node| {
+            Some(Release {
+                set_status: hold.take_needed_release(node)?,
+                claim: self.claim().clone(),
+                token: value.clone(),
+                notify: notifying.keys_on_node(node),
+                ttl,
+                expires,
+            })
+        })
+    }
+}
+
+/// Rolls back an attempt that failed or was cancelled, by releasing its keys. Never blocks.
+impl Drop for SharedLease {
+    fn drop(&mut self) {
+        self.roll_back(self.claim.all_keys());
+    }
+}
+
+impl LeaseInner {
+    /// Handles the late replies to the acquire request that have arrived by now. Stops waiting for
+    /// the rest after [`LATE_REPLY_TIMEOUT`].
+    fn handle_late_replies(&mut self, now: Moment) {
+        while let Some((node, reply)) = take_ready_reply(&mut self.late_replies) {
+            handle_acquire_reply(&mut self.state, node, &reply, now);
+        }
+        if self.late_replies.is_empty() || LATE_REPLY_TIMEOUT <= self.state.sent_at().until(now) {
+            // Replace the vector, because `clear` would keep its allocation.
+            self.late_replies = Vec::new();
+        }
+    }
+
+    /// Withdraws the acquire commands that have not left the process yet. Commands that were
+    /// already sent are not sent again.
+    fn withdraw_unsent_acquires(&mut self, now: Moment) {
+        self.handle_late_replies(now);
+        for (node, acquiring) in std::mem::take(&mut self.late_replies) {
+            if acquiring.reply.withdraw() {
+                self.state.handle_withdrawn(node);
+            }
+        }
+    }
+
+    /// Returns when the renewer must check the lease again.
+    fn next_check(&self, now: Moment) -> Moment {
+        let check_at = self.state.next_check(now);
+        if self.late_replies.is_empty() {
+            check_at
+        } else {
+            check_at.min(now + LATE_REPLY_TIMEOUT)
+        }
+    }
+}
+
+/// Logs the end of a lease, unless it ended because the client or its runtime shut down.
+fn log_end(claim: &Claim, loss: Option<&Loss>, held: Duration) {
+    match loss {
+        None => tracing::debug!(resource = claim.name(), ?held, "released"),
+        Some(loss @ (Loss::MaxHold { .. } | Loss::Expired { .. } | Loss::Denied { .. })) => {
+            tracing::warn!(resource = claim.name(), %loss, "lease lost");
+        }
+        Some(Loss::Released { .. } | Loss::ShutDown { .. } | Loss::RuntimeEnded { .. }) => {}
+    }
+}
+
+/// Passes the reply of `node` to the acquire request on to the lease state.
+pub(super) fn handle_acquire_reply(
+    hold: &mut LeaseState,
+    node: NodeId,
+    reply: &Reply<AcquireOutcome>,
+    now: Moment,
+) {
+    let raise = match reply {
+        Ok(AcquireOutcome::Granted(raise)) => *raise,
+        Ok(AcquireOutcome::Denied(_)) | Err(_) => RaiseOutcome::NoToken,
+    };
+    hold.handle_acquire_reply(node, vote_of(reply), raise, now);
+}
+
+#[cfg(test)]
+pub(super) mod tests;
+
+#[cfg(all(test, redlock_shuttle))]
+pub(super) mod shuttle_tests;

@@ -1,0 +1,74 @@
+//! A link: a connection to a node after its handshake, with what is known about the server.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use super::multiplexer::Multiplexer;
+use super::server_facts::NodeFacts;
+use super::transport::Certificate;
+use super::{NodeContext, node_record_codec};
+use crate::error::NodeFailure;
+use crate::protocol::NodeRecord;
+use crate::types::{Epoch, Subscription};
+
+/// The initial backoff before a failed subscription is retried.
+const SUBSCRIBE_BACKOFF_MIN: Duration = Duration::from_secs(2);
+/// The maximum backoff between subscription retries. A server counts each refusal, and operators
+/// may forbid notifications permanently.
+const SUBSCRIBE_BACKOFF_MAX: Duration = Duration::from_secs(60);
+
+/// A live connection to a node. The server executes the commands of one link in the order in which
+/// they were sent.
+pub(crate) struct Link {
+    pub(crate) mux: Multiplexer,
+    pub(crate) epoch: Epoch,
+    pub(super) facts: Arc<NodeFacts>,
+    /// The host and port of the server, if it was found by discovery.
+    pub(crate) discovered_address: Option<String>,
+    pub(crate) certificates: Vec<Certificate>,
+    /// Whether this connection supports notifications, provided that the server permits the
+    /// subscription.
+    pub(crate) can_subscribe: bool,
+    pub(super) is_subscribed: AtomicBool,
+}
+
+impl Link {
+    /// The `run_id` of the server process behind this connection.
+    pub(crate) fn run_id(&self) -> &str {
+        self.facts.run_id()
+    }
+
+    /// Whether this connection is currently subscribed to notifications.
+    pub(crate) fn subscription(&self) -> Subscription {
+        if self.is_subscribed.load(Ordering::Relaxed) {
+            Subscription::Active
+        } else {
+            Subscription::Absent
+        }
+    }
+
+    /// Retries a failed subscription with backoff: a missing permission may be granted later, and
+    /// full memory may be freed. Never returns.
+    pub(super) async fn retry_subscription(&self, config: &NodeContext) -> Infallible {
+        let mut pause = SUBSCRIBE_BACKOFF_MIN;
+        while self.can_subscribe && self.subscription() == Subscription::Absent {
+            tokio::time::sleep(pause).await;
+            let subscription = config
+                .notifications
+                .subscribe(&self.mux, &config.name)
+                .await;
+            self.is_subscribed
+                .store(subscription == Subscription::Active, Ordering::Relaxed);
+            pause = SUBSCRIBE_BACKOFF_MAX.min(pause * 2);
+        }
+        pending().await
+    }
+
+    /// Removes the clients' announcements from the node's record.
+    pub(crate) async fn forget_clients(self: Arc<Self>) -> Result<(), NodeFailure> {
+        node_record_codec::update_record(&self.mux, NodeRecord::without_announcements).await
+    }
+}

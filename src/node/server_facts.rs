@@ -1,0 +1,425 @@
+//! A node's facts: what its server reports in `INFO` and `CONFIG GET`, and the checks of whether
+//! such a server may vote.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::Value;
+
+use super::classify_errors;
+use super::commands::command::CompareAndDelete;
+use super::connection::{self, CLUSTER_MODE, Info, MODE_FIELDS, Pipeline, ReplyShape, Request};
+use super::transport::MasterSelection;
+use crate::error::NodeFailure;
+use crate::protocol::Durability;
+use crate::types::{Eviction, Persistence};
+
+/// The version of a server: major, minor and patch.
+type Version = (u32, u32, u32);
+
+/// The oldest Redis version that has every command and option that we use. Valkey 7.2 reports
+/// itself as Redis 7.2.
+const VERSION_MIN: Version = (6, 2, 0);
+
+/// The first Redis version that, with several I/O threads, replies to some clients before it has
+/// synced their writes (redis/redis#13969). After a kill of Redis 8.6, 76 of 8,096 acknowledged
+/// keys were missing.
+const REPLIES_BEFORE_FSYNC_SINCE: Version = (8, 2, 0);
+
+/// The server mode of an ordinary Redis. Only servers in this mode or in [`CLUSTER_MODE`] mode may
+/// vote.
+const STANDALONE: &str = "standalone";
+/// The configuration options that decide whether a write survives a crash. If `CONFIG GET` is
+/// forbidden, durability is unknown.
+///
+/// Each option is requested by name in its own call. Several names in one call need Redis 7, and
+/// matching a pattern against all options takes a server longer than the rest of an observation.
+const DURABILITY_OPTIONS: [&str; 2] = ["appendfsync", "no-appendfsync-on-rewrite"];
+/// The fields that an `INFO` reply must contain. They are needed to detect restarts, failovers and
+/// possible eviction.
+const REQUIRED_INFO_FIELDS: [&str; 3] = ["run_id", "master_replid", "maxmemory"];
+
+/// The `INFO` field that identifies Redis Enterprise.
+const ENTERPRISE_INFO_FIELD: &str = "rlec_version";
+/// The error detail that explains why a Redis Enterprise server may not vote.
+const HIDES_FAILOVERS_DETAIL: &str = "Redis Enterprise, as Redis Cloud and Azure Managed Redis, keeps connections open over a \
+                               failover, so that nobody notices lost locks; an active-active database even grants a lock in \
+                               each region";
+
+/// The facts that a server reported about itself when the client last connected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeFacts {
+    role: String,
+    /// The server mode; `None` if `INFO` has none of the fields in [`MODE_FIELDS`].
+    mode: Option<String>,
+    software: String,
+    version: String,
+    run_id: String,
+    uptime: Duration,
+    max_memory: u64,
+    max_clients: Option<u64>,
+    eviction_policy: String,
+    persistence: Persistence,
+    append_fsync: Option<String>,
+    pub(super) config_access: ConfigAccess,
+    /// The server's `master_replid`. A promotion changes it, but so do other events.
+    pub(super) replication_id: String,
+    /// Whether the server has been a replica, as far as its replication state shows.
+    pub(super) was_replica: bool,
+    replicas: u64,
+    /// The number of scripts in the server's script cache; `None` if the server does not report it.
+    pub(super) cached_scripts: Option<u64>,
+    is_rewriting: bool,
+    was_rewritten: bool,
+    /// The number of keys evicted since the server process started.
+    pub(super) evicted_keys: u64,
+}
+
+/// The reason why a node cannot be used, with its facts if they are known.
+#[derive(Clone, Debug)]
+pub(super) struct UnusableNode {
+    pub(super) failure: NodeFailure,
+    /// The facts about the node, if the connection got that far.
+    pub(super) facts: Option<Arc<NodeFacts>>,
+}
+
+impl From<NodeFailure> for UnusableNode {
+    fn from(failure: NodeFailure) -> Self {
+        Self {
+            failure,
+            facts: None,
+        }
+    }
+}
+
+/// Whether a connection may read the [`DURABILITY_OPTIONS`]. A refusal is final for the connection,
+/// because each refused command adds to the server's `ACL LOG` and error counters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ConfigAccess {
+    Allowed,
+    Refused,
+}
+
+/// Adds the requests for all facts to `pipeline`, and returns their number. Pass the replies to
+/// [`NodeFacts::parse`].
+pub(super) fn add_requests(pipeline: &mut Pipeline, access: ConfigAccess) -> usize {
+    // Request the default sections of `INFO`: several named sections in one call need Redis 7, and
+    // one call per section costs more.
+    pipeline.push(&Request::new("INFO", ReplyShape::Text));
+    let options = match access {
+        ConfigAccess::Allowed => &DURABILITY_OPTIONS[..],
+        ConfigAccess::Refused => &[],
+    };
+    for option in options {
+        pipeline.push(
+            &Request::new("CONFIG", ReplyShape::Map)
+                .arg("GET")
+                .arg(*option),
+        );
+    }
+    1 + options.len()
+}
+
+/// Derives from the replies to `CONFIG GET` whether the command is allowed. An ACL refuses it with
+/// `NOPERM`, and a server that has renamed or removed it with `ERR`. Other errors are temporary.
+fn config_access(replies: &[Value]) -> ConfigAccess {
+    let is_refusal = |reply: &Value| matches!(reply, Value::ServerError(error) if matches!(error.code(), "NOPERM" | "ERR"));
+    if replies.iter().all(is_refusal) {
+        ConfigAccess::Refused
+    } else {
+        ConfigAccess::Allowed
+    }
+}
+
+impl<'a> Info<'a> {
+    /// The name and the version of the server software.
+    fn software_and_version(&self) -> (&'static str, &'a str) {
+        match self.get("valkey_version") {
+            Some(version) => ("Valkey", version),
+            None => ("Redis", self.text_or_empty("redis_version")),
+        }
+    }
+
+    fn is_append_only(&self) -> bool {
+        self.text_or_empty("aof_enabled") == "1"
+            && self.text_or_empty("aof_last_write_status") != "err"
+    }
+}
+
+/// Determines whether the server's grants survive a crash.
+fn detect_persistence(info: &Info<'_>, options: &HashMap<String, String>) -> Persistence {
+    if info.get("aof_enabled").is_none() {
+        return Persistence::NotTold;
+    }
+    let (software, version) = info.software_and_version();
+    let answers_early = software == "Redis"
+        && self::parse_version(version) >= REPLIES_BEFORE_FSYNC_SINCE
+        && info.number_or_zero("io_threads_active") > 0;
+    if answers_early || !info.is_append_only() {
+        return Persistence::Weak;
+    }
+    let lazy_on_rewrite = options.get("no-appendfsync-on-rewrite");
+    match (options.get("appendfsync"), lazy_on_rewrite) {
+        (Some(sync), Some(is_lazy)) if sync == "always" && is_lazy == "no" => Persistence::Durable,
+        (Some(_), Some(_)) => Persistence::Weak,
+        (None, _) | (_, None) => Persistence::NotTold,
+    }
+}
+
+pub(super) fn not_standalone_failure(mode: &str) -> NodeFailure {
+    NodeFailure::NotStandalone {
+        mode: mode.to_owned(),
+    }
+}
+
+impl NodeFacts {
+    /// Parses the replies to [`add_requests`].
+    ///
+    /// # Errors
+    ///
+    /// The node refuses `INFO`, or its reply is not that of a supported Redis server.
+    pub(super) fn parse(replies: Vec<Value>) -> Result<Self, NodeFailure> {
+        let mut replies = replies.into_iter();
+        let reply = replies.next().unwrap_or(Value::Nil);
+        let reply = reply
+            .extract_error()
+            .map_err(classify_errors::from_connect_error)?;
+        let text: String = connection::parse("INFO", &reply)?;
+        let info = Info::new(&text);
+        if info.get(ENTERPRISE_INFO_FIELD).is_some() {
+            return Err(classify_errors::refused(HIDES_FAILOVERS_DETAIL));
+        }
+        let (software, version) = info.software_and_version();
+        if let Some(lacking) = REQUIRED_INFO_FIELDS
+            .into_iter()
+            .find(|mark| info.get(mark).is_none())
+        {
+            return Err(match info.mode() {
+                // A sentinel reports little more than its mode.
+                Some(mode) if mode != STANDALONE => not_standalone_failure(mode),
+                // Redis 4.0 was the first version to report all required fields.
+                _ if !version.is_empty() && is_too_old(version) => too_old_failure(version),
+                // A managed service may leave out a section.
+                Some(_) => {
+                    classify_errors::unexpected(format_args!("INFO does not report {lacking}"))
+                }
+                None => classify_errors::unexpected_reply("INFO", &reply),
+            });
+        }
+        let config_access = config_access(replies.as_slice());
+        let options = replies.filter_map(|reply| redis::from_redis_value(reply).ok());
+        let options = options.flat_map(|option: HashMap<String, String>| option);
+        let options: HashMap<_, _> = options.collect();
+        let append_fsync = options.get("appendfsync");
+        let role = match info.text_or_empty("role") {
+            "slave" => "replica",
+            role => role,
+        };
+        Ok(Self {
+            role: role.to_owned(),
+            mode: info.mode().map(str::to_owned),
+            software: software.to_owned(),
+            version: version.to_owned(),
+            run_id: info.text_or_empty("run_id").to_owned(),
+            uptime: Duration::from_secs(info.number_or_zero("uptime_in_seconds")),
+            max_memory: info.number_or_zero("maxmemory"),
+            max_clients: info.get("maxclients").and_then(|max| max.parse().ok()),
+            eviction_policy: info.text_or_empty("maxmemory_policy").to_owned(),
+            persistence: detect_persistence(&info, &options),
+            append_fsync: append_fsync.filter(|_| info.is_append_only()).cloned(),
+            config_access,
+            replication_id: info.text_or_empty("master_replid").to_owned(),
+            was_replica: info.text_or_empty("second_repl_offset") != "-1",
+            replicas: info.number_or_zero("connected_slaves"),
+            cached_scripts: info
+                .get("number_of_cached_scripts")
+                .and_then(|number| number.parse().ok()),
+            is_rewriting: info.text_or_empty("aof_rewrite_in_progress") != "0"
+                || info.text_or_empty("aof_rewrite_scheduled") != "0",
+            was_rewritten: info.text_or_empty("aof_last_rewrite_time_sec") != "-1",
+            evicted_keys: info.number_or_zero("evicted_keys"),
+        })
+    }
+
+    /// Checks that the server's mode, role and version allow it to vote.
+    pub(super) fn check_can_vote(&self) -> Result<(), NodeFailure> {
+        match self.mode.as_deref() {
+            Some(STANDALONE | CLUSTER_MODE) => {}
+            Some(mode) => return Err(not_standalone_failure(mode)),
+            None => {
+                let modes = MODE_FIELDS.join(" and ");
+                let detail = format!("INFO server has none of {modes}");
+                return Err(classify_errors::unexpected(detail));
+            }
+        }
+        if self.role != "master" {
+            return Err(NodeFailure::NotMaster {
+                role: self.role.clone(),
+            });
+        }
+        if is_too_old(&self.version) {
+            return Err(too_old_failure(&self.version));
+        }
+        Ok(())
+    }
+
+    /// Fails if the server may evict keys and the settings do not allow that.
+    ///
+    /// Called only after the record is written. The record must show that the node could lose
+    /// writes, because the server's eviction counter is reset by a restart.
+    pub(super) fn check_eviction(&self, eviction: Eviction) -> Result<(), NodeFailure> {
+        match eviction {
+            Eviction::Refused if self.may_evict() => Err(NodeFailure::MayEvict {
+                policy: self.eviction_policy.clone(),
+            }),
+            Eviction::Refused | Eviction::Allowed => Ok(()),
+        }
+    }
+
+    pub(super) fn may_evict(&self) -> bool {
+        self.max_memory > 0 && self.eviction_policy != "noeviction"
+    }
+
+    /// The durability from which the restart guard decides whether the node may have lost locks.
+    ///
+    /// A server with replicas, or one that Sentinels or a cluster manage, is never durable: its
+    /// successor inherits its record, but may lack its last grants. A server that may evict keys is
+    /// not durable either.
+    pub(super) fn durability(&self, management: MasterSelection) -> Durability {
+        let is_fixed = match management {
+            MasterSelection::Direct => self.replicas == 0 && !self.is_member(),
+            MasterSelection::ByVote => false,
+        };
+        Durability {
+            syncs_every_write: is_fixed
+                && !self.may_evict()
+                && self.persistence == Persistence::Durable,
+            is_rewriting: self.is_rewriting,
+            was_rewritten: self.was_rewritten,
+        }
+    }
+
+    /// Whether the server is a member of a Redis Cluster. A failover may then lose its last writes,
+    /// whatever its settings are.
+    #[must_use]
+    pub fn is_member(&self) -> bool {
+        self.mode.as_deref() == Some(CLUSTER_MODE)
+    }
+
+    /// Whether the server has replicas, one of which may take its place. A failover may lose its
+    /// last writes.
+    #[must_use]
+    pub fn has_replicas(&self) -> bool {
+        self.replicas > 0
+    }
+
+    /// The server's uptime, if no client can have used the server as a node; otherwise `None`.
+    ///
+    /// The script cache is the evidence: each client loads more than one script before its first
+    /// lock, and scripts survive a `FLUSHALL`. The first script only reads.
+    pub(super) fn uptime_if_never_used(&self) -> Option<Duration> {
+        let has_run_one_at_most = self.cached_scripts.is_some_and(|scripts| scripts <= 1);
+        let may_be_used = !has_run_one_at_most || self.was_replica || self.replicas > 0;
+        (!may_be_used).then_some(self.uptime)
+    }
+
+    /// The server's replication role: `master` or `replica`.
+    #[must_use]
+    pub fn role(&self) -> &str {
+        &self.role
+    }
+
+    /// The server software: `Redis` or `Valkey`.
+    #[must_use]
+    pub fn software(&self) -> &str {
+        &self.software
+    }
+
+    /// The command with which this server can delete a key only if it has a given value.
+    pub(super) fn supported_delete_command(&self) -> CompareAndDelete {
+        match (self.software.as_str(), parse_version(&self.version)) {
+            ("Valkey", (9.., ..)) => CompareAndDelete::Delifeq,
+            ("Redis", version) if version >= (8, 4, 0) => CompareAndDelete::Delex,
+            _ => CompareAndDelete::Script,
+        }
+    }
+
+    /// Whether the server may corrupt a message that a connection publishes to itself, as ours do
+    /// for waiters in the same process. Valkey does so with I/O threads up to 9.0.5, and with names
+    /// of more than 16 KB up to 9.1.1 (valkey-io/valkey#4231).
+    pub(super) fn may_corrupt_own_messages(&self) -> bool {
+        self.software == "Valkey"
+            && matches!(parse_version(&self.version), (9, 0, ..=5) | (9, 1, ..=1))
+    }
+
+    /// The version of the software, such as `7.0.15`.
+    #[must_use]
+    pub fn version(&self) -> &str {
+        &self.version
+    }
+
+    /// The random id of the server process, which changes with each restart.
+    #[must_use]
+    pub fn run_id(&self) -> &str {
+        &self.run_id
+    }
+
+    /// The uptime of the server process when it reported these facts, in whole seconds.
+    #[must_use]
+    pub fn uptime(&self) -> Duration {
+        self.uptime
+    }
+
+    /// The server's `maxmemory` in bytes; 0 means no limit.
+    #[must_use]
+    pub fn max_memory(&self) -> u64 {
+        self.max_memory
+    }
+
+    /// The server's `maxclients`; `None` if the server does not report it.
+    #[must_use]
+    pub fn max_clients(&self) -> Option<u64> {
+        self.max_clients
+    }
+
+    /// The server's `maxmemory-policy`.
+    #[must_use]
+    pub fn eviction_policy(&self) -> &str {
+        &self.eviction_policy
+    }
+
+    /// Whether the node's grants survive a crash.
+    #[must_use]
+    pub fn persistence(&self) -> Persistence {
+        self.persistence
+    }
+
+    /// The server's `appendfsync`; `None` if there is no append-only file, or if the client may not
+    /// read the option.
+    #[must_use]
+    pub fn append_fsync(&self) -> Option<&str> {
+        self.append_fsync.as_deref()
+    }
+}
+
+/// Whether a server of this version lacks commands that we use.
+fn is_too_old(text: &str) -> bool {
+    parse_version(text) < VERSION_MIN
+}
+
+fn too_old_failure(version: &str) -> NodeFailure {
+    NodeFailure::TooOld {
+        version: version.to_owned(),
+    }
+}
+
+/// Parses a version string. A missing or invalid component becomes 0.
+fn parse_version(text: &str) -> Version {
+    let mut numbers = text.split('.').map(|part| part.parse().unwrap_or(0));
+    let mut next = || numbers.next().unwrap_or(0);
+    (next(), next(), next())
+}
+
+#[cfg(test)]
+mod tests;

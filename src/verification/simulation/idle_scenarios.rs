@@ -1,0 +1,115 @@
+//! Scenarios that check that long-idle clients behave like busy ones.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::fleet_scenarios::{Fleet, NODES};
+use crate::error::NodeFailure;
+use crate::{QuarantineCause, Redlock};
+
+const CLIENTS: usize = 5;
+/// Long enough for the quarantine of the new nodes to end.
+const IDLE_TIME: Duration = Duration::from_secs(60);
+/// The interval at which a client observes each node.
+const OBSERVATION_INTERVAL: Duration = Duration::from_millis(2500);
+/// Long enough for the round trips of one observation.
+const OBSERVATION_DURATION: Duration = Duration::from_millis(100);
+
+/// Clients that connected at different times, and have been idle since.
+struct IdleClients {
+    fleet: Fleet,
+    clients: Vec<Redlock>,
+}
+
+impl IdleClients {
+    async fn new() -> Self {
+        let fleet = Fleet::new();
+        let mut clients = Vec::new();
+        for client in 0..CLIENTS {
+            clients.push(fleet.connect(client).await);
+            sleep(Duration::from_millis(430)).await;
+        }
+        sleep(IDLE_TIME).await;
+        Self { fleet, clients }
+    }
+
+    fn set_round_trip(&self, round_trip: Duration) {
+        for client in 0..CLIENTS {
+            for node in 0..NODES {
+                let wire = self.fleet.network.route((client, node));
+                wire.modify(|wire| {
+                    (wire.delay_min, wire.delay_max) = (round_trip / 2, round_trip / 2);
+                });
+            }
+        }
+    }
+}
+
+/// If a client had to observe its nodes before its first lock after an idle period, it would need
+/// two round trips within one node timeout, and would fail to acquire a free lock.
+#[tokio::test(start_paused = true)]
+async fn the_first_try_lock_after_a_rest_succeeds_on_far_nodes() {
+    for round_trip in [90, 130].map(Duration::from_millis) {
+        let idle = IdleClients::new().await;
+        idle.set_round_trip(round_trip);
+        for turn in 0..30 {
+            let offset = Duration::from_millis(turn as u64 * 137 % 1000);
+            sleep(IDLE_TIME / CLIENTS as u32 + offset).await;
+            let tried = idle.clients[turn % CLIENTS].try_lock("invoice").await;
+            let guard = tried.unwrap().expect("the lock is free");
+            guard.finish().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn has_quorum_turns_false_soon_after_all_nodes_hang() {
+    let idle = IdleClients::new().await;
+    assert!(idle.clients.iter().all(Redlock::has_quorum));
+    for server in idle.fleet.network.servers() {
+        server.set_paused(true);
+    }
+    // Waits for the next observation, plus the second after which a silent connection is closed.
+    sleep(OBSERVATION_INTERVAL + Duration::from_secs(1) + OBSERVATION_DURATION).await;
+    assert!(!idle.clients.iter().any(Redlock::has_quorum));
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_client_notices_an_eviction_with_its_next_observation() {
+    let idle = IdleClients::new().await;
+    let _held = idle.clients[0].lock("held").await.unwrap();
+    sleep(OBSERVATION_DURATION).await;
+    let server = &idle.fleet.network.servers()[0];
+    let now = server.wall_time();
+    server.with(|server| server.evict(0, b"held", now));
+    sleep(OBSERVATION_INTERVAL + OBSERVATION_DURATION).await;
+    for redlock in &idle.clients {
+        let failure = redlock.nodes()[0].failure().cloned();
+        let Some(NodeFailure::Quarantined { cause, .. }) = failure else {
+            panic!("{failure:?}");
+        };
+        assert_eq!(cause, QuarantineCause::Evicted);
+    }
+}
+
+/// Clients that allow evictions keep the record fresh. That must not hide the new policy from the
+/// other clients.
+#[tokio::test(start_paused = true)]
+async fn every_client_refuses_a_node_that_begins_to_evict() {
+    let idle = IdleClients::new().await;
+    let lenient = Fleet::builder().dangerous_allow_eviction();
+    let _lenient = idle.fleet.connect_with(CLIENTS, lenient).await;
+    idle.fleet.network.servers()[0].with(|server| {
+        server.settings_mut().max_memory = 1 << 30;
+        server.settings_mut().max_memory_policy = "allkeys-lru".into();
+    });
+    sleep(OBSERVATION_INTERVAL + OBSERVATION_DURATION).await;
+    for redlock in &idle.clients {
+        let failure = redlock.nodes()[0].failure().cloned();
+        assert!(
+            matches!(failure, Some(NodeFailure::MayEvict { .. })),
+            "{failure:?}"
+        );
+    }
+}

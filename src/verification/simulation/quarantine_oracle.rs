@@ -1,0 +1,44 @@
+//! The oracle of the restart guard: no client counts the vote of a server that has just lost its
+//! data.
+//!
+//! Such a vote leads to two holders only if another client holds the lock at that moment, and the
+//! other nodes split accordingly. This oracle reports the vote itself.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use super::clients::World;
+use super::safety_oracle::Process;
+use crate::Redlock;
+
+/// Every quarantine lasts longer than this.
+const QUARANTINE_MIN: Duration = Duration::from_secs(2);
+
+/// Reports a violation if the client counts the votes of a recently wiped server. The check is
+/// repeated whenever the client learns something new about a node.
+pub(super) async fn check_votes_continuously(
+    world: &World,
+    process: &Process,
+    redlock: &Redlock,
+) -> Infallible {
+    let nodes = &redlock.coordinator.nodes;
+    loop {
+        let version = nodes.tracker.version();
+        let links = nodes.links();
+        let now = nodes.now();
+        for (node, link) in nodes.node_ids().zip(&links) {
+            let Ok(link) = link else { continue };
+            let mut servers = world.network.servers().iter();
+            let wiped = servers.find_map(|server| server.time_since_wipe(link.run_id()));
+            if let Some(ago) = wiped.filter(|ago| *ago < QUARANTINE_MIN)
+                && nodes.filter.refusal_on_link(node, link, now, now).is_none()
+            {
+                let owner = process.owner_label();
+                let name = nodes.node(node).name();
+                let text = format!("{owner} counts votes of {name}, which was wiped {ago:?} ago");
+                world.oracle.report_violation(&text);
+            }
+        }
+        nodes.tracker.wait_for_change_since(version).await;
+    }
+}

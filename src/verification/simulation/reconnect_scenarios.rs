@@ -1,0 +1,77 @@
+//! Scenarios in which connections are closed, or hang during the handshake.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::fleet_scenarios::{Fleet, NODES};
+use crate::{Login, Redlock};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// Longer than the quarantine of new nodes.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A cloud provider closes all connections at once, because their access tokens expire together.
+/// The bug: every `try_lock` failed until the client had reconnected.
+#[tokio::test(start_paused = true)]
+async fn try_lock_waits_for_reconnects_that_are_under_way() {
+    let fleet = Fleet::new();
+    let provider = |_| async {
+        sleep(SECOND / 10).await;
+        Ok::<_, String>(Login {
+            username: None,
+            password: None,
+        })
+    };
+    let redlock = fleet
+        .connect_with(0, Fleet::builder().credentials(provider))
+        .await;
+    redlock.ready(READY_TIMEOUT).await.unwrap();
+    // The connections are closed before the request, while it is in flight, and after its reply.
+    for close_after in (0..8).map(Duration::from_millis) {
+        sleep(SECOND * 6).await;
+        let trying = async {
+            sleep(Duration::from_millis(4)).await;
+            redlock.try_lock(format!("{close_after:?}")).await
+        };
+        let closing = async {
+            sleep(close_after).await;
+            for server in fleet.network.servers() {
+                server.drop_connections();
+            }
+        };
+        let (tried, ()) = tokio::join!(biased; trying, closing);
+        assert!(matches!(tried, Ok(Some(_))), "{close_after:?}: {tried:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_lock_does_not_wait_for_nodes_that_refuse_connections() {
+    let fleet = Fleet::new();
+    let redlock = fleet.connect(0).await;
+    redlock.ready(READY_TIMEOUT).await.unwrap();
+    for server in fleet.network.servers() {
+        server.crash();
+    }
+    let began = fleet.time.now();
+    assert!(redlock.try_lock("job").await.is_err());
+    let node_timeout = redlock.coordinator.settings().node_timeout();
+    assert!(fleet.time.now() - began < node_timeout / 4);
+}
+
+/// The server at an address accepts connections and never answers. Later the address leads to a
+/// healthy server, while the old connection stays open. The bug: the client waited for 30 s.
+#[tokio::test(start_paused = true)]
+async fn a_hung_server_is_abandoned_when_its_address_has_moved() {
+    // The longest handshake timeout plus the longest reconnect backoff.
+    let longest = SECOND * (4 + 3);
+    for (hangs_for, within) in [(SECOND * 4, SECOND * 3), (SECOND * 60, longest)] {
+        let fleet = Fleet::new();
+        fleet.network.servers()[0].set_paused(true);
+        let one = Redlock::builder().nodes(["redis://n0"]);
+        let (redlock, ()) = tokio::join!(biased; fleet.connect_with(0, one), sleep(hangs_for));
+        fleet.network.redirect(0, NODES - 1);
+        sleep(within).await;
+        assert!(redlock.nodes()[0].is_connected(), "{redlock:?}");
+    }
+}
