@@ -70,9 +70,9 @@ impl ClockGuard {
         if !self.is_enabled() {
             return None;
         }
-        // Hold the lock until the jump is recorded. Only the first reading after a jump reveals it,
-        // so a grant that comes with the next reading must not be counted before the jump is
-        // recorded.
+        // Hold the history mutex until the jump is recorded. Only the first reading after a jump
+        // reveals it. Without the mutex, a concurrent later reading, which shows no jump, could get
+        // its grant counted first.
         let mut history = self.histories[node.0].lock();
         let gained = history.handle_reading(reading, self.rule);
         let concerns_all = self.clock_jumps.handle_reading(node, reading, gained);
@@ -89,8 +89,8 @@ impl ClockGuard {
     /// Returns how far the clock of `node` is ahead of each clock in `others`, keyed by peer id.
     /// The clock of `node` must just have been read.
     ///
-    /// Clocks with a recent jump are omitted. Their old offsets stay in the records, so that
-    /// clients that start later detect the jump too.
+    /// Clocks with a recent jump are omitted, so that their offsets from before the jump stay in
+    /// the node records. Clients that start later need those offsets to detect the jump.
     pub(crate) fn peer_offsets<'a>(
         &self,
         node: NodeId,

@@ -45,8 +45,8 @@ pub struct ListInUse {
     /// Whether clients that use the list may still hold valid leases.
     pub may_hold_locks: bool,
     /// Whether the list is in use and does not intersect ours: one of its quorums may have no node
-    /// in common with one of our quorums. One of its clients and this client could then hold the
-    /// same lock.
+    /// in common with one of our quorums. A client with that list could then hold a lock at the
+    /// same time as this client.
     pub misses_ours: bool,
     /// Whether clients with our list get no votes, because our list is newer than this list and
     /// only a subset of it. See [`NodeFailure::NodesLeftOut`](crate::NodeFailure::NodesLeftOut).
@@ -85,8 +85,10 @@ impl EligibilityTracker {
     }
 
     /// Whether our voter set is [excluded by an older superset](find_excluding_superset) in the
-    /// current observation. Before the check, sets `had_votes` if a quorum of nodes is eligible,
-    /// because this observation may make them ineligible.
+    /// current observation.
+    ///
+    /// A client whose votes have ever counted is exempt, because it may hold locks. This function
+    /// therefore first sets `had_votes` if a quorum of nodes has been eligible.
     pub(super) fn update_superset_exclusion(
         &self,
         members: &[TrackedNode],
@@ -107,8 +109,9 @@ impl EligibilityTracker {
     }
 
     /// Returns the [older superset](find_excluding_superset) that excludes our voter set, according
-    /// to the records of the connected nodes. `read` is the node that is being observed, with its
-    /// new record and the time up to which that record is complete.
+    /// to the records of the connected nodes. `read` overrides the stored record of the node that
+    /// is being observed. It holds the node, its new record, and that record's
+    /// `memberships_known_until` time.
     fn excluding_superset<'a>(
         &self,
         members: &'a [TrackedNode],
@@ -167,8 +170,9 @@ impl EligibilityTracker {
 
     /// Returns the nodes that may host wait queues, which are normally all nodes.
     ///
-    /// During a membership change they are the current voter set, where the clients that have not
-    /// joined the change are waiting. Once those clients are excluded, they are the next voter set.
+    /// During a membership change, the result is the current voter set, because clients that have
+    /// not joined the change wait on those nodes. Once those clients get no more votes, the result
+    /// is the next voter set.
     pub(crate) fn queue_node_candidates(&self) -> NodeSet {
         let Some(next) = self.quorum.next_list() else {
             return self.quorum.all_nodes();
@@ -184,8 +188,8 @@ impl EligibilityTracker {
         }
     }
 
-    /// Whether the change `list` is closed on a quorum of the current voter set, according to their
-    /// records. Clients that use only the current set are then excluded.
+    /// Whether the membership change `list` has reached `Closed` in the records of a quorum of the
+    /// current voter set. Clients that use only the current set can then no longer get a quorum.
     pub(super) fn is_closed_on_current_quorum(
         &self,
         members: &[TrackedNode],
@@ -204,8 +208,8 @@ impl EligibilityTracker {
     /// while two nodes have the same id, which happens briefly when a server moves from one name to
     /// another.
     pub(super) fn update_membership(&self, now: Moment) {
-        // Read the nodes while the membership is locked, because another node may be observed
-        // concurrently.
+        // Read `members` while holding the mutex of `membership`. Otherwise a concurrent
+        // observation could store a newer membership, which we would overwrite with an older one.
         self.membership.modify_if(|list| {
             let met = self
                 .members
@@ -335,8 +339,8 @@ fn describe_membership(
 ) -> ListInUse {
     let now = known.reading.clock;
     let may_hold_locks = used.is_in_use(now, known.record.membership_in_use_period());
-    // A client announces a membership without this node only until it learns the node's new id, for
-    // example after a `FLUSHALL`.
+    // Ignore a membership that lacks this node's id, because it is transient. A client announces
+    // one only until it learns the node's new id, for example after a `FLUSHALL`.
     let is_used_here = list.contains(&known.record.id);
     let may_miss_ours =
         may_hold_locks && is_used_here && !used.was_left_by_client && !ours.is_empty();

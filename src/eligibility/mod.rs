@@ -150,9 +150,9 @@ impl EligibilityTracker {
     /// Whether the reply of the server process `run_id` to a command sent at `sent_at` counts as a
     /// vote of `node`.
     ///
-    /// Eligibility is derived from the last observation, so it says nothing about any other
-    /// process. A client can have two connections to one node, and they can lead to different
-    /// processes.
+    /// Only the process that was last observed may vote, because the node's eligibility was derived
+    /// from that observation. The check is needed because a client can have two connections to one
+    /// node, and they can lead to different processes.
     pub(crate) fn reply_counts_as_vote(
         &self,
         node: NodeId,
@@ -193,9 +193,9 @@ impl EligibilityTracker {
             .read_with(|members| read(members[node.0].record_id()))
     }
 
-    /// Waits until every connected node has been [announced to all connected
-    /// nodes](is_announced_to_all) as part of our membership. Returns earlier if `is_enough`
-    /// accepts the set of nodes for which this is already true. Cancel safe.
+    /// Waits until our membership includes every connected node, and has been [announced to all
+    /// connected nodes](is_announced_to_all). Returns earlier if `is_enough` accepts the set of
+    /// nodes that have been announced so far. Cancel safe.
     pub(crate) async fn wait_until_announced(&self, is_enough: impl Fn(NodeSet) -> bool) {
         let introduced = self.members.wait_for(|members| {
             let known: Vec<_> = members.iter().map(|member| member.view.clone()).collect();
@@ -238,7 +238,8 @@ impl EligibilityTracker {
     }
 
     /// Whether we are tracking the node's clock at `now`: the node is connected, and its last
-    /// reading is recent. The drift allowed between readings that are far apart could hide a jump.
+    /// reading is recent. An old reading is not enough, because the allowed drift grows with time
+    /// and could hide a jump.
     fn is_tracking_clock(&self, known: &NodeView, now: Moment) -> bool {
         known.is_up && now <= self.observation_expiry(known)
     }
@@ -265,8 +266,8 @@ impl EligibilityTracker {
             let mut others = (0..members.len()).filter(|i| *i != node.0);
             match others.find(|i| members[*i].run_id == run_id) {
                 Some(other) => {
-                    // Keep the node's last observation, because the node's address may lead to yet
-                    // another server on the next connection.
+                    // Revoke the node's vote, but keep its last observation. The next connection
+                    // may reach yet another server, which must be compared with that observation.
                     members[node.0].run_id.clear();
                     members[node.0].other_clients = OtherClients::Unknown;
                     admitted = Err(NodeFailure::Duplicate {
@@ -356,9 +357,9 @@ impl EligibilityTracker {
             let others = members.iter().enumerate().filter(|(i, _)| *i != node.0);
             let known = others.clone();
             let known = known.filter_map(|(i, other)| Some((NodeId(i), other.view.as_ref()?)));
-            // Record an offset only between two clocks that we have been tracking. An untracked
-            // clock may have jumped, so it must first be compared with the offsets that other
-            // clients recorded.
+            // Record an offset only between two clocks that we have read recently. Any other clock
+            // may have jumped unnoticed, and a new offset would overwrite the recorded one that
+            // reveals the jump.
             let is_tracked = |known| self.is_tracking_clock(known, reading.sent);
             let is_own_tracked = own.view.as_ref().is_some_and(is_tracked);
             let compared = known
@@ -441,8 +442,9 @@ impl EligibilityTracker {
             let before = member.view.take();
             let is_same = before.as_ref().is_none_or(|before| {
                 let [before, now] = [&before.record, &seen.record];
-                // After a `FLUSHALL`, the same server has a new record. With
-                // `NewNodeAssumption::HoldNoLocks`, the user vouches that no lock was lost.
+                // After a `FLUSHALL`, the same server process has a new record id. Do not treat
+                // that as a replacement under `NewNodeAssumption::HoldNoLocks`, with which the user
+                // vouches that no lock was lost.
                 let is_vouched = self.settings.new_nodes == NewNodeAssumption::HoldNoLocks
                     && !now.run.is_empty();
                 before.id == now.id || is_vouched && before.run == now.run
@@ -458,8 +460,8 @@ impl EligibilityTracker {
             for known in known.iter_mut().flatten() {
                 known.is_up = self.is_tracking_clock(known, now);
             }
-            // Update the clock guard under the same lock. All nodes are observed concurrently, so
-            // an older state could otherwise overwrite a newer one.
+            // Update the clock guard while still holding the mutex of `members`. Nodes are observed
+            // concurrently, so an older result could otherwise overwrite a newer one.
             let longest = longest_lease(&known, self.restart_guard.max_ttl);
             self.clock_guard
                 .detect_jumps_from_offsets(&known, longest, now);
@@ -493,9 +495,10 @@ impl EligibilityTracker {
 }
 
 impl TrackedNode {
-    /// Whether this node is admitted and has the same record id as a different server process
-    /// `run_id`, so that one has a copy of the other's data. A server that has moved from one name
-    /// to another is not a copy, because its process is the same.
+    /// Whether this node and the different server process `run_id`, which holds `record`, have the
+    /// same record id. One then has a copy of the other's data. False if this node is not admitted
+    /// to vote. Also false for a server that has moved from one name to another, because its
+    /// process is the same.
     fn has_copy_of_record(&self, record: &NodeRecord, run_id: &str) -> bool {
         !self.run_id.is_empty() && self.record_id() == record.id && self.run_id != run_id
     }

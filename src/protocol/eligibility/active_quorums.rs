@@ -32,8 +32,8 @@ impl ActiveQuorums {
         let lists = memberships.flat_map(Membership::voter_sets).map(|list| {
             let ours = ids.iter().enumerate().filter(|(_, id)| list.contains(id));
             let ours: NodeSet = ours.map(|(node, _)| NodeId(node)).collect();
-            // Two of our nodes briefly have the same id when a server moves from one name to
-            // another.
+            // Saturate, because `ours` can outnumber the voter set: two of our nodes briefly have
+            // the same id when a server moves from one name to another.
             let strangers = list.node_count().saturating_sub(ours.len());
             (
                 ListQuorum::from_known_nodes(ours, list.quorum_size),

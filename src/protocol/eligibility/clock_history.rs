@@ -19,9 +19,9 @@ use crate::types::Moment;
 /// does not apply here, because the round trips of other clients may be shorter.
 const SLACK_MAX: Duration = Duration::from_millis(2);
 
-/// The upper limit for the drift rate that is not treated as a jump, in parts per million. It
-/// equals the default drift factor. A client that allows more drift for its own leases must still
-/// wait for the leases of other clients, which subtract less drift and so last longer.
+/// The highest drift rate that is not treated as a clock jump, in parts per million. It equals the
+/// default drift factor. Configuring a larger factor does not raise this limit, because other
+/// clients' leases may allow only for the default drift.
 const DRIFT_MAX: u64 = 10_000;
 
 /// One reading of a node's clock. The node read its clock at some moment between `sent` and
@@ -102,9 +102,9 @@ impl DriftAllowance {
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(test, derive(PartialEq, Eq, Hash))]
 pub(crate) struct ClockHistory {
-    /// The baseline for detecting jumps, in nanoseconds: the minimum, over all readings, of the
-    /// node's offset from our clock, minus its known jumps and the drift allowed since our clock's
-    /// origin. A later reading that exceeds the baseline shows a jump.
+    /// The baseline for detecting jumps, in nanoseconds. Each reading yields an adjusted offset:
+    /// how far the node's clock is ahead of ours, minus its known jumps and the drift allowed so
+    /// far. The baseline is the lowest adjusted offset. A later reading above it shows a jump.
     baseline: Option<i128>,
     total_jump: Duration,
     last: Option<ClockReading>,

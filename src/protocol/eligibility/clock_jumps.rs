@@ -10,11 +10,12 @@
 //! - **Our grants** from the node count later by the jump, because the key may have belonged to
 //!   another client, whose lease outlasts its key by that time.
 //!
-//! A jump delays grants until the leases from before the jump have expired. The exception is a jump
-//! that is common to so many nodes that every quorum includes one of them. It is attributed to a
-//! stop of our own clock, which affects no other client, and delays grants only for
-//! [`ALL_CLIENTS_OBSERVE_WITHIN`]. If instead all node clocks were set forward equally, the other
-//! clients have noticed it by then.
+//! A jump delays grants until the leases from before the jump have expired.
+//!
+//! The exception is a jump that is common to so many nodes that every quorum includes one of them.
+//! We attribute it to a stop of our own clock, which affects no other client. It delays grants only
+//! for [`ALL_CLIENTS_OBSERVE_WITHIN`]. If in fact all node clocks were set forward equally, the
+//! other clients have noticed that by then, and have shortened their leases.
 //!
 //! Example: a lease of 10 s is acquired at 0 s, and our clock then stops for 3 s. The first
 //! readings afterwards, at 5 s on our clock, show a jump of 3 s. The lease now ends at 7 s. A grant
@@ -30,8 +31,8 @@ use crate::protocol::Quorum;
 use crate::types::sync::{AtomicU64, Mutex, MutexGuard};
 use crate::types::{Moment, NodeId};
 
-/// The length of the periods within which a node's old jumps are merged into one log entry. Merging
-/// bounds the log, because a clock may jump at every reading.
+/// Old jumps of one node that fall into the same period of this length are merged into one log
+/// entry. Without merging the log could grow very large, because a clock may jump at every reading.
 const MERGE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
 /// The clock jumps that one client has noticed on all its nodes. The client's leases share this
@@ -72,8 +73,8 @@ impl JumpLog {
     /// Compacts the log: drops jumps that are older than the longest possible lease, and merges old
     /// jumps of one node that fall into the same period.
     ///
-    /// Merging errs on the safe side: a lease that has not been renewed since then may end earlier
-    /// than necessary.
+    /// A merged entry gets the time of its latest jump, which errs on the safe side. A lease that
+    /// was last renewed between the merged jumps is shortened by all of them.
     fn compact(&mut self, now: Moment) {
         let kept_since = now.saturating_sub(LONGEST_LEASE);
         let apart_since = now.saturating_sub(self.longest_lease * 2);
@@ -164,9 +165,9 @@ impl ClockJumps {
         by > self.undetectable_jump
     }
 
-    /// Stores what the node records show at `now`. `lasts` is how long the longest lease may last.
-    /// `ahead` lists the nodes that are ahead of the others, by how much, and until when that
-    /// matters.
+    /// Stores the jumps that the clock offsets in the node records reveal at `now`. Each entry of
+    /// `ahead` is a node whose clock is ahead of the others, by how much, and until when that
+    /// matters. `lasts` is how long the longest lease may last.
     pub(crate) fn handle_recorded_offsets(
         &self,
         lasts: Duration,
@@ -220,8 +221,9 @@ impl ClockJumps {
             counts_from: fresh_until.min(now + fresh),
             ends_at: fresh_until,
         };
-        // For jumps of this node alone, it is not certain how long they matter: a client may just
-        // have acquired a longer lease.
+        // A jump of this node alone delays a grant by the full size of the jump. The delay is not
+        // cut off at `ends_at`, which is only an estimate: a client may just have acquired a longer
+        // lease than we know of.
         let since = now.saturating_sub(log.longest_lease);
         let alone = log
             .min_jump_since(node, since)
@@ -263,7 +265,8 @@ impl ClockJumps {
 #[cfg(test)]
 mod tests;
 
-/// Test support: the models clone, compare and hash states that contain leases, and so this log.
+/// Test support. The model checks clone, compare and hash lease states. A lease state contains
+/// `ClockJumps`, which therefore needs these traits too.
 #[cfg(test)]
 mod state {
     use std::hash::{Hash, Hasher};

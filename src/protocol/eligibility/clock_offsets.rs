@@ -4,9 +4,10 @@
 //!
 //! Example with three nodes and a quorum of two: the record of `a` says that its clock was 100 ms
 //! ahead of the clocks of `b` and `c`. If it is now 5.1 s ahead of both, then `a` has jumped ahead
-//! by 5 s. If it is still 100 ms ahead of `b`, then `c` was set back, which endangers no lease. The
-//! rule assumes that `n - q + 1` clocks, enough to be part of every quorum, do not jump by the same
-//! amount.
+//! by 5 s. If it is still 100 ms ahead of `b`, then `c` was set back, which endangers no lease.
+//!
+//! The rule assumes that no group of `n - q + 1` clocks jumps by the same amount, for `n` nodes and
+//! a quorum of `q`. A group of that size has a member in every quorum.
 
 use std::time::Duration;
 
@@ -42,8 +43,8 @@ impl ClockOffset {
 /// Returns how far the clock of `node` has jumped ahead of the other nodes' clocks since their
 /// offsets were recorded, and for how much longer the jump may endanger leases.
 ///
-/// Every client that acquires a lease also records offsets. An offset older than `horizon` can
-/// therefore be ignored: the leases from before it have expired.
+/// An offset older than `horizon` is ignored. Every client that acquires a lease also records fresh
+/// offsets, so an offset that old means that the leases from its time have expired.
 pub(crate) fn jump_against_peers(
     node: usize,
     known: &[Option<NodeView>],
@@ -81,8 +82,8 @@ fn jump_against_peer(
 ) -> Option<(Duration, Duration)> {
     let before = own.record.clock_offsets.get(&other.record.id)?;
     let now = ClockOffset::between(own.reading, other.reading);
-    // Measure the age on the other node's clock, because a clock that has jumped ahead overstates
-    // it.
+    // Measure the age of the recorded offset on the clock of `other`. If the clock of `own` has
+    // jumped ahead, it would overstate the age.
     let then = before
         .at
         .saturating_add_signed(before.least.saturating_neg());

@@ -52,10 +52,12 @@ pub(super) const ALL_CLIENTS_OBSERVE_WITHIN: Duration =
 /// The tolerance for the recorded time at which a lease length was first announced: the true time
 /// may be this much earlier.
 ///
-/// A client derives that time from its own age. Its clock drifts against the node's clock by 1 %,
-/// and the record is not rewritten for differences below this tolerance. The tolerance is only a
-/// quarter of [`QUARANTINE_MARGIN`], because a lease length counts from its first announcement, so
-/// a time that is recorded too late would end a quarantine early.
+/// A client computes that time by subtracting its own age from the node's clock. The result varies,
+/// because the two clocks drift apart by up to 1 %. The tolerance avoids rewriting the node record
+/// for such differences.
+///
+/// It is only a quarter of [`QUARANTINE_MARGIN`], because a time that is recorded too late could
+/// end a quarantine early: a quarantine ignores lease lengths first announced after the state loss.
 pub(super) const FIRST_ANNOUNCEMENT_TOLERANCE: Duration = Duration::from_millis(500);
 
 /// Returns the length of the quarantine for a node that may have lost leases of length `ttl`.
@@ -74,8 +76,9 @@ pub(crate) fn membership_in_use_period(longest: Ttl) -> Duration {
 
 /// Returns how long a client may keep using a membership after its last recorded announcement.
 ///
-/// The client counts grants for two observation intervals, and an observation less than half an
-/// interval after the last write does not update the record.
+/// The lag is two and a half observation intervals. The client counts grants for two intervals
+/// after an observation. That observation may itself be up to half an interval later than the
+/// recorded time, because not every observation writes to the node record.
 pub(super) fn announcement_lag(longest: Ttl) -> Duration {
     observation_interval(longest) * 5 / 2
 }

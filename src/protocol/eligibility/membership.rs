@@ -16,9 +16,9 @@
 //!
 //! - `Begun`: a client has announced both voter sets. The node votes for clients that use only the
 //!   current set, but not for clients that use only the next set.
-//! - `Closed`: no client has used only the current set on this node for as long as leases may last,
-//!   and from now on none can. Once a quorum of the current set is closed, its clients cannot
-//!   obtain a quorum.
+//! - `Closed`: the node no longer votes for clients that use only the current set, and their leases
+//!   on it have expired. Once a quorum of the current set is closed, those clients cannot obtain a
+//!   quorum.
 //! - `Done`: a client has seen such a closed quorum. The node votes for clients that use only the
 //!   next set.
 
@@ -36,8 +36,9 @@ use crate::types::saturating_micros;
 /// configuration error.
 pub(super) const MEMBERSHIPS_MAX: usize = 16;
 
-/// The maximum number of completed changes that may replace one change with unseen nodes. The other
-/// half of a record's capacity is left for the memberships in use.
+/// The maximum number of changes that may replace one recorded change when the ids of its unseen
+/// nodes are filled in. This is half of a node record's capacity, which leaves the other half for
+/// the memberships in use.
 const COMPLETIONS_MAX: usize = MEMBERSHIPS_MAX / 2;
 
 /// The placeholder for an unseen node in the text form of a voter set.
@@ -66,8 +67,8 @@ pub(crate) struct Membership {
     pub(crate) next: Option<VoterSet>,
 }
 
-/// A record's entry for one membership: when clients have used it, and how far it has progressed if
-/// it is a change.
+/// A node record's entry for one membership: when clients have used it and, if it is a change
+/// between voter sets, how far the change has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct MembershipUsage {
     /// The start of the membership's current period of use. A long pause between announcements ends
@@ -116,8 +117,9 @@ pub(crate) enum MembershipRefusal {
 impl MembershipUsage {
     /// Whether the membership was last announced at most `gap` before `now`.
     ///
-    /// [`NodeRecord::max_announcement_gap`] is no longer than a quarantine, so a node that replaced
-    /// another one cannot have voted within such a pause.
+    /// With [`NodeRecord::max_announcement_gap`] as `gap`, a tolerated pause is no longer than a
+    /// quarantine. A replacement node starts in quarantine, so it cannot have voted during the
+    /// pause.
     pub(crate) fn is_in_use(&self, now: u64, gap: Duration) -> bool {
         Duration::from_micros(now - self.last_announced.min(now)) <= gap
     }
@@ -142,7 +144,8 @@ pub(crate) fn membership_refusal(
     record.memberships.iter().find_map(|(change, used)| {
         let present = &change.present;
         let next = change.next.as_ref()?;
-        // An abandoned change blocks only the clients of its own next voter set.
+        // A change that clients still announce concerns every client. An abandoned change concerns
+        // only the clients that intersect its next voter set.
         let concerns = membership.intersects_set(next)
             || used.is_in_use(now, record.membership_in_use_period());
         let is_open = used.progress < ChangeProgress::Done;
@@ -159,8 +162,11 @@ pub(crate) fn membership_refusal(
 /// [complete](NodeRecord::memberships_known_until). An excluded client announces nothing and gets
 /// no votes.
 ///
-/// A client is excluded if its nodes are a proper subset of the nodes of another voter set, the
-/// quorums of the two sets need not share a node, and the larger set is in use and was there first.
+/// A client is excluded by another voter set if all of the following hold:
+///
+/// - The client's nodes are a proper subset of that set's nodes.
+/// - A quorum of the client need not share a node with a quorum of that set.
+/// - That set is in use, and was in use first.
 ///
 /// Example: clients use `2 of a b c`, and a new client arrives with `1 of a`. The new client could
 /// hold a lock on `a` while another client holds it on `b` and `c`.
@@ -274,15 +280,16 @@ impl NodeRecord {
             .memberships
             .entry(observation.membership.clone())
             .or_insert(fresh);
-        // After a pause, a single voter set starts over. A change resumes where it was, because the
-        // node has kept recording all clients that do not intersect its next voter set.
+        // After a pause in its announcements, a plain voter set counts as new. A change between
+        // voter sets keeps its progress. That is safe, because during the pause the node has still
+        // recorded every client that could block the change.
         if !list.is_in_use(now, gap) && observation.membership.next.is_none() {
             *list = fresh;
         } else if is_refresh_due(list.last_announced, observation) {
             list.last_announced = now;
-            // Clear the flag only with a due refresh. When a node gets a new id, thousands of
-            // clients leave a membership one after another, and the clients that still announce it
-            // would otherwise clear the flag each time another client has set it.
+            // Clear `was_left_by_client` only when a refresh is due, to limit writes. When a node
+            // gets a new id, thousands of clients leave a membership one by one. Each sets the
+            // flag, and the clients that have not left yet would clear it again every time.
             list.was_left_by_client = false;
         }
         // A node that has lost its data learns the age of a membership from the other nodes, so
@@ -307,10 +314,12 @@ impl NodeRecord {
 
     /// Fills in the ids of unseen nodes in the closed changes that refuse the observing client.
     ///
-    /// If `d` replaces the dead node `c`, the recorded change is `2 of a b ~ > 2 of a b d`. Any id
-    /// matches its placeholder, including the id that `d` gets when it restarts without data, so
-    /// the change would refuse the clients of its own next voter set. The completed change `2 of a
-    /// b c > 2 of a b d` refuses only the clients of the former set. A change that is still in use
+    /// Example: `d` replaces the dead node `c`, so the recorded change is
+    /// `2 of a b ~ > 2 of a b d`. The placeholder `~` matches any id, including the new id that `d`
+    /// gets if it restarts without data. The change would then refuse the clients of its own next
+    /// voter set. With `c` filled in, it refuses only the clients of the former set.
+    ///
+    /// Only abandoned changes are filled in. A change that is still in use keeps its `~`, and so
     /// stays as its clients announce it.
     pub(super) fn resolve_unseen_nodes(&mut self, observation: &Observation<'_>) {
         while let Some((change, used, completions)) = self.next_change_to_resolve(observation) {
@@ -322,8 +331,8 @@ impl NodeRecord {
         }
     }
 
-    /// Finds the next change whose unseen nodes can be filled in. Returns that change, its usage,
-    /// and the completed changes that replace it.
+    /// Finds a recorded change whose unseen nodes can be filled in. Returns that change, its usage,
+    /// and its replacements, which have ids in place of the unseen nodes.
     fn next_change_to_resolve(
         &self,
         observation: &Observation<'_>,
@@ -350,13 +359,15 @@ impl NodeRecord {
         })
     }
 
-    /// Returns the candidate ids for the unseen nodes in the current voter set of `change`. They
-    /// are the members of the newest complete voter set from before the change that `change` does
-    /// not mention. There are more candidates than unseen nodes if other nodes have got new ids
-    /// since.
+    /// Returns the candidate ids for the unseen nodes in the current voter set of `change`.
     ///
-    /// A voter set is dated by when its nodes were first announced, because a late client resets
-    /// [`MembershipUsage::first_announced`].
+    /// The candidates come from the newest complete voter set that was recorded before the change:
+    /// they are its members that `change` does not mention. There are more candidates than unseen
+    /// nodes if other nodes have got new ids since.
+    ///
+    /// A voter set is dated by when its nodes were first announced as peers. Its own
+    /// [`MembershipUsage::first_announced`] is unsuitable, because a client that announces the set
+    /// after a pause resets that time.
     fn candidates_for_unseen<'a>(&'a self, change: &Membership) -> Option<Vec<&'a String>> {
         let began = self.memberships.get(change)?.first_announced;
         let present = &change.present;
@@ -397,8 +408,9 @@ impl NodeRecord {
                 if is_alone && saturating_micros(horizon) < now - change.first_announced =>
             {
                 change.progress = ChangeProgress::Closed;
-                // Clean up only at this transition. A client that arrives late or keeps running
-                // must not undo a subsequent change.
+                // Remove the changes that ours reverses only once, when ours becomes closed.
+                // Otherwise a client that still announces our change could later remove a newer
+                // change.
                 self.remove_reverted_changes(&observation.membership, next, now);
             }
             ChangeProgress::Closed if is_alone && observation.is_present_closed => {
@@ -406,8 +418,8 @@ impl NodeRecord {
             }
             ChangeProgress::Begun | ChangeProgress::Closed | ChangeProgress::Done => {}
         }
-        // The next voter set must be complete. With an unseen node, unrelated changes would appear
-        // to lead to it.
+        // Finish other changes to the same voter set only if all ids in `next` are known. An unseen
+        // node could be any node, so unrelated changes would appear to lead to `next`.
         let is_done = self.memberships[&observation.membership].progress == ChangeProgress::Done;
         if is_done && next.is_complete() && !self.is_retired(&next.clone().into()) {
             self.finish_equivalent_changes(next, now);
@@ -418,9 +430,11 @@ impl NodeRecord {
     /// inherits the state of the same change as announced by clients that have seen more or fewer
     /// of its nodes.
     ///
-    /// Two different changes look the same if they differ only in unseen nodes. A new change
-    /// therefore starts at `Begun` if clients that its next voter set does not intersect may hold
-    /// leases, or if its next voter set has been retired in the meantime.
+    /// Two different changes look the same if they differ only in unseen nodes, so inheriting is
+    /// not always safe. A new change starts at `Begun` in either of these cases:
+    ///
+    /// - Clients that do not intersect its next voter set may hold leases.
+    /// - Its next voter set has been retired in the meantime.
     fn known_change_progress(&self, observation: &Observation<'_>) -> ChangeProgress {
         let ours = &observation.membership;
         if let Some(known) = self.memberships.get(ours) {
@@ -458,9 +472,9 @@ impl NodeRecord {
     /// Removes the earlier changes that retired the voter set `next`. Called when the client's own
     /// change back to `next` becomes closed.
     ///
-    /// Waiting until the change is done would be too late for a node that is down at that time. If
-    /// the earlier change were then repeated, that node would consider it done, although clients
-    /// still use the voter set that it retires.
+    /// Removing them only when our change is done would miss a node that is down at that time. That
+    /// node would keep an earlier change as `Done`. If operators repeated that change, the node
+    /// would skip the wait for the clients of the old voter set.
     fn remove_reverted_changes(&mut self, closed: &Membership, next: &VoterSet, now: u64) {
         let horizon = self.membership_in_use_period();
         self.memberships.retain(|list, used| {
@@ -536,9 +550,9 @@ impl Membership {
             .any(|ours| ours.reliably_intersects(list, other))
     }
 
-    /// Whether `change` leaves the clients of this membership behind: this membership may be the
-    /// voter set that `change` starts from, and its quorums need not share a node with the quorums
-    /// of the next voter set.
+    /// Whether `change` leaves the clients of this membership behind. That is so if this membership
+    /// may be the voter set that `change` starts from, but does not reliably intersect the set that
+    /// `change` leads to.
     fn is_left_behind_by(&self, change: &Self) -> bool {
         let present = &change.present;
         let next = change.next.as_ref();
@@ -567,9 +581,9 @@ impl Membership {
         completions
     }
 
-    /// Whether the clients of this membership block `change` from advancing. They do if their
-    /// quorums need not share a node with the quorums of the next voter set of `change`. For
-    /// clients that are in a change themselves, their next voter set is the one compared.
+    /// Whether the clients of this membership block `change` from advancing. They do if one of
+    /// their quorums could be disjoint from a quorum of the voter set that `change` leads to. If
+    /// this membership is itself a change, only its next voter set is compared.
     pub(crate) fn blocks_change(&self, change: &Self) -> bool {
         let Some(next) = &change.next else {
             return false;
@@ -629,17 +643,17 @@ impl VoterSet {
             > self.shared_node_count(other)
     }
 
-    /// Whether this voter set [intersects](Self::intersects) `list`, and still will once the
-    /// clients of `list` have seen its unseen nodes. `list` and `other` are the two voter sets of
-    /// one change.
+    /// Whether this voter set [intersects](Self::intersects) `list`, whichever nodes the unseen
+    /// nodes of `list` turn out to be. `list` is one voter set of a change, and `other` is the
+    /// other voter set of that change.
     ///
     /// Example: clients change from `3 of a b c d e` to `2 of c d e` while `d` is unreachable.
     /// Until `d` is back, the only quorum of the next set is `c` and `e`, and every quorum of the
     /// current set contains one of them. Once `d` is back, the quorum `a`, `b` and `d` contains
     /// neither.
     fn reliably_intersects(&self, list: &Self, other: &Self) -> bool {
-        // Matching `list` is not enough, because an incomplete voter set may match both sets of the
-        // change.
+        // Being possibly equal to `list` proves nothing if we may equal `other` as well. A voter
+        // set with unseen nodes can match both.
         self.may_equal(list) && !self.may_equal(other) || self.intersects_with_any_unseen(list)
     }
 
@@ -661,7 +675,7 @@ impl VoterSet {
         self.members.iter().filter(|id| other.contains(id)).count()
     }
 
-    /// Returns how many nodes of `other` each of our quorums contains at least.
+    /// Returns the minimum number of nodes that any quorum of this voter set shares with `other`.
     fn min_shared_in_quorum(&self, other: &Self) -> usize {
         self.quorum_size
             .saturating_sub(self.members.len() - self.shared_node_count(other))

@@ -33,9 +33,9 @@ use super::intervals::{
 use super::membership::{Membership, MembershipUsage};
 use crate::types::{Ttl, saturating_micros};
 
-/// The maximum number of earlier server processes in a record. If a node goes through more
-/// processes than this after a peer's record last noted its version, the node appears rolled back
-/// and is quarantined needlessly.
+/// The maximum number of earlier server processes in a node record. If a node restarts more often
+/// than this, a version that a peer has noted may drop out of the node's history. The node then
+/// appears rolled back, and is quarantined needlessly.
 const PAST_RUNS_MAX: usize = 32;
 /// The maximum number of peers in a record, which is enough for two voter sets of the maximum size.
 const PEERS_MAX: usize = 64;
@@ -68,8 +68,8 @@ pub(crate) struct NodeRecord {
     pub(crate) state_loss: StateLoss,
     /// Whether an operator has declared that no lock was held on the node at `intact_since`.
     pub(crate) is_declared_new: bool,
-    /// The start time of the server process that was running at `intact_since`, if no client had
-    /// used that process before. `None` if a client may have used it.
+    /// When the server process started, if no client had used it before the state loss was recorded
+    /// at `intact_since`. `None` if a client may have used it.
     pub(crate) unused_since: Option<u64>,
     /// The number of keys that the current server process has evicted.
     pub(crate) evicted_keys: u64,
@@ -175,7 +175,8 @@ pub(crate) struct Observation<'a> {
     /// The membership that the client last announced to this node, if it now uses a different one.
     /// Empty otherwise.
     pub(crate) previous_membership: Membership,
-    /// Whether the client's membership change is closed on a quorum of the current voter set.
+    /// Whether the client's membership change has reached `Closed` on a quorum of the voter set
+    /// that it starts from.
     pub(crate) is_present_closed: bool,
     /// The client's other nodes: the id of each, and the latest version of its record that the
     /// client has seen.
@@ -241,9 +242,10 @@ impl NodeRecord {
         }
     }
 
-    /// Returns the longest pause between announcements that does not interrupt the use of a
-    /// membership. It equals the quarantine for the shortest announced lease, without drift. A
-    /// client with different nodes cannot have obtained their votes any sooner.
+    /// Returns the longest pause between announcements after which a membership still counts as
+    /// continuously in use. It equals the quarantine for the shortest announced lease, without
+    /// drift. Within that time, a client with different nodes cannot have got votes, because its
+    /// nodes were still in quarantine.
     pub(crate) fn max_announcement_gap(&self) -> Duration {
         let shortest = self.announced_ttls.keys().next().copied();
         quarantine_length(shortest.map(Ttl::from_millis).unwrap_or_default(), 0.0)
@@ -272,8 +274,8 @@ impl NodeRecord {
             } else {
                 StateLoss::NoRecord
             },
-            // Data copied from a master includes that master's declaration, which does not apply
-            // here.
+            // The operator's declaration that the node is new and holds no locks does not apply to
+            // a copy or a former replica, whose data comes from another server.
             is_declared_new: observation.is_declared_new
                 && !observation.is_copy
                 && !observation.was_replica,
@@ -315,9 +317,9 @@ impl NodeRecord {
         // No write is lost if the previous process was observed to persist every write, and the
         // current process has loaded its file.
         let is_kept = self.is_durable && syncs && !is_rewriting && !was_rewritten;
-        // Promotion is tested before rollback, because a promoted replica that lagged behind also
-        // lacks versions of its record. Other nodes may reveal those missing versions only in a
-        // later observation, which then still counts as the promotion.
+        // Test for promotion before rollback, because a promoted replica that lagged behind also
+        // lacks versions of its record. We may learn of the missing versions only in a later
+        // observation. `was_promoted` attributes them to the promotion in that case too.
         let was_promoted = is_same && self.state_loss == StateLoss::Promoted;
         let is_behind = !observation.missing_versions.is_empty();
         if is_promoted || is_behind && was_promoted {
@@ -337,9 +339,10 @@ impl NodeRecord {
                 self.push_past_run(lacking.clone());
             }
         }
-        // If several clients connect first at the same time, another client may already have
-        // recorded the state loss. The process's start time applies only if the loss was recorded
-        // after it: older intact state has survived the start.
+        // Store the start time of a process that no client had used. Do so even if this observation
+        // found no state loss, because a client that connected at the same time may have recorded
+        // it first. Skip it if `intact_since` is before the start: the data then survived the
+        // restart.
         if let Some(unused_for) = observation.unused_for {
             let started = observation
                 .now

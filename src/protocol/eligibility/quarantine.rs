@@ -56,7 +56,8 @@ pub(crate) struct NodeView {
     /// Whether we withheld the announcement, because our voter set is [excluded by an older
     /// superset](super::membership::find_excluding_superset).
     pub(crate) is_excluded: bool,
-    /// When this client last found a server with a different id behind the node's name.
+    /// When this client last found that the node's name leads to a server with a different record
+    /// id.
     pub(crate) replaced_at: Option<Moment>,
 }
 
@@ -189,8 +190,8 @@ impl NodeView {
     }
 }
 
-/// Returns the versions of `record` that the records of `others` have noted, but that are missing
-/// from its own history. Any such version shows that the node has gone back to older data.
+/// Detects whether a node has gone back to older data. Returns the versions of its `record` that
+/// the other nodes have noted, but that are missing from the history of `record` itself.
 pub(crate) fn missing_versions<'a>(
     record: &NodeRecord,
     others: impl IntoIterator<Item = &'a NodeView>,
@@ -207,8 +208,9 @@ pub(crate) fn missing_versions<'a>(
 /// Whether we have announced, to `node` and to every other connected node, a membership that
 /// includes `node`.
 ///
-/// Until then, no record would reveal that another server has replaced the node while our leases
-/// rely on it, or that we are changing the membership.
+/// Until then, our leases must not rely on `node`. If another server replaced it, no node record
+/// would tell other clients about those leases. Nor would the records show that we are changing the
+/// membership.
 pub(crate) fn is_announced_to_all(node: usize, known: &[Option<NodeView>]) -> bool {
     known[node].as_ref().is_some_and(|own| {
         let id = &own.record.id;
@@ -250,9 +252,9 @@ impl EligibilityCheck<'_> {
             .into_iter()
             .flatten()
             .max_by_key(|quarantine| quarantine.until)?;
-        // A wiped server also looks like a replacement, because it has a new id. The state loss in
-        // its own record is more informative, so that is the reported cause if its quarantine ends
-        // last, or shortly before the last.
+        // Choose the cause to report. A wiped server has a new id, so it is quarantined both for a
+        // state loss and as a replacement. The state loss is more informative, so report it unless
+        // another quarantine ends much later.
         let told =
             forgotten.filter(|own| own.until + announcement_lag(self.longest) * 2 >= longest.until);
         Some(Quarantine {
@@ -265,9 +267,9 @@ impl EligibilityCheck<'_> {
     /// was declared new.
     fn intact_since(&self) -> Option<Moment> {
         let record = &self.own.record;
-        // A process that no client had used can only lack locks from before its start. This
-        // shortcut is limited to local nodes: on another machine, an idle server behind a
-        // redirected name would look the same.
+        // If no client had used the server process, it can only lack locks from before its start,
+        // so count from the start. This is safe only for local nodes. A remote name may have been
+        // redirected from the server that has the locks to an idle one.
         let started = record.unused_since.filter(|_| self.guard.all_nodes_local);
         let since = started.unwrap_or(record.intact_since);
         (!record.is_declared_new).then(|| self.own.to_local_latest(since))
@@ -294,8 +296,9 @@ impl EligibilityCheck<'_> {
         // length. This happens, for example, if only read-only clients have observed the node since
         // the state loss.
         let longest = lengths.max().map_or(self.guard.max_ttl, Ttl::from_millis);
-        // If another connected node was last observed before the state loss, a longer lease may
-        // have been announced there, and acquired, in the meantime.
+        // If we last observed another connected node before the state loss, `longest` may be too
+        // short: a client may have announced a longer lease to that node since. In that case, count
+        // the quarantine from this node's latest observation.
         let mut connected = known.filter(|known| known.is_up);
         let is_stale = connected.any(|known| known.reading.sent < intact_since);
         let since = if is_stale {
@@ -329,10 +332,11 @@ impl EligibilityCheck<'_> {
     /// Returns the quarantine for a node that has replaced another server, on which clients' leases
     /// may still rely.
     ///
-    /// For each peer whose record has a [membership without this
-    /// node](Self::memberships_without_node), two conditions must hold before the quarantine ends:
-    /// no client has used the peer without this node for `span`, and the two nodes have been used
-    /// together for `span`.
+    /// The evidence is a [membership without this node](Self::memberships_without_node) in a peer's
+    /// record. For each such peer, the quarantine lasts until both of these hold:
+    ///
+    /// - No client has used the peer without this node for `span`.
+    /// - The peer and this node have been used together for `span`.
     ///
     /// `span` is how long the leases that rely on the former server may last. A `span` of zero
     /// waits only until clients have stopped acquiring such leases.
@@ -344,8 +348,8 @@ impl EligibilityCheck<'_> {
                 .memberships_without_node(other)
                 .map(|used| used.last_announced)
                 .max()?;
-            // The clients of that membership may be just about to observe again, and one of them
-            // may just have acquired a lease.
+            // Add the announcement lag, because clients keep acquiring leases for a while after
+            // their last recorded announcement.
             let unused = other.to_local_latest(last) + announcement_lag(self.longest) + span;
             let joined = own.record.peers.get(&other.record.id);
             let joined = joined.map_or(own.reading.received, |met| {
@@ -368,10 +372,9 @@ impl EligibilityCheck<'_> {
         self.own.is_excluded || reached.any(|other| other.is_excluded)
     }
 
-    /// Whether other clients keep using one of our other nodes without this node, although the two
-    /// have been used together for so long that every client with our configuration has noticed.
-    /// Those clients must have a different node list, and the quarantine lasts for as long as they
-    /// run.
+    /// Whether other clients must have a different node list from ours. The sign is that they keep
+    /// using one of our other nodes without this node, long after every client with our list would
+    /// have noticed this node. This node's quarantine lasts for as long as those clients run.
     fn has_membership_conflict(&self) -> bool {
         self.other_nodes().any(|other| {
             let Some(met) = other.record.peers.get(&self.own.record.id) else {
@@ -421,8 +424,9 @@ impl EligibilityCheck<'_> {
             .map(|(_, used)| used)
     }
 
-    /// Whether the membership `list` from the record of `other` belongs in the result of
-    /// [`memberships_without_node`](Self::memberships_without_node).
+    /// Whether the membership `list`, found in the record of `other`, suggests that this node has
+    /// replaced another server. See [`memberships_without_node`](Self::memberships_without_node)
+    /// for examples.
     fn suggests_replacement(
         &self,
         other: &NodeView,
@@ -438,8 +442,9 @@ impl EligibilityCheck<'_> {
             return false;
         }
         let gap = other.record.max_announcement_gap();
-        // `list` is late if an older membership is still in use that includes this node and does
-        // not intersect `list`. The timestamps are compared first, because that is cheap.
+        // Ignore `list` if it came late: an older membership that includes this node is still in
+        // use, and does not intersect `list`. The timestamps are compared first, because that is
+        // cheap.
         let is_late = other.record.memberships.iter().any(|(with, theirs)| {
             theirs.first_announced < used.first_announced
                 && theirs.is_in_use(other.reading.clock, gap)
@@ -449,8 +454,9 @@ impl EligibilityCheck<'_> {
         !is_late && (list.is_complete() || self.has_foreign_nodes(list))
     }
 
-    /// Whether an incomplete membership certainly refers to nodes other than ours: it has more ids
-    /// that we do not know than we have unseen nodes.
+    /// Whether a membership with unseen nodes certainly includes a node that is not one of ours.
+    /// Each id in it that we do not know could belong to a node that we have not seen yet. So the
+    /// result is true only if such ids outnumber our unseen nodes.
     ///
     /// For example, suppose that we have seen all of our nodes `b`, `c` and `d`. The unseen node in
     /// `2 of b c ~` may be `d`, so that membership proves nothing. In `2 of b x ~`, the node `x`
@@ -496,8 +502,8 @@ impl NodeView {
             (StateLoss::NoRecord, _) if self.record.last_eviction.is_some() => {
                 QuarantineCause::Evicted
             }
-            // Weak persistence also explains a rollback: after a crash, such a server loads an old
-            // snapshot by itself.
+            // Report weak persistence even if the node was rolled back, because it explains the
+            // rollback: after a crash, such a server loads an old snapshot by itself.
             (_, Persistence::Weak) => QuarantineCause::NotDurable,
             (_, Persistence::NotTold) => QuarantineCause::DurabilityUnknown,
             (StateLoss::RolledBack, Persistence::Durable) => QuarantineCause::RolledBack,

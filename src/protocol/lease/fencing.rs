@@ -1,6 +1,6 @@
 //! Fencing tokens over a quorum: numbers that grow with every acquisition of a resource, without
-//! any timing assumption. docs/safety.md has the proof, and `models/fencing/` checks a model of it
-//! exhaustively.
+//! any timing assumption. docs/safety.md has the proof, and `src/verification/models/fencing/`
+//! checks a model of it exhaustively.
 //!
 //! For each resource, each node stores a *score*: the highest token that it has seen. To get token
 //! t, an attempt must raise the score **strictly** to t on a quorum of the granting nodes.
@@ -29,9 +29,9 @@ pub(crate) enum RaiseOutcome {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct ScoreTooHigh(pub(crate) f64);
 
-/// Returns the fencing token to propose: the wall clock in microseconds, or one more than `seen`,
-/// the highest token that this client has seen, whichever is larger. If the clients' clocks agree,
-/// all nodes accept the token in one round trip. A lagging clock only costs a second round.
+/// Returns the fencing token to propose: the larger of `wall_micros` and `seen + 1`, where `seen`
+/// is the highest token that this client has seen. If the clients' clocks agree, all nodes accept
+/// the token in one round trip. A lagging clock only costs a second round.
 pub(crate) fn propose_token(wall_micros: u64, seen: u64) -> Result<u64, ScoreTooHigh> {
     token_above(seen, wall_micros, 0)
 }

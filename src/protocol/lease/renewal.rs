@@ -9,14 +9,14 @@ use crate::types::{Moment, NodeId, Ttl};
 /// The renewal period is the TTL divided by this number. Renewing after a third of the TTL leaves
 /// two more chances before the deadline.
 const PERIOD_DIVISOR: u32 = 3;
-/// The retry interval for nodes that have not renewed is the TTL divided by this number, and at
-/// most `RETRY_INTERVAL_MAX`. A short interval finds a recovered node quickly, and a node that is
-/// still unreachable costs only the local check.
+/// Nodes that have not renewed are retried every `ttl / RETRY_DIVISOR`, or every
+/// `RETRY_INTERVAL_MAX` if that is shorter. A short interval finds a recovered node quickly. It is
+/// also cheap, because nothing is sent to a node that is still unreachable.
 const RETRY_DIVISOR: u32 = 20;
 const RETRY_INTERVAL_MAX: Duration = Duration::from_millis(500);
-/// Renewal times are rounded down to a multiple of this duration, or of an eighth of the period if
-/// that is shorter. Renewals that fall due together are batched into one command. Renewing up to 16
-/// ms early does no harm.
+/// Renewal times are rounded down to a grid, so that more renewals fall due together and are
+/// batched into one command. The grid step is this duration, or an eighth of the renewal period if
+/// that is shorter. Renewing up to 16 ms early does no harm.
 const GRID_MAX: Duration = Duration::from_millis(16);
 const GRID_DIVISOR: u32 = 8;
 
@@ -47,9 +47,11 @@ enum Cycle {
 }
 
 impl RenewalState {
-    /// Creates the renewal state for a lease of `ttl` that counts from `acquired`. `spread`, from 0
-    /// to 1, places the first renewal within the second half of the first period, so that leases
-    /// that are acquired together are not renewed together.
+    /// Creates the renewal state for a lease of `ttl` that counts from `acquired`.
+    ///
+    /// `spread` keeps leases that are acquired together from being renewed together. The first
+    /// renewal is due after half a renewal period if `spread` is 0, and after a whole period if it
+    /// is 1.
     pub(crate) fn new(ttl: Ttl, acquired: Moment, spread: f64) -> Self {
         let half = renewal_period(ttl) / 2;
         let mut this = Self {
@@ -65,8 +67,9 @@ impl RenewalState {
         this
     }
 
-    /// Returns the start of the current cycle if `node` has a renewal in flight. For an
-    /// unresponsive node, that renewal may have been sent earlier.
+    /// Returns since when `node` has owed us a reply to a renewal, or `None` if it owes none. The
+    /// result is the start of the current cycle, although an unresponsive node may have got the
+    /// renewal in an earlier cycle.
     pub(crate) fn unanswered_since(&self, node: NodeId) -> Option<Moment> {
         self.in_flight.contains(node).then_some(self.cycle_start)
     }
@@ -94,8 +97,9 @@ impl RenewalState {
         asked
     }
 
-    /// Returns the subset of the `live` nodes to which the watchdog sends a renewal over its side
-    /// connections: all that have not voted in this cycle, even if a renewal is in flight.
+    /// Returns the `live` nodes to which the watchdog (the thread that renews while the runtime is
+    /// blocked) sends a renewal. These are all that have not voted in this cycle. A renewal in
+    /// flight does not exclude a node, because the watchdog uses its own connections.
     pub(crate) fn nodes_to_renew_on_takeover(&mut self, live: NodeSet, now: Moment) -> NodeSet {
         self.nodes_to_renew(NodeSet::EMPTY, now);
         match self.cycle {
@@ -164,9 +168,9 @@ impl RenewalState {
     }
 }
 
-/// Returns the time between two renewals. The period is capped, however long the TTL is, so that a
-/// connected holder restores its key on a node that has lost its data before that node's quarantine
-/// ends.
+/// Returns the time between two renewals. The period is capped, however long the TTL is, because
+/// renewals also restore our key on a node that has lost its data. That must happen before the
+/// node's quarantine ends and it can vote for another client.
 fn renewal_period(ttl: Ttl) -> Duration {
     ttl.as_duration().min(ANNOUNCED_TTL_MAX) / PERIOD_DIVISOR
 }

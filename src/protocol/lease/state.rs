@@ -42,7 +42,8 @@ pub(crate) struct LeaseState {
     fence: FenceProposal,
     /// The nodes that raised their score to our fencing token when they granted the lock.
     raised: NodeSet,
-    /// A random amount added to the next fencing token, after a try to raise the scores has failed.
+    /// A random amount added to the next fencing token, to outbid competing attempts. Zero until a
+    /// round that raises the nodes' scores (their highest tokens) has failed.
     fence_margin: u64,
     /// The renewal state; `None` if the lease is not renewed automatically.
     renewal: Option<RenewalState>,
@@ -74,9 +75,9 @@ enum Stage {
     /// The acquire round is in progress: the nodes are to set our keys and accept our fencing
     /// token.
     Acquiring,
-    /// Too few nodes accepted the fencing token, because their scores were already as high. Since
-    /// `began`, we have been reading their scores and raising them to a new token, which exceeds
-    /// all of them by `fence_margin`.
+    /// Too few nodes accepted the fencing token, because their scores (the highest tokens they have
+    /// seen) were already as high. Since `began`, we have been reading the scores and raising them
+    /// to a new token, which exceeds all of them by `fence_margin`.
     Raising { began: Moment },
     /// A quorum has raised its scores to the new fencing token.
     Raised,
@@ -151,8 +152,8 @@ enum VoteState {
     Pending,
     Unknown,
     Granted(Grant),
-    /// The node has lost our keys, but its quarantine outlasts this earlier grant, so the grant
-    /// still counts.
+    /// The node granted the lock and then lost our keys. The grant still counts, because the node's
+    /// quarantine keeps other clients from getting its vote until the grant has expired.
     LostInQuarantine(Grant),
     /// The node does not have our keys, according to its reply to a command that was queued after
     /// this time.
@@ -206,8 +207,9 @@ impl LeaseState {
 
     /// Records that `node` has no vote on the attempt, because it is unreachable or in quarantine.
     ///
-    /// A node in quarantine still gets the request, so that it relearns who holds the lock. A later
-    /// renewal by that node does count, because a quorum of other nodes has granted by then.
+    /// A node in quarantine still gets the request, so that it relearns who holds the lock. Its
+    /// vote on a later renewal does count, because by then a quorum of other nodes has granted us
+    /// the lock.
     pub(crate) fn handle_no_vote(&mut self, node: NodeId) {
         self.nodes[node.0].vote = VoteState::Unknown;
     }
@@ -244,8 +246,8 @@ impl LeaseState {
             Vote::Denied => self.nodes[node.0].set_status = None,
             Vote::Unknown => {}
         }
-        // Ignore the vote of a node in quarantine: if it has lost locks, it may also have lost
-        // fencing tokens.
+        // A node in quarantine is already marked as having no vote, so its reply is ignored. If it
+        // has lost locks, it may also have lost fencing tokens.
         if self.nodes[node.0].vote != VoteState::Pending {
             return;
         }
@@ -297,7 +299,8 @@ impl LeaseState {
             }
             FenceProposal::Off | FenceProposal::Token(_) | FenceProposal::Term(_) => {}
         }
-        // Checked last, so that `min_validity` remains however long the earlier steps took.
+        // Check the time last, so that a won lock has `min_validity` left however long the earlier
+        // steps took.
         if self.time_budget(now).is_zero() {
             return AttemptStep::TooLate {
                 left: self.remaining(now),
@@ -331,17 +334,17 @@ impl LeaseState {
         self.stage = Stage::Raised;
     }
 
-    /// Handles a round in which too few nodes raised their scores. Returns whether to retry, which
-    /// is the case if other attempts were faster and enough of the lease remains.
+    /// Handles a round in which too few nodes raised their scores to our fencing token. Returns
+    /// whether to retry: true if other attempts were faster and enough of the lease remains.
     pub(crate) fn handle_not_raised(
         &mut self,
         why: RoundFailure,
         random: u64,
         now: Moment,
     ) -> bool {
-        // Other attempts are raising the same scores right now. Each draws a new random margin for
-        // every try, and the largest margin wins. The margin is proportional to the duration of a
-        // try, which keeps the tokens close to the wall clock.
+        // Other attempts are raising the same scores right now. To break the tie, each adds a new
+        // random margin to its next token, and the largest token wins. The margin scales with the
+        // duration of a try, which keeps the tokens close to the wall clock.
         if let Stage::Raising { began } = self.stage {
             let took = began.until(now).max(Duration::from_millis(1));
             self.fence_margin = random % saturating_micros(took).saturating_mul(4);
@@ -428,7 +431,8 @@ impl LeaseState {
     }
 
     /// Handles the reply of `node` to a renewal that was queued after `sent_at`. Returns the nodes
-    /// on which to restore our keys: nodes that lack them, once a quorum has renewed.
+    /// that have lost our keys and should have them set again. That set is empty until a quorum has
+    /// renewed.
     pub(crate) fn handle_renewed(
         &mut self,
         node: NodeId,
@@ -464,8 +468,8 @@ impl LeaseState {
     ) {
         match vote {
             Vote::Granted => self.handle_extended(node, sent_at, self.terms.ttl, vote, now),
-            // With several resources, the node may still have those of our keys that no other
-            // client has taken.
+            // The node still needs a release. If the lock covers several resources, the node may
+            // have denied because of one key, and still have our other keys.
             Vote::Denied => {}
             Vote::Unknown => return,
         }
@@ -483,7 +487,8 @@ impl LeaseState {
     }
 
     /// Records that `node` is in quarantine, because it has lost the keys that were set before
-    /// `lost_at`. Call this before counting the node's denial.
+    /// `lost_at`. Call this before counting the node's denial, which would otherwise erase our
+    /// earlier grant.
     ///
     /// The quarantine keeps other clients from getting the node's vote while our earlier grant may
     /// still be valid, so that grant keeps its deadline. That deadline is capped at
@@ -537,7 +542,8 @@ impl LeaseState {
     }
 
     fn loss_reason(&self, now: Moment) -> EndReason {
-        // If this process was paused, the lease may have expired before it reached `max_hold`.
+        // Report `MaxHold` only if the grants lasted until `hold_until`. If this process was
+        // paused, both times may have passed, and the lease may have expired first.
         if self.hold_until <= now && Some(self.hold_until) <= self.quorum_deadline(now) {
             EndReason::MaxHold
         } else if self.quorum.is_met_by(self.vote_tally().granted) {
@@ -661,7 +667,8 @@ impl LeaseState {
             sent_at,
             // Renewing a grant that does not count yet must not make it count earlier.
             from: known.map_or(from, |known| from.max(known.from)),
-            // `cap_ttl` caps the TTL of every command at `hold_until`.
+            // The keys do not outlast `hold_until`, because `cap_ttl` shortens the TTL of every
+            // command.
             until: self.hold_until.min(sent_at + self.drift.validity(ttl)),
         };
         let is_news = match (self.nodes[node.0].vote, known) {
@@ -691,8 +698,9 @@ impl LeaseState {
             .saturating_sub(self.clock_jumps.max_jump_since(node, grant.sent_at))
     }
 
-    /// Returns when the lease starts to count, if that is after `now`. With a quorum of q, this is
-    /// the q-th earliest of the times from which the nodes' grants count.
+    /// Returns when a quorum of grants will count, if a clock jump has delayed that beyond `now`.
+    /// Each grant has a time from which it counts. With a quorum of q, the result is the q-th
+    /// earliest of these times.
     fn delayed_start(&self, now: Moment) -> Option<Moment> {
         let Reverse(from) = self
             .quorum

@@ -18,8 +18,9 @@ use crate::types::NodeId;
 /// Checked before a fencing token is proposed. With two voter sets, the larger distance applies.
 /// With an even number of clocks, the nearer of the two middle clocks is used.
 ///
-/// An unknown clock counts as equal to ours. Otherwise a minority of wrong clocks could be the
-/// majority of the known clocks, and would turn a temporary outage into a permanent error.
+/// An unknown clock counts as equal to ours. Otherwise, while most nodes are unreachable, a few
+/// wrong clocks could decide the median. The caller would then get a permanent error about its
+/// clock for what is only a temporary outage.
 pub(crate) fn skew_from_median(quorum: Quorum, clocks: &[(NodeId, u64)], ours: u64) -> Duration {
     let of_lists = quorum.lists().map(|list| {
         let known = clocks
@@ -39,8 +40,8 @@ pub(crate) fn skew_from_median(quorum: Quorum, clocks: &[(NodeId, u64)], ours: u
 /// removed.
 ///
 /// If so, the median over all nodes of a voter set is within `max` as well, whatever the unknown
-/// clocks say. The median of the known clocks would not be enough: with one right and one wrong
-/// clock, both are in the middle.
+/// clocks say. Checking the median of only the known clocks would not be enough. If just one right
+/// and one wrong clock are known, either could be taken as the median.
 pub(crate) fn is_confirmed_by_quorum(
     quorum: Quorum,
     clocks: impl IntoIterator<Item = (NodeId, u64)>,

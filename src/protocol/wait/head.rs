@@ -29,11 +29,12 @@ const EXPIRY_POLLERS: usize = 3;
 /// node. The others, possibly thousands, spread their registrations over a second.
 const IMMEDIATE_REGISTRATIONS: usize = 10;
 
-/// The poll interval of a client that no node can notify, per position in the queue. Within this
-/// time, the lock has usually advanced by one client.
+/// A client that cannot receive notifications polls at this interval, multiplied by its position in
+/// the queue. One step is about the time in which the lock passes to the next client.
 const UNSUBSCRIBED_POLL_STEP: Duration = Duration::from_millis(5);
-/// The longest poll interval of the first client in line if no node can notify it. Other clients
-/// wait for that client for one node timeout, 250 ms by default.
+/// The longest poll interval of the first client in line if no node can notify it. It is below the
+/// default node timeout of 250 ms, which is how long the other clients leave a free lock to the
+/// first.
 const UNSUBSCRIBED_FIRST_POLL_MAX: Duration = Duration::from_millis(200);
 /// Without notifications, the poll interval grows while the queue does not move: it is the time
 /// since the last move, divided by this number. A long-held lock is thus polled less often. After
@@ -127,8 +128,8 @@ impl HeadState {
         self.ticket.as_ref()
     }
 
-    /// Restores an earlier position on the queue node by adopting `ticket`, unless the head already
-    /// has a ticket.
+    /// Regains an earlier place in the queue node's line by adopting its `ticket`. Does nothing if
+    /// the head already has a ticket.
     pub(super) fn restore_ticket(&mut self, ticket: Option<Ticket>) {
         self.ticket = self.ticket.take().or(ticket);
     }
@@ -195,8 +196,9 @@ impl HeadState {
 
     /// Backs off after an attempt failed for lack of a quorum, or when no node can host the queue.
     ///
-    /// `quarantined` is how long a quarantine will prevent a quorum. The sleep is jittered, because
-    /// thousands may wait for that time, and capped, because the quarantine may end early.
+    /// `quarantined` is how long a quarantine will prevent a quorum. The sleep is capped, because
+    /// the quarantine may end early. It is also jittered, because thousands of clients may be
+    /// waiting for the same moment.
     pub(super) fn handle_outage(
         &mut self,
         retry: Retry,
@@ -224,7 +226,8 @@ impl HeadState {
     /// Handles the queue node's notification that we are now first in line. From now on we poll at
     /// the shortest interval.
     pub(super) fn handle_first_in_line(&mut self, now: Moment, random: u64) {
-        // Remember this, because a reply that is still in flight may report an older rank.
+        // Set a flag, so that a registration reply that is still in flight cannot restore a long
+        // poll interval with its outdated rank.
         self.is_told_first = true;
         self.sleeps_until = self
             .sleeps_until
@@ -272,8 +275,9 @@ impl HeadState {
                 return self.set_next_action(HeadAction::Attempt, Moment::default());
             }
             QueueReply::Free => {
-                // Back off. Either another client was faster and will notify us, or only this node
-                // lacks the lock's key and would report it free again at once.
+                // Pause before asking again. Either another client was faster, and its release will
+                // notify us. Or the lock is held and only the queue node lacks its key, so asking
+                // at once would loop.
                 let pause = backoff_pause(Retry::fifo(), self.failures, random);
                 return self.set_next_action(HeadAction::Register(NotifyTarget::Next), now + pause);
             }
@@ -291,8 +295,9 @@ impl HeadState {
         } else {
             equal_jitter(interval, random)
         };
-        // The first in line also attempts periodically, because the queue node alone may have a
-        // stale key: a client that exited while that node was hung could not release its key there.
+        // The first client in line periodically attempts on all nodes, even though the queue node
+        // reports the lock as held. That key may be stale: its holder may have exited while the
+        // queue node was hung, and so failed to release it on that node.
         let next = if is_next && self.rank_since.until(now) >= POLL_INTERVAL {
             HeadAction::Attempt
         } else {
@@ -304,8 +309,8 @@ impl HeadState {
     /// Handles the loss of the queue node: the registration failed, the connection for
     /// notifications closed, or the queue has moved to another node.
     pub(super) fn handle_queue_node_lost(&mut self, now: Moment, random: u64) {
-        // Also check `rank`: the first in line may plan an attempt next, but is still registered
-        // on the lost node.
+        // Register anew if we were registering or registered. A known `rank` shows that we were
+        // registered, even if our next action is an attempt.
         if matches!(self.next, HeadAction::Register(_)) || self.rank.is_some() {
             let sleeps_until = if self
                 .rank
@@ -337,8 +342,8 @@ fn equal_jitter(longest: Duration, random: u64) -> Duration {
     longest / 2 + full_jitter(longest / 2, random)
 }
 
-/// Returns the delay until a poll just after `wait`, a time that a node reported. Adds a margin and
-/// jitter.
+/// Returns how long to sleep in order to poll just after an expiry that a node reported to be
+/// `wait` away. The result is `wait` plus a margin and jitter.
 fn delay_past_expiry(wait: Duration, random: u64) -> Duration {
     wait + EXPIRY_MARGIN + full_jitter(EXPIRY_JITTER, random)
 }

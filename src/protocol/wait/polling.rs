@@ -16,19 +16,21 @@ use super::backoff::POLL_INTERVAL;
 /// it.
 const POLL_MAX: Duration = Duration::from_secs(15);
 
-/// The rank from which the poll interval is [`POLL_MAX`]. `register.lua` counts no further.
+/// The rank (number of waiters ahead) from which the poll interval is [`POLL_MAX`]. `register.lua`
+/// stops counting at this rank.
 pub(super) const RANK_MAX: usize = 30;
 
-/// The rank from which the poll interval is longer than a second.
+/// The rank (number of waiters ahead) from which the poll interval is longer than a second.
 pub(crate) const SLOW_RANK: u64 = 4;
 
 /// The TTL of a queue on the queue node while all its clients poll once a second. A poll in the
 /// second half of this time refreshes the TTL.
 pub(crate) const QUEUE_TTL: Duration = Duration::from_secs(10);
 
-/// The TTL of a queue that has a client at [`SLOW_RANK`] or beyond. While such a client sleeps, the
-/// queue's remaining TTL stays above [`QUEUE_TTL`]. `tell_first` in `notify.lua` checks the
-/// remaining TTL to decide whether to notify the client that has become first in line.
+/// The TTL of a queue that has a client at [`SLOW_RANK`] or beyond, which polls rarely. While such
+/// a client sleeps, the queue's remaining TTL stays above [`QUEUE_TTL`]. From that, `tell_first` in
+/// `notify.lua` knows that the client that has become first in line may be in a long sleep, and
+/// notifies it.
 pub(crate) const SLOW_QUEUE_TTL: Duration = POLL_MAX.saturating_add(QUEUE_TTL).saturating_mul(2);
 
 /// Returns the longest time between two polls for a waiter with `rank` waiters ahead of it.

@@ -29,8 +29,9 @@ pub(super) struct WaitQueue<W, E> {
     waiters: BTreeMap<u64, WaiterEntry<W>>,
     /// The state of the head, which the next head inherits.
     pub(super) head_state: HeadState,
-    /// The queue node and the connection on which a head has registered. The client may stay
-    /// registered there until the wait queue is empty or a head registers elsewhere.
+    /// The node on which this client has registered as a waiter, and the connection it used. The
+    /// registration may remain until no local waiter is left, or the client registers on another
+    /// node.
     pub(super) queue_node: Option<(NodeId, Epoch)>,
     /// The claim and the error of the last failed attempt.
     pub(super) last_failure: Option<(Claim, E)>,
@@ -40,13 +41,14 @@ pub(super) struct WaitQueue<W, E> {
     pub(super) free_slot: Option<usize>,
     /// Whether readers held the lock at the head's last poll.
     pub(super) is_held_by_readers: bool,
-    /// Waiters with a number below this belong to the current turn, and may get a hand-over. A new
-    /// queue starts without a turn, even if this process has just had one.
+    /// Waiters with a number below this belong to this process's current turn: a local release may
+    /// hand the lock straight to them. A new queue starts without a turn, even if this process has
+    /// just had one.
     turn_until: u64,
     /// Whether this client is first on the queue node, so that the next release is for our head.
     is_first_in_line: bool,
-    /// The number of hand-overs that were promised to local waiters, and whose releases are still
-    /// being queued.
+    /// The number of local releases that will hand the lock over to a local waiter, but have not
+    /// yet been queued on the connections.
     promised_hand_overs: usize,
 }
 
@@ -65,7 +67,8 @@ struct WaiterEntry<W> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HeadProgress {
     pub(super) number: u64,
-    /// When the head was woken, or the latest time at which it will be.
+    /// When the head was woken. If it is still waiting for a timer or a reply, the latest time at
+    /// which it will be woken.
     pub(super) due: Moment,
     pub(super) is_woken: bool,
 }
@@ -147,8 +150,8 @@ impl<W: Clone, E> WaitQueue<W, E> {
         }
     }
 
-    /// Records that the head is being woken before its step has ended. Returns the first follower,
-    /// which must be woken too, so that it checks whether the head stalls.
+    /// Records that the head (first waiter) is being woken early. Returns the second waiter, which
+    /// must be woken too, so that it can check that the head's future gets polled.
     pub(super) fn handle_head_woken(&mut self) -> Option<W> {
         self.waiters.values_mut().next()?.is_woken = true;
         self.wakers().nth(1).cloned()
@@ -206,9 +209,9 @@ impl<W: Clone, E> WaitQueue<W, E> {
         AfterLeaving::NewHead(head.waker.clone())
     }
 
-    /// Removes a waiter that has acquired the lock, and starts a new turn unless that waiter
-    /// belonged to the current one. A new head starts with fresh state, behind the clients that
-    /// have queued in the meantime.
+    /// Removes a waiter that has acquired the lock. Unless it belonged to the current turn, a new
+    /// turn starts, which includes all local waiters queued so far. If another waiter becomes head,
+    /// it registers anew, behind the clients that have queued in the meantime.
     pub(super) fn handle_acquired(&mut self, number: u64) -> AfterLeaving<W> {
         if number >= self.turn_until {
             let last = self.waiters.last_key_value();
@@ -222,9 +225,9 @@ impl<W: Clone, E> WaitQueue<W, E> {
         gone
     }
 
-    /// Returns how many waiters may attempt after waiter `number` has acquired a semaphore permit.
-    /// Zero if the permit came from a release, because that is no sign of further free permits.
-    /// Call this before removing the waiter.
+    /// Returns how many more waiters may attempt after waiter `number` has acquired a semaphore
+    /// permit. Zero if the permit came from a release, because that is no sign of further free
+    /// permits. Call this before removing the waiter, whose entry tells where the permit came from.
     pub(super) fn followers_to_admit(&self, number: u64) -> usize {
         let waiting = self.waiters.get(&number);
         let was_released = match waiting.map(|waiting| waiting.follower_state) {
@@ -259,7 +262,8 @@ impl<W: Clone, E> WaitQueue<W, E> {
     /// Returns the waiters whose turn it is and that are not attempting yet.
     fn ready_waiters(&self) -> impl Iterator<Item = u64> {
         let head = self.ready_head();
-        // A head that is registering goes last, because the queue node may give it another permit.
+        // List the head last while it is registering, because the queue node's reply may give it a
+        // permit anyway.
         let (first, last) = if self.head_state.is_registering() {
             (None, head)
         } else {
@@ -298,9 +302,9 @@ impl<W: Clone, E> WaitQueue<W, E> {
             .map(|(number, _)| *number)
     }
 
-    /// Consumes a follower's permission to attempt concurrently with the head. Returns `None` if it
-    /// has no permission, and otherwise the semaphore slot to try, where an inner `None` means any
-    /// slot.
+    /// Consumes a follower's permission to attempt concurrently with the head (first waiter).
+    /// Returns `None` if it has no permission, `Some(Some(slot))` to try that semaphore slot, and
+    /// `Some(None)` to try any slot.
     pub(super) fn take_attempt_permission(&mut self, number: u64) -> Option<Option<usize>> {
         let waiting = self.waiters.get_mut(&number)?;
         let FollowerState::MayAttempt(slot) = waiting.follower_state else {
@@ -330,8 +334,9 @@ impl<W: Clone, E> WaitQueue<W, E> {
         self.is_first_in_line = true;
     }
 
-    /// Decides whether a release by this process notifies the next client. `Nobody` promises a
-    /// hand-over to a local waiter, which `handle_handed_over` must then complete.
+    /// Decides whether a release by this process notifies the next client. Returns `Nobody` if the
+    /// lock is to be handed over to a local waiter instead. The caller must then call
+    /// `handle_handed_over`, or that waiter is not woken.
     ///
     /// A waiter that is already attempting gets no hand-over. A semaphore may have several releases
     /// at once, and a waiter that got two slots would leave one unused while other processes wait.

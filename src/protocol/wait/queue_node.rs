@@ -39,13 +39,13 @@ pub(crate) enum QueueNodeHealth {
 }
 
 /// Returns the nodes on which a release notifies the next waiter. `reached` yields the nodes that
-/// the release reaches, each with its [`rendezvous_hash`]. Nodes are ordered by descending rank.
+/// the release reaches, each with its [`rendezvous_hash`]. Below, "first" means highest hash.
 ///
 /// If the client can use all nodes, the result is the first node, where clients normally wait.
-/// Otherwise other clients may see different failures and wait elsewhere. The release then notifies
-/// on the first n - q + 1 reachable nodes of a voter set, so that the remaining nodes are too few
-/// for a quorum. A waiter that can still win a quorum lacks at most n - q nodes, so its queue is on
-/// a notifying node.
+///
+/// Otherwise other clients may see different failures and wait elsewhere. With n nodes and a quorum
+/// of q, the release then notifies on the first n - q + 1 reachable nodes. A waiter that can still
+/// win a quorum lacks at most n - q nodes, so it waits on one of the notifying nodes.
 ///
 /// Example with n = 5, q = 3 and the order C A E B D: a waiter that cannot use C and A waits on E.
 /// A release that reaches all nodes notifies on C, A and E.

@@ -8,7 +8,8 @@ use std::time::Duration;
 use super::queue::{AfterLeaving, Sharing, WaitQueue};
 use crate::types::{AccessMode, Claim, KeySet, Moment, NodeId, NotifyTarget, Resource, Ticket};
 
-/// The maximum size of the set of wanted locks. Evicting an entry costs one failed attempt.
+/// The maximum number of locks remembered as wanted by other clients. Forgetting one only costs a
+/// failed attempt.
 const WANTED_MAX: usize = 1024;
 
 /// The wait queues of one client, by resource. `W` is the handle that wakes a waiter, and `E` the
@@ -17,16 +18,16 @@ pub(crate) struct WaitQueues<W, E> {
     queues: HashMap<Resource, WaitQueue<W, E>>,
     /// The locks that other clients are known to want. A waiter for such a lock registers before it
     /// attempts, so that it does not overtake waiting clients. A lock stays in this set until the
-    /// queue node reports it free with no client ahead of us. That costs a free lock one extra
-    /// round trip, once.
+    /// queue node reports it free with no client ahead of us. An outdated entry therefore costs one
+    /// extra round trip, once.
     pub(super) wanted: HashSet<Resource>,
     /// Whether the client is shut down, so that no waiter can join.
     is_closed: bool,
     /// The last number that was assigned to a waiter or an intent.
     last_number: u64,
-    /// Outgoing messages for the nodes. They must be sent in order and before the next input.
-    /// Otherwise the next local waiter could register first, and a delayed leave message would then
-    /// remove it from the queue.
+    /// Outgoing messages for the nodes. Send them in order, and before any other call changes this
+    /// state. Otherwise a delayed leave message could arrive after the next local waiter has
+    /// registered, and remove it from the node's queue.
     pub(crate) messages: Vec<(Resource, QueueMessage)>,
     /// The waiters to wake, because their next step may have changed.
     pub(crate) woken: Vec<W>,
@@ -37,13 +38,13 @@ pub(crate) struct WaitQueues<W, E> {
 pub(crate) enum QueueMessage {
     /// Leave the queue on this node. The node notifies its next waiter if the lock is free.
     Leave(NodeId, AccessMode),
-    /// Leave the queue on all nodes, because no local waiter remains. The nodes notify their next
-    /// waiters, which must not keep sleeping because we consumed a notification or abandoned an
-    /// attempt. That includes readers, which our last waiter may have kept out.
+    /// Leave the queue on all nodes, because no local waiter remains. The nodes then notify their
+    /// next waiters, in case we used up a notification or abandoned an attempt. They also notify
+    /// readers, which our last waiter may have kept out.
     LeaveAll,
     /// Notify the next waiter if the lock is free.
     NotifyNext(AccessMode),
-    /// Offer this semaphore slot to the clients behind our ticket.
+    /// Offer this semaphore slot to the clients that are queued behind our ticket (place in line).
     PassOnSlot(usize, Option<Ticket>),
     /// Set the intent with this number, which keeps new readers out for the given time. `None`
     /// removes the intent.
@@ -80,7 +81,8 @@ impl<W: Clone, E> WaitQueues<W, E> {
         for_us.map(|(i, _)| i).collect()
     }
 
-    /// Completes a promised hand-over. Also restarts the head's stall timeout, because the holder
+    /// Hands a released lock over to a local waiter, as `promise_hand_over` planned. Also gives the
+    /// head (first local waiter) a fresh timeout before it counts as stalled, because the holder
     /// may have blocked the runtime until now.
     pub(crate) fn handle_released(
         &mut self,
@@ -242,9 +244,9 @@ impl<W: Clone, E> WaitQueues<W, E> {
         }
     }
 
-    /// Removes the stalled heads ahead of waiter `number`: heads whose future was not polled within
-    /// `node_timeout` of being woken. Each is woken again, and rejoins at the end if it is ever
-    /// polled.
+    /// Removes the stalled heads ahead of waiter `number`. A head (first local waiter) is stalled
+    /// if its future was not polled within `node_timeout` of being woken. Each removed waiter is
+    /// woken again, and rejoins at the end of the queue if it is ever polled.
     pub(super) fn remove_stalled_heads(
         &mut self,
         resource: &Resource,
@@ -279,18 +281,18 @@ impl<W: Clone, E> WaitQueues<W, E> {
         self.woken.extend(queue.admit_sharing_waiters(followers));
         let left = match after {
             AfterLeaving::SameHead => None,
-            // The next head inherits the client's entry on the queue node, with a new ticket. After
-            // a reader has acquired, we leave that queue instead, so that readers in other
-            // processes need not wait for ours.
+            // The client normally stays registered on the queue node, for the next head. If a
+            // reader has acquired, leave that node's queue instead, so that readers in other
+            // processes need not wait behind this client.
             AfterLeaving::NewHead(head) => {
                 self.woken.push(head);
                 self.woken.extend(queue.handle_head_woken());
                 queue.queue_node.take_if(|_| claim.is_shared())
             }
-            // Leave the queue explicitly. Our release is not enough: it removes a client from the
-            // queue only if that client was notified, and only on a node that has the key. The
-            // queue node may lack the key, if the attempt was won before its command had left this
-            // process.
+            // Leave the queue node explicitly, because our later release may not remove us. A
+            // release removes only a client that was notified, and only on a node that has the
+            // lock's key. The queue node may lack the key: other nodes may have formed a quorum
+            // before our request to it was sent.
             AfterLeaving::Empty => self
                 .queues
                 .remove(resource)

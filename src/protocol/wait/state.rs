@@ -35,8 +35,8 @@ use crate::types::{
     ReaderPrecedence, RegisterReply, Resource, Subscription, Ticket,
 };
 
-/// How long a writer's intent outlasts the writer's next poll. If the writer dies, new readers stay
-/// blocked until the intent expires.
+/// How long a waiting writer's intent (the key that keeps new readers out) outlasts the writer's
+/// next poll. If the writer dies, new readers stay blocked until the intent expires.
 const INTENT_MARGIN: Duration = Duration::from_secs(1);
 
 /// The state of one waiter. `W` is the handle that wakes the caller, and `E` the error of an
@@ -52,27 +52,29 @@ pub(crate) struct WaiterState<'a, W, E> {
     resource_index: usize,
     /// Our number in that resource's wait queue; `None` while we are not queued.
     number: Option<u64>,
-    /// The number of failed attempts that we made as head or under a backoff strategy.
+    /// The number of attempts that failed while we were the head (first local waiter) or used a
+    /// backoff strategy.
     failures: u32,
     /// A backoff pause to take before the next step.
     pause: Option<Duration>,
     /// The error of the last attempt, unless it is stored in our wait queue.
     error: Option<E>,
-    /// Our intent: its number, and the keys from which it keeps new readers out.
+    /// Our intent, by which a waiting writer keeps new readers out: its number, and the keys that
+    /// it covers.
     intent: Option<(u64, KeySet)>,
     /// The resources in whose queues we have already had our turn.
     had_turn: KeySet,
-    /// The first resource in `had_turn`, and our ticket on its queue node. We return to that queue
-    /// once we have had our turn in all the others.
+    /// The queue to return to once we have had our turn in all the others: the index of the first
+    /// resource that we waited for, and our ticket (place in line) on its queue node.
     return_to: Option<(usize, Option<Ticket>)>,
     reservation: Option<Reservation>,
     /// When our last step was due to end.
     due: Moment,
 }
 
-/// A reservation: a waiter for several resources stays in the queue of the last one while it
-/// returns to the first. The last resource stays free meanwhile, because its queue node notifies no
-/// other client while it expects this one.
+/// Keeps a resource free for a short time for a waiter that needs several. The waiter stays in the
+/// queue of the last resource that it waited for, while it returns to the queue of the first. The
+/// last resource's queue node still expects this client, so it notifies no other.
 struct Reservation {
     resource_index: usize,
     number: u64,
@@ -122,7 +124,8 @@ pub(crate) enum WaitStep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SleepWatch {
     Nothing,
-    /// The head's connection to its queue node. If it closes, report [`RegisterOutcome::Lost`].
+    /// The connection to the node that hosts the lock's queue. If it closes, report
+    /// [`RegisterOutcome::Lost`].
     QueueNode(NodeId, Epoch),
 }
 
@@ -139,8 +142,9 @@ pub(crate) struct Attempt {
     /// Whether denying nodes should report the holder. A queued waiter learns the holder from the
     /// queue node instead.
     pub(crate) reports_holder: bool,
-    /// Whom the rollback of a failed attempt notifies. A head's rollback notifies nobody, because
-    /// the head retries, and notifies the next waiter if it leaves the queue.
+    /// Whom to notify when the keys of a failed attempt are released. `Nobody` for the head (first
+    /// local waiter), because it will try again itself. The next waiter is notified only when the
+    /// head leaves the queue.
     pub(crate) rollback: NotifyTarget,
 }
 
@@ -151,9 +155,9 @@ pub(crate) struct Registration {
     pub(crate) notifies: NotifyTarget,
     /// The timeout for the node's reply.
     pub(crate) limit: Duration,
-    /// Whether this is the waiter's first registration, before any attempt. If the reply is late,
-    /// the waiter attempts at once: the other clients' interest may be outdated, and the node may
-    /// have hung since.
+    /// Whether this is the waiter's first registration, before any attempt. If its reply is late,
+    /// the waiter attempts at once instead of waiting. The lock may no longer be contended, and the
+    /// queue node may be hung.
     pub(crate) is_first: bool,
 }
 
@@ -181,8 +185,8 @@ pub(crate) enum RetryableFailure {
     },
     /// Too few nodes replied. The duration is how long a quarantine will prevent a quorum, or zero.
     Outage(Duration),
-    /// The TTL, `min_validity` or the remaining wait time gave the nodes less than a node timeout
-    /// to reply. The nodes may be healthy.
+    /// The nodes had less than a node timeout to reply, so they may be healthy. The time was
+    /// limited by the TTL, by `min_validity` or by the end of the wait.
     CutShort,
 }
 
@@ -201,9 +205,10 @@ impl Attempt {
 
     /// Whether the attempt fails early, once a quorum has replied and the remaining nodes are late.
     ///
-    /// Two heads that have split the nodes between them block each other for as long as they wait,
-    /// so a head's odd-numbered attempts fail early. Its even-numbered attempts wait for all nodes,
-    /// because a late vote may be needed to outvote a stale key.
+    /// Only the odd-numbered attempts of a head (first local waiter) fail early. This resolves a
+    /// split vote, in which two clients each hold some nodes and block each other while they wait.
+    /// Even-numbered attempts wait for all nodes, because a late vote may be needed to outvote a
+    /// stale key.
     pub(crate) fn fails_early(&self) -> bool {
         self.rollback == NotifyTarget::Nobody && self.number % 2 == 1
     }
@@ -252,7 +257,8 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         step
     }
 
-    /// Clears our number if a follower has removed us from the wait queue as a stalled head.
+    /// Clears our number in the wait queue if another waiter has removed us. That happens when we
+    /// were the head, and our future was not polled in time.
     fn clear_number_if_removed(&mut self, queues: &mut WaitQueues<W, E>) {
         let queue = queues.queue_mut(self.awaited_resource());
         self.number = self
@@ -283,9 +289,9 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         let Some(number) = self.number.or_else(|| self.join_if_needed(queues)) else {
             return WaitStep::Attempt(attempt);
         };
-        // If this waiter was itself polled late, or has only just joined, the whole runtime may
-        // have been blocked. The head then gets another node timeout before it is removed, unless
-        // our wait ends sooner.
+        // Remove stalled heads only if this waiter was itself polled on time. If it was polled late
+        // or has only just joined, the whole runtime may have been blocked, so the head gets
+        // another node timeout. The exception is when our own wait would end before then.
         let node_timeout = self.terms.node_timeout;
         if now < self.due + node_timeout || left <= node_timeout {
             queues.remove_stalled_heads(self.awaited_resource(), number, node_timeout, now);
@@ -303,7 +309,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         }
         if let Some(head) = queue.check_head_progress(number, now) {
             let until = self.next_stall_check(head, queue.rank(number), now);
-            // Drop our intent: the head may be a reader, and the intent would block it.
+            // Drop our intent, which keeps new readers out: the head of our queue may be a reader.
             self.clear_intent(queues);
             return self.sleep_step(until, SleepWatch::Nothing);
         }
@@ -410,8 +416,9 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         Some(attempt)
     }
 
-    /// Passes the free slot on to the next clients if it is beyond our number of permits, which
-    /// happens when another client uses more permits. Returns whether the slot was passed on.
+    /// Passes a free semaphore slot on to the next clients if we cannot use it. That happens when
+    /// another client is configured with more permits, and so has more slots than we do. Returns
+    /// whether the slot was passed on.
     fn pass_on_unusable_slot(&self, queues: &mut WaitQueues<W, E>) -> bool {
         if let Some(slot) = self.claim.as_slot()
             && let Some(queue) = queues.queue_mut(&slot.semaphore)
@@ -471,8 +478,8 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
     // The queue node
 
     /// Records that we are about to register on `node`, over connection `epoch`, and leaves the
-    /// previous queue node if it differs. Returns `false` after shutdown, which has left all
-    /// queues: the registration must not be sent then.
+    /// previous queue node if it differs. Returns `false` if the client has shut down. The
+    /// registration must not be sent then, because nothing would remove it from the node's queue.
     pub(crate) fn begin_registration(
         &self,
         queues: &mut WaitQueues<W, E>,
@@ -559,8 +566,8 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         }
         queue.free_slot = registered.slot;
         queue.is_held_by_readers = is_read;
-        // A reader does not block another reader, so do not report it as the holder: a waiting
-        // writer is the cause.
+        // If we are a reader and readers hold the lock, report no holder. What blocks us is a
+        // waiting writer, not those readers.
         queue.holder = registered
             .holder
             .filter(|_| !(is_read && self.claim.is_shared()));
@@ -575,7 +582,8 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         };
         head_state.handle_registered(reply, registered.ticket, interval, now, random);
         let is_once = self.terms.mode == WaitMode::Once;
-        // A key on the queue node alone proves little: it may be a stale key of a former holder.
+        // Make the single attempt if no other client is ahead, even if the queue node reports the
+        // lock as held. That one node may have a stale key of a former holder.
         if is_once
             && !matches!(reply, QueueReply::OtherNotified(_))
             && !head_state.is_behind_others()
@@ -598,8 +606,8 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         }
     }
 
-    /// Leaves the queue on the queue node. A hung node may still execute our registration, but it
-    /// executes this message afterwards.
+    /// Leaves the queue on the queue node. This also works if the node is hung with our
+    /// registration pending, because it executes the two in order.
     fn leave_queue_node(&self, queues: &mut WaitQueues<W, E>) {
         if let Some(queue) = queues.queue_mut(self.awaited_resource())
             && let Some((node, _)) = queue.queue_node.take()
@@ -714,8 +722,9 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
                 is_split,
             } if taken != self.resource_index => {
                 let resource = &self.claim.resources()[taken];
-                // Our keys may have blocked the waiters for the taken resource, which would then
-                // keep sleeping although the lock is free.
+                // Our failed attempt may have briefly held the taken resource on some nodes, and
+                // made its waiters fail too. Wake one, or they could keep sleeping while it is
+                // free.
                 if is_split {
                     queues.hand_over(resource, None);
                 }
@@ -723,9 +732,10 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
                 self.drop_reservation(queues);
                 self.return_to = None;
                 self.had_turn = KeySet::EMPTY;
-                // All waiters visit the queues in the same order, so that none reserves a resource
-                // that another is waiting for. The next head of the queue that we leave repeats the
-                // attempt, because that resource may be free.
+                // Start over at the first contended resource. All waiters visit the queues in the
+                // same order, so that none reserves a resource that another is waiting for. The
+                // resource whose queue we leave may be free, so that queue's next head attempts at
+                // once.
                 self.move_to_queue(
                     queues,
                     self.first_wanted_resource(queues).unwrap_or(taken),
@@ -762,9 +772,9 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         }
     }
 
-    /// Returns why the caller did not get the lock: the error of the last attempt at the same
-    /// resources, and the holder that the queue node last reported. No error means that the lock is
-    /// contended.
+    /// Returns why the caller did not get the lock, as a pair. The first part is the error of the
+    /// last attempt at the same resources; `None` means that the lock is contended. The second is
+    /// the holder that the queue node last reported.
     pub(crate) fn give_up_reason(
         &self,
         queues: &mut WaitQueues<W, E>,
