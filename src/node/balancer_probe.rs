@@ -33,8 +33,8 @@ pub(super) const CLEAN_PROBES_MIN: u32 = 3;
 /// The key that marks a server as suspect. While it exists, every client of the server runs its own
 /// probe.
 const SUSPICION_KEY: &str = "several";
-/// The value of a [`result_key`] after a probe has found one master. While a probe is running, the
-/// value is empty.
+/// The value stored under a [`result_key`] once a probe has found only one master. While the probe
+/// is still running, the value is empty.
 const ONE_MASTER: &str = "1";
 /// The TTL of [`SUSPICION_KEY`] and of a stored probe result.
 const RESULT_TTL_MS: u32 = 10 * 60 * 1000;
@@ -44,8 +44,8 @@ const RUNNING_TTL_MS: u32 = 2000;
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// The tolerance when a server's uptime is compared with the time since our connection was lost. A
-/// server rounds its uptime to whole seconds, and a busy client notices the loss late.
+/// The tolerance in deciding whether a server started after our connection was lost. It is needed
+/// because a server rounds its uptime to whole seconds, and a busy client notices the loss late.
 const RESTART_MARGIN: Duration = Duration::from_secs(3);
 
 /// The server to which an address led until the connection was lost.
@@ -63,8 +63,8 @@ impl LastServer {
         }
     }
 
-    /// Whether the server with these facts started after the connection was lost, so that it may be
-    /// the last server after a restart.
+    /// Whether the server that reported `facts` may be this server after a restart. That is
+    /// possible only if it started after our connection was lost.
     pub(super) fn may_have_restarted_as(&self, facts: &NodeFacts, now: Moment) -> bool {
         facts.uptime() <= self.until.until(now) + RESTART_MARGIN
     }
@@ -72,7 +72,8 @@ impl LastServer {
 
 impl Dialer {
     /// Whether the node's address also leads to a master other than the one behind `connection`. A
-    /// server whose record has the same id does not count: it is a replica or the successor.
+    /// server whose node record has the same id does not count: it is a replica of that master, or
+    /// has replaced it in a failover.
     ///
     /// Probe connections may be refused or hang, so they have a timeout. The timeout grows with the
     /// time since `began`, when `connection` was opened, because a busy server is equally slow for
@@ -112,7 +113,8 @@ impl Dialer {
         }
         let id = tracker.record_id(*node);
         let probes = (0..PROBE_CONNECTIONS).map(|_| self.reaches_another_master(login, &id));
-        // Take the results in order of completion, because a connection may lead to a hung master.
+        // Take the results in order of completion, so that a connection to a hung master does not
+        // hold up the others.
         let mut probes: FuturesUnordered<_> = probes.collect();
         let mut has_connected = false;
         let probing = async {
@@ -146,9 +148,9 @@ impl Dialer {
         has_several
     }
 
-    /// Whether this client can rely on another client's probe of the address. A new client waits
-    /// for the result. A client whose server has restarted does not, because its locks need the
-    /// node.
+    /// Whether this client can skip its probe and rely on another client's probe of the address. A
+    /// client that connects for the first time waits for that probe's result. A client that
+    /// reconnects after a server restart does not wait, because the locks it holds need the node.
     async fn is_probed_by_another_client(
         &self,
         connection: &Multiplexer,
@@ -167,7 +169,8 @@ impl Dialer {
                 ProbeState::MustProbe | ProbeState::Unknown => return false,
                 ProbeState::Running => {}
             }
-            // A probe takes about as long as this connection has taken so far.
+            // Poll about twice per probe. A probe takes about as long as our own connection has
+            // taken since `began`.
             let interval = began.until(self.config.env.now()) / 2;
             tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
         }
@@ -196,9 +199,9 @@ fn result_key(address: &str) -> String {
     format!("probed:{address}")
 }
 
-/// Waits for `limit`, and then for as many round trips as a probe takes. A fixed timeout is too
-/// short when many clients start at once: the first client connects quickly, but its probe
-/// connections queue up behind all other clients.
+/// Completes when a probe should time out: after `limit`, plus as many round trips on `connection`
+/// as a probe takes. A fixed timeout is too short when many clients start at once: the first client
+/// connects quickly, but its probe connections queue up behind all other clients.
 async fn wait_for_probe_timeout(connection: &Multiplexer, limit: Duration) {
     tokio::time::sleep(limit).await;
     for _ in 0..PROBE_ROUND_TRIPS {
@@ -228,7 +231,8 @@ enum ProbeState {
     Unknown,
 }
 
-/// Reads the state of a probe, and claims the probe for this client if there is none.
+/// Reads the probe state stored under `key`. If there is none, marks a probe as running, so that
+/// other clients wait for this client's probe.
 async fn claim_probe(connection: &Multiplexer, key: &str) -> ProbeState {
     let read = |key| Request::new("GET", ReplyShape::TextOrNil).arg(internal_key(key));
     let claim = Request::new("SET", ReplyShape::OkayOrNil).arg(internal_key(key));

@@ -16,8 +16,8 @@ use crate::error::{FailureCause, NodeFailure};
 use crate::types::sync::Mutex;
 use crate::types::{Login, Moment};
 
-/// The error detail for a timeout that fired long before that much time had passed on the system
-/// clock. Only tokio's paused time has that effect.
+/// The error detail for a timeout that fires much too early by the system clock. That happens only
+/// if tokio's time is paused.
 const PAUSED_TIME_DETAIL: &str = "tokio's time is paused, and that of a server goes on: test with nodes of InProcessCluster, \
                       or without start_paused";
 
@@ -26,7 +26,8 @@ pub(super) struct Dialer {
     pub(super) config: Arc<NodeContext>,
     /// The step that the latest connection attempt has reached.
     pub(super) step: Mutex<ConnectStep>,
-    /// How many more consecutive probes must find a single master, after a probe has found several.
+    /// How many more consecutive load-balancer probes must find a single master before the node is
+    /// used. Set when a probe finds several masters.
     pub(super) clean_probes_needed: AtomicU32,
 }
 
@@ -100,8 +101,9 @@ impl Dialer {
         }
     }
 
-    /// Records the step of the connection attempt. Probe connections, which are dialed during
-    /// [`ConnectStep::Observation`], do not change it.
+    /// Records the step that the connection attempt has reached. Does nothing once the step is
+    /// [`ConnectStep::Observation`], so that the load-balancer probe's extra connections do not
+    /// reset it.
     fn set_step(&self, step: ConnectStep) {
         let mut present = self.step.lock();
         if *present != ConnectStep::Observation {

@@ -20,9 +20,9 @@ use crate::types::{internal_key, saturating_micros};
 
 /// The maximum pause between two garbage collection steps.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The pause after a step that has removed tokens is this duration times the number of other
-/// connections to the server. All clients together then remove about 100,000 tokens per second,
-/// regardless of their number.
+/// The pause after a garbage collection step that has removed tokens, per other connection to the
+/// server. Scaling the pause this way makes all clients together remove about 100,000 tokens per
+/// second, regardless of their number.
 const PAUSE_UNIT: Duration = Duration::from_millis(1);
 
 /// The settings and state of the garbage collection of fencing tokens on one node.
@@ -45,7 +45,8 @@ impl FenceGc {
         })
     }
 
-    /// Builds the script call for one step. A quorum of nodes must have confirmed `wall_micros`.
+    /// Builds the script call for one garbage collection step. `wall_micros` is our wall clock,
+    /// which decides which tokens are old, so a quorum of nodes must have confirmed it.
     fn build_step(&self, wall_micros: u64) -> ScriptCall {
         ScriptCall::new(&TRIM, 256)
             .key(&internal_key(FENCES))
@@ -57,8 +58,8 @@ impl FenceGc {
             .arg(&internal_key(FLOOR))
     }
 
-    /// Returns a step to send along with new fencing tokens, if the node has a backlog of old
-    /// tokens and a quorum confirms our wall clock.
+    /// Returns a garbage collection step to send along with new fencing tokens. Returns `None`
+    /// unless the node has a backlog of old tokens and a quorum confirms our wall clock.
     pub(super) fn piggyback_step(&self, config: &NodeContext) -> Option<ScriptCall> {
         if !self.has_backlog.load(Ordering::Relaxed) {
             return None;
@@ -81,8 +82,8 @@ pub(super) async fn run_fence_gc(mux: &Multiplexer, config: &NodeContext) -> Inf
     };
     let mut pause = PAUSE_MAX;
     loop {
-        // Confirmation by a single node is not enough: a node and a client on the same host agree
-        // even if that host's clock is wrong.
+        // Wait until a quorum of nodes confirms our wall clock. One node is not enough: a node and
+        // a client on the same host agree even if that host's clock is wrong.
         let ours = config
             .tracker
             .wait_for_confirmed_wall_clock(fence_gc.max_clock_skew, &*config.env)
@@ -121,8 +122,9 @@ fn next_pause(last: Duration, connections: u32) -> Duration {
 /// A no-op `ZREM` that makes the server shrink the hash table of the fencing tokens' sorted set. It
 /// removes nothing, because no lock has an empty name.
 ///
-/// A server rehashes incrementally, on each lookup of a member. The removal of old tokens ends
-/// before the rehashing does: Redis 7.0 kept 9 MB after a million names were removed.
+/// A server rehashes incrementally, a little on each lookup of a member, and this command supplies
+/// such lookups. Without it, the removal of old tokens ends before the rehashing does: Redis 7.0
+/// kept 9 MB after a million names were removed.
 fn shrink_table() -> Command<()> {
     let remove = Request::new("ZREM", ReplyShape::Number(0, 1)).arg(internal_key(FENCES));
     let remove = (0..GC_STEP_SIZE).fold(remove, |remove, _| remove.arg(""));

@@ -39,8 +39,8 @@ const OPTIONAL_FIELDS: [&str; 5] = ["durable", "declared", "unused", "evicted", 
 pub(super) struct StoredRecord {
     /// The record's `id` and `sequence` fields; empty strings if the hash lacks them.
     version: [String; 2],
-    /// The parsed record; `None` if it is absent or incomplete. An incomplete record proves
-    /// nothing.
+    /// The parsed node record; `None` if the hash is absent or lacks a required field. An
+    /// incomplete record is no evidence of the node's history.
     pub(super) record: Option<NodeRecord>,
     /// Whether an operator has declared the node new. Can be true before a record exists.
     pub(super) is_declared: bool,
@@ -81,8 +81,8 @@ impl StoredRecord {
 /// linear search is cheaper than a map.
 type Fields<'a> = [(&'a str, &'a str)];
 
-/// Extracts the fields from an `HGETALL` reply. They are borrowed, because each client reads each
-/// record every few seconds.
+/// Extracts the fields from an `HGETALL` reply. They are borrowed rather than copied, because this
+/// runs often: each client reads each node record every few seconds.
 fn extract_fields(reply: &Value) -> Option<Vec<(&str, &str)>> {
     fn text(value: &Value) -> Option<&str> {
         let Value::BulkString(bytes) = value else {
@@ -156,7 +156,7 @@ fn encode_record(record: &NodeRecord) -> EncodedFields {
         ("past", past.join(" ")),
         ("replication_id", record.replication_id.clone()),
         ("made", record.created_at.to_text()),
-        // The field keeps the name that it has in storage format 1.
+        // `intact_since` is stored as `whole`, its name in storage format 1.
         ("whole", record.intact_since.to_text()),
         ("broken_by", record.state_loss.to_text()),
         ("evicted_keys", record.evicted_keys.to_text()),
@@ -167,8 +167,9 @@ fn encode_record(record: &NodeRecord) -> EncodedFields {
     let optional = [
         ("durable", record.is_durable.then(|| "1".to_owned())),
         ("declared", record.is_declared_new.then(|| "1".to_owned())),
-        // Stored together with the `intact_since` to which it applies, because clients of 0.1.0 and
-        // 0.1.1 update `intact_since` without updating this field.
+        // Store `unused_since` with the `intact_since` to which it applies, so that an outdated
+        // value can be recognised. Clients of 0.1.0 and 0.1.1 update `intact_since` but leave
+        // `unused` unchanged.
         (
             "unused",
             record.unused_since.map(|first| {
@@ -437,9 +438,9 @@ const DECLARED_KEYS_MAX: u32 = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Declared {
-    /// The node is now declared new, so a possible loss of locks does not quarantine it. Its votes
-    /// count immediately, unless another reason excludes them, until it restarts without being
-    /// [durable](crate::Persistence::Durable).
+    /// The node is now declared new, so it is not quarantined for locks that it might have lost.
+    /// Its votes count immediately, unless another reason excludes them. The declaration holds
+    /// until the node restarts without being [durable](crate::Persistence::Durable).
     Now,
     /// The node had already been declared new.
     Before,

@@ -26,9 +26,10 @@ const HANDSHAKE_FACTOR_MAX: u32 = 4;
 /// timeout. A server to which thousands of clients connect at once is slow in every step.
 pub(super) const WHOLE_HANDSHAKE_FACTOR: u32 = 30;
 
-/// How long a server that has accepted a connection may be silent during the handshake. A hung
-/// server is then abandoned, because its address may lead to a healthy server by now. The time
-/// doubles after a timeout, because each further attempt adds to the load of an overloaded server.
+/// How long a server that has accepted a connection may be silent during the handshake. After that
+/// the attempt is abandoned, because the address may lead to a healthy server by now. The limit
+/// doubles after a timeout: the server may only be overloaded, and each new attempt adds to its
+/// load.
 #[derive(Debug)]
 pub(super) struct HandshakeTimeout {
     factor: u32,

@@ -31,11 +31,11 @@ pub(crate) struct Release {
 }
 
 impl Release {
-    /// Updates the release before it is sent on the connection of `epoch`.
+    /// Updates the release's expiry before it is sent on the connection numbered `epoch`.
     ///
-    /// If the `SET` went unanswered on an older connection, a stopped node may not have read it
-    /// yet, and may execute it now that the node is back. The key then lives for a full TTL from
-    /// now.
+    /// If the `SET` that acquired the key got no reply on an older connection, the node may have
+    /// been stopped before reading it. The node may execute that stray `SET` now that it is back,
+    /// so the key may live for a full TTL from now.
     pub(crate) fn prepare_to_send(&mut self, epoch: Epoch, now: Moment) {
         match self.set_status {
             SetStatus::Unanswered(asked) if asked != epoch => {
@@ -51,9 +51,9 @@ impl Release {
         delete_key(&self.claim, self.token.as_bytes(), self.notify, grace)
     }
 
-    /// Whether the release is complete once the node replies on the connection for which the
-    /// release was prepared. A stray `SET` may still run after the reply, so its release has to be
-    /// repeated.
+    /// Whether a reply from the node completes this release. It does not if the key's `SET` is
+    /// stray (unanswered on an older connection). That `SET` may still run after the reply, so the
+    /// release has to be repeated.
     pub(crate) fn is_settled_by_reply(&self) -> bool {
         match self.set_status {
             SetStatus::Answered | SetStatus::Unanswered(_) => true,
@@ -61,9 +61,8 @@ impl Release {
         }
     }
 
-    /// Updates the release after an error reply on the connection for which it was prepared. By
-    /// then the node has also executed the command that may have set the key, so the key expires
-    /// within one TTL from now.
+    /// Updates the release after the node has answered it with an error. A `SET` that was sent
+    /// earlier on the same connection has run by then, so the key expires within one TTL from now.
     pub(super) fn handle_refusal(&mut self, now: Moment) {
         match self.set_status {
             SetStatus::Unanswered(_) => {
@@ -219,9 +218,9 @@ const RELEASES_MAX: usize = 131_072;
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// The backoff before a release is sent for the second time, the third time, and so on.
 ///
-/// A `SET` from an abandoned connection runs soon after the node resumes, if at all, and its key
-/// then survives for at most one backoff. The last entry is for a release that the node refuses,
-/// which it will keep doing until an operator acts.
+/// The early retries catch a `SET` left over from an abandoned connection. It runs soon after the
+/// node resumes, if at all, and the next retry deletes its key. The last entry is for a release
+/// that the node refuses, which it will keep doing until an operator acts.
 const RETRY_BACKOFFS: [Duration; BACKOFF_LEVELS - 1] = [
     Duration::from_secs(1),
     Duration::from_secs(2),
@@ -230,8 +229,9 @@ const RETRY_BACKOFFS: [Duration; BACKOFF_LEVELS - 1] = [
     Duration::from_secs(60),
 ];
 const BACKOFF_LEVELS: usize = 6;
-/// The highest backoff level of a release that is repeated because of a stray `SET`, and (below) of
-/// a release that the node refuses.
+/// The highest backoff level of a release that is repeated because a `SET` from an abandoned
+/// connection may still run. The next constant is the same limit for a release that the node
+/// refuses.
 const REPEATED_LEVEL_MAX: usize = BACKOFF_LEVELS - 2;
 const REFUSED_LEVEL_MAX: usize = BACKOFF_LEVELS - 1;
 
@@ -253,7 +253,8 @@ impl Backlog {
     /// Adds a release at a backoff level. A release that has not reached the node has level 0.
     fn push(&mut self, level: usize, release: Release, now: Moment) {
         if self.len() == RELEASES_MAX {
-            // The oldest release is in the highest level, because it was sent most often.
+            // Make room by dropping the oldest release. It is in the highest non-empty level,
+            // because it was sent most often.
             self.levels.iter_mut().rev().find_map(VecDeque::pop_front);
         }
         let due = level
@@ -262,8 +263,8 @@ impl Backlog {
         self.levels[level].push_back((due, release));
     }
 
-    /// Makes all releases due after a reconnect, because commands left over from the old connection
-    /// run now, if ever.
+    /// Makes all releases due after a reconnect. A `SET` left over from the old connection runs
+    /// now, if ever, and its key should be deleted promptly.
     pub(super) fn handle_connected(&mut self, now: Moment) {
         let all: Vec<_> = self.levels.iter_mut().flat_map(std::mem::take).collect();
         self.levels[0] = all.into_iter().map(|(_, release)| (now, release)).collect();

@@ -93,8 +93,8 @@ impl From<NodeFailure> for UnusableNode {
     }
 }
 
-/// Whether a connection may read the [`DURABILITY_OPTIONS`]. A refusal is final for the connection,
-/// because each refused command adds to the server's `ACL LOG` and error counters.
+/// Whether a connection may read the [`DURABILITY_OPTIONS`]. After one refusal the connection does
+/// not ask again, because each refused command adds to the server's `ACL LOG` and error counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConfigAccess {
     Allowed,
@@ -266,8 +266,9 @@ impl NodeFacts {
 
     /// Fails if the server may evict keys and the settings do not allow that.
     ///
-    /// Called only after the record is written. The record must show that the node could lose
-    /// writes, because the server's eviction counter is reset by a restart.
+    /// Call this only after the node record is written, so that the record notes that the node
+    /// could lose writes. The server's own eviction counter cannot show that later, because a
+    /// restart resets it.
     pub(super) fn check_eviction(&self, eviction: Eviction) -> Result<(), NodeFailure> {
         match eviction {
             Eviction::Refused if self.may_evict() => Err(NodeFailure::MayEvict {
@@ -281,11 +282,12 @@ impl NodeFacts {
         self.max_memory > 0 && self.eviction_policy != "noeviction"
     }
 
-    /// The durability from which the restart guard decides whether the node may have lost locks.
+    /// Returns how durable the server's writes are. The restart guard uses this to decide whether
+    /// the node may have lost locks.
     ///
-    /// A server with replicas, or one that Sentinels or a cluster manage, is never durable: its
-    /// successor inherits its record, but may lack its last grants. A server that may evict keys is
-    /// not durable either.
+    /// A server with replicas, or one that Sentinels or a cluster manage, is never durable. A
+    /// replica that replaces it inherits its node record, but may lack its last grants. A server
+    /// that may evict keys is not durable either.
     pub(super) fn durability(&self, management: MasterSelection) -> Durability {
         let is_fixed = match management {
             MasterSelection::Direct => self.replicas == 0 && !self.is_member(),
@@ -316,8 +318,9 @@ impl NodeFacts {
 
     /// The server's uptime, if no client can have used the server as a node; otherwise `None`.
     ///
-    /// The script cache is the evidence: each client loads more than one script before its first
-    /// lock, and scripts survive a `FLUSHALL`. The first script only reads.
+    /// The script cache is the evidence, because scripts survive a `FLUSHALL`. Each client loads at
+    /// least two scripts before its first lock. A single cached script is no sign of use: it is the
+    /// read-only permission check.
     pub(super) fn uptime_if_never_used(&self) -> Option<Duration> {
         let has_run_one_at_most = self.cached_scripts.is_some_and(|scripts| scripts <= 1);
         let may_be_used = !has_run_one_at_most || self.was_replica || self.replicas > 0;
@@ -345,9 +348,10 @@ impl NodeFacts {
         }
     }
 
-    /// Whether the server may corrupt a message that a connection publishes to itself, as ours do
-    /// for waiters in the same process. Valkey does so with I/O threads up to 9.0.5, and with names
-    /// of more than 16 KB up to 9.1.1 (valkey-io/valkey#4231).
+    /// Whether the server may corrupt a pub/sub message that a connection publishes to itself. Our
+    /// connections do that when a release notifies a waiter in the same process. Valkey has this
+    /// bug with I/O threads up to 9.0.5, and with names of more than 16 KB up to 9.1.1
+    /// (valkey-io/valkey#4231).
     pub(super) fn may_corrupt_own_messages(&self) -> bool {
         self.software == "Valkey"
             && matches!(parse_version(&self.version), (9, 0, ..=5) | (9, 1, ..=1))

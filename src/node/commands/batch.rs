@@ -40,10 +40,11 @@ pub(crate) const BATCH_MAX: usize = 128;
 
 /// How many calls are sent unbatched after one call has made a whole batch fail.
 ///
-/// One call can fail a batch in two ways. If its fencing token is not raised, the reply does not
-/// say which token was stale. If our user may not access its key, the server refuses the whole
-/// script. The other calls in the batch need extra round trips. The cause may recur, for example
-/// with a busy lock while our clock lags, and must not keep slowing down other locks.
+/// One call can fail a batch in two ways. If its fencing token is stale, the reply does not say
+/// which token it was, so all count as stale. If our user may not access its key, the server
+/// refuses the whole script. Either way, the other calls in the batch need extra round trips. The
+/// cause may recur, for example on a busy lock while our clock lags. Sending calls unbatched keeps
+/// it from slowing down other locks again.
 const UNBATCHED_CALLS: usize = 1000;
 
 /// Batches calls into the bytes of a write, and splits the replies into results for each call.
@@ -56,7 +57,8 @@ pub(crate) struct Batcher {
     pub(crate) delete: CompareAndDelete,
     /// The start of the command that raises fencing tokens, encoded: `ZADD key GT CH`.
     zadd: Vec<u8>,
-    /// The encoded request that reads the node's floor.
+    /// The encoded request that reads the node's floor: the highest fencing token that garbage
+    /// collection has removed.
     floor: Vec<u8>,
     /// The outstanding replies, in order.
     awaited: VecDeque<ExpectedReply>,
@@ -70,8 +72,8 @@ pub(crate) struct Batcher {
     keys: usize,
     /// The number of fencing tokens sent since the last garbage collection step.
     fences_since_gc: u64,
-    /// Whether the server was made to store the fencing tokens in a skip list. This happens once,
-    /// when the first garbage collection step is due.
+    /// Whether we have sent the commands that convert the server's sorted set of fencing tokens to
+    /// a skip list. They are sent once, when the first garbage collection step is due.
     has_skip_list: bool,
     /// How many more fencing tokens are sent unbatched.
     fences_unbatched: usize,
@@ -98,7 +100,8 @@ enum CommandKind {
     Script(&'static LuaScript),
     /// `ZADD` with this number of fencing tokens.
     Fences(i64),
-    /// The read of the node's floor. Holds the lowest fencing token of the batch.
+    /// The read of the node's floor (its highest garbage-collected fencing token). Holds the
+    /// batch's lowest fencing token, which must exceed the floor.
     Floor(u64),
     /// `TIME`. Holds the moment at which the command was sent.
     Clock(Moment),
@@ -123,7 +126,7 @@ impl Batcher {
     /// order.
     ///
     /// After every 50 new fencing tokens, `step` may supply a garbage collection call that removes
-    /// 100 old ones, so that removal keeps pace at any rate.
+    /// 100 old ones. Removal thus keeps pace however fast tokens are created.
     pub(crate) fn encode(
         &mut self,
         calls: impl Iterator<Item = (usize, EncodedCall)>,
@@ -161,9 +164,9 @@ impl Batcher {
                 self.append_script_call([(slot, &*part)].into_iter());
             }
             EncodedCall::Delete { claim, part } => {
-                // A batch writes its releases before its acquires. If the batch contains the `SET`
-                // of this release's claim, the release has to go into the next batch. A hash
-                // collision with another claim only splits the batch.
+                // Keep a release behind the `SET` of the same claim. A batch writes its releases
+                // before its acquires, so if the current batch has that `SET`, start a new batch. A
+                // hash collision with another claim only costs an extra batch.
                 if self.acquires.iter().any(|(_, set)| set.hash == claim) {
                     self.encode_current_batch();
                 }
@@ -209,8 +212,8 @@ impl Batcher {
             self.expect_reply(CommandKind::Plain, ReplyShape::OkayOrNil, [(*slot, 1)]);
         }
         self.append_batched_scripts(&mut sets, |set| set.script.as_ref());
-        // Threads may queue tokens out of order. Sort them, or a reader's token would be refused
-        // after another reader's higher token.
+        // Sort by fencing token, because threads may queue tokens out of order. If two readers
+        // share a lock and the higher token is sent first, the node refuses the lower one.
         sets.sort_unstable_by_key(|(_, set)| set.fence);
         self.append_fence_raises(&sets);
         if sets.iter().any(|(_, set)| set.reads_clock) {
@@ -230,8 +233,8 @@ impl Batcher {
         self.keys = 0;
     }
 
-    /// Appends the commands that raise the fencing tokens of `sets` and read the floor that the
-    /// tokens must exceed.
+    /// Appends the commands that store the fencing tokens of the acquires in `sets`. Then appends a
+    /// read of the node's floor (its highest garbage-collected token), which they must exceed.
     fn append_fence_raises(&mut self, sets: &[(usize, Arc<EncodedAcquire>)]) {
         for sets in sets.chunks(batch_size(self.fences_unbatched)) {
             let tokens: usize = acquires_with_fence(sets).map(|(_, set)| set.fenced).sum();
@@ -323,7 +326,8 @@ impl Batcher {
         });
     }
 
-    /// Whether the outstanding reply at index `behind` is a reply to `TIME`.
+    /// Whether an outstanding reply belongs to a `TIME` command. `behind` is the reply's position
+    /// among the outstanding replies, 0 for the oldest.
     pub(crate) fn is_time_reply_at(&self, behind: usize) -> bool {
         let awaited = self.awaited.get(behind);
         awaited.is_some_and(|awaited| matches!(awaited.kind, CommandKind::Clock(_)))
@@ -333,8 +337,8 @@ impl Batcher {
     ///
     /// # Errors
     ///
-    /// A reply does not match its command, or there are more replies than commands. The other
-    /// replies may then belong to different commands too.
+    /// A reply does not match its command, or there are more replies than commands. Requests and
+    /// replies are then out of sync, so no reply from this read can be trusted.
     pub(crate) fn check_reply_shapes(&self, replies: &[Value]) -> Result<(), RedisError> {
         if replies.len() > self.awaited.len() {
             return Err(malformed_reply_error("a reply to no command"));
@@ -374,8 +378,8 @@ impl Batcher {
             CommandKind::Plain => BatchReply::One(reply),
             CommandKind::Deletion if matches!(reply, Value::Int(_)) => BatchReply::One(reply),
             CommandKind::Deletion => {
-                // The user may lack the permission, or the key may have another type. Fall back to
-                // the script, which distinguishes the two.
+                // The native command failed: either our user may not run it, or the key has another
+                // type. Fall back to the release script, which distinguishes the two.
                 self.delete = CompareAndDelete::Script;
                 BatchReply::NotRun
             }
@@ -484,7 +488,8 @@ fn parse_clock_reading(
     })
 }
 
-/// Compares a fencing token with the node's floor. The token is stale unless it is higher.
+/// Compares a fencing token with the node's floor (its highest garbage-collected token). The token
+/// is stale unless it is above the floor.
 fn compare_with_floor(token: u64, floor: &Value) -> Result<RaiseOutcome, NodeFailure> {
     #[expect(clippy::cast_precision_loss, reason = "no token is above 2^52")]
     let is_above = token as f64 > parse_score(floor)?;

@@ -1,7 +1,8 @@
 //! Encoded commands and their replies. A command is encoded once for all nodes.
 //!
 //! A lock's acquire and release are stored in pieces that can be batched with those of other locks.
-//! redis-rs encodes only the rare commands; for these two it would need seven more allocations.
+//! We encode these two ourselves, because redis-rs would need seven more allocations. redis-rs
+//! encodes only the rare commands.
 
 use std::sync::Arc;
 
@@ -112,7 +113,8 @@ impl EncodedCall {
                     one.set_end > 0,
                     one.script.is_some(),
                     one.fenced > 0,
-                    // The read of the floor, which follows the fencing tokens.
+                    // A second reply for fencing tokens: after `ZADD`, `ZSCORE` reads the node's
+                    // floor (its highest garbage-collected token).
                     one.fenced > 0,
                     one.reads_clock,
                 ];
@@ -203,7 +205,7 @@ pub(crate) struct EncodedAcquire {
     pub(crate) set_end: usize,
     /// The script call that sets the keys, for claims that a plain `SET` cannot acquire.
     pub(crate) script: Option<ScriptCall>,
-    /// The number of resources whose score is raised.
+    /// The number of resources whose score (highest stored fencing token) this acquire raises.
     pub(crate) fenced: usize,
     /// The fencing token to which the scores are raised.
     pub(crate) fence: u64,
@@ -235,6 +237,8 @@ impl EncodedAcquire {
         &self.encoded[..self.set_end]
     }
 
+    /// Returns the encoded `ZADD` arguments for the fencing tokens: a score (the token) and a
+    /// member (the key) for each resource. Empty if the acquire has no fencing token.
     pub(crate) fn encoded_scores(&self) -> &[u8] {
         &self.encoded[self.set_end..]
     }
@@ -266,8 +270,8 @@ pub(crate) enum CompareAndDelete {
 
 impl CompareAndDelete {
     /// Builds a request whose reply is 1 if our user may run the native command. Returns `None` for
-    /// `Script`. Simply trying the command would add an entry to `ACL LOG` if it is refused, and
-    /// operators monitor that log.
+    /// `Script`. We do not simply try the command, because a refusal would add an entry to
+    /// `ACL LOG`, which operators monitor.
     pub(crate) fn permission_request(self) -> Option<Request> {
         let script = match self {
             Self::Script => return None,

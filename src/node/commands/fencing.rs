@@ -1,8 +1,9 @@
 //! The commands that read fencing tokens on one node.
 //!
-//! A node's high-water mark for a resource is the higher of the resource's score and the node's
-//! floor. Garbage collection raises the floor to the scores that it removes, so the mark never
-//! falls. A fencing token counts only if it is above both.
+//! A node stores each resource's highest fencing token as its *score*. Garbage collection removes
+//! old scores, and keeps the highest removed one as the node's *floor*. A new fencing token counts
+//! only if it is above both the resource's score and the floor. The higher of the two never falls,
+//! so it is the resource's high-water mark.
 
 use redis::Value;
 
@@ -31,13 +32,15 @@ pub(crate) struct Score {
     pub(crate) tag: &'static str,
 }
 
-/// Builds a command that reads a claim's scores and the node's floor, and returns the highest.
+/// Builds a command that returns the highest fencing token that a node may have stored for a claim.
+/// That is the maximum of the resources' scores and the node's floor.
 pub(crate) fn read_fence(claim: &Claim) -> Command<Score> {
     let mut pipeline = Pipeline::default();
     for key in claim.resources() {
         pipeline.push(&read_score(key));
     }
-    // Read the floor last, because garbage collection may just have moved a score into it.
+    // Read the floor after the scores. Garbage collection may remove a score between the reads, and
+    // the floor then covers the removed score.
     pipeline.push(&read_floor());
     Command::new(pipeline, |replies| {
         let scores: Result<Vec<f64>, NodeFailure> =
@@ -64,7 +67,8 @@ pub(crate) fn read_score(key: &Resource) -> Request {
         .arg(key.key())
 }
 
-/// Builds a request for the node's floor. Parse the reply with [`parse_score`].
+/// Builds a request for the node's floor: the highest fencing token that garbage collection has
+/// removed. Parse the reply with [`parse_score`].
 pub(crate) fn read_floor() -> Request {
     Request::new("ZSCORE", ReplyShape::Score)
         .arg(internal_key(FENCES))
@@ -74,8 +78,9 @@ pub(crate) fn read_floor() -> Request {
 /// Builds a pipeline that makes the server convert the set of fencing tokens to a skip list, by
 /// adding and removing a long member.
 ///
-/// Redis stores up to 128 members of up to 64 bytes in a flat list, which each `ZADD` scans twice.
-/// With 64 names, that is a fifth of what a lock and its release cost Redis 7.0.
+/// Otherwise Redis stores a small set (up to 128 members of up to 64 bytes) as a flat list, which
+/// each `ZADD` scans twice. With 64 lock names, these scans are a fifth of what a lock and its
+/// release cost Redis 7.0.
 pub(super) fn force_skip_list_encoding() -> Pipeline {
     let fences = internal_key(FENCES);
     let long = internal_key(&"-".repeat(64));

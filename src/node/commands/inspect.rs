@@ -36,8 +36,8 @@ pub(crate) struct KeySnapshot {
     pub(crate) waiters: Vec<QueuedClient>,
     /// The node's clock, in milliseconds since 1970.
     pub(crate) clock_ms: u64,
-    /// Whether the key is absent on a node whose vote does not count. Such an absence proves
-    /// nothing: the node may have lost the key, or the clients may use other nodes.
+    /// Whether the key is absent on a node whose vote does not count. The lock may be held
+    /// nevertheless: the node may have lost the key, or the clients may use other nodes.
     pub(crate) may_have_lost_key: bool,
 }
 
@@ -69,8 +69,9 @@ pub(crate) fn inspect_holder(resource: &Resource) -> Command<KeySnapshot> {
     Command::new(read_key_and_readers(resource), parse_snapshot)
 }
 
-/// Builds a command that reads the full snapshot of a claim's first key, including the claim's
-/// semaphore or the semaphore with the same name.
+/// Builds a command that reads the full snapshot of a claim's first key. The snapshot also covers a
+/// semaphore: the slot's semaphore if the claim is a slot, otherwise the semaphore that has the
+/// lock's name.
 pub(crate) fn inspect_key(claim: &Claim) -> Command<KeySnapshot> {
     let resource = &claim.keys()[0];
     let semaphore = match claim.as_slot() {
@@ -244,7 +245,8 @@ pub(crate) fn test_write(has_tokens: bool) -> Command<()> {
             .arg(1000),
     );
     if has_tokens {
-        // This `ZADD XX` changes nothing, because no lock has an empty name.
+        // Test the permission for `ZADD` without writing: `XX` updates only existing members, and
+        // no lock has an empty name.
         let zadd = Request::new("ZADD", ReplyShape::Number(0, 0)).arg(internal_key(FENCES));
         pipeline.push(&zadd.arg("XX").arg(0).arg(""));
     }

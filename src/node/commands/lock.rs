@@ -26,9 +26,9 @@ use crate::types::{
 /// key. With a `fence`, `ZADD redlock-quorum:fences GT CH fence key` follows, once for all
 /// resources. With `reads_clock`, `TIME` comes last.
 ///
-/// Pipelined native commands are faster than one script: they measured 1.07 instead of 1.22 times
-/// the latency of a bare `SET` on a quorum. They need not be atomic: a clock step between `SET` and
-/// `TIME` is treated like a step before `SET`.
+/// Pipelined native commands are faster than one script. Relative to a bare `SET` on a quorum,
+/// their measured latency is 1.07, and the script's is 1.22. They need not be atomic: if the node's
+/// clock jumps between `SET` and `TIME`, the client treats that like a jump before `SET`.
 pub(crate) fn acquire(
     claim: &Claim,
     precedence: ReaderPrecedence,
@@ -41,11 +41,12 @@ pub(crate) fn acquire(
         hash: claim_hash(claim),
         reads_clock,
         is_retryable: match precedence {
-            // An attempt's call may be retried. The attempt drops the call before it queues its
-            // releases, so a retry cannot run after them.
+            // Retrying is safe for an acquire attempt. A failed attempt cancels this call before it
+            // queues its releases, so a retry cannot set the keys after their release.
             ReaderPrecedence::New | ReaderPrecedence::InTurn => true,
-            // A restore must not be retried. The renewer keeps awaiting the restore after the lease
-            // has ended, so a retry could set the keys after their release.
+            // Retrying is unsafe for a restore (setting a lease's lost keys again). The renewer
+            // does not cancel a restore when the lease ends, so a retry could set the keys after
+            // their release.
             ReaderPrecedence::Restore => false,
         },
         ..EncodedAcquire::default()
@@ -272,7 +273,8 @@ fn extend_script_call(locks: &[(&Claim, &Token, Ttl)]) -> ScriptCall {
         &EXTEND
     };
     let locks = locks.iter();
-    // The semaphores' own keys follow the keys of all locks.
+    // For each semaphore slot, also extend the key that stores the semaphore's number of slots.
+    // These keys come after the keys of all locks.
     let semaphores = locks
         .clone()
         .filter_map(|(claim, _, ttl)| Some((&claim.as_slot()?.semaphore, ttl)));

@@ -25,9 +25,9 @@ enum Section {
     Own,
 }
 
-/// A faster script that is used when a batch has only one call. It receives the key and the
-/// caller's first argument. With `takes_rest`, it also receives the common and the remaining
-/// arguments.
+/// A faster script that is used when a batch has only one call. It receives the call's key and the
+/// first of the call's own arguments. If `takes_rest` is set, it also receives the common arguments
+/// and the call's remaining ones.
 struct SingleCallScript {
     script: &'static LuaScript,
     /// The end offset of the caller's first argument, within the `Own` section.
@@ -75,8 +75,8 @@ impl ScriptCall {
         self
     }
 
-    /// Sets a faster script to use if this call is alone in its batch. At this point, the call must
-    /// have exactly one key and one argument of its own.
+    /// Sets a faster script to use if this call is alone in its batch. Call this when exactly one
+    /// key and one call-specific argument have been added: the faster script receives those two.
     pub(crate) fn with_single_call_script(
         mut self,
         script: &'static LuaScript,

@@ -62,8 +62,9 @@ impl LuaScript {
 pub(crate) struct UncachedScripts(BTreeSet<&'static str>);
 
 impl Default for UncachedScripts {
-    /// Marks all scripts as uncached, except the one that the handshake uses. That script is called
-    /// by hash first, so that a user who may not run `EVALSHA` is refused before taking a lock.
+    /// Marks all scripts as uncached, except `WRITE_RECORD`, which the handshake uses. Calling that
+    /// script by hash tests the permission for `EVALSHA`, so a user who lacks it is refused before
+    /// taking a lock.
     fn default() -> Self {
         let mut hashes: BTreeSet<_> = ALL.iter().map(|(_, lua)| lua.hash()).collect();
         hashes.remove(WRITE_RECORD.hash());
@@ -95,9 +96,10 @@ impl UncachedScripts {
     }
 }
 
-/// Loads the script that writes the record, even if this client has had nothing to write. With
-/// [`PERMISSIONS`], the server then has two scripts in its cache. That count tells the restart
-/// guard that the server has been used as a node.
+/// Builds a pipeline that marks the server as used, by loading the script that writes the node
+/// record. This client may have had nothing to write, and so may not have loaded it yet. With
+/// [`PERMISSIONS`], the server then has two cached scripts. The restart guard takes that count as
+/// evidence that the server has been used as a node.
 pub(crate) fn mark_server_as_used() -> Pipeline {
     let load = Request::new("SCRIPT", ReplyShape::Text).arg("LOAD");
     let mut pipeline = Pipeline::default();
@@ -126,8 +128,9 @@ macro_rules! scripts {
     };
 }
 
-// In the release scripts, `notify.lua` comes second, so that a release without waiters returns
-// before its functions are defined. Defining them takes a server longer than the release itself.
+// In the release scripts, the helper functions of `notify.lua` come after the release code. A
+// release without waiters thus returns before they are defined, which would take a server longer
+// than the release itself.
 scripts! {
     ACQUIRE_MANY = "acquire_many" => |callers, _| ReplyShape::OneOrEach(callers);
     ACQUIRE_SHARED = "acquire_shared" => |callers, _| ReplyShape::OneOrEach(callers);

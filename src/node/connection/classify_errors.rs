@@ -96,7 +96,8 @@ pub(crate) fn from_tls_error(_: &io::Error) -> Option<NodeFailure> {
 }
 
 /// Recognises a refusal in the first bytes from a server, which may send them unprompted and then
-/// close: a TLS record, the client limit, or protected mode.
+/// close. A refusal is a TLS record on a plain connection, or an error about the client limit or
+/// protected mode.
 pub(crate) fn from_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
     if TLS_RECORD_PREFIXES
         .iter()
@@ -115,7 +116,8 @@ pub(crate) fn from_first_bytes(bytes: &[u8]) -> Option<NodeFailure> {
     if is_client_limit(&message) {
         return Some(NodeFailure::TooManyClients);
     }
-    // Use our own text: the server's would be truncated before the remedy at its end.
+    // Describe protected mode in our own words. The server's message is so long that we would cut
+    // off the remedy at its end.
     message
         .starts_with("DENIED ")
         .then(|| refused(PROTECTED_MODE_DETAIL))

@@ -126,8 +126,8 @@ fn decode<'a>(
         b':' => Some(Value::Int(parse_number(text)?)),
         b'_' if text.is_empty() => Some(Value::Nil),
         b'$' | b'*' if text == b"-1" => Some(Value::Nil),
-        // Doubles are common: the node's floor is a double, and is read with each batch of fencing
-        // tokens.
+        // Decode doubles here because they are common: each batch of fencing tokens reads a sorted
+        // set score, which is a double.
         b',' => parse_short_integer(text).map(|score| Value::Double(score as f64)),
         b'+' | b'-' | b'#' | b'(' => None,
         b'$' | b'=' | b'!' => {
@@ -200,7 +200,7 @@ fn decode_many<'a>(
     *values_left = values_left
         .checked_sub(count)
         .ok_or_else(|| malformed_reply_error("a reply of too many values"))?;
-    // Each value has at least three bytes.
+    // Do not trust `count` for the allocation: each value takes at least three bytes of input.
     let mut values = Vec::with_capacity(count.min(bytes.len() / 3));
     for _ in 0..count {
         let Some((value, rest)) = decode(bytes, depth, values_left)? else {

@@ -2,8 +2,8 @@
 
 use redis::{Cmd, PushKind, ToRedisArgs, Value};
 
-/// The earliest Unix time whose seconds have ten digits, in microseconds. No other integer reply is
-/// this large, so a decoded `TIME` reply can be recognised by its value.
+/// The earliest Unix time whose seconds have ten digits, in microseconds. The decoder turns a
+/// `TIME` reply into one integer. No other integer reply is this large, so the value identifies it.
 pub(super) const TIME_MIN: i64 = 1_000_000_000_000_000;
 
 /// A command, and the expected shape of its reply.
@@ -130,8 +130,8 @@ fn is_map(reply: &Value) -> bool {
     matches!(reply, Value::Map(_)) || matches!(reply, Value::Array(list) if list.len() % 2 == 0)
 }
 
-/// Whether `reply` is a string of `keys` digits, none above `most`. The length alone is not enough,
-/// because a stray lock name could have the same length.
+/// Whether `reply` is a string of `keys` digits, none above `most`. Checking the length is not
+/// enough: on a connection that is out of sync, the reply could be a lock name of that length.
 fn are_digits(keys: usize, most: u8, reply: &Value) -> bool {
     let Value::BulkString(digits) = reply else {
         return false;

@@ -12,9 +12,9 @@ use futures::future::FutureExt as _;
 use tokio::task::unconstrained;
 use tokio::time::{Sleep, sleep};
 
-/// The number of intervals into which the stall timeout is split. While our own process is paused,
-/// replies may arrive and stay unread. A pause uses up only one interval, and the others leave time
-/// to read the replies.
+/// The number of intervals into which the stall timeout is split, so that a pause of our own
+/// process does not look like a stall. During such a pause, replies may arrive and stay unread.
+/// However long it is, the pause uses up only one interval, and the others leave time to read them.
 const INTERVALS_PER_TIMEOUT: u32 = 4;
 
 /// Detects a connection on which bytes were written but nothing has been read for too long.

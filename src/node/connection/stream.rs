@@ -35,7 +35,8 @@ pub(crate) struct ConnectionStatus {
 }
 
 impl ConnectionStatus {
-    /// Signals the supervisor that a reply showed that the node has changed since we connected.
+    /// Tells the supervisor to observe the node again, because a reply showed that the node has
+    /// changed since we connected.
     pub(crate) fn signal_node_changed(&self) {
         self.distrusted.notify_one();
     }

@@ -20,8 +20,8 @@ use crate::node::connection::{
 const TURNS_MAX: usize = 16;
 
 /// The size in bytes at which a write stops taking further commands. The rest stay queued, where
-/// their callers can still withdraw them. A node that hangs for a while must not receive a burst of
-/// cancelled commands afterwards.
+/// their callers can still withdraw them. Without the limit, a node that hangs for a while would
+/// afterwards receive a burst of commands that their callers have cancelled.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
 
 /// A future that performs a connection's IO until the connection closes. If runtime shutdown drops
@@ -44,14 +44,16 @@ pub(crate) struct Driver {
     /// How many of the batcher's bytes have been written.
     written: usize,
     is_flushed: bool,
-    /// Whether the driver has already yielded before the next write. It yields only once, so that
-    /// callers that keep announcing more commands cannot delay others.
+    /// Whether the driver has already yielded to let callers queue more commands for the next
+    /// write. It yields only once per write, so that callers that keep hinting at more cannot delay
+    /// others.
     has_yielded: bool,
 }
 
 impl Drop for Driver {
-    /// Keeps the stream for releases, unless a write is incomplete: nothing can follow a partial
-    /// command. A write that has not begun is discarded, because it may acquire locks.
+    /// Keeps the stream open, so that releases can still be sent during runtime shutdown. After a
+    /// partial write the stream is closed instead, because nothing can follow half a command. A
+    /// write that has not begun is discarded, because it may acquire locks.
     fn drop(&mut self) {
         let is_between_writes = self.written == 0 || self.written == self.batcher.bytes.len();
         let stream = self
@@ -170,7 +172,8 @@ impl Driver {
             }
         }
         self.batcher.check_reply_shapes(&self.replies)?;
-        // Report clock readings before locking the state, because the handler may run other code.
+        // Report clock readings before taking the `state` mutex, because the callback runs code
+        // outside the multiplexer.
         for reading in self.batcher.clock_readings(&self.replies, received) {
             self.client.handle_reading(reading);
         }

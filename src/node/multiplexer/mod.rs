@@ -39,9 +39,9 @@ use crate::types::sync::Mutex;
 use driver::Driver;
 use shutdown::DetachedStream;
 
-/// Maximum number of retries of a call whose script the node did not run. One retry is unbatched,
-/// because another call in the batch may be at fault. One has the script's text, because the node
-/// may have dropped the script from its cache.
+/// Maximum number of retries of a call whose script the node did not run. There is one retry for
+/// each cause. If another call made the batch fail, the retry is sent unbatched. If the node has
+/// dropped the script from its cache, the retry carries the script's text.
 const RETRIES_MAX: u8 = 2;
 
 /// The callbacks through which a connection's driver reaches the client.
@@ -82,8 +82,8 @@ struct State {
     stall_timeout: Option<Duration>,
     /// Whether the driver yields before its next write, so that runnable tasks can queue their
     /// commands first. Set after a write of several calls. Without yielding, a runtime with two
-    /// threads hardly batches, because an idle thread picks up the driver at once: 64 tasks got 5
-    /// commands per write.
+    /// threads hardly batches, because an idle thread runs the driver at once: with 64 tasks, a
+    /// write carried only 5 commands.
     waits_for_more: bool,
     /// Why the connection has closed; `None` while it is open.
     ended: Option<RedisError>,
@@ -103,16 +103,16 @@ struct CallState {
     release: Option<SentRelease>,
 }
 
-/// Work to do after unlocking the state: report the result of a release, and then wake a caller or
-/// the driver.
+/// Work to do after unlocking the `state` mutex: report the result of a release, and then wake a
+/// caller or the driver.
 struct DeferredWake(
     Option<(SentRelease, Result<DeleteReply, NodeFailure>)>,
     Option<Waker>,
 );
 
 impl DeferredWake {
-    /// Reports the release's result and wakes the task. The state must not be locked, because this
-    /// runs other code.
+    /// Reports the release's result and wakes the task. Do not hold the `state` mutex, because both
+    /// steps run code outside the multiplexer.
     fn run(self) {
         if let Some((release, answer)) = self.0 {
             release.handle_reply(&answer);
@@ -152,8 +152,8 @@ impl Multiplexer {
         self.send_with_release(command, None)
     }
 
-    /// Like [`send`](Self::send), but also keeps `release` until the node replies or the connection
-    /// closes, and then reports the result to it.
+    /// Like [`send`](Self::send), for a command that releases a lock. Passes the node's reply, or
+    /// the loss of the connection, to `release`, which decides whether to retry.
     pub(super) fn send_with_release<R>(
         &self,
         command: Command<R>,

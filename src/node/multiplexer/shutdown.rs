@@ -8,9 +8,10 @@
 //! No reply is decoded, so a `NOSCRIPT` would go unnoticed. Each script is therefore sent as text
 //! with its first release, and releases that were written but have no reply yet are repeated.
 //!
-//! Nothing here blocks, so a node may miss releases: if it hangs with full buffers, or if it
-//! replies to an earlier command after the connection was closed and before it has received all
-//! releases. Those keys expire with their TTL.
+//! Nothing here blocks, so a node may miss releases, whose keys then expire with their TTL. This
+//! happens if the node hangs with full buffers. It also happens if the node replies to an earlier
+//! command after we have closed the connection: the connection is then reset, and the node drops
+//! the releases that it has not read yet.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -25,8 +26,9 @@ use super::{CallState, DeferredWake, EncodedCall, Shared};
 use crate::node::commands::scripts::UncachedScripts;
 use crate::node::connection::{MonitoredStream, PendingCalls};
 
-/// `CLIENT REPLY OFF`, encoded. A reply would hit a closed connection, and the server would then
-/// drop the releases that it has not read yet. It reads 16 KB at a time, about 100 releases.
+/// `CLIENT REPLY OFF`, encoded, which keeps the server from replying to the releases. A reply would
+/// hit our closed connection, and the server would then drop the releases that it has not read yet.
+/// A server reads only 16 KB at a time, about 100 releases.
 const REPLY_OFF: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$5\r\nREPLY\r\n$3\r\nOFF\r\n";
 
 /// Maximum number of consecutive reads, of up to 1 KB each. If the peer sends more, the stream is
@@ -81,7 +83,8 @@ impl Shared {
     /// bytes until no work is left.
     ///
     /// Does nothing if the stream is closed. If another thread is using the stream, that thread
-    /// does the work. The state is unlocked during IO, because the stream calls other code.
+    /// does the work. The `state` mutex is not held during IO, because the stream calls code
+    /// outside the multiplexer.
     pub(super) fn drive_detached(self: &Arc<Self>, release: Option<EncodedCall>) {
         let mut state = self.state.lock();
         let Some(detached) = &mut state.detached else {
@@ -115,9 +118,9 @@ impl Shared {
     }
 }
 
-/// A waker that drains the detached stream, in place of a task. The runtime wakes it when data
-/// arrives, and finally when it closes all streams. A stream that stayed open would keep receiving
-/// notifications of free locks.
+/// A waker that drains the detached stream itself, because no task is left to do so. The runtime
+/// wakes it when data arrives, and a last time when it shuts down all IO. That last wake-up closes
+/// the stream, which would otherwise keep receiving notifications of free locks.
 struct DrainWaker(Weak<Shared>);
 
 impl Wake for DrainWaker {

@@ -121,9 +121,9 @@ impl Connector for DirectOrCluster {
 
 /// The members of a cluster, both masters and replicas, as voters in master discovery.
 ///
-/// All members vote here, although only masters vote in a cluster's own elections. A failover
-/// changes the set of masters, so a majority of the masters before it need not intersect a majority
-/// after it. The set of members stays the same.
+/// All members vote here, although only masters vote in a cluster's own elections. Any two
+/// majorities must share a voter, even across a failover. That holds for the members, which stay
+/// the same, but not for the masters, which a failover changes.
 pub(crate) struct ClusterMembers {
     has_tls: bool,
     /// Whether to send `CLUSTER SLOTS`, which reports the members' preferred endpoints. Cleared
@@ -156,11 +156,13 @@ impl DiscoveryProtocol for ClusterMembers {
             match send_request(stream, redis::cmd("CLUSTER").arg("SLOTS")).await {
                 Ok(slots) => {
                     let mut endpoints = parse_preferred_endpoints(&slots, &voter.host);
-                    // As in `parse`: a member may be wrong about its own address.
+                    // Keep the address at which this member just replied, because a member may be
+                    // wrong about its own address.
                     endpoints.remove(&voter.id);
                     report.apply_endpoints(&endpoints);
                 }
-                // Do not retry with each check, because servers count refused commands.
+                // Stop sending `CLUSTER SLOTS` with each periodic check, because servers count
+                // refused commands.
                 Err(_) => self.may_query_slots.store(false, Ordering::Relaxed),
             }
         }
@@ -249,8 +251,8 @@ impl ClusterMembers {
         let mut lines = lines.unwrap_or_default();
         for line in &mut lines {
             // A member whose address has changed may still report the old one, so keep the address
-            // at which it just replied. This does not apply to the URL's address (empty id), which
-            // may lead to any member.
+            // at which it just replied. The exception is a voter with an empty id: it stands for
+            // the URL's address, which may lead to any member.
             if !voter.id.is_empty() && line.server.id == voter.id {
                 line.server = voter.clone();
             }

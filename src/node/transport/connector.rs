@@ -75,7 +75,7 @@ pub(crate) enum MasterSelection {
     /// The node is the server at its address.
     Direct,
     /// A majority of Sentinels or cluster members names the server. The server may be a promoted
-    /// replica even if it does not report that.
+    /// replica, even if its own `INFO` shows no sign of a promotion.
     ByVote,
 }
 

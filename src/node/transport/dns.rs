@@ -53,9 +53,9 @@ async fn connect_to_any(mut addresses: impl Iterator<Item = SocketAddr>) -> io::
 /// The result of a DNS lookup: the addresses, or the kind and text of the error.
 type LookupResult = Result<Vec<IpAddr>, (io::ErrorKind, String)>;
 
-/// The DNS lookups in progress in this process, by host. A lookup blocks a thread and cannot be
-/// cancelled. Without sharing, each connection attempt would add a thread while DNS is
-/// unresponsive.
+/// The DNS lookups in progress in this process, by host, so that connection attempts can share
+/// them. A lookup blocks a thread and cannot be cancelled. Without sharing, each attempt would add
+/// a thread while DNS is unresponsive.
 static PENDING_LOOKUPS: LazyLock<Mutex<HashMap<String, watch::Receiver<Option<LookupResult>>>>> =
     LazyLock::new(Mutex::default);
 

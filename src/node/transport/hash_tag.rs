@@ -147,9 +147,10 @@ fn tag_commands(mut commands: &[u8], out: &mut Vec<u8>) -> Option<()> {
         let keys = key_positions(&args)?;
         for (i, arg) in args.iter().enumerate() {
             let is_name = match &keys {
-                // Scripts also receive names among their non-key arguments. An owner value that
-                // looks like such a name gets tagged too, which is harmless because it happens
-                // consistently. A value that already has a tag gets a second one.
+                // Tag the keys, and also internal names among the other arguments, which scripts
+                // use as keys. A lock value that looks like such a name gets tagged too. That is
+                // harmless, because every command tags it alike. A value that already starts with
+                // the tag gets a second one, because one is removed from replies.
                 Some(keys) => {
                     keys.contains(&i)
                         || arg.starts_with(INTERNAL_PREFIX.as_bytes())
@@ -167,9 +168,9 @@ fn tag_commands(mut commands: &[u8], out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// Returns the positions of the keys among a command's arguments. Internal names are recognised by
-/// their prefix instead. Returns `Some(None)` if the command takes no names, and `None` if it is
-/// malformed.
+/// Returns the positions of the keys among a command's arguments. Internal names at other positions
+/// are left to the caller, which recognises them by their prefix. Returns `Some(None)` if the
+/// command takes no names, and `None` if it is malformed.
 fn key_positions(args: &[&[u8]]) -> Option<Option<Range<usize>>> {
     Some(match *args.first()? {
         b"CLIENT" | b"CLUSTER" | b"CONFIG" | b"HELLO" | b"INFO" | b"SCRIPT" | b"TIME" => None,

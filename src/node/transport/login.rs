@@ -89,7 +89,8 @@ async fn send_hello(
             .arg(login.username.as_deref().unwrap_or("default"))
             .arg(password.reveal());
     }
-    // `CLIENT SETNAME` would need a permission.
+    // Name the connection within `HELLO`, because a separate `CLIENT SETNAME` would need its own
+    // ACL permission.
     let reply = send_request(stream, hello.arg("SETNAME").arg(client_name())).await;
     let reply = reply.map_err(login_failure)?;
     let mut fields = reply.as_map_iter().into_iter().flatten();

@@ -16,7 +16,8 @@ use crate::types::Login;
 use crate::types::sync::Mutex;
 
 /// The interval at which the voters are polled for a change of master. A client must notice a
-/// failover before the new master's quarantine ends, which is two seconds longer than any lease.
+/// failover before the new master's votes start to count. The new master is quarantined for two
+/// seconds longer than any lease.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for the voters' replies in a periodic check.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -41,8 +42,9 @@ pub(crate) trait DiscoveryProtocol: Send + Sync + 'static {
 ///
 /// All voters are queried each time, over persistent connections. Any two majorities share a voter,
 /// and a voter names one master at a time, so clients that query at the same time never find
-/// different masters. Agreement on an epoch would not be enough, because a forced failover needs no
-/// majority: one voter chooses the epoch alone, and two voters may choose the same epoch.
+/// different masters. The voters must agree on the master itself, not just on the failover epoch. A
+/// forced failover needs no majority, so two voters may each choose the same epoch for different
+/// masters.
 pub(crate) struct MasterDiscovery<V> {
     pub(super) voters: V,
     voter_connections: Mutex<Vec<Arc<Voter>>>,
@@ -160,7 +162,8 @@ impl<V: DiscoveryProtocol> MasterDiscovery<V> {
         let limit = if self.has_voters() {
             self.limit / 2
         } else {
-            // No other voter is known, so wait until the connect timeout ends the whole attempt.
+            // Set no timeout of our own, because there is no other voter to fall back on. The
+            // connect timeout still ends the whole attempt.
             Duration::MAX
         };
         self.query_voter(&Voter::new(voter), limit).await
@@ -216,7 +219,8 @@ impl<V: DiscoveryProtocol> MasterDiscovery<V> {
             )
         });
         let answers = future::join_all(answers).await;
-        // New members are queried only in the next round, but already count towards the total.
+        // Adopt the longest member list that a voter reported. New members are queried only in the
+        // next round, but already count towards the total from which the majority is computed.
         let reports = answers
             .iter()
             .filter_map(|(_, answer)| answer.as_ref().ok());
@@ -240,7 +244,8 @@ impl<V: DiscoveryProtocol> Connector for MasterDiscovery<V> {
                 let NodeFailure::Unreachable { detail } = failure else {
                     return failure;
                 };
-                // Add the master's address, because the node's name is a voter's address.
+                // Name the master's address in the failure, because the node's name shows only a
+                // voter's address.
                 classify_errors::unreachable(format_args!(
                     "{detail}, at the present master {master}"
                 ))
@@ -274,8 +279,8 @@ impl<V: DiscoveryProtocol> Connector for MasterDiscovery<V> {
 /// Returns the master of the latest epoch, if a majority of all voters names that master. Voters
 /// that were not queried count as not having replied.
 ///
-/// The epoch matters if voters have restarted without their files: they name the original master
-/// until they learn of the current one.
+/// Requiring the latest epoch guards against voters that have restarted without their configuration
+/// files: they name the original master until they learn of the current one.
 pub(super) fn majority_master(
     voters: &impl DiscoveryProtocol,
     answers: &[VoterReply],

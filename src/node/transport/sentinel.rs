@@ -45,7 +45,8 @@ impl DiscoveryProtocol for Sentinels {
         match parse(&reply)? {
             MasterReply::Master(report) => Ok(report),
             MasterReply::OldMaster(report) => {
-                // The address is read after the epoch, so the master is never older than the epoch.
+                // The report has the new epoch but the old master's address, so ask for the new
+                // address. It is read after the epoch, so it cannot belong to an earlier epoch.
                 let reply = self
                     .send_subcommand(stream, "GET-MASTER-ADDR-BY-NAME")
                     .await;

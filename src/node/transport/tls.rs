@@ -25,8 +25,8 @@ pub(crate) struct TlsClient {
     pub(crate) config: AsyncSupplier<Arc<ClientConfig>>,
     /// The name to expect in the server's certificate, if it differs from the dialed host.
     pub(crate) server_name: Option<ServerName<'static>>,
-    /// The handshake timeout. A server that does not speak TLS never replies, because it waits for
-    /// more input.
+    /// The TLS handshake timeout. It is needed because a server that does not speak TLS never
+    /// replies: it keeps waiting for the rest of a command.
     pub(crate) limit: Duration,
 }
 

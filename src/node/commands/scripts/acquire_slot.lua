@@ -25,8 +25,8 @@ local function free_slots(slot)
   return table.concat(free)
 end
 
--- Read all keys at once. A value may go stale, but earlier callers in this batch only write the
--- same number with the same TTL.
+-- Read all semaphores' stored slot counts at once. An earlier caller in this batch may then change
+-- a count. That is harmless, because all callers write the same count with the same TTL.
 local before = redis.call('MGET', unpack(KEYS))
 for i = 1, #KEYS / 2 do
   local semaphore, slot, token = KEYS[2 * i - 1], KEYS[2 * i], ARGV[2 + i]
@@ -44,7 +44,8 @@ for i = 1, #KEYS / 2 do
     if largest < slots then
       redis.call('SET', semaphore, ARGV[2], 'PX', ttl)
     elseif largest == slots and redis.call('PTTL', semaphore) < tonumber(ttl) then
-      -- Add an eighth to the TTL, so that callers that follow soon need not write.
+      -- Extend the key by an eighth more than needed, so that the next callers need not extend it
+      -- again.
       redis.call('PEXPIRE', semaphore, ttl + math.floor(ttl / 8))
     end
   end

@@ -14,7 +14,8 @@ for i, key in ipairs(KEYS) do
   answers[i] = '0'
   if redis.pcall('GET', key) == token then
     local left = math.max(redis.call('PTTL', key), ttl)
-    -- Try PEXPIRE first: if its permission was revoked, no key without a TTL is left behind.
+    -- Test the permission for PEXPIRE first. If it was revoked, the script fails here, before ZADD
+    -- creates a key without a TTL.
     redis.call('PEXPIRE', key, string.format('%.0f', left))
     redis.call('DEL', key)
     redis.call('ZADD', key, string.format('%.0f', now + left + 1), token)

@@ -2,8 +2,8 @@
 --
 -- The key is a hash with one field for each wait. A writer removes its own field when its wait
 -- ends, and readers are kept out until no field is left. A field's value is its expiry time, in
--- milliseconds since 1970. Without it, a dead writer's field would survive as long as other writers
--- extend the key.
+-- milliseconds since 1970. The key's TTL is not enough: a dead writer's field would survive as long
+-- as other writers extend the key.
 --
 -- KEYS[1]  the intent key
 -- ARGV[1]  the token of the wait
@@ -17,7 +17,8 @@ local key, lasts = KEYS[1], math.min(tonumber(ARGV[2]), LASTS_MAX)
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local kept = math.min(math.max(redis.call('PTTL', key), lasts), LASTS_MAX)
--- Try PEXPIRE first: if its permission was revoked, no key without a TTL is left behind.
+-- Test the permission for PEXPIRE first. If it was revoked, the script fails here, before it
+-- creates a key without a TTL.
 redis.call('PEXPIRE', key, string.format('%.0f', kept))
 local waits = redis.call('HGETALL', key)
 for i = 1, #waits, 2 do

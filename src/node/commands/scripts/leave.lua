@@ -1,6 +1,6 @@
 -- Removes a client from the queue of a lock. If the lock is free, notifies the next client, because
--- the leaving client may have received the notification. If the lock is held, informs the client
--- that is now first in the queue.
+-- the last notification may have gone to the leaving client. If the lock is held, tells the client
+-- that is now first in the queue that it is first.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  its queue

@@ -2,17 +2,19 @@
 -- those scripts.
 --
 -- A lock's queue is a sorted set whose members are the channels of the waiting clients. The score
--- is the client's ticket: the time of its first registration, in microseconds. A notified client's
--- score is the negated time of the notification, until the client registers again or leaves, or the
--- lock is released. Every command on the queue uses pcall, so that an error there never affects the
--- lock.
+-- is the client's ticket: the time of its first registration, in microseconds. When a client is
+-- notified, its score becomes the negated time of the notification. That mark stays until the
+-- client registers again or leaves, or the lock is released. Every command on the queue uses pcall,
+-- so that a queue error never affects the lock.
 
 -- Maximum number of disconnected clients that one search removes, so that a script blocks the
 -- server only briefly.
 local GONE_MAX = 100
--- Maximum TTL, in milliseconds, of a queue in which all clients poll every second.
+-- If a queue's TTL is at most this many milliseconds, all its clients poll every second. Clients
+-- that poll less often set a longer TTL.
 local ALL_LOOK = 10000
--- Above 2^53, in the year 2255, a score cannot distinguish one microsecond from the next.
+-- The highest ticket. Tickets are times in microseconds, and above 2^53 (in the year 2255) a score
+-- cannot distinguish one microsecond from the next.
 local LAST_TICKET = 9007199254740991
 
 -- Returns microseconds since 1970 by the node's clock; 0 if TIME is not permitted.
@@ -70,13 +72,15 @@ end
 
 -- Marks a client as notified now.
 local function mark_notified(queue, channel)
-  -- At least 1, because a score of 0 would be a ticket, and the earliest one.
+  -- Keep the score negative even if the time is 0 (TIME is not permitted). A score of 0 would look
+  -- like the earliest ticket.
   redis.pcall('ZADD', queue, 'XX', string.format('-%.0f', math.max(micros(), 1)), channel)
 end
 
--- Notifies the first client in the queue that it is first, if its poll interval may be long: up to
--- 15 s, or 300 s for earlier versions that share the queue. The message begins with a newline,
--- which no lock name contains.
+-- Tells the first client in the queue that it is now first, because it may still be polling slowly:
+-- every 15 s, or every 300 s if it runs an earlier version. Does nothing if the queue's TTL shows
+-- that all clients poll every second. The message begins with a newline, which no lock name
+-- contains, so it cannot be mistaken for the notification of a free lock.
 local function tell_first(queue, resource)
   local kept = redis.pcall('PTTL', queue)
   if type(kept) == 'number' and kept > ALL_LOOK then

@@ -55,10 +55,11 @@ local function clients_ahead()
   return redis.pcall('ZRANGEBYSCORE', queue, '0', '(' .. ticket, 'LIMIT', '0', '30')
 end
 
--- Returns the caller's rank, after removing disconnected clients at the front of the queue and
--- directly behind the caller. Together, the polls of all live clients thus clean the whole queue.
--- The liveness check is an empty message, which clients ignore. A caller that is not subscribed
--- removes nothing, because the other clients are probably not subscribed either.
+-- Returns the caller's rank (the number of clients ahead of it). First removes disconnected clients
+-- at the front of the queue and directly behind the caller. Together, the polls of all live clients
+-- thus clean the whole queue. A client counts as disconnected if an empty message, which clients
+-- ignore, reaches no subscriber. A caller that is not subscribed removes nothing, because the other
+-- clients are probably not subscribed either.
 local function rank(key)
   local ahead = clients_ahead()
   if ARGV[9] == '' then
@@ -66,7 +67,7 @@ local function rank(key)
   end
   publish_to_first(queue, '', me, ticket)
   if ahead[1] and redis.pcall('PUBLISH', ahead[1], '') == 0 then
-    -- Another client is first now, so send it the same message as `tell_first`.
+    -- Another client is first in the queue now. Tell it so, with the same message as `tell_first`.
     publish_to_first(queue, '\n' .. key, me)
     ahead = clients_ahead()
   end
@@ -84,9 +85,9 @@ else
   end
   -- Never shorten the TTL: other clients may need the queue for longer.
   keep = string.format('%.0f', math.max(kept, tonumber(keep)))
-  -- Try PEXPIRE first: if its permission was revoked, no key without a TTL is left behind. Run it
-  -- every time, because a server that is out of memory refuses ZADD unless the script has already
-  -- written.
+  -- Run PEXPIRE before ZADD: if its permission was revoked, the script fails before it creates a
+  -- queue without a TTL. Run it every time, because a server that is out of memory refuses ZADD
+  -- unless the script has already written.
   redis.call('PEXPIRE', queue, keep)
   redis.call('ZADD', queue, ticket, me)
   if kept == -2 then
@@ -110,8 +111,9 @@ elseif ttl == -2 then
   local grace = tonumber(ARGV[4])
   wait = expected_for(queue, grace)
   if wait == 0 then
-    -- If a notified client has not come, it is gone or its host is paused, and so may be others
-    -- ahead of the caller. The caller is known to be alive, so it gets the turn.
+    -- A notified client that missed its turn is gone, or its host is paused. The same may be true
+    -- of the other clients ahead of the caller. The caller is known to be alive, so it gets the
+    -- turn.
     local is_late = redis.pcall('ZREMRANGEBYSCORE', queue, '-inf', '(0') ~= 0
     local called = not is_late and notify_next(queue, key, me)
     if not called then

@@ -1,9 +1,10 @@
 -- The second half of release_many.lua and release_shared.lua, which runs if any lock has waiters.
 -- The library prepends one of those files and notify.lua.
 --
--- If this script deleted the lock, any earlier notification has been used: the notified client had
--- taken the lock. If the lock was already absent, a notified client may still be about to take it.
--- If several readers release the same lock, only one client is notified.
+-- If this script deleted the lock, an earlier notification is obsolete, because the lock has been
+-- taken since. If the lock was already absent, a notified client may still be about to take it, so
+-- no other client is notified during its grace period. If several readers release the same lock,
+-- only one client is notified.
 local is_told = {}
 for i, key in ipairs(KEYS) do
   local queue = ARGV[2 * i + 1]

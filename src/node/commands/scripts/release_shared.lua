@@ -7,7 +7,8 @@
 local answers, queues, removed, refused = {}, {}, 0, nil
 for i, key in ipairs(KEYS) do
   local token, answer = ARGV[2 * i], redis.pcall('ZREM', key, ARGV[2 * i])
-  -- WRONGTYPE is expected. After any other error, the lock may still exist.
+  -- WRONGTYPE means that the key is not a set of readers, and may be a write lock. After any other
+  -- error, the lock may still exist.
   if type(answer) == 'table' and string.find(answer.err, 'WRONGTYPE', 1, true) then
     local writer = redis.pcall('GET', key)
     answer = writer == token and redis.call('DEL', key) or 0

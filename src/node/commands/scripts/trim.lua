@@ -29,8 +29,9 @@ if not last then
 end
 -- Remove first: when out of memory, a server refuses ZADD unless the script has already written.
 redis.call('ZREMRANGEBYSCORE', KEYS[1], '-inf', last)
--- The floor is the highest removed token rather than the cutoff, which one wrong clock could lift
--- above all tokens. The old floor may have been removed too; GT keeps a higher one.
+-- Raise the floor to the highest removed token. Using the cutoff instead would let one wrong clock
+-- lift the floor above all tokens. The floor is itself a member of the set, so it may just have
+-- been removed; if it remains and is higher, GT keeps it.
 redis.call('ZADD', KEYS[1], 'GT', last, ARGV[5])
 local clients = redis.pcall('INFO', 'clients')
 return type(clients) == 'string' and tonumber(string.match(clients, 'connected_clients:(%d+)')) or 1

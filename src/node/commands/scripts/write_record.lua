@@ -45,7 +45,7 @@ if (known[1] or '') ~= ARGV[1] or (known[2] or '') ~= ARGV[2] then
   return 0
 end
 -- Always run HDEL: when out of memory, a server refuses HSET unless the script has already written.
--- No field has an empty name.
+-- The empty name keeps HDEL valid if there is nothing to remove, and matches no field.
 redis.call('HDEL', record, '', unpack(ARGV, 4, first - 1))
 redis.call('HSET', record, unpack(ARGV, first))
 return 1
