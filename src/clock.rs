@@ -50,8 +50,8 @@ impl Env for SystemEnv {
     )]
     fn wall_micros(&self) -> u64 {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        // A time before 1970 means that the clock was never set. The comparison with the nodes'
-        // clocks then rejects the result.
+        // A time before 1970 means that the clock was never set. Return 0, which fails the check of
+        // our clock against the nodes' clocks.
         since.map_or(0, saturating_micros)
     }
 
@@ -82,15 +82,17 @@ impl Env for SystemEnv {
 /// A [`Timer`] based on tokio's timer, which stops while the machine is suspended and rounds up to
 /// whole milliseconds.
 ///
-/// Each task that watches a lease uses this timer, because there may be more such tasks than file
-/// descriptors. After a resume, the renewer ends an expired lease and thereby wakes these tasks.
+/// Tasks that wait for the end of a lease use this timer instead of a timerfd, because there may be
+/// more such tasks than file descriptors. They still wake promptly after a suspend, because the
+/// renewer then ends the expired lease.
 ///
 /// The timer runs on the runtime that polls it, because the client's runtime may be blocked or have
 /// ended. Outside a runtime it never fires.
 pub(crate) struct TokioTimer {
     env: Arc<dyn Env>,
-    /// The current sleep, with its deadline and its runtime. Polling the sleep of a runtime that
-    /// has ended would panic.
+    /// The current sleep, with its deadline and its runtime. The runtime is stored so that the
+    /// sleep can be replaced when another runtime polls it: polling the sleep of a runtime that has
+    /// ended would panic.
     armed: Option<(Moment, runtime::Id, Pin<Box<Sleep>>)>,
 }
 
@@ -153,8 +155,9 @@ mod boottime {
         pub(super) fn new() -> io::Result<Self> {
             let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
             let fd = timerfd_create(TimerfdClockId::Boottime, flags)?;
-            // Newer versions of tokio require `unsafe` here, because the descriptor of some types
-            // may change. The descriptor of an OwnedFd does not.
+            // Newer versions of tokio deprecate this constructor in favor of an `unsafe` one,
+            // because some types can change their file descriptor. An `OwnedFd` cannot, so this is
+            // sound.
             #[allow(
                 deprecated,
                 reason = "the replacement is unsafe, and not in the oldest tokio that will do"
@@ -164,8 +167,9 @@ mod boottime {
         }
 
         fn arm(&mut self, at: Moment) -> io::Result<()> {
-            // The seconds of a u64 of nanoseconds fit into an i64. Zero would disarm the timer, but
-            // `at` is in the future.
+            // The casts are lossless, because the seconds in a `u64` of nanoseconds fit into an
+            // `i64`. A value of zero would disarm the timer, but cannot occur: `at` is in the
+            // future.
             let nanos = at.as_nanos().saturating_sub(MONOTONIC_OFFSET_NANOS);
             let it_value = Timespec {
                 tv_sec: (nanos / NANOS_PER_SECOND) as i64,

@@ -73,9 +73,10 @@ impl KeyPrefix {
 
 /// The full name of the internal key or channel `name`.
 ///
-/// Internal names do not depend on the client's key prefix. The lock `x` of a client with the
-/// prefix `app:` is the lock `app:x` of a client without a prefix, and must have one sequence of
-/// fencing tokens and one wait queue. Likewise, a node's record covers all locks on the node.
+/// Internal names do not depend on the client's key prefix, because clients with different prefixes
+/// can share a lock. For example, `x` with the prefix `app:` is the same lock as `app:x` without a
+/// prefix, so both need the same fencing tokens and wait queue. The node record is shared too,
+/// because it covers all locks on the node.
 pub(crate) fn internal_key(name: &str) -> String {
     // Avoid `format!`, which would grow the string three times.
     [INTERNAL_PREFIX, name].concat()
@@ -103,8 +104,8 @@ impl Token {
         Self::from_parts(owner, timestamped_uuid(wall_micros, random).into_uuid())
     }
 
-    /// Creates a token with a caller-supplied value instead of the owner label. The version of the
-    /// UUID marks it as such.
+    /// Creates a token with a caller-supplied value instead of the owner label. The UUID gets a
+    /// different version number, so that readers can tell such a value from an owner label.
     pub(crate) fn with_value(value: &str, wall_micros: u64, random: u128) -> Self {
         let id = timestamped_uuid(wall_micros, random);
         Self::from_parts(value, id.with_version(uuid::Version::Custom).into_uuid())
@@ -210,8 +211,9 @@ impl Epoch {
         Self(self.0.wrapping_add(1))
     }
 
-    /// The first epoch of a separate series of connections to the same node. A random start keeps
-    /// the series apart without shared state.
+    /// The first epoch of an additional series of connections to a node, such as the watchdog's. A
+    /// random start keeps its epochs distinct from those of the main connections, without a shared
+    /// counter.
     pub(crate) fn random_first(random: u128) -> Self {
         Self(random as u64)
     }

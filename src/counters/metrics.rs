@@ -117,8 +117,8 @@ pub(super) enum MetricUpdate {
 pub(super) type Labels<'a> = &'a [(&'static str, &'static str)];
 
 /// Updates a metric. The metric is looked up on each update, because a recorder may drop an idle
-/// metric, and a cached handle would not notice. A recorder must not drop a gauge, whose value is
-/// the sum of all its updates.
+/// metric, and a cached handle would not notice. Gauges are updated by increments, so a recorder
+/// must not drop them: their value would be wrong afterwards.
 #[cfg_attr(
     not(feature = "metrics"),
     expect(unused_variables, reason = "nobody is told")
@@ -129,8 +129,8 @@ pub(super) fn update_metric(
     labels: Labels<'_>,
     change: MetricUpdate,
 ) {
-    // Update both versions of the facade. A program installs a recorder for only one of them, and
-    // an update sent only to the other would be lost silently.
+    // Update both supported versions of the `metrics` crate. A program installs a recorder for only
+    // one of them, and an update sent only to the other would be lost silently.
     #[cfg(feature = "metrics")]
     macro_rules! tell {
         ($($facade:ident)+) => {$({

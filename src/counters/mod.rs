@@ -96,8 +96,8 @@ struct Totals {
 impl Counters {
     pub(crate) fn new(names: &[Arc<str>], env: Arc<dyn Env>) -> Self {
         metrics::describe_metrics();
-        // Initialize the series with zero, so that an alert on an increase sees the first loss in
-        // the process.
+        // Create each loss counter with the value zero. An alert on an increase needs an earlier
+        // sample, and would otherwise miss the first loss in the process.
         for reason in Loss::KINDS {
             let labels = [("reason", reason)];
             update_metric(

@@ -13,8 +13,9 @@ use crate::types::Moment;
 /// The smoothing factor of the mean round trip: the latest sample has a weight of 1/8, as in TCP's
 /// estimate (RFC 6298).
 const ROUND_TRIP_SMOOTHING: u64 = 8;
-/// If two samples begin at least this far apart, the mean round trip is capped at the newer sample.
-/// A node that was paused once is thus not considered slow afterwards.
+/// After a gap this long between the starts of two samples, the mean round trip is outdated, and is
+/// lowered to the new sample if that is faster. So one pause of a rarely used node does not make it
+/// look slow for long.
 const ROUND_TRIP_STALE_AFTER: Duration = Duration::from_millis(250);
 
 /// The labels of votes, in the order of [`Vote`].

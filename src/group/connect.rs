@@ -23,7 +23,9 @@ pub(crate) trait Network {
     /// usable.
     fn connector(&self, node: &NodeUrl, limit: Duration) -> Arc<dyn Connector>;
 
-    /// The runtime for the watchdog; `None` if the nodes stop together with the client's runtime.
+    /// The runtime on which the watchdog renews leases while the client's runtime is blocked.
+    /// `None` if blocking the client's runtime also stops the nodes, so that a watchdog would be
+    /// useless.
     fn side_runtime(&self) -> Option<Arc<dyn SideRuntime>> {
         None
     }
@@ -37,9 +39,9 @@ pub(crate) trait SideRuntime: Network + Send + Sync {
     fn takeover_permits(&self) -> &Semaphore;
 }
 
-/// How many watchdogs of a process may start a takeover at the same time. A process that is
-/// overloaded by thousands of clients is late for all of them, and opening side connections for all
-/// at once would keep it overloaded.
+/// How many watchdogs of a process may start a takeover (open their own connections and renew
+/// leases) at the same time. In a process that is overloaded by thousands of clients, the renewals
+/// of all clients are late. Opening connections for all of them at once would keep it overloaded.
 pub(crate) const TAKEOVERS_MAX: usize = 8;
 
 /// The real network, with the watchdog on its own thread.

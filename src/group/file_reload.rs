@@ -47,8 +47,8 @@ impl<T: Send + 'static> FileReloader<T> {
 
     async fn read_once(&self) -> Result<T, NodeFailure> {
         let mut running = self.running.lock().await;
-        // Resume an abandoned read that is still running. If it has finished, its result is stale,
-        // so read again.
+        // An earlier caller may have abandoned a read. If that read is still running, wait for it.
+        // If it has finished, its result is stale, so read again.
         let reading = match running.take() {
             Some(reading) if reading.is_empty() => reading,
             Some(_) | None => (self.read)(),
@@ -82,8 +82,8 @@ impl<T: Send + 'static> FileReloader<T> {
     }
 }
 
-/// Starts a read on a new thread. If the operating system refuses another thread, in which case
-/// tokio would panic, reads the file on the current thread.
+/// Starts a read on a new thread, or reads on the current thread if the operating system refuses a
+/// new one. tokio's `spawn_blocking` is not used, because it would panic in that case.
 fn spawn_read<T: Send + 'static>(
     read: impl Fn() -> Result<T, SettingsError> + Clone + Send + 'static,
 ) -> PendingFileRead<T> {

@@ -39,8 +39,8 @@ pub(crate) use vote_filter::{PendingAcquire, VoteFilter};
 pub(crate) type Links = Vec<Result<Arc<Link>, NodeFailure>>;
 
 /// The stall timeout, as a multiple of the node timeout. A connection without a reply for that long
-/// is closed and reopened. The factor is above one because another client's slow command is not a
-/// failure of the node.
+/// is closed and reopened. The factor is above one because another client's slow command can delay
+/// the replies of a healthy node.
 pub(crate) const STALL_AFTER_NODE_TIMEOUTS: u32 = 4;
 
 /// The initial backoff of [`NodeGroup::sleep_before_retry`], which doubles with each attempt.
@@ -130,8 +130,8 @@ impl NodeGroup {
                 grace: values.node_timeout,
                 connect_timeout: values.connect_timeout,
                 stall_timeout: values.node_timeout * STALL_AFTER_NODE_TIMEOUTS,
-                // Clients without fencing also collect old tokens, because the clients that wrote
-                // them may be gone.
+                // Garbage-collect old fencing tokens even if this client does not use fencing,
+                // because the clients that wrote them may be gone.
                 fence_gc: (!values.only_looks)
                     .then(|| FenceGc::new(values.fence_retention(), values.max_clock_skew)),
                 node: NodeId(i),
@@ -159,9 +159,9 @@ impl NodeGroup {
     /// completed that wait.
     pub(crate) async fn ensure_started(&self) {
         if !self.is_startup_done.load(Ordering::Relaxed) {
-            // Each caller waits separately, because another caller's future may no longer be
-            // polled. The future is boxed because every lock awaits this function, and hardly any
-            // has to wait.
+            // Each caller waits separately. If callers relied on the first one, they would hang
+            // when its future is no longer polled. Boxing keeps this function's future small: every
+            // lock awaits it, and hardly any has to wait.
             Box::pin(self.with_timers(self.wait_for_startup())).await;
             self.is_startup_done.store(true, Ordering::Relaxed);
         }
@@ -174,8 +174,8 @@ impl NodeGroup {
         self.refresh_observations().await;
     }
 
-    /// Observes all nodes again if the last observations have expired because the process was
-    /// paused.
+    /// Reads the state of all nodes again if the last readings (observations) have expired because
+    /// the process was paused.
     pub(crate) async fn refresh_observations(&self) {
         if self.tracker.has_stale_observations(self.now()) {
             Box::pin(self.with_timers(self.observe_until_eligible())).await;
@@ -193,10 +193,10 @@ impl NodeGroup {
 
     /// Waits for the initial connection attempts and announcements. Cancel safe.
     ///
-    /// The first phase ends when the client has tried to connect to every node, or one node timeout
-    /// after a quorum is connected. The second phase waits until the client has announced its node
-    /// list: at most one node timeout for all connected nodes, and then, if a quorum is connected,
-    /// at most `connect_timeout` for a quorum.
+    /// First waits until the client has tried to connect to every node, but at most one node
+    /// timeout after a quorum is connected. Then waits up to one node timeout for the client to
+    /// announce its node list to all connected nodes. Finally, if a quorum is connected, waits up
+    /// to `connect_timeout` for the announcement to reach a quorum.
     async fn wait_for_startup(&self) {
         let quorum = self.settings.quorum;
         let timeout = self.settings.values.connect_timeout;
@@ -247,12 +247,13 @@ impl NodeGroup {
         let _ = tokio::time::timeout(self.settings.node_timeout(), enough).await;
     }
 
-    /// Waits for the reconnects in progress after round number `round` has lost its connections.
-    /// Returns `true` once a quorum can vote again, and `false` as soon as the remaining reconnects
-    /// cannot complete a quorum. Cancel safe.
+    /// Waits for the reconnects in progress after an attempt has failed because of lost
+    /// connections. `round` is the number of tries so far, and sets the initial backoff. Returns
+    /// `true` once a quorum can vote again, and `false` as soon as the remaining reconnects cannot
+    /// complete a quorum. Cancel safe.
     pub(crate) async fn wait_for_reconnects(&self, round: u32) -> bool {
-        // Back off first, because a command fails before the supervisor notices that its connection
-        // has ended.
+        // Back off first. A command fails before the node's supervisor notices that the connection
+        // has ended, so an immediate check could still see the node as connected.
         self.sleep_before_retry(round).await;
         loop {
             let mut changes: FuturesUnordered<_> =
@@ -283,8 +284,8 @@ impl NodeGroup {
             .collect()
     }
 
-    /// Awaits the replies to all releases, and then retires the client from the eligibility
-    /// tracker. No lock may be held any more. Gives up on a node that sends no reply for `limit`.
+    /// Awaits the replies to all releases, and then stops announcing this client to the nodes. Call
+    /// this only once no lock is held. Gives up on a node that sends no reply for `limit`.
     pub(crate) async fn flush_and_retire(&self, limit: Duration) {
         join_all(self.nodes.iter().map(|node| node.flush(limit))).await;
         self.tracker.stop_announcing();
@@ -330,8 +331,9 @@ impl NodeGroup {
         let counts = Arc::new(Counters::new(&names, Arc::clone(&self.env)));
         let timeout = self.settings.values.connect_timeout;
         let nodes = self.nodes.iter().zip(&self.settings.nodes);
-        // Use a separate connector, because the main connector has to detect by itself when its
-        // address starts to lead to another server.
+        // Give each side connection its own connector. The main connector must notice when its
+        // address starts to lead to another server, and a shared one could see that change on a
+        // side connection instead.
         nodes
             .map(|(node, url)| {
                 node.start_side_supervisor(network.connector(url, timeout), Arc::clone(&counts))
@@ -456,8 +458,8 @@ impl NodeGroup {
         fanout
     }
 
-    /// Hands pending replies to the supervisors, which await and discard them. Simply dropping a
-    /// reply could cancel its command before it is written.
+    /// Hands pending replies to the nodes' supervisor tasks, which await and discard them. Simply
+    /// dropping a reply could cancel its command before it is written.
     pub(crate) fn detach_replies<A>(
         &self,
         answers: Vec<(NodeId, impl Future<Output = Reply<A>> + Send + 'static)>,

@@ -30,8 +30,9 @@ impl VoteFilter {
         }
     }
 
-    /// The reason why a node's grant does not count at `now`, for a lease that has to start before
-    /// `latest_start`; `None` if the grant counts.
+    /// The reason why a node's grant does not count at `now`; `None` if the grant counts. After a
+    /// jump of the node's clock, a grant counts only after a delay. It is refused unless that delay
+    /// ends before `latest_start`.
     pub(crate) fn grant_refusal(
         &self,
         node: NodeId,
@@ -45,7 +46,8 @@ impl VoteFilter {
             .or_else(|| self.clock_refusal(node, now, latest_start))
     }
 
-    /// The latest start of a lease with the default settings that is requested at `now`.
+    /// The latest time at which a lease may start if it is requested at `now` with the default
+    /// settings.
     pub(crate) fn default_latest_start(&self, now: Moment) -> Moment {
         now + self.default_max_delay
     }
@@ -55,8 +57,8 @@ impl VoteFilter {
         self.grant_refusal(node, now, self.default_latest_start(now))
     }
 
-    /// The reason why the clock guard rejects a grant of the node at `now`: a clock jump delays the
-    /// grant until `latest_start` or later. `None` if the grant counts in time.
+    /// Refuses the node's grant if the node's clock has jumped, and the resulting delay would last
+    /// until `latest_start` or later. Returns the reason; `None` if the grant counts in time.
     fn clock_refusal(
         &self,
         node: NodeId,
@@ -77,8 +79,9 @@ impl VoteFilter {
         })
     }
 
-    /// Like [`grant_refusal`](Self::grant_refusal), for a grant that is requested on `link`. The
-    /// grant counts only if `link` leads to the server process that was observed.
+    /// Like [`grant_refusal`](Self::grant_refusal), for a grant that is requested on `link`. Also
+    /// refuses the grant if `link` leads to another server process than the one whose eligibility
+    /// was checked, as after a restart.
     pub(crate) fn refusal_on_link(
         &self,
         node: NodeId,
@@ -102,8 +105,8 @@ impl VoteFilter {
             .reply_counts_as_vote(node, link.run_id(), VotePurpose::Renewal, sent_at)
     }
 
-    /// The time of the node's state loss, if it is or was in quarantine for one. Keys that were set
-    /// before that time may be missing.
+    /// When the node lost data, for example in a restart; `None` unless it is or was in quarantine
+    /// for such a loss. Keys that were set before that time may be missing.
     pub(crate) fn state_lost_at(&self, node: NodeId) -> Option<Moment> {
         self.tracker
             .with_eligibility(node, VotePurpose::Grant, |eligibility| {
@@ -151,8 +154,9 @@ impl Future for PendingAcquire {
 }
 
 impl PendingAcquire {
-    /// Applies the clock guard to a grant. A clock reading that took longer than the node timeout
-    /// is rejected, because it could hide a jump.
+    /// Checks the node's clock reading that came with a grant for a jump. A reading that took
+    /// longer than the node timeout is rejected, because it is so imprecise that it could hide a
+    /// jump.
     fn handle_reply(
         &self,
         AcquireReply { acquired, clock }: AcquireReply,

@@ -12,7 +12,8 @@ use tokio::time::timeout;
 use crate::types::mute_thread;
 use crate::types::sync::{Mutex, spawn_thread};
 
-/// How long the thread outlives its last task. Starting it costs as much as a short lock.
+/// How long the thread outlives its last task. It is kept for reuse, because starting a thread
+/// costs as much as acquiring and releasing a lock.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 static INBOX: LazyLock<Mutex<Inbox>> = LazyLock::new(Mutex::default);
@@ -32,8 +33,9 @@ pub(super) fn spawn(task: BoxFuture<'static, ()>) {
     let mut inbox = INBOX.lock();
     let process = Some(std::process::id());
     if inbox.pid != process {
-        // Discard tasks inherited through a fork. If no process is recorded, the tasks are our own,
-        // and are waiting for a thread that could not be started.
+        // If `pid` names another process, the tasks were inherited through a fork, so discard them.
+        // If `pid` is `None`, keep the tasks: they are our own, left from a failed start of the
+        // thread.
         if inbox.pid.take().is_some() {
             inbox.tasks.clear();
         }

@@ -136,8 +136,8 @@ async fn wait_and_acquire(
 fn give_up_error(coordinator: &Coordinator, claim: &Claim, waiter: &Waiter<'_>) -> LockError {
     let nodes = &coordinator.nodes;
     let (error, holder) = waiter.give_up_reason();
-    // No attempt has failed if another waiter of this process holds the lock, or if only the queue
-    // node reported it as held. Report plain contention in that case.
+    // The waiter has no error if it never made an attempt: another task of this process held the
+    // lock, or the queue node reported it as held. Report plain contention in that case.
     let error = error.unwrap_or_else(|| {
         let nobody_asked = vec![NodeVote::NotAwaited; nodes.settings.quorum.node_count()];
         nodes.round_error(claim, RoundFailure::Contended, nobody_asked, Vec::new())

@@ -25,9 +25,9 @@ use crate::types::{
     Claim, FencingToken, Moment, NotifyTarget, Timer as _, Token, format_leader_label,
 };
 
-/// The maximum number of immediate tries in one call of [`attempt`]: for other slots of a
-/// semaphore, with a new leader term, or after reconnects. A try for a slot that was reported free
-/// fails only if another client is faster.
+/// The maximum number of tries in one call of [`attempt`]. A failed try is repeated at once with
+/// another slot of a semaphore, with a new leader term, or after a reconnect. A few tries suffice:
+/// a try for a slot that was reported free fails only if another client is faster.
 const TRIES_MAX: u32 = 8;
 
 /// A caller's request for a lock.
@@ -63,7 +63,8 @@ pub(super) async fn attempt(
 ) -> Result<Arc<SharedLease>, LockError> {
     let nodes = &coordinator.nodes;
     let LeaseTerms { ttl, min_validity } = request.terms;
-    // A reply after this limit is useless: less than `min_validity` of the lease would remain.
+    // Cap the attempt's time limit. A later reply would be useless, because less than
+    // `min_validity` of the lease would remain.
     attempt.limit = attempt
         .limit
         .min(ttl.as_duration().saturating_sub(min_validity));
@@ -168,8 +169,9 @@ async fn acquire_once(
     let token = new_token(nodes, request.label, fence);
     let lease = SharedLease::new(coordinator, claim, token, request.terms, fence);
     let won = run_rounds(&lease, request, attempt).await;
-    // A queue head keeps waiting, so its rollback notifies only selected waiters. For any other
-    // caller, `Drop` rolls back and notifies the next waiters of all keys.
+    // The head (first local waiter) keeps waiting after a failure, so roll back here and notify
+    // only the waiters that our keys may have blocked. For any other caller, dropping the lease
+    // rolls back and notifies the next waiters of all keys.
     if let Err(failure) = &won
         && attempt.rollback == NotifyTarget::Nobody
     {
@@ -194,7 +196,8 @@ fn new_token(nodes: &NodeGroup, label: TokenLabel<'_>, fence: FenceProposal) -> 
     }
 }
 
-/// Runs the acquire round, and then the steps that remain after a quorum has granted.
+/// Runs the acquire round. Once a quorum has granted, runs any remaining steps, such as waiting
+/// until delayed grants count or securing the fencing token.
 async fn run_rounds(
     lease: &SharedLease,
     request: &LockRequest<'_>,
@@ -264,9 +267,9 @@ async fn acquire_round(
     }
 }
 
-/// Feeds replies to the lease state until they decide the attempt or time runs out. If the caller
-/// wants to know the holder, continues after a failure for as long as the denials disagree about
-/// who that is.
+/// Feeds replies to the lease state until they decide the attempt or time runs out. After a
+/// failure, the caller may want to know who holds the lock. In that case, keeps reading replies
+/// while the denials are tied between different holders.
 async fn await_votes(
     lease: &SharedLease,
     fanout: &mut Fanout<PendingAcquire>,
@@ -331,8 +334,8 @@ fn send_acquire(
             fanout.votes[node.0] = NodeVote::Unknown(failure);
         }
     }
-    // Send nothing: thousands of callers may be waiting for a quarantine to end, and their commands
-    // would fill up memory.
+    // Too few nodes can vote, so the attempt has already failed. Send nothing: thousands of callers
+    // may be waiting for a quarantine to end, and their commands would fill up memory.
     if state.state.vote_tally().decision() == Decision::Failed {
         return fanout;
     }
@@ -362,9 +365,9 @@ fn send_acquire(
     fanout
 }
 
-/// Reads the scores of the nodes in `holders`, and raises them to a fencing token above all of
-/// them. If another attempt was faster and time remains, this also returns `Ok`, and the caller's
-/// loop tries again.
+/// Secures a fencing token: reads the scores (highest stored fencing tokens) from the nodes in
+/// `holders`, picks a token above all of them, and writes it to those nodes. Also returns `Ok` if
+/// another attempt raised the scores first and time remains; the caller's loop then tries again.
 ///
 /// # Cancel safety
 ///

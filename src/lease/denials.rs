@@ -152,8 +152,8 @@ fn taken_resources(
     taken.collect()
 }
 
-/// Sets `holder`, as reported by the queue node, in the contention error of an earlier attempt.
-/// Leaves the error unchanged if it names resources other than `resource`.
+/// Updates the contention error of an earlier attempt with the `holder` that the queue node has
+/// reported since. Leaves the error unchanged if it names resources other than `resource`.
 pub(super) fn with_holder(
     coordinator: &Coordinator,
     mut error: LockError,
@@ -207,8 +207,8 @@ pub(crate) fn resource_to_wait_for(claim: &Claim, error: &LockError) -> Option<u
         .map(|(i, _)| i)
 }
 
-/// Returns the keys whose next waiters the rollback notifies, when the caller of a failed attempt
-/// keeps waiting.
+/// Chooses whom to notify when a failed attempt is rolled back and its caller keeps waiting.
+/// Returns the keys whose next waiters are notified.
 ///
 /// For contention on several resources, these are all keys except the one that the caller waits for
 /// next. Our keys may have blocked other attempts, and no one else would notify their waiters.
@@ -218,9 +218,9 @@ pub(crate) fn resource_to_wait_for(claim: &Claim, error: &LockError) -> Option<u
 /// the claim.
 pub(super) fn keys_to_notify(claim: &Claim, failure: &AttemptFailure) -> KeySet {
     let goes_elsewhere = matches!(failure.retry, ImmediateRetry::WithSlot(_));
-    // Other waiters may reach more nodes than we do, and our keys may have blocked their attempts.
-    // Two clients cannot notify each other in a tight loop, because we back off before the next
-    // attempt.
+    // After a failure other than contention, notify the waiters of all keys. They may reach more
+    // nodes than we do, and our keys may have blocked their attempts. Two clients cannot notify
+    // each other in a tight loop, because we back off before the next attempt.
     let may_help_others = !matches!(failure.error, LockError::Contended { .. });
     if goes_elsewhere || may_help_others {
         return claim.all_keys();

@@ -40,8 +40,8 @@ impl SharedLease {
         });
         let limit = nodes.settings.node_timeout().min(sent_at.until(deadline));
         let decided = fanout.wait_for_decision(limit, |_, _| {}).await;
-        // Keep handling the outstanding replies: a lease without automatic renewal gets no other
-        // grants from those nodes.
+        // Keep handling the outstanding replies in the background. Without automatic renewal, they
+        // are the lease's only chance to count the slower nodes' grants.
         nodes.detach_replies(fanout.pending);
         let left = self
             .now_and_deadline()
@@ -63,13 +63,14 @@ impl SharedLease {
     /// convert the key at the next renewal.
     pub(crate) async fn downgrade(self: &Arc<Self>) {
         let key = self.claim().first_resource().clone();
-        // The mutex orders the downgrade against the end of the lease, whose releases depend on the
-        // claim.
+        // Change the claim under the lease's mutex, so that the lease cannot end at the same time.
+        // Its releases differ for a writer and a reader.
         let state = self.lock_state();
         let _ = self.downgraded.set(Claim::Shared { key: key.clone() });
         drop(state);
-        // Extend by the remaining validity. The deadline stays the same, and a node whose grant
-        // arrived too late to be counted counts from now on.
+        // Send an extension to make the nodes convert the key. Its TTL is the remaining validity,
+        // so the deadline stays the same. It also lets a node count whose original grant arrived
+        // too late.
         let extended = self.extend(Ttl::from_duration(self.remaining().max(Ttl::MIN)));
         let _ = self.coordinator.nodes.with_timers(extended).await;
         self.coordinator
@@ -107,8 +108,8 @@ impl SharedLease {
         if !self.end_by_holder() {
             return Err(already_ended_error(nodes, claim));
         }
-        // Wait until any renewal in progress is queued. A renewal that was queued after our command
-        // would reset the keys to their full TTL.
+        // Wait until any renewal in progress is queued. If it were queued after the command below,
+        // which sets the final expiry, it would reset the keys to their full TTL.
         self.coordinator.schedule.wait_for_check();
         let stays = self.ended_token(exit_code);
         let leave = leave_to_expire(claim, &self.token, &stays, rest);
@@ -131,7 +132,8 @@ impl SharedLease {
         let mut left = Some(nodes.now().until(deadline));
         if round.is_denied() {
             self.record_loss_after_end(fanout.votes.clone());
-            // Release the keys that were not lost, which would otherwise stay taken.
+            // The lock is lost. Release the keys that remain on some nodes, which would otherwise
+            // stay taken.
             self.release_keys(
                 &stays,
                 &queues.notify_targets(claim, claim.all_keys()),
@@ -143,8 +145,8 @@ impl SharedLease {
     }
 
     /// Returns the value that the keys keep after [`leave_to_expire`](Self::leave_to_expire). Its
-    /// label records when and how the work ended, and replaces a leader's label, so that the holder
-    /// stops appearing as the leader.
+    /// label records when and how the work ended. If the holder was an elected leader, the new
+    /// label also stops it from appearing as the leader.
     fn ended_token(&self, exit_code: Option<u8>) -> Token {
         if self.claim().is_shared() {
             // A reader's entry in the set of readers stays unchanged.

@@ -36,8 +36,8 @@ pub(super) fn build_loss(
             max_hold: hold.max_hold(),
         },
         EndReason::Expired => {
-            // A long overdue check means that the process or runtime was paused. Otherwise the
-            // renewer would have checked the lease and sent renewals.
+            // If the renewer's check is long overdue, the process or runtime was paused: a running
+            // renewer would have made the check on time. Report the pause as the cause.
             let paused_for = check_at.until(now);
             let is_cause = hold.has_auto_renewal() && hold.ttl().as_duration() / 3 < paused_for;
             let votes = votes.with_process_pause(is_cause.then_some(paused_for));
@@ -76,8 +76,9 @@ fn last_known_vote(
         state.unanswered_since(node),
         last_failure,
     ) {
-        // A failure that the watchdog recorded is more recent than a blocked runtime's view of its
-        // connection.
+        // Prefer a renewal failure that was recorded since our last request to the node. The
+        // watchdog may have seen it while the blocked runtime still considers its connection
+        // healthy.
         (Ok(_), Some(asked), Some((failed, failure))) if asked <= failed => Some(failure),
         (Ok(_), Some(asked), _) => Some(NodeFailure::NoAnswer {
             after: asked.until(now),
@@ -85,7 +86,8 @@ fn last_known_vote(
         (Ok(_), None, last_failure) => last_failure.map(|(_, failure)| failure),
         (Err(failure), ..) => Some(failure),
     };
-    // Without a failure, no renewal was sent to the node: this process may have been paused.
+    // No failure means that no renewal was sent to the node, perhaps because this process was
+    // paused.
     failure.map_or(NodeVote::NotAwaited, NodeVote::Unknown)
 }
 

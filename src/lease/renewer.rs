@@ -20,8 +20,8 @@ use crate::types::Env;
 ///
 /// # Errors
 ///
-/// [`LockError::ShutDown`] or [`LockError::RuntimeEnded`]. The lock is then released; after
-/// [`LockError::RuntimeEnded`] no task may be left to send the releases.
+/// [`LockError::ShutDown`] or [`LockError::RuntimeEnded`]. In both cases the lock is released. If
+/// the runtime has ended, however, the releases may never be sent.
 pub(super) fn register_lease(
     lease: &Arc<SharedLease>,
     hold_options: HoldOptions,
@@ -84,8 +84,8 @@ impl Renewer {
                 () = poll_fn(|cx| timer.poll_reached(alarm, cx)) => {}
             }
         }
-        // `set_alarm` has marked the renewer as not running, and a new renewer may have started
-        // since. `Drop` must not end the leases of that renewer.
+        // Disarm `Drop`, which would end all scheduled leases. `set_alarm` has marked this renewer
+        // as stopped, so the schedule may already hold the leases of a new renewer.
         self.has_finished = true;
     }
 }

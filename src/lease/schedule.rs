@@ -13,9 +13,9 @@ use crate::types::sync::{AtomicBool, AtomicU64, Mutex, Notify};
 /// check takes about a microsecond.
 pub(super) const CHECKS_MAX: usize = 1024;
 
-/// How long the renewer may keep sleeping after the last lease has ended. It normally stays until
-/// its next alarm, because another lock may be acquired soon. If that alarm is further away than
-/// this, the renewer is woken.
+/// How long the renewer may keep sleeping after the last lease has ended. It is normally left
+/// asleep until its next alarm, because another lock may be acquired soon. If that alarm is further
+/// away than this, the renewer is woken so that it can exit.
 const EMPTY_SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// How long a renewer without leases waits before it exits. It keeps running if a lease is created
@@ -91,7 +91,7 @@ impl<L: Clone> Schedule<L> {
     ///
     /// # Errors
     ///
-    /// The reason why the schedule was [`close_reason`](Self::close_reason).
+    /// If the schedule is closed, returns the [`close_reason`](Self::close_reason).
     pub(super) fn add(
         &self,
         check_at: Moment,
@@ -131,8 +131,8 @@ impl<L: Clone> Schedule<L> {
         }
     }
 
-    /// Moves the next check of lease `number` from `from` to `to`. Returns the time that now
-    /// applies, which is still `from` if the renewer is checking the lease right now.
+    /// Moves the next check of lease `number` from `from` to `to`, and returns `to`. If the renewer
+    /// is checking the lease right now, changes nothing and returns `from`.
     pub(super) fn reschedule(&self, from: Moment, to: Moment, number: u64) -> Moment {
         if from == to {
             return from;
@@ -179,7 +179,7 @@ impl<L: Clone> Schedule<L> {
     }
 
     /// Blocks until the renewer's current check has finished and its renewals are queued. Do not
-    /// hold a lease's mutex when calling this.
+    /// hold a lease's mutex when calling this: the check may need that mutex, which would deadlock.
     pub(super) fn wait_for_check(&self) {
         drop(self.checking.lock());
     }
@@ -203,9 +203,9 @@ impl<L: Clone> Schedule<L> {
     /// Sets and returns the renewer's next wake-up time. `in_flight` is the number of replies in
     /// flight.
     ///
-    /// Returns `None` if the renewer should exit: no lease or reply is left, and the schedule is
-    /// closed or no lease was created since the previous idle call. `idle` carries the lease
-    /// counter from one idle call to the next.
+    /// Returns `None` if the renewer should exit. Once no lease or reply is left, it exits at once
+    /// if the schedule is closed. Otherwise it sleeps for `EXIT_DELAY`, and exits if no lease was
+    /// created meanwhile. To detect that, `idle` keeps the count of created leases between calls.
     pub(super) fn set_alarm(
         &self,
         in_flight: usize,

@@ -29,12 +29,14 @@ use crate::types::{
 };
 use crate::wait::NotifyTargets;
 
-/// The delay between the acquisition of a lease and the renewer's first check. That check handles
-/// the replies that arrived after the attempt was decided, and frees their memory: pending replies
-/// are large. A healthy node has replied by then, and most short leases have already ended.
+/// The delay between the acquisition of a lease and the renewer's first check of it. The check
+/// handles the replies that arrived after the attempt was decided, which frees the memory that they
+/// take. After this delay a healthy node has replied, and most short leases have already ended and
+/// need no check.
 const FIRST_CHECK_DELAY: Duration = Duration::from_millis(20);
 
-/// How long after the acquire request we still await replies from nodes that missed the decision.
+/// How long after the acquire request we still await the nodes that had not replied when the
+/// attempt was decided.
 ///
 /// Each pending reply takes 300 bytes, and a hung or lagging node may owe very many after a burst
 /// of locks. After this time, a command that has not left the process is withdrawn, and a later
@@ -43,8 +45,9 @@ const LATE_REPLY_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A lease that is being acquired or is held.
 ///
-/// One mutex orders the end of the lease and every command that sets one of its keys. So no key is
-/// set after the end, and the end releases every key that was set before.
+/// The `inner` mutex is held both to end the lease and to queue any command that sets one of its
+/// keys. So no such command is queued after the end, and the end releases every key that was set
+/// before.
 pub(crate) struct SharedLease {
     /// The number of the lease, unique within this client.
     pub(super) number: u64,
@@ -143,8 +146,9 @@ impl SharedLease {
     /// once the lease has ended.
     pub(crate) fn now_and_deadline(&self) -> Option<(Moment, Moment)> {
         let state = self.lock_state();
-        // Read the clock under the mutex. A renewal may have been counted while we waited for the
-        // mutex, and its grants do not count at a time before it was sent.
+        // Read the clock under the mutex. Otherwise a renewal could be sent and counted while we
+        // wait for the mutex. `now` would then precede that renewal, and its grants would not count
+        // at `now`.
         let now = self.coordinator.nodes.now();
         Some((now, state.state.deadline(now)?))
     }
@@ -167,7 +171,8 @@ impl SharedLease {
     /// Returns a token that is cancelled when the lease ends for any reason.
     pub(crate) fn cancellation_token(&self) -> CancellationToken {
         let token = self.ended.get_or_init(CancellationToken::new).clone();
-        // The lease may have ended before the token existed, or just now.
+        // The end of the lease cancels the token only if the token already exists. So cancel it
+        // here if the lease ended earlier, or is ending just now.
         if self.now_and_deadline().is_none() {
             token.cancel();
         }
@@ -181,8 +186,8 @@ impl SharedLease {
         let mut alarm = TokioTimer::new(Arc::clone(&self.coordinator.nodes.env));
         poll_fn(|cx| {
             loop {
-                // Checked first, so that the first poll after a process pause or a suspend reports
-                // the loss, even if no timer has fired.
+                // Check for a loss before polling the timer. The first poll after a process pause
+                // or a suspend then reports the loss, even if no timer has fired.
                 if let loss @ Some(_) = self.loss() {
                     return Poll::Ready(loss);
                 }
@@ -206,8 +211,8 @@ impl SharedLease {
     // While the lock is held
 
     /// The renewer's periodic check. Ends the lease if it is lost. Otherwise schedules the next
-    /// check, and returns the subset of the `live` nodes to send a renewal to. That renewal counts
-    /// from `sent_at`.
+    /// check, and returns the subset of the `live` nodes to send a renewal to. The deadline that
+    /// this renewal yields is measured from `sent_at`.
     pub(super) fn check_and_plan_renewal(
         self: &Arc<Self>,
         live: NodeSet,
@@ -239,8 +244,8 @@ impl SharedLease {
         self.lock_state().state.is_renewal_overdue(now)
     }
 
-    /// Returns the subset of the `live` nodes to which the watchdog sends a renewal over its side
-    /// connections.
+    /// Returns the subset of the `live` nodes on which the watchdog renews this lease while the
+    /// client's runtime is blocked.
     pub(super) fn nodes_to_renew_on_takeover(&self, live: NodeSet) -> NodeSet {
         self.update_state(|hold, now| hold.nodes_to_renew_on_takeover(live, now))
     }
@@ -251,17 +256,17 @@ impl SharedLease {
         self.lock_state().state.cap_ttl(self.ttl, now)
     }
 
-    /// Handles the reply of `node` to a renewal. Returns the nodes on which the key may be
-    /// restored.
+    /// Handles the reply of `node` to a renewal. Returns the nodes that have lost our key and on
+    /// which it may now be set again.
     pub(super) fn handle_renewed(&self, node: NodeId, sent_at: Moment, vote: Vote) -> NodeSet {
         self.handle_vote(node, vote, |hold, now| {
             hold.handle_renewed(node, sent_at, vote, now)
         })
     }
 
-    /// Applies the vote of `node` on an extension or renewal through
-    /// [`update_state`](Self::update_state). If the node denied because it has lost state, records
-    /// that first.
+    /// Calls `handle` through [`update_state`](Self::update_state), to apply the vote of `node` on
+    /// an extension or renewal. If the vote is a denial and the node has lost data, for example in
+    /// a restart, first tells the lease state when that happened.
     pub(super) fn handle_vote<T>(
         &self,
         node: NodeId,
@@ -284,8 +289,8 @@ impl SharedLease {
     /// ends the lease if it is lost, and otherwise reschedules its next check.
     pub(super) fn update_state<T>(&self, handle: impl FnOnce(&mut LeaseState, Moment) -> T) -> T {
         let mut state = self.lock_state();
-        // Read the clock under the mutex. A reply that had to wait for the mutex must not extend a
-        // lease that other threads have already seen end.
+        // Read the clock under the mutex. With an earlier reading, a reply that had to wait for the
+        // mutex could extend a lease that other threads have already seen end.
         let now = self.coordinator.nodes.now();
         // Handle the replies to the acquire request first, because they precede this event.
         state.handle_late_replies(now);
@@ -334,8 +339,8 @@ impl SharedLease {
         }
     }
 
-    /// Ends the lease on behalf of its holder. If this returns `true`, the caller is responsible
-    /// for the keys. Returns `false` if the lease had already ended or was lost.
+    /// Ends the lease on behalf of its holder. If this returns `true`, the caller must release the
+    /// keys or leave them to expire. Returns `false` if the lease had already ended or was lost.
     pub(super) fn end_by_holder(&self) -> bool {
         let end = self.end_locally(EndReason::Released);
         if let Some(lost) = end.filter(|end| *end != EndReason::Released) {
@@ -344,8 +349,9 @@ impl SharedLease {
         end == Some(EndReason::Released)
     }
 
-    /// Ends the lease locally, without releasing its keys. Returns the actual reason; `None` if the
-    /// lease had already ended.
+    /// Ends the lease locally, without releasing its keys. Returns the reason that took effect,
+    /// which differs from `reason` if the lease turns out to be lost. `None` if the lease had
+    /// already ended.
     fn end_locally(&self, reason: EndReason) -> Option<EndReason> {
         let mut state = self.lock_state();
         let end = state.state.end(reason, self.coordinator.nodes.now())?;
@@ -402,8 +408,8 @@ impl SharedLease {
         }
     }
 
-    /// Records a loss that the nodes' replies revealed only after the holder had ended the lease.
-    /// The holder reads it next, through [`loss`](Self::loss).
+    /// Records a loss that the nodes' replies revealed only after the holder had ended the lease,
+    /// so that [`loss`](Self::loss) reports it to the holder.
     pub(super) fn record_loss_after_end(&self, votes: Vec<NodeVote>) {
         let nodes = &self.coordinator.nodes;
         let loss = Loss::Denied {
@@ -428,9 +434,9 @@ impl SharedLease {
         };
         let notifying = queues.notify_targets(claim, claim.all_keys().without(handed_over));
         let fanout = self.release_keys(&self.token, &notifying, handed_over);
-        // Wake the waiters only now, so that the next local attempt is queued behind the releases.
-        // Nodes that got no release are notified separately, because other clients may be waiting
-        // there.
+        // Wake the local waiters only now, so that their next attempt is queued behind the
+        // releases. A release also notifies other clients that wait on its node. Nodes that got no
+        // release need a separate message for that.
         queues.handle_released(claim, handed_over, &notifying.without(fanout.targets));
         fanout
     }
@@ -492,8 +498,8 @@ impl LeaseInner {
         }
     }
 
-    /// Withdraws the acquire commands that have not left the process yet. Commands that were
-    /// already sent are not sent again.
+    /// Withdraws the acquire commands that have not left the process yet, and stops waiting for the
+    /// replies to the others.
     fn withdraw_unsent_acquires(&mut self, now: Moment) {
         self.handle_late_replies(now);
         for (node, acquiring) in std::mem::take(&mut self.late_replies) {

@@ -47,9 +47,10 @@ impl TokenKeys<'_> {
     /// `build_command` builds the command, and so determines whether a longer remaining TTL is
     /// shortened.
     ///
-    /// If a quorum has the keys now, it has had them ever since the lock was acquired, so no other
-    /// client has held the lock meanwhile. Nodes that have loaded older data since then are
-    /// excluded, because a released key may have reappeared on them.
+    /// Success proves that no other client has held the lock meanwhile: an extension never creates
+    /// a key, so a quorum that has the keys now has had them since the acquisition. Nodes that have
+    /// loaded older data since the acquisition do not count, because a released key may have
+    /// reappeared on them.
     ///
     /// # Cancel safety
     ///
@@ -63,9 +64,9 @@ impl TokenKeys<'_> {
         let quorum = nodes.settings.quorum;
         let sent_at = nodes.now();
         let deadline = sent_at + nodes.settings.values.drift.validity(terms.ttl);
-        // A full token contains the time at which the lock was requested. If the caller knows only
-        // the lock's value, that time is unknown. Use 0 then, which excludes every node that is
-        // known to have been rolled back at any time.
+        // Exclude the nodes that have loaded older data since the lock was requested. A full token
+        // contains the time of that request. If the caller knows only the lock's value, use time 0,
+        // which excludes every node that is known to have ever loaded older data.
         let taken_ms = LockValue::new(self.token.as_bytes()).requested_at_ms();
         let rolled_back = nodes
             .tracker
@@ -83,8 +84,8 @@ impl TokenKeys<'_> {
         let left = match round.decision() {
             Decision::Won if left >= terms.min_validity => return Ok(()),
             Decision::Won => Some(left),
-            // The remaining TTL of the keys is unknown, so report zero unless the lock is certainly
-            // lost.
+            // `left` is the validity to report, and `None` means that the lock is lost. The
+            // remaining TTL of the keys is unknown, so report zero unless the loss is certain.
             Decision::Failed | Decision::Pending => (!round.is_denied()).then_some(Duration::ZERO),
         };
         Err(extend_error(nodes, self.claim, left, fanout.votes))
@@ -133,8 +134,9 @@ impl TokenKeys<'_> {
                 votes: nodes.named_votes(fanout.votes),
             });
         };
-        // Release on the remaining nodes by the full token. Releases are retried until the node
-        // replies, and a retry by value could remove a later lock with the same value.
+        // A node has returned the full token, so use that to release on the remaining nodes.
+        // Releases are retried until the node replies, and a retry by value could remove a later
+        // lock with the same value.
         for node in nodes.node_ids() {
             let notify = notifying.keys_on_node(node);
             let is_removed = removed.iter().any(|(on, of)| *on == node && of == token);
@@ -151,9 +153,9 @@ impl TokenKeys<'_> {
         Release {
             claim: self.claim.clone(),
             token: token.clone(),
-            // A stalled node may not have read the lock's `SET` yet. This release does not allow
-            // for that: if the `SET` runs later, its key blocks other clients on that node until it
-            // expires.
+            // Assume that the node has already executed the lock's `SET`. On a stalled node this
+            // may be wrong: the `SET` then runs after this release, and its key blocks other
+            // clients on that node until it expires.
             set_status: SetStatus::Answered,
             notify,
             ttl,
@@ -168,8 +170,9 @@ impl TokenKeys<'_> {
     }
 }
 
-/// Returns the outcome of a release round; `None` if too few nodes replied. A token lock has no
-/// deadline from which to infer that silent nodes still had the keys.
+/// Returns the outcome of a release round; `None` if too few nodes replied. Unlike a lease, a token
+/// lock has no known deadline, so we cannot assume that nodes that did not reply still had the
+/// keys.
 fn release_outcome(round: &Round) -> Option<Released> {
     if round.decision() == Decision::Won {
         return Some(Released::InTime);

@@ -28,9 +28,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest interval after which the renewer retries an incomplete renewal.
 const RENEWAL_RETRY_MAX: Duration = Duration::from_millis(500);
 
-/// How long a takeover continues after the runtime has recovered. Longer than
-/// [`RENEWAL_RETRY_MAX`], so that an outage of the nodes causes one takeover instead of one per
-/// retry.
+/// How long the watchdog keeps its own connections open after the runtime has recovered. An outage
+/// of the nodes also makes renewals late, and so starts a takeover. This time exceeds
+/// [`RENEWAL_RETRY_MAX`], so that the outage causes one takeover instead of one per retry.
 const TAKEOVER_LINGER: Duration = Duration::from_secs(2);
 
 /// A runtime that has run no task for this long is considered deadlocked. Its leases are left to
@@ -69,7 +69,8 @@ async fn run_watchdog(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
             break;
         }
         let is_late = overdue.iter().any(|lease| lease.is_renewal_overdue(now));
-        // The permit to start a takeover is held until the next tick.
+        // Starting a takeover needs a permit. It is held until the next tick, which limits how many
+        // clients of the process open connections at once.
         let mut permit = None;
         if let Some(takeover) = &mut takeover {
             takeover.renewals.renew_on_takeover(&coordinator, &overdue);
@@ -94,7 +95,8 @@ async fn run_watchdog(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
         }
         drop(permit);
     }
-    // A key that is being restored may still need its release.
+    // Handle the outstanding replies before exiting. If a restore sets a key after its lease has
+    // ended, the handler of the reply releases that key.
     if let Some(Takeover {
         renewals: mut work, ..
     }) = takeover
@@ -109,7 +111,9 @@ async fn run_watchdog(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
 /// has ended.
 fn overdue_leases(coordinator: &Coordinator, now: Moment) -> Option<Vec<Arc<SharedLease>>> {
     let schedule = &coordinator.schedule;
-    // The renewer may be running while the connection tasks are stuck behind blocking work.
+    // The renewer may run on time while the connection tasks are stuck behind blocking work. Its
+    // leases then never look overdue. So if it has flagged a late renewal, also return the leases
+    // that are scheduled for a retry.
     if schedule.is_any_late.swap(false, Ordering::Relaxed) {
         schedule.leases_due_before(now + RENEWAL_RETRY_MAX)
     } else {

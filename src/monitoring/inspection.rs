@@ -50,11 +50,11 @@ pub enum LockState {
     Held(Holder),
     /// Readers hold the lock, each on a quorum of nodes.
     HeldByReaders(Vec<Holder>),
-    /// The lock is not held, whatever the nodes with unknown state contain. Keys on fewer nodes
-    /// than a quorum belong to an attempt that failed or is still running.
+    /// The lock is not held, even if the nodes with unknown state all have the key. Any keys that
+    /// were found are on too few nodes, and belong to an attempt that failed or is still running.
     NotHeld,
-    /// The state depends on nodes that did not reply, whose votes do not count, or that other
-    /// clients use but this client does not know.
+    /// The state depends on nodes that this client cannot judge: they did not reply, their votes do
+    /// not count, or only other clients are configured with them.
     Unknown,
 }
 
@@ -219,7 +219,8 @@ impl Inspection {
         })
     }
 
-    /// The active quorums, which decide whether an owner's keys amount to holding the lock.
+    /// The quorums that the nodes' clients currently use, which decide whether an owner's keys
+    /// amount to holding the lock.
     pub(crate) fn active_quorums(&self) -> &ActiveQuorums {
         &self.holders
     }

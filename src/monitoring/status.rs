@@ -81,8 +81,8 @@ impl NodeStatus {
         &self.others
     }
 
-    /// The node lists that clients have announced to the node, as of the last observation. Unused
-    /// lists are kept for a while, and lists that were given up are kept permanently.
+    /// The node lists that clients have announced to the node, as this client last read them. A
+    /// list that is no longer used stays for a while. A list that was given up stays permanently.
     #[must_use]
     pub fn lists(&self) -> &[ListInUse] {
         &self.lists

@@ -124,8 +124,8 @@ impl NodeGroup {
     /// Returns the longest lease duration that any client of the nodes has announced.
     pub(crate) fn longest_max_ttl(&self) -> Duration {
         let longest = self.tracker.longest_announced_ttl().as_duration();
-        // Above `ANNOUNCED_TTL_MAX`, the milliseconds only identify the announcing client, so drop
-        // them.
+        // A value above `ANNOUNCED_TTL_MAX` carries an identifier of the announcing client in its
+        // milliseconds. They are not part of the duration, so round down to whole seconds.
         if longest <= ANNOUNCED_TTL_MAX {
             longest
         } else {
@@ -186,7 +186,8 @@ impl NodeGroup {
                 Ok(()) => writes.push(began.until(self.now())),
                 // A monitoring user may lack write permission.
                 Err(NodeFailure::Permission { .. }) => return Ok(Vec::new()),
-                // The node has just replied to reads, so its disk is the cause of the delay.
+                // Count a timeout as a slow write, not as a failure. The node has just replied to
+                // reads, so its disk is the cause of the delay.
                 Err(NodeFailure::NoAnswer { after }) => {
                     writes.push(after);
                     break;
@@ -218,7 +219,8 @@ impl NodeGroup {
             .await
     }
 
-    /// Declares every node new, on an operator's request.
+    /// Declares, on an operator's request, that every node is new and so cannot have lost any
+    /// locks.
     pub(crate) async fn declare_new(&self) -> Vec<NodeResult<Declared>> {
         self.query_each_node(|link| self.send_to_node(link, declare_new_command()))
             .await

@@ -56,8 +56,9 @@ impl Claim {
         })
     }
 
-    /// Returns an equivalent claim whose denial reports the current holder, which a plain `SET`
-    /// does not. Used by callers that do not retry repeatedly.
+    /// Returns an equivalent claim for which a denying node also reports the current holder. An
+    /// exclusive claim becomes a `Many` claim with one key, because its plain `SET` would not
+    /// report the holder. Used by callers that do not retry repeatedly.
     pub(crate) fn with_holder_in_denial(&self) -> Self {
         match self {
             Self::Exclusive { key } => Self::Many {
@@ -95,8 +96,8 @@ impl Claim {
         }
     }
 
-    /// For each key, the resource that has the wait queue and the fencing tokens. This is the key
-    /// itself, except for a slot, where it is the semaphore.
+    /// For each key, the resource whose wait queue and fencing tokens it uses. A semaphore's slot
+    /// uses those of the semaphore, and any other key uses its own.
     pub(crate) fn resources(&self) -> &[Resource] {
         match self {
             Self::Exclusive { .. } | Self::Shared { .. } | Self::Many { .. } => self.keys(),

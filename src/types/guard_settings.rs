@@ -28,7 +28,8 @@ pub(crate) enum Eviction {
 /// Why a node is in quarantine. The node may lack locks that clients hold, so its grants do not
 /// count until these locks have expired.
 ///
-/// "Recently" means within the length of one quarantine: the longest lease with its drift, and 2 s.
+/// In the variants, "recently" means within the length of one quarantine: the longest lease, plus
+/// its allowance for clock drift, plus 2 s.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum QuarantineCause {
@@ -58,8 +59,8 @@ pub enum QuarantineCause {
     /// The node's clock recently ran ahead by more than the drift: the clock was stepped, or is too
     /// fast. The node may have expired locks early.
     Stepped,
-    /// It is not known yet whether the node's clock was stepped recently. Clients of this version
-    /// do not wait for such evidence.
+    /// It is not known yet whether the node's clock was stepped recently. This version of the
+    /// library never imposes a quarantine for this cause.
     ClockUnknown,
 }
 

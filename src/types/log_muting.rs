@@ -1,7 +1,7 @@
 //! Muting of logs and metrics on the watchdog thread.
 //!
-//! The thread renews locks while synchronous work blocks their runtime. That work may hold the lock
-//! of stdout or of the logger, and a log call would then block the renewals too.
+//! The thread renews locks while synchronous work blocks their runtime. That work may hold the
+//! mutex of stdout or of the logger, and a log call would then block the renewals too.
 //!
 //! A thread-local `tracing` dispatcher cannot do this job: setting one turns off the forwarding to
 //! the `log` crate for the whole process.

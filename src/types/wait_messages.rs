@@ -37,7 +37,8 @@ pub(crate) enum ReaderPrecedence {
 pub(crate) enum QueueReply {
     /// The lock is free on this node, and no waiter is ahead of the client.
     OurTurn,
-    /// The lock is free on this node, but the client registered as [`NotifyTarget::Nobody`].
+    /// The lock is free on this node, but the node gave no waiter the turn, because the client
+    /// registered with [`NotifyTarget::Nobody`].
     Free,
     /// The lock is free, but another client was notified and is expected to acquire it within this
     /// time.

@@ -21,15 +21,16 @@ use crate::types::{
 
 pub(crate) use waiter::Waiter;
 
-/// A node is late if its round trip exceeds that of a quorum by more than this. A late node is not
-/// used as a queue node.
+/// A node is late if its round trip is this much longer than the time in which a quorum replies. A
+/// late node is not chosen to host a lock's wait queue.
 const LATE_MARGIN: Duration = Duration::from_millis(30);
 
 /// All wait queues of a client.
 pub(crate) struct Queues {
     pub(crate) nodes: Arc<NodeGroup>,
     local: Mutex<LocalQueues>,
-    /// Combined with an intent's number to form the token of that intent.
+    /// A random value for the tokens of intents (keys by which a waiting writer keeps new readers
+    /// out). Each token combines it with the intent's number.
     random: u128,
     /// For each node, the time until which it is not used as a queue node, in nanoseconds of our
     /// clock. Zero if the node has never been avoided.
@@ -102,7 +103,8 @@ impl Queues {
         }
     }
 
-    /// Returns on which nodes the release of `claim` notifies the next waiters of `keys`.
+    /// Decides through which nodes the release of `claim` notifies the next waiter, for each key in
+    /// `keys`.
     pub(crate) fn notify_targets(&self, claim: &Claim, keys: KeySet) -> NotifyTargets {
         let mut notifying = NotifyTargets::NOBODY;
         for key in keys.iter() {
@@ -114,8 +116,9 @@ impl Queues {
     }
 
     fn nodes_to_notify(&self, resource: &Resource) -> NodeSet {
-        // If the round trips of all nodes are this close together, other clients do not consider
-        // any of the nodes late either.
+        // Other clients avoid slow nodes when they choose where to wait. If every round trip is
+        // well below `LATE_MARGIN`, assume that they avoid none, so that fewer nodes need to send a
+        // notification.
         let are_near = self
             .nodes
             .node_ids()
@@ -125,7 +128,8 @@ impl Queues {
         } else {
             QueueNodeHealth::Partial
         };
-        // During a membership change, clients may be waiting on nodes of either voter set.
+        // While the node list is being changed, clients may be waiting on nodes of the old or the
+        // new list, so notify on both.
         let mut nodes = NodeSet::EMPTY;
         for list in self.nodes.settings.quorum.lists() {
             let listed = list.nodes().iter();
@@ -190,8 +194,9 @@ impl Queues {
         })
     }
 
-    /// Whether `node` is responsive enough to host a queue: it is not being avoided, and is not
-    /// much slower than a quorum. A late queue node would delay every change of holder.
+    /// Whether `node` is responsive enough to host a wait queue: no registration on it has failed
+    /// recently, and it is not much slower than a quorum. A slow queue node would delay every
+    /// change of holder.
     fn is_responsive(&self, node: NodeId) -> bool {
         let avoided_until = self.avoided_until[node.0].load(Ordering::Relaxed);
         // Zero is the common case, and avoids reading the clock.

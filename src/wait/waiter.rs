@@ -15,8 +15,9 @@ use crate::protocol::{
 use crate::types::sync::Notify;
 use crate::types::{AccessMode, Claim, LockValue, Moment, Resource};
 
-/// One call that waits for a lock. Dropping it leaves the wait queue at once: the next waiter
-/// becomes head, or other clients are notified if no local waiter remains.
+/// One call that waits for a lock. Dropping it leaves this process's wait queue at once. The next
+/// local waiter then becomes the head, which talks to the nodes. If no local waiter remains, other
+/// clients are notified.
 pub(crate) struct Waiter<'a> {
     queues: &'a Queues,
     claim: &'a Claim,
@@ -110,8 +111,8 @@ impl<'a> Waiter<'a> {
             SleepWatch::QueueNode(node, epoch) => tokio::select! {
                 biased;
                 () = timer => {
-                    // Check whether the queue has moved: releases notify on the node that ranks
-                    // highest now.
+                    // Check whether another node has become the queue node. Releases send their
+                    // notifications through the current one, so we would miss them on the old one.
                     let (best, _) = self.queues.queue_node(self.awaited_resource())?;
                     (best != node).then_some(RegisterOutcome::Lost)
                 }
@@ -183,7 +184,8 @@ impl<'a> Waiter<'a> {
         RegisterOutcome::Lost
     }
 
-    /// Waits until a release has notified the head. Cancel safe.
+    /// Waits until a release has notified this waiter, which is the head (first local waiter).
+    /// Cancel safe.
     async fn wait_until_notified(&self) {
         while !self.queues.update(|local| self.wait.is_notified(local)) {
             self.woken.notified().await;
