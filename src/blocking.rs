@@ -14,9 +14,9 @@
 //! # }
 //! ```
 //!
-//! If the client is in a `static`, end each guard with `finish`, even when the work fails: the
-//! process may exit before the release of a dropped guard is sent, and the lock then lasts for its
-//! TTL.
+//! If the client is in a `static`, end each guard with `finish`, even when the work fails. A
+//! dropped guard is released in the background, and the process may exit before that happens. The
+//! lock would then last for its TTL.
 //!
 //! Each client has its own thread, which maintains the connections and renews the leases. The
 //! methods panic if they are called from async code, which they would block.
@@ -72,8 +72,9 @@ struct ClientRuntime {
 
 impl Drop for ClientRuntime {
     fn drop(&mut self) {
-        // Dropping a runtime waits for its thread, which would panic in async code. Elsewhere the
-        // wait is wanted, because it lets the thread send the last releases.
+        // Dropping a runtime waits for its thread, which panics in async code, so shut it down in
+        // the background in that case. In synchronous code the wait is wanted, because it lets the
+        // thread send the last releases.
         if let (Some(runtime), Ok(_)) = (self.runtime.take(), Handle::try_current()) {
             runtime.shutdown_background();
         }

@@ -52,8 +52,8 @@ pub struct Redlock {
     pub(crate) coordinator: Arc<Coordinator>,
 }
 
-/// A marker trait without implementations. As a bound on a function, it makes the compiler report
-/// that the function needs the feature `config`.
+/// A marker trait that nothing implements. The stubs of functions that need the feature `config`
+/// have it as a bound, so that calling one gives a compile error that names the feature.
 #[cfg(not(feature = "config"))]
 #[diagnostic::on_unimplemented(
     message = "this function needs the feature `config` of redlock-quorum",
@@ -61,8 +61,9 @@ pub struct Redlock {
 )]
 pub trait FeatureConfig {}
 
-/// The type on which the [`FeatureConfig`] bound is placed. The type has a lifetime because the
-/// compiler rejects an unsatisfiable bound without one at the definition, instead of at the call.
+/// The placeholder type on which the stubs place their [`FeatureConfig`] bound. Its lifetime
+/// parameter defers the compile error to the call: without one, the compiler would reject the
+/// unsatisfiable bound at the stub's definition.
 #[cfg(not(feature = "config"))]
 #[derive(Debug)]
 pub struct NoFeature<'a>(PhantomData<&'a ()>);
@@ -349,19 +350,20 @@ impl Redlock {
         self.coordinator.settings().quorum.smallest_quorum_size()
     }
 
-    /// Whether enough nodes are currently eligible to vote for a lock, also during a change of the
-    /// node list. Intended for health checks: without a quorum, no lock can be acquired. A node
-    /// whose memory is full counts as eligible, but grants no new lock. Sends no request.
+    /// Whether enough nodes are currently eligible to vote for a lock. During a change of the node
+    /// list, this needs a quorum of the current list and of the next list. Intended for health
+    /// checks: without a quorum, no lock can be acquired. A node whose memory is full counts as
+    /// eligible, but grants no new lock. Sends no request.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
         self.coordinator.nodes.current_votes().has_quorum()
     }
 
-    /// Waits until a [quorum](Self::has_quorum) of nodes is eligible and replies, for at most
-    /// `limit` plus one `node_timeout`. A service that calls this at startup fails early and with
-    /// the reason, instead of at its first lock.
+    /// Waits until a [quorum](Self::has_quorum) of nodes is eligible to vote and replies. The wait
+    /// lasts at most `limit` plus one `node_timeout`. Call this at startup, so that a service with
+    /// unusable nodes fails early and with the reason, instead of at its first lock.
     ///
-    /// New nodes have no vote for 22 s, unless they were declared new.
+    /// New nodes have no vote for 22 s, unless `redlock init` has declared them new.
     ///
     /// # Errors
     ///
@@ -448,9 +450,9 @@ impl Redlock {
         nodes.with_timers(tokens.check_clock()).await
     }
 
-    /// The longest `max_ttl` of all clients known to this client, capped at 20 s. Only clients of
-    /// an earlier version can raise it above the cap. A node that may have lost locks is in
-    /// quarantine for this time, plus its drift, plus 2 s.
+    /// The longest `max_ttl` of all clients known to this client. It determines the quarantine: a
+    /// node that may have lost locks has no vote for this time, plus the clock drift, plus 2 s. The
+    /// result is at most 20 s, unless a client of an earlier library version announces more.
     #[must_use]
     pub fn longest_max_ttl(&self) -> Duration {
         self.coordinator.nodes.longest_max_ttl()
@@ -477,9 +479,9 @@ impl Redlock {
     /// returns the reader whose lease lasts longest. Intended for operators and tests: the result
     /// may be outdated by the time it is returned.
     ///
-    /// Returns as soon as enough nodes have replied, so the remaining time and the readers are
-    /// based on these nodes only. [`inspect`](Redlock::inspect) waits for all nodes, and returns
-    /// more detail.
+    /// Returns as soon as enough nodes have replied, so the lease's remaining time and the list of
+    /// readers reflect only those replies. [`inspect`](Redlock::inspect) waits for all nodes, and
+    /// returns more detail.
     ///
     /// # Errors
     ///
@@ -538,8 +540,9 @@ impl Redlock {
     }
 
     /// Queries every node for the holders of a semaphore's permits. Returns one [`Inspection`] for
-    /// each slot, in slot order. The inspections have no [fences](crate::NodeInspection::fence),
-    /// because all slots of a semaphore share one.
+    /// each slot, in slot order. The inspections omit the
+    /// [fencing token](crate::NodeInspection::fence) that a node stores, because all slots of a
+    /// semaphore share one token sequence.
     ///
     /// # Errors
     ///
@@ -625,10 +628,10 @@ impl Redlock {
             .await
     }
 
-    /// Like [`dangerous_break`](Redlock::dangerous_break), but removes the lock or permit of an
-    /// [`Inspection`] only if it still belongs to an owner that the inspection found. Intended for
-    /// an operator who was shown the holder before deciding: a client that has acquired the lock
-    /// since then keeps it.
+    /// Like [`dangerous_break`](Redlock::dangerous_break), but removes a lock or permit only if its
+    /// holder is still the one that the [`Inspection`] `seen` found. Intended for an operator who
+    /// was shown the holder before deciding: a client that has acquired the lock since then keeps
+    /// it.
     ///
     /// # Errors
     ///
@@ -682,9 +685,9 @@ impl Redlock {
     /// time.** A node refuses the declaration if it has evidence that it is not new; [`Declared`]
     /// lists the reasons.
     ///
-    /// A node's declaration is valid until the node may lose locks again: until its next restart,
-    /// if the node does not persist every write (`appendfsync always`) or has replicas. Connected
-    /// clients notice the declaration within seconds.
+    /// The declaration applies to a node until the node may have lost locks again. If the node has
+    /// replicas, or does not persist every write (`appendfsync always`), its next restart ends the
+    /// declaration. Connected clients notice the declaration within seconds.
     ///
     /// # Cancel safety
     ///
@@ -712,8 +715,8 @@ impl Redlock {
     }
 
     /// Refuses further locks, ends all waits, releases all held locks, and waits until the nodes
-    /// have confirmed all releases. The wait for a node ends early if the node confirms no release
-    /// for `connect_timeout`, and immediately if the node is not connected.
+    /// have confirmed all releases. It does not wait for a disconnected node, and gives up on a
+    /// node that confirms no release for `connect_timeout`.
     ///
     /// Call `shutdown` before the runtime ends. Otherwise the locks are released as the runtime
     /// ends, but without waiting for the replies: on a node that misses a release, the lock lasts
@@ -751,10 +754,13 @@ impl fmt::Debug for Redlock {
 }
 
 impl RedlockBuilder {
-    /// Validates the settings and connects; see [`Redlock::connect`]. First waits until the client
-    /// has tried to connect to every node, or until `node_timeout` after a quorum is connected.
-    /// Then waits until the client has announced its node list: at most `node_timeout` for all
-    /// connected nodes, and a further `connect_timeout` for a quorum.
+    /// Validates the settings and connects; see [`Redlock::connect`].
+    ///
+    /// First waits until the client has tried to connect to every node. Once a quorum is connected,
+    /// the other nodes get at most `node_timeout` more.
+    ///
+    /// Then waits until the client has announced (written) its node list to the nodes. It waits at
+    /// most `node_timeout` for all connected nodes, and a further `connect_timeout` for a quorum.
     ///
     /// # Errors
     ///
@@ -821,7 +827,8 @@ impl Settings {
     ///
     /// Cancel safe; dropping the future closes all connections.
     pub async fn connect(mut self) -> Redlock {
-        // The settings may have been validated in the parent process, before a fork.
+        // Update the process ID that is used to detect a fork: the settings may have been validated
+        // in the parent process.
         self.pid = std::process::id();
         self.connect_via(Arc::new(SystemEnv), &TcpNetwork).await
     }

@@ -15,11 +15,12 @@ use crate::types::{Claim, FencingToken, Token, Ttl};
 /// Maximum length of a lock's value in bytes. The value is sent with every command for the lock.
 const VALUE_BYTES_MAX: usize = 512;
 
-/// The time limit, in node timeouts, for retrying an acquisition and for querying the holder.
+/// The time limit for retrying an acquisition and for querying the holder, as a multiple of
+/// `node_timeout`.
 const TIME_LIMIT_NODE_TIMEOUTS: u32 = 4;
 
-/// The time limit, in node timeouts, for retrying while competing attempts collide and the lock has
-/// no holder. One of the attempts normally wins much earlier.
+/// The time limit for retrying while competing attempts split the votes, so that none gets the
+/// lock. It is a multiple of `node_timeout`. One of the attempts normally wins much earlier.
 const COLLISION_LIMIT_NODE_TIMEOUTS: u32 = 40;
 
 /// A lock that is owned through its token, which any process may use. Created by
@@ -62,8 +63,8 @@ pub struct TokenLock {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Taking {
-    /// The token that extends and releases the lock. It consists of the given value, a colon, and
-    /// 32 hexadecimal digits that differ for each acquisition.
+    /// The token that extends and releases the lock. It consists of the `value` passed to `take`, a
+    /// colon, and 32 hexadecimal digits that differ for each acquisition.
     pub token: String,
     /// The lock's fencing token; see [`Guard::fencing_token`](crate::Guard::fencing_token).
     pub fencing_token: FencingToken,
@@ -86,13 +87,13 @@ impl Redlock {
 }
 
 impl TokenLock {
-    /// Acquires the lock. A quorum of nodes keeps it for `ttl` **from the moment that this
-    /// returns**: the drift and the nodes' latency are added. `ttl` is at most the client's
-    /// `max_ttl`, which is 20 s by default. `value` may be any text of at most 512 bytes; other
-    /// clients can read it with [`Holder::value`](crate::Holder::value).
+    /// Acquires the lock. The keys' expiry is `ttl` plus an allowance for drift and latency, so a
+    /// quorum of nodes keeps the lock for `ttl` **from the moment that this returns**. `ttl` is at
+    /// most the client's `max_ttl`, which is 20 s by default. `value` may be any text of at most
+    /// 512 bytes; other clients can read it with [`Holder::value`](crate::Holder::value).
     ///
-    /// Never waits for another holder. An attempt that only collided with other attempts is
-    /// retried.
+    /// Never waits for another holder. An attempt is retried if it failed only because competing
+    /// attempts split the votes.
     ///
     /// # Errors
     ///
@@ -209,9 +210,9 @@ impl TokenLock {
     }
 
     /// Like [`shorten`](Self::shorten), but identifies the lock by the value with which it was
-    /// [taken](Self::take), instead of by its token. Also returns [`ExtendError::Lost`] if the lock
-    /// would last longer than `ttl` on most nodes: in that case query the [`holder`](Self::holder),
-    /// and use its token.
+    /// [taken](Self::take), instead of by its token. It can only move the expiry later: if most
+    /// nodes already keep the lock for longer than `ttl`, it returns [`ExtendError::Lost`]. In that
+    /// case, get the token from [`holder`](Self::holder), and call `shorten`.
     ///
     /// # Errors
     ///
@@ -297,8 +298,9 @@ impl TokenLock {
         self.coordinator.nodes.with_timers(holder).await
     }
 
-    /// Returns how long `holder` can still rely on the lock: the remaining time on the nodes, minus
-    /// the margin that [`take`](Self::take) added. `None` for a lock that does not expire.
+    /// Returns how long `holder` can still rely on the lock: the keys' remaining TTL, minus the
+    /// allowance for drift and latency that [`take`](Self::take) added. `None` for a lock that does
+    /// not expire.
     #[must_use]
     pub fn left_of(&self, holder: &Holder) -> Option<Duration> {
         let settings = self.coordinator.settings();
@@ -323,7 +325,8 @@ impl TokenLock {
         }
     }
 
-    /// Computes the terms of a lease that is still valid for `ttl` after the nodes have replied.
+    /// Computes the keys' TTL and the minimum validity for a lock that must last `ttl` after the
+    /// nodes have replied. The keys' TTL is `ttl` plus one `node_timeout` and the drift.
     fn lease_terms(&self, ttl: Duration) -> Result<LeaseTerms, SettingsError> {
         let settings = self.coordinator.settings();
         let asked = settings.lease_terms(ttl, Some(Duration::ZERO))?;

@@ -173,10 +173,11 @@ impl RedlockBuilder {
         quorum(nodes: usize) => quorum = QuorumSize::Exactly(nodes);
     }
 
-    /// The node list to migrate to, while clients still use [`nodes`](Self::nodes). Both lists
-    /// together may have at most 31 nodes. A lock then needs a quorum of each list, so it excludes
-    /// clients of either list. A node on both lists counts once, and uses its options from `nodes`.
-    /// An empty list means that no change is in progress.
+    /// The node list to migrate to, while clients still use [`nodes`](Self::nodes). During the
+    /// migration a lock needs a quorum of `nodes` and a quorum of `next_nodes`, so it excludes
+    /// clients that use either list. A node on both lists counts once, and uses its options from
+    /// `nodes`. The two lists together may have at most 31 nodes. An empty list means that no
+    /// change is in progress.
     ///
     /// Restart every client with both lists. When `redlock members` reports that the change is
     /// done, restart every client with only the new list. Before that, no node votes for a client
@@ -188,7 +189,7 @@ impl RedlockBuilder {
     {
         self.next_nodes = nodes.into_iter().map(Into::into).collect();
         if self.next_nodes.is_empty() {
-            // An empty list also resets its quorum.
+            // An empty `next_nodes` means no migration, so reset `next_quorum` too.
             self.next_quorum = QuorumSize::Majority;
         }
         self.mark_set_in_code("next_nodes")
@@ -309,9 +310,9 @@ impl RedlockBuilder {
         /// set its own TTL.
         ttl(ttl: Duration) => ttl = ttl;
 
-        /// The longest TTL that any lock may request; from 10 ms to 24 h. A node that may have lost
-        /// locks is in quarantine for a little longer than the largest `max_ttl` of all clients of
-        /// the nodes, up to 20 s.
+        /// The longest TTL that any lock may request; from 10 ms to 24 h. It also determines the
+        /// quarantine, in which a node that may have lost locks has no vote. The quarantine lasts a
+        /// little longer than the largest `max_ttl` of all clients, counting at most 20 s of it.
         max_ttl(max_ttl: Duration) => max_ttl = max_ttl;
 
         /// The validity that a lease must have left when the lock is acquired; below the TTL.
@@ -320,8 +321,8 @@ impl RedlockBuilder {
         /// The fraction of the TTL by which clocks may drift apart; at least 0 and below 0.1.
         clock_drift_factor(factor: f64) => values.drift.factor = factor;
 
-        /// A constant added to the drift, because Redis expires keys by the millisecond; below the
-        /// TTL.
+        /// A constant that is added to the allowance for clock drift, because Redis expires keys
+        /// with millisecond precision. Must be below the TTL.
         clock_drift_floor(floor: Duration) => values.drift.floor = floor;
 
         /// The maximum time that one attempt waits for the nodes' replies; above zero and below the
@@ -372,10 +373,11 @@ impl RedlockBuilder {
         /// then hold one lock at the same time.**
         dangerous_allow_eviction() => values.eviction = Eviction::Allowed;
 
-        /// Lets a node vote immediately if it has no record of earlier clients, on your assurance
-        /// that it holds no locks. Intended for tests that start a server, and for development. **A
-        /// node that has lost its data has no record either, and two clients can then hold one lock
-        /// at the same time.** Nodes with a record are not affected.
+        /// Lets a node vote immediately if it has no node record (the data that earlier clients
+        /// store on it). You vouch that no client holds locks on such a node. Intended for tests
+        /// that start a server, and for development. **A node that has lost its data has no record
+        /// either, and two clients can then hold one lock at the same time.** Nodes with a record
+        /// are not affected.
         dangerous_no_locks_on_new_nodes() => values.new_nodes = NewNodeAssumption::HoldNoLocks;
 
         /// The maximum total time that `lock` waits; zero means a single attempt.
@@ -408,8 +410,8 @@ impl RedlockBuilder {
     /// know of their leases. [`NodeStatus::failure`](crate::NodeStatus::failure) says whether a
     /// node would vote for a client with the same settings that takes locks.
     ///
-    /// The client still writes its observations of a node, such as a restart, to the node's record,
-    /// because they protect all clients.
+    /// The client still writes what it observes about a node, such as a restart, to the node record
+    /// that all clients share. Other clients rely on these observations.
     pub fn only_looks(mut self) -> Self {
         self.values.only_looks = true;
         self
@@ -454,8 +456,8 @@ impl RedlockBuilder {
         })
     }
 
-    /// Builds the quorum that a lock needs: a quorum of the current node list, and of the next list
-    /// if there is one.
+    /// Builds the quorum that a lock needs: a quorum of `nodes`, and during a migration also a
+    /// quorum of `next_nodes`.
     fn build_quorum(
         &self,
         nodes: Option<&ParsedNodes>,

@@ -20,7 +20,8 @@ const SENTINEL_URL_SYNTAX: &str =
 /// address, so the beginning of the password would be parsed as a host or a port.
 const NOT_ENCODED_PROBLEM: &str = "in the user or password, write # as %23, / as %2F, ? as %3F and @ as %40, because they end the address";
 
-/// The error text for a string that contains several URLs, as an environment variable does.
+/// The error text for several URLs in a string that should hold one, as when a program passes an
+/// environment variable without splitting it.
 const SEVERAL_URLS_PROBLEM: &str = "several URLs are in one text; write commas between them in REDLOCK_NODES or a flag, and make a list in code or a file, as by `split(',')`";
 
 const SEVERAL_HOSTS_PROBLEM: &str =
@@ -60,8 +61,8 @@ pub(crate) struct NodeUrl {
 }
 
 impl NodeUrl {
-    /// Parses a URL. `number` is its 1-based position in the list; errors use it to identify a URL
-    /// that they must not show.
+    /// Parses a URL. `number` is its 1-based position in the node list. Errors identify the URL by
+    /// this number, because its text may contain a password.
     pub(super) fn parse(number: usize, text: &str) -> Result<Self, SettingsError> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         let scheme = scheme.to_ascii_lowercase();
@@ -79,8 +80,8 @@ impl NodeUrl {
             // `/` in it.
             Some(plain) => Self::parse_sentinel(plain, rest)
                 .map_err(|problem| url_error(&scheme, format!("{url} ({scheme}://)"), problem)),
-            // Without this case, the parser would read `localhost` in `localhost:6379` as the
-            // scheme.
+            // Report a missing scheme here. The URL parser would take `localhost` in
+            // `localhost:6379` for the scheme.
             None if scheme.is_empty() => Err(url_error(&scheme, url, "redis:// is missing")),
             None => Self::parse_direct(text).map_err(|problem| {
                 let address = redacted_address(text).unwrap_or_default();
@@ -237,9 +238,9 @@ fn url_error(scheme: &str, url: String, problem: &str) -> SettingsError {
     }
 }
 
-/// Formats a URL's scheme, host and port for error messages. The other parts may contain a
-/// password. Returns `None` if the URL cannot be parsed, or continues after the address: text
-/// before a `/`, `?` or `#` may be the beginning of a password.
+/// Formats a URL's scheme, host and port for error messages, and omits the parts that may contain a
+/// password. Returns `None` if the URL cannot be parsed. Also returns `None` if anything follows
+/// the address: a password with an unescaped `/`, `?` or `#` would be partly parsed as the address.
 fn redacted_address(url: &str) -> Option<String> {
     let url = Url::parse(url).ok()?;
     let ends_with_address =

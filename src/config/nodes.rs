@@ -139,8 +139,8 @@ impl NodeOptions {
         tls_server_name(name: impl Into<String>) => own.tls.server_name = Some(name.into());
     }
 
-    /// A no-op that `setters!` requires. The field `origin` covers all options of a node, so no
-    /// origin is recorded per setting.
+    /// Does nothing, but `setters!` calls it. A node records one `origin` (file, variable or code)
+    /// for all its options, so there is nothing to record per setting.
     fn mark_set_in_code(self, _: &str) -> Self {
         self
     }
@@ -182,17 +182,17 @@ impl From<String> for NodeOptions {
     }
 }
 
-/// The parsed nodes of both lists: first the current list, then the nodes that are only on the next
-/// list.
+/// The parsed nodes of the settings `nodes` and `next_nodes` (the list to migrate to). The entries
+/// of `nodes` come first, followed by those that appear only in `next_nodes`.
 #[derive(Default)]
 pub(super) struct ParsedNodes {
     pub(super) nodes: Vec<NodeUrl>,
-    /// The nodes of the next list, as indices into `nodes`.
+    /// The members of `next_nodes` (the list to migrate to), as indices into `nodes`.
     next: Vec<usize>,
 }
 
-/// Parses both node lists. Records the errors of all nodes, each with its origin, and returns
-/// `None` if any node is invalid.
+/// Parses the current node list and the list to migrate to. Records the errors of all nodes, each
+/// with its origin, and returns `None` if any node is invalid.
 pub(super) fn parse_node_lists(
     nodes: &[NodeOptions],
     next_nodes: &[NodeOptions],
@@ -241,8 +241,8 @@ impl ParsedNodes {
                 self.nodes.push(node);
                 self.nodes.len() - 1
             }
-            // The only allowed duplicate is a node of the current list that appears once on the
-            // next list.
+            // A server may appear twice only if it is once in `nodes` and once in `next_nodes`,
+            // with the same database.
             Some(place)
                 if is_next && !self.next.contains(&place) && self.nodes[place].db == node.db =>
             {
@@ -260,8 +260,8 @@ impl ParsedNodes {
         Ok(())
     }
 
-    /// Combines `present`, the quorum of the current list, with a quorum of the next list if there
-    /// is one.
+    /// Builds the quorum that a lock needs. That is `present`, the quorum of the current node list,
+    /// and during a migration also a quorum of `next_nodes`.
     pub(super) fn joint_quorum(
         &self,
         present: Quorum,
@@ -406,8 +406,9 @@ pub(crate) struct TlsOptions {
 }
 
 impl ConnectOptions {
-    /// Rejects options that none of `nodes` uses, because the user expects them to have an effect,
-    /// such as encryption. `name` maps the per-node name of a setting to the name to report.
+    /// Rejects TLS options that apply to none of `nodes`. Ignoring them could leave the user
+    /// believing that connections are encrypted. `name` maps the per-node name of a setting to the
+    /// name to report.
     fn reject_unused(
         &self,
         nodes: &[NodeUrl],

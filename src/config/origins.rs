@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::error::{SettingOrigin, SettingsError};
 
-/// The origin of every explicitly set value, with the name of the setting that supplied it.
+/// Where each explicitly set value came from (file, variable, flag or code). Each entry also names
+/// the setting that supplied the value, such as `password_file` for `password`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SettingOrigins(BTreeMap<&'static str, (&'static str, SettingOrigin)>);
 
@@ -14,9 +15,9 @@ pub(super) fn base_setting_name(setting: &str) -> &str {
     setting.trim_end_matches("_file").trim_end_matches("_env")
 }
 
-/// Each setting with the other settings on which its bounds depend. If a dependency is invalid,
-/// errors in the setting itself are not reported. If the setting's default is out of bounds, the
-/// error is reported at the origin of a dependency.
+/// Maps a setting to its dependencies: the other settings that determine its bounds. If a
+/// dependency is invalid, errors in the dependent setting are not reported. If a dependency puts
+/// the setting's default out of bounds, the error points to where that dependency was set.
 const DEPENDENCIES: [(&str, &[&str]); 6] = [
     ("quorum", &["nodes"]),
     ("next_quorum", &["next_nodes"]),
@@ -47,8 +48,8 @@ impl SettingOrigins {
             .map_or(&SettingOrigin::Default, |(_, origin)| origin)
     }
 
-    /// Attaches an origin to an error: that of the invalid value or, if the value is a default,
-    /// that of the dependency that made it invalid.
+    /// Adds to an error the place where the invalid value was set. A default value has no such
+    /// place, so its error points to the other setting whose value put the default out of bounds.
     fn attach_origin(&self, mut error: SettingsError) -> SettingsError {
         let own = self.origin_of(error.setting());
         if *own != SettingOrigin::Default {
@@ -59,8 +60,8 @@ impl SettingOrigins {
         let Some(cause) = causes.find(|origin| **origin != SettingOrigin::Default) else {
             return error;
         };
-        // Mark the value as the default, because the reported origin shows a different setting's
-        // value.
+        // Say that the invalid value is a default. The error points to where another setting was
+        // set, and the user would not find this value there.
         if let SettingsError::OutOfRange { value, .. } = &mut error {
             value.push_str(" (the default)");
         }
@@ -102,7 +103,8 @@ impl ErrorCollector<'_> {
     pub(super) fn record(&mut self, error: SettingsError) {
         let setting = error.setting();
         if error == SettingsError::NoNodes && self.errors.iter().any(is_about_a_whole_file) {
-            // The nodes may be listed in the file that could not be read or parsed.
+            // Do not report missing nodes: they may be listed in the settings file that could not
+            // be read or parsed.
             return;
         }
         let mut others = bound_dependencies(setting).iter();

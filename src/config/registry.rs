@@ -8,10 +8,9 @@
 //! 2. Add a row to [`ALL`], and increase the array's length. Files, variables and flags need
 //!    nothing else.
 //! 3. Add a field with its default to [`PlainSettings`] in `settings.rs`. In `mod.rs`, add a
-//! `setters!`
-//!    row with the same name, a line in the table of defaults, and the bounds check. A setting that
-//!    each node can override is a field of [`ConnectOptions`] instead, and its row uses
-//!    [`SettingAccessors::OfNode`].
+//!    `setters!` row with the same name, a line in the table of defaults, and the bounds check. A
+//!    setting that each node can override is a field of [`ConnectOptions`] instead, and its row
+//!    uses [`SettingAccessors::OfNode`].
 //! 4. Add a line to `DEPENDENCIES` in `origins.rs` if its bounds depend on other settings.
 //! 5. Add invalid values to `tests/bad_input.rs`, and a line to the changelog.
 
@@ -45,8 +44,8 @@ pub struct Setting(&'static str, SettingAccessors);
 enum SettingAccessors {
     Time(fn(&mut PlainSettings) -> &mut Duration),
     YesOrNo(fn(&mut PlainSettings, bool), fn(&PlainSettings) -> bool),
-    /// A setting for all nodes that a node's table can override. The registry and messages about a
-    /// single node use the per-node name, which begins with `nodes.`.
+    /// A setting for all nodes that a single node can override in its TOML table. It is registered
+    /// under its per-node name, such as `nodes.username`, which messages about one node also use.
     OfNode(NodeOptionField),
     Other(
         fn(&mut RedlockBuilder, &RawValue<'_>) -> Result<(), SettingsError>,
@@ -59,7 +58,8 @@ enum SettingAccessors {
 pub(super) enum NodeOptionField {
     Text(fn(&mut ConnectOptions) -> &mut Option<String>),
     Path(fn(&mut ConnectOptions) -> &mut Option<PathBuf>),
-    /// The password of these credentials, which several settings can supply.
+    /// A password, stored in the `Credentials` that the function returns. Several settings can
+    /// supply it, such as `password` and `password_file`.
     Login(fn(&mut ConnectOptions) -> &mut Credentials),
 }
 
@@ -119,8 +119,8 @@ impl Setting {
         self.example_field("  change:  ")
     }
 
-    /// Returns the text after `label` in the setting's six lines of the example file. The first
-    /// line has no label.
+    /// Returns one field of the setting's six-line description in `redlock.example.toml`: the text
+    /// after `label`. An empty `label` selects the first line.
     fn example_field(&self, label: &str) -> &'static str {
         let lines: Vec<_> = EXAMPLE_FILE
             .lines()
@@ -202,8 +202,8 @@ impl Setting {
             OfNode(Path(field)) => field(&mut common)
                 .as_ref()
                 .map(|path| path.display().to_string()),
-            // Show the masked password only under the setting that supplied it, not under its
-            // alternatives.
+            // Show the masked password only under the setting that supplied it: one of `password`,
+            // `password_file` and `password_env`.
             OfNode(Login(_)) => settings
                 .origins
                 .is_set_explicitly(self.name())
@@ -223,8 +223,8 @@ impl NodeOptionField {
             Text(field) => *field(node) = Some(given.require_str()?.to_owned()),
             Path(field) => *field(node) = Some(given.resolve_path()?),
             Login(login) => {
-                // If the password cannot be read, an empty one is set, so that the error does not
-                // cause a second one about a user without a password.
+                // Set an empty password first. If reading the real one fails, this prevents a
+                // second, misleading error about a user without a password.
                 login(node).password = Some(Password::from_text(""));
                 login(node).password = Some(given.resolve_password()?);
             }

@@ -21,7 +21,7 @@ pub(super) const SECRET_BYTES_MAX: u64 = 4096;
 /// The operating system's error, or an error if the file is too long.
 fn read_bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    // The limit is on what is read, because a pipe has no size to check.
+    // Limit the bytes read instead of checking the file's size first, because a pipe has no size.
     File::open(path)?
         .take(bytes_max + 1)
         .read_to_end(&mut bytes)?;
@@ -39,8 +39,8 @@ fn read_bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
 #[cfg(feature = "config")]
 pub(super) fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
     let bytes = read_bytes(path, bytes_max)?;
-    // Windows tools save UTF-16, with or without a byte order mark. Without the mark, the zero byte
-    // identifies the encoding, because a settings file begins with an ASCII character.
+    // Windows tools save UTF-16, with or without a byte order mark. A settings file begins with an
+    // ASCII character, so without the mark, a zero in the first two bytes reveals UTF-16.
     let text = match &bytes[..] {
         [0xff, 0xfe, text @ ..] | text @ [1..=127, 0, ..] => {
             utf16_to_string(text, u16::from_le_bytes)
@@ -96,7 +96,7 @@ impl ReloadableFile {
             this.cached =
                 Some(read_bytes(path, bytes_max).map_err(|error| this.file_error(&error))?);
         }
-        // The working directory may have changed by the next read.
+        // Store an absolute path, because the working directory may change before the next read.
         this.path = std::path::absolute(path).map_err(|error| this.file_error(&error))?;
         Ok(this)
     }

@@ -143,8 +143,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// Applies a raw value to a setting, and records its origin or the error. See [`RawValue`] for
-    /// `value` and `base`.
+    /// Parses `value` and stores it in the setting. Records the value's origin, or the error if it
+    /// is invalid. See [`RawValue`] for `value` and `base`.
     fn apply_value(
         &mut self,
         setting: &'static Setting,
@@ -183,8 +183,9 @@ fn string_value(text: &str) -> DeValue<'_> {
     DeValue::String(strip_trailing_newline(text).into())
 }
 
-/// Whether the variable looks like one that Kubernetes sets in each container for every service. A
-/// service named `redlock-a` is a likely node, and its variables begin with `REDLOCK_`.
+/// Whether the variable looks like one that Kubernetes sets in each container for every service.
+/// Such variables are not settings, but begin with `REDLOCK_` if a node's service has a name like
+/// `redlock-a`.
 fn is_kubernetes_service_variable(variable: &str) -> bool {
     variable.ends_with("_PORT")
         || ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT_"]
@@ -214,8 +215,7 @@ fn closest_setting(name: &str) -> Option<&'static Setting> {
 /// Returns the known name that was probably meant: the closest one, if at most a third of its
 /// letters differ.
 fn closest_name(name: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
-    // A longer name resembles no known one, and the time of the comparison grows with the square of
-    // the length.
+    // Skip long names: they resemble no known name, and the comparison takes quadratic time.
     const COMPARED_BYTES_MAX: usize = 64;
     if name.len() > COMPARED_BYTES_MAX {
         return None;
@@ -226,8 +226,8 @@ fn closest_name(name: &str, known: impl Iterator<Item = &'static str>) -> Option
     (distance <= nearest.len().div_ceil(3)).then_some(nearest)
 }
 
-/// Returns an error if one source supplies a password in two ways. `given` lists the settings of
-/// that source.
+/// Returns an error if one source supplies a password in two ways, such as `password` and
+/// `password_file` in the same file. `given` lists the settings of that source.
 fn find_password_conflict(given: &[(&'static str, SettingOrigin)]) -> Option<SettingsError> {
     given.iter().enumerate().find_map(|(i, (setting, origin))| {
         let (other, _) = given[..i]
@@ -285,8 +285,8 @@ fn apply_toml(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str)
             Some('“' | '”' | '„' | '‘' | '’') => {
                 "a typographic quote; write \" in its place"
             }
-            // The parser reports an unquoted `fifo` as a misspelt `false`, because both begin with
-            // `f`.
+            // The likely mistake is a string without quotes. The parser's own message would
+            // mislead: it takes an unquoted `fifo` for a misspelt `false`.
             Some('A'..='Z' | 'a'..='z')
                 if ["invalid boolean", "invalid float"]
                     .iter()
@@ -315,8 +315,9 @@ pub(super) fn parse_embedded(text: &str) -> RedlockBuilder {
         base: Path::new(""),
     }
     .apply_table(&mut builder, "", document.get_ref());
-    // Other sources reject unused retry settings. Here they only cause a warning, so that a library
-    // upgrade does not break a program that has such a setting.
+    // Retry settings that the chosen strategy does not use are an error in files, variables and
+    // flags. In an embedded table they only cause a warning, so that a library upgrade does not
+    // break a program that has such a setting.
     let (unused, strategy) = super::settings::unused_retry_settings(builder.values.retry.strategy);
     for setting in unused {
         if builder.origins.is_set_explicitly(setting) {
@@ -507,8 +508,8 @@ fn is_settings_table(name: &str) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RawValue<'a> {
     setting: &'static str,
-    /// The value, or `None` for text that is not UTF-8, which no setting accepts. A string may
-    /// represent a value of any type.
+    /// The value, or `None` for text that is not UTF-8, which no setting accepts. Numbers and
+    /// booleans may be given as strings, as they are in variables and flags.
     value: Option<&'a DeValue<'a>>,
     /// The directory against which relative paths are resolved.
     base: &'a Path,

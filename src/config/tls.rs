@@ -140,7 +140,7 @@ pub(crate) struct TlsFiles {
     cached_config: Mutex<Option<(FileContents, Arc<ClientConfig>)>>,
 }
 
-/// The content of each file.
+/// The contents of the CA file, the client certificate file and the key file, where configured.
 type FileContents = [Option<Vec<u8>>; 3];
 
 impl TlsFiles {

@@ -7,8 +7,8 @@ use super::{NodeFailure, TlsCause, Votes};
 
 /// A specific cause of a [`NodeFailure`] that has its own remedy, but no variant of its own.
 ///
-/// The cause is encoded in the first words of the failure's `detail`, because the released variants
-/// have no field for it. Only this module defines and parses these words.
+/// The cause is encoded in the first words of the failure's `detail`, because adding a field to the
+/// public variants would be a breaking change. Only this module defines and parses these words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum FailureCause {
@@ -251,8 +251,9 @@ impl TlsCause {
     #[must_use]
     pub fn advice(self) -> &'static str {
         match self {
-            // Redis reads its certificates only at startup. Setting any one of the TLS options
-            // reloads all files, and Redis 6.2 accepts only one option per `CONFIG SET`.
+            // Redis does not notice a changed certificate file, but setting any one TLS option
+            // reloads all files. The advice sets only one, because Redis 6.2 accepts no more per
+            // `CONFIG SET`.
             Self::Expired => {
                 "Renew it, and have the server load it, because a new file alone changes nothing: CONFIG SET tls-cert-file FILE, or a \
                  restart."

@@ -47,8 +47,8 @@ pub enum NodeVote {
 pub struct Votes {
     quorum: Quorum,
     nodes: Box<[(Arc<str>, NodeVote)]>,
-    /// The length of a process pause, if one explains the votes. Boxed to keep the error types
-    /// small.
+    /// How long this process was paused, if a pause explains the votes. Boxed to keep the error
+    /// types small.
     process_pause: Option<Box<Duration>>,
 }
 
@@ -244,9 +244,10 @@ pub enum LockError {
         /// The setting `max_clock_skew`.
         max: Duration,
     },
-    /// A node stores a score that no fencing token can exceed. No client gets a token for this
-    /// resource until the score is removed from every node. Before you remove it, make sure that
-    /// the protected resource does not compare new tokens with older ones.
+    /// A node stores such a high score (its highest fencing token) that no larger token exists. No
+    /// client gets a token for this resource until the score is removed from every node. Tokens are
+    /// lower after the removal, so first make sure that the protected resource does not compare new
+    /// tokens with older ones.
     #[error(
         "a node's score {score} for {resource:?} leaves no fencing token; \
          remove it on every node with `ZREM {key} {member}`"
@@ -256,14 +257,14 @@ pub enum LockError {
         resource: String,
         /// The sorted set that holds the scores.
         key: String,
-        /// The member of the sorted set: either the lock's key, including the prefix, or the member
-        /// that stores the node's floor, which all tokens have to exceed.
+        /// The member to remove from the sorted set. This is either the lock's key, including the
+        /// prefix, or the member that stores the node's floor (a lower bound for all tokens).
         member: String,
-        /// The score.
+        /// The stored fencing token that is too high.
         score: f64,
     },
-    /// Never returned, because clients of a semaphore may use different numbers of permits. The
-    /// variant exists for programs that refer to it.
+    /// Never returned: clients of one semaphore are allowed to use different numbers of permits.
+    /// The variant is kept so that programs that refer to it still compile.
     #[error("semaphore {resource:?} was asked for {permits} permits, and has {others} ({votes})")]
     OtherPermits {
         /// The name of the semaphore.
@@ -304,9 +305,9 @@ pub enum LockError {
     /// about each node.
     #[error(transparent)]
     NotReady(#[from] ReadyError),
-    /// The client is read-only ([`only_looks`](crate::RedlockBuilder::only_looks)), so no node
-    /// would know of its leases. Nothing was sent. Acquire locks with a client that is built
-    /// without this option.
+    /// The client is read-only ([`only_looks`](crate::RedlockBuilder::only_looks)). It does not
+    /// announce its node list and `max_ttl`, so its locks would be unsafe. Nothing was sent.
+    /// Acquire locks with a client that is built without this option.
     #[error(
         "the client only looks and takes no locks; take them with a client that is built without `only_looks`"
     )]
@@ -352,15 +353,16 @@ impl LockError {
         }
     }
 
-    /// The time from the last attempt until enough nodes have left quarantine for a quorum. `None`
-    /// if there would be no quorum even then.
+    /// How long after the last attempt enough nodes leave quarantine to form a quorum. `None` if
+    /// there would be no quorum even then.
     #[must_use]
     pub fn quarantine(&self) -> Option<Duration> {
         if !matches!(self.reason(), Self::NoQuorum { .. } | Self::NotReady(_)) {
             return None;
         }
         let votes = self.votes()?;
-        // Sorted by remaining time, the nodes that did not fail come first.
+        // Find the shortest wait after which a quorum can vote. A node that did not fail needs no
+        // wait, and a quarantined node needs the rest of its quarantine.
         let left = votes
             .quorum
             .highest_reached_by_quorum(|node| match &votes.nodes[node.0].1 {
@@ -411,8 +413,8 @@ impl LockError {
                 .quarantine()
                 .map(round_up_to_seconds)
                 .or(Some(RETRY_AFTER_OUTAGE)),
-            // Another instance of the service may have a correct clock, the right number of
-            // permits, or a client that is not shut down.
+            // These errors count as retryable because another instance of the service may succeed:
+            // it may have a correct clock, the right number of permits, or a running client.
             Self::TooLate { .. }
             | Self::ClockSkew { .. }
             | Self::OtherPermits { .. }

@@ -8,7 +8,7 @@ use crate::types::QuarantineCause;
 // Besides its message here, a new variant needs:
 // - a name in `kind`, and an entry in `NodeStatus::is_connected` if the connection stays open;
 // - code that detects it: in `group/vote_filter.rs` if the node stays connected, or in
-//   `node/facts.rs` if the node is not used until the cause is gone;
+//   `node/server_facts.rs` if the node is not used until the cause is gone;
 // - advice in `advice.rs`, and a case in that module's test, which requires a row in
 //   `docs/messages.md`.
 /// The reason why a node's reply is missing, or does not count.
@@ -117,8 +117,9 @@ pub enum NodeFailure {
         "clients of the former node list may be left; name both lists (`next_nodes`), or see `redlock members`"
     )]
     NodesNotYetInUse,
-    /// This client has only a node list from which the other clients have migrated. They may hold
-    /// locks on their new list. Configure that list: `redlock members` shows its nodes.
+    /// This client is configured with an outdated node list: the other clients have migrated to a
+    /// new one, and may hold locks on its nodes. Configure the new list, which `redlock members`
+    /// shows.
     #[error("its clients have changed to other nodes; name those, see `redlock members`")]
     NodesGivenUp,
     /// Other clients use some of our nodes, but with a different node list. Two quorums may be
@@ -129,19 +130,19 @@ pub enum NodeFailure {
          others"
     )]
     NodesInDispute,
-    /// This client's node list is a subset of a list that other clients have been using for longer,
-    /// so its locks would not exclude theirs. Configure all of their nodes, which `redlock members`
-    /// shows, or use another database number if the clients share no locks. The refusal ends half a
-    /// minute after the last of these clients has stopped, and never affects a client that has
-    /// already received votes.
+    /// This client lists only some of the nodes that other, earlier clients use, so its locks would
+    /// not exclude theirs. Configure all of their nodes, which `redlock members` shows. If the
+    /// clients share no locks, use another database number instead. This failure ends half a minute
+    /// after the last of those clients has stopped. It never affects a client that has already
+    /// received votes.
     #[error(
         "other clients use it together with more nodes; name all of them, see `redlock members`"
     )]
     NodesLeftOut,
-    /// The client has not observed the node recently, so the node's grants do not count. Either the
-    /// client has just connected to the node and has not yet announced to all other nodes that it
-    /// uses this one, or the client's process was stopped. The next observation, which is about to
-    /// run, ends this state.
+    /// The client has no recent observation (periodic check) of the node, so the node's grants do
+    /// not count. There are two causes. The client's process was paused, or the client has just
+    /// connected to this node and has not yet announced that to all other nodes. The next
+    /// observation is about to run, and ends this state.
     #[error(
         "not looked at lately, because it was just met or this process was stopped; it is about to be"
     )]

@@ -64,8 +64,8 @@ impl<E> RunError<E> {
         }
     }
 
-    /// Converts this error into the body's error type, which then also represents a lock that was
-    /// not acquired or was lost. The result of the release is discarded.
+    /// Converts this error into the body's error type `E`. A failed acquisition or a lost lock is
+    /// converted with `From`. The result of the release is discarded.
     /// [`run_flat`](crate::Mutex::run_flat) combines `run` and this conversion.
     pub fn flatten(self) -> E
     where

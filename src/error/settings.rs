@@ -99,8 +99,8 @@ pub enum SettingsError {
     Variable {
         /// Name of the setting.
         setting: &'static str,
-        /// The name of the variable. A name that is not in capitals may be a password, and is
-        /// replaced by `***` and an explanation.
+        /// The name of the variable. A name that is not in capitals may be a password entered by
+        /// mistake, so it is replaced by `***` and an explanation.
         variable: String,
         /// A description of what is wrong with the variable.
         problem: &'static str,

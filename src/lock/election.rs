@@ -17,8 +17,8 @@ use crate::types::FencingToken;
 /// sent with each of its commands.
 const VALUE_BYTES_MAX: usize = 256;
 
-/// The delay before a candidate retries after an error that an ordinary lock would return to its
-/// caller.
+/// The delay before a candidate campaigns again after an error, such as a missing quorum. An
+/// ordinary lock would return that error to its caller instead.
 const CAMPAIGN_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// An election of one leader among many candidates. Created by
@@ -64,9 +64,9 @@ impl Election {
     ///
     /// # Errors
     ///
-    /// As [`Mutex::lock`](crate::Mutex::lock), except that until `max_wait` has passed, a candidate
-    /// keeps retrying while too few nodes vote, and while this machine's clock is wrong. A wrong
-    /// clock is logged once.
+    /// As [`Mutex::lock`](crate::Mutex::lock), except that a missing quorum or a wrong clock on
+    /// this machine does not end the campaign: the candidate retries until `max_wait` has passed. A
+    /// wrong clock is logged once.
     ///
     /// # Cancel safety
     ///
@@ -135,8 +135,8 @@ impl Election {
     /// Campaigns, and runs `body` while this candidate is the leader. When the leadership is lost,
     /// `body` is dropped at its current await point, and the candidate campaigns again and calls a
     /// clone of `body`. When `body` returns a value, the candidate steps down and the value is
-    /// returned. If the leadership was lost by then, `body` is called again, so its work must be
-    /// safe to repeat.
+    /// returned. If stepping down shows that the leadership was already lost, the value is
+    /// discarded and the candidate campaigns again. So the work of `body` must be safe to repeat.
     ///
     /// An async closure is `Clone` if its captures are; without `move`, it captures references. The
     /// bound is not `AsyncFnMut`, because a spawned future could not use such a closure.
@@ -241,7 +241,7 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// The term: the [fencing token](Guard::fencing_token).
+    /// The leader's term of office, which is its [fencing token](Guard::fencing_token).
     #[must_use]
     pub fn term(&self) -> FencingToken {
         self.guard.fencing_token()

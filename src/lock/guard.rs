@@ -14,8 +14,9 @@ use crate::lease::SharedLease;
 use crate::protocol::EndReason;
 use crate::types::{FencingToken, Resource};
 
-/// The maximum time for which [`Guard::leave`] keeps a lock taken. No job has a longer period, and
-/// a lock that was left for too long by mistake has no holder to release it.
+/// The maximum time for which [`Guard::leave`] keeps a lock taken after its guard is gone. A year
+/// covers any periodic job. The cap limits the harm of a mistaken duration, because no holder
+/// remains to release the lock.
 const LEAVE_DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// The guard of a held lock. The lock is exclusive until the guard's [`deadline`](Guard::deadline).
@@ -46,17 +47,17 @@ impl Guard {
     }
 
     /// The value of the lock's key on the nodes: the owner label, and 32 digits that are unique to
-    /// this attempt. A leader's token has the leader's value, which may be any text, in place of
-    /// the label. Suitable for check-and-set on the resource itself.
+    /// this attempt. In an election, the leader's published value (any text) replaces the label.
+    /// The token is suitable for check-and-set on the protected resource.
     #[must_use]
     pub fn token(&self) -> &str {
         self.held.token().as_str()
     }
 
-    /// The fencing token: a number larger than the token of every earlier lock of this resource;
-    /// with several resources, of every earlier lock of each of them. The resource should refuse a
-    /// token lower than the highest one it has seen. An extension does not change the token. 0 when
-    /// fencing is [off](crate::Fencing::Off).
+    /// The fencing token: a number larger than the token of every earlier lock on this resource.
+    /// For a lock on several resources, this holds for each of them. The protected resource should
+    /// refuse a token lower than the highest one it has seen. An extension does not change the
+    /// token. 0 when fencing is [off](crate::Fencing::Off).
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.held.fencing_token()
@@ -69,8 +70,8 @@ impl Guard {
         self.fencing_token().into()
     }
 
-    /// Whether the lease is held at this moment. On Linux and Android the clock includes time
-    /// during which the machine is suspended; on other systems it may not.
+    /// Whether the lease is held at this moment. On Linux and Android, time during which the
+    /// machine is suspended counts against the lease; on other systems it may go unnoticed.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.held.now_and_deadline().is_some()
@@ -296,9 +297,9 @@ impl Guard {
     /// when its guard is dropped. Pass the token to work that does not have the guard. Cancelling
     /// the token yourself does not affect the lock.
     ///
-    /// A task in the runtime in which the client was connected cancels the token. While that
-    /// runtime is blocked, only [`lost`](Self::lost) and [`Mutex::run`](crate::Mutex::run) notice
-    /// the deadline.
+    /// The token is cancelled by a task in the client's runtime, so cancellation is delayed while
+    /// that runtime is blocked. [`lost`](Self::lost) and [`Mutex::run`](crate::Mutex::run) notice
+    /// the deadline even then.
     #[must_use]
     pub fn cancellation_token(&self) -> CancellationToken {
         self.held.cancellation_token().child_token()

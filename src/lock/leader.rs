@@ -26,8 +26,8 @@ pub enum LeaderState {
 }
 
 impl LeaderState {
-    /// Derives the state from the values of the election's key on the nodes. `silent` is the set of
-    /// nodes that did not reply.
+    /// Derives the election's state from the values that the nodes have under the election's key.
+    /// `silent` is the set of nodes that did not reply.
     pub(super) fn from_node_values<'a>(
         holders: &ActiveQuorums,
         silent: NodeSet,
@@ -82,7 +82,7 @@ impl Leader {
         &self.value
     }
 
-    /// The term: the leader's fencing token.
+    /// The leader's term of office, which is its fencing token.
     #[must_use]
     pub fn term(&self) -> FencingToken {
         self.term
@@ -175,10 +175,10 @@ impl LeaderWatch {
     /// unknown. The first call returns the current state.
     ///
     /// Polls the nodes every half second, and waits at most `connect_timeout` for their replies.
-    /// Two states are reported only after two consecutive polls agree: the unknown state, and a
-    /// leader with a lower term than the previous one, which can occur when nodes have lost their
-    /// data. A short term may be missed. Once the runtime in which the client was connected has
-    /// ended, this returns [`LeaderState::Unknown`] every half second.
+    /// The unknown state is reported only after two consecutive polls agree. So is a leader with a
+    /// lower term than the previous leader, which can occur when nodes have lost their data. A
+    /// leader that leads only between two polls is missed. Once the runtime in which the client was
+    /// connected has ended, this returns [`LeaderState::Unknown`] every half second.
     ///
     /// # Cancel safety
     ///
@@ -201,8 +201,9 @@ impl PollHistory {
     /// Records a poll result, and returns whether to report it as a change.
     fn should_report(&mut self, state: &LeaderState) -> bool {
         let is_seen_again = self.last.replace(state.clone()).as_ref() == Some(state);
-        // Two states may be transient, and must be seen twice: a candidate with a stale term gives
-        // up in a moment, and a reply that was late may arrive in time at the next poll.
+        // Two states may be transient, so report them only if two consecutive polls agree. A leader
+        // with a lower term than the previous one is about to give up. An unknown state may be due
+        // to a single late reply.
         let may_pass = match state {
             LeaderState::Leads(leader) => leader.term < self.term,
             LeaderState::Vacant => false,

@@ -12,10 +12,12 @@ use crate::lease::{Coordinator, LockRequest, TokenLabel, lock, try_lock};
 use crate::protocol::Retry;
 use crate::types::Claim;
 
-/// The time limit, in node timeouts, for retrying while competing attempts collide.
+/// The time limit for retrying while competing attempts split the votes, so that none gets the
+/// lock. It is a multiple of `node_timeout`.
 const COLLISION_LIMIT_NODE_TIMEOUTS: u32 = 4;
 
-/// A claim together with the options for acquiring and holding it.
+/// A claim (the resources to lock, and in which mode), with the options for acquiring and holding
+/// the lock.
 #[derive(Clone)]
 pub(crate) struct LockOptions {
     pub(super) coordinator: Arc<Coordinator>,
@@ -70,16 +72,16 @@ impl LockOptions {
 
     /// Acquires the lock, or returns `None` if another owner still holds it after `max_wait`.
     ///
-    /// An attempt can also be denied by competing attempts that fail too, so that the lock has no
-    /// holder. Such an attempt is retried, because a job that starts on all hosts at once would
-    /// otherwise run on none.
+    /// Competing attempts can split the votes, so that all of them fail and the lock has no holder.
+    /// The attempt is then retried. Otherwise a job that starts on all hosts at once could run on
+    /// none.
     pub(super) async fn lock_if_free(&self) -> Result<Option<Guard>, LockError> {
         let nodes = &self.coordinator.nodes;
         if !self.max_wait.is_zero() {
             match self.lock().await {
                 Err(error) if error.is_contended() => {
-                    // A semaphore skips the holder check: with many permits, one is always between
-                    // two holders.
+                    // Give up only if the lock really has a holder. A semaphore skips this check:
+                    // with many permits, one is always being handed over and would look free.
                     if self.claim.as_slot().is_some() || nodes.is_taken(&self.claim).await {
                         return Ok(None);
                     }
@@ -110,8 +112,8 @@ impl LockOptions {
         }
     }
 
-    /// Waits for the initial connection attempts and observations of the nodes. Fails outside of a
-    /// runtime, and after a fork.
+    /// Waits until the client has made its first attempt to connect to the nodes and read their
+    /// state. Fails outside of a runtime, and after a fork.
     async fn wait_until_connected(&self) -> Result<(), LockError> {
         self.coordinator.settings().check_runtime()?;
         self.coordinator.nodes.ensure_ready().await;
@@ -261,13 +263,15 @@ macro_rules! lock_methods {
             /// # Cancel safety
             ///
             /// Cancel safe. When the future is dropped, a release is sent to every node that may
-            /// have set the key, and the next waiter continues immediately. A future that is kept
-            /// but not polled, for example by a `select!` in a loop, loses its place one
-            /// `node_timeout` after it was woken, and rejoins at the end of the queue when it is
-            /// polled again. If other tasks of the process keep the lock busy, that can repeat
-            /// until `max_wait` is over: spawn the future if the other branches of the `select!`
-            /// take that long. If polling stops in the middle of an attempt, the keys stay until
-            /// the future is polled or dropped, or until they expire.
+            /// have set the key, and the next waiter continues immediately.
+            ///
+            /// Keep polling the future. If it is woken but not polled within `node_timeout`, as can
+            /// happen with a `select!` in a loop, it loses its place in the wait queue. Its next
+            /// poll puts it at the end of the queue. If other tasks of the process keep the lock
+            /// busy, that can repeat until `max_wait` is over. So spawn the future if other
+            /// branches of the `select!` take longer than `node_timeout`. If polling stops in the
+            /// middle of an attempt, the keys stay until the future is polled or dropped, or until
+            /// they expire.
             pub async fn lock(&self) -> Result<crate::Guard, crate::LockError> {
                 self.locking.lock().await
             }

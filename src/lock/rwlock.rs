@@ -145,7 +145,7 @@ impl WriteGuard {
     ///
     /// Sends the request to all nodes at once, and returns after at most `node_timeout`. A node
     /// that could not be reached keeps blocking readers until the next renewal reaches it. If the
-    /// writer's lease is already lost, so is the returned guard's.
+    /// write lock was already lost, the returned guard reports the loss too.
     ///
     /// # Cancel safety
     ///

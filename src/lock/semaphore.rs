@@ -14,13 +14,13 @@ use crate::types::{Claim, KEYS_MAX, Resource};
 /// a time. Created by [`Redlock::semaphore`](crate::Redlock::semaphore); cheap to create and to
 /// clone.
 ///
-/// Each permit is a slot, and **each slot is a lock of its own, with its own quorum**. It would be
-/// wrong to count holders on each node: with three nodes and two permits, three clients could each
-/// have two nodes.
+/// Each permit is a slot, and **each slot is a lock of its own, with its own quorum**. A holder
+/// count on each node would not enforce the limit: with three nodes and two permits, three clients
+/// could each get a majority of two nodes.
 ///
 /// The number of permits may change during a deployment. While clients use different numbers, the
-/// largest number is the limit. A waiter with a smaller number may block other waiters from the
-/// permits beyond its own number.
+/// largest number is the limit. A waiter that is configured with fewer permits cannot use the
+/// additional slots, and may keep the waiters behind it from using them.
 ///
 /// A semaphore and a [`Mutex`](crate::Mutex) with the same name are independent.
 #[derive(Clone)]
@@ -84,9 +84,9 @@ impl Semaphore {
         })
     }
 
-    /// Acquires a permit if one is free, within `node_timeout`; never waits for another owner. May
-    /// fail although a permit is free, if other clients win eight permits in a row first, or are
-    /// waiting for a permit.
+    /// Acquires a permit if one is free, within `node_timeout`; never waits for another owner. It
+    /// may fail although a permit is free: if other clients are waiting for a permit, or if they
+    /// win the race for eight slots in a row.
     ///
     /// # Errors
     ///
@@ -111,8 +111,8 @@ impl Semaphore {
 /// A held permit of a [`Semaphore`]: a [`Guard`] with its slot number.
 ///
 /// All slots of a semaphore share one sequence of [fencing tokens](Guard::fencing_token). A
-/// resource that compares tokens has to remember the highest token per slot: otherwise it refuses
-/// the older of two permits that are both held.
+/// resource that checks tokens must therefore remember the highest token per slot. With a single
+/// highest token, it would refuse the older of two permits that are both still held.
 #[must_use = "the permit is released when it is dropped"]
 pub struct Permit {
     guard: Guard,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The clock that the library also uses, where available. It keeps advancing while the machine is
-/// suspended.
+/// The boot-time clock, which keeps advancing while the machine is suspended. The library measures
+/// leases with the same clock.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]

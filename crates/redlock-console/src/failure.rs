@@ -139,14 +139,15 @@ pub enum Failure {
     Internal(String),
 }
 
-/// Determines where the message of [`Failure::Held`] is shown when the user has made it exit with
-/// 0.
+/// Where the "lock is held" message of [`Failure::Held`] is shown if the user has chosen exit code
+/// 0 for that case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
-    /// Print the message only on a terminal. Another host does the work, and cron would mail any
-    /// output.
+    /// Print the message only on a terminal. Another host holds the lock and does the work, so cron
+    /// should have no output to mail.
     Terminal,
-    /// Always print the message, so that cron mails it, because the work is not being done.
+    /// Always print the message, so that cron mails it: the lock is held, but the work is not being
+    /// done.
     Everybody,
 }
 
@@ -157,8 +158,8 @@ impl Failure {
         move |source| Self::System { action, source }
     }
 
-    /// Whether the message is suppressed: the user counts a held lock as success, the message is
-    /// meant only for a terminal, and stderr is not a terminal.
+    /// Whether to print no message. This is the case for a held lock that the user counts as
+    /// success (exit code 0), if the message is meant only for a terminal and stderr is not one.
     pub fn is_silent(&self) -> bool {
         matches!(
             self,
@@ -321,7 +322,7 @@ fn not_found_hint(program: &OsStr, error: &io::Error) -> String {
         };
     };
     let mut first = String::new();
-    // Reading fails for a binary that is not valid UTF-8.
+    // Ignore a read error: it occurs for a binary, which is not UTF-8 and has no `#!` line.
     let _ = BufReader::new(script.take(FIRST_LINE_MAX)).read_line(&mut first);
     match first.strip_prefix("#!") {
         Some(interpreter) if interpreter.ends_with("\r\n") => {

@@ -49,8 +49,8 @@ pub enum Report {
 /// How many threads the tokio runtime of a subcommand has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threads {
-    /// A current-thread runtime, used by most subcommands. tokio panics, and may hang, if the
-    /// operating system refuses to start a worker thread.
+    /// A current-thread runtime, used by most subcommands. It avoids worker threads, because tokio
+    /// panics, and may hang, if the operating system refuses to start one.
     One,
     /// A multi-thread runtime, for work that is measured or that may block while locks are held.
     OnePerCore,
@@ -97,8 +97,8 @@ impl Report {
             Ok(Err(failure)) if failure.is_silent() => failure.exit(),
             Ok(Err(failure)) => {
                 stderr::end_log();
-                // Flush first, because the last message would be dropped if log lines had filled
-                // the queue.
+                // Flush before printing the failure. If log lines had filled the stderr queue, the
+                // message would be dropped.
                 stderr::flush();
                 self.notice(&failure);
                 failure.exit()

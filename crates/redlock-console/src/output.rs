@@ -122,8 +122,8 @@ impl Medium {
         format!("{}{rest}", self.paint(word, tone))
     }
 
-    /// Wraps each line of `text` separately, and keeps its indentation. The first line is prefixed
-    /// with `head` instead.
+    /// Wraps each line of `text` separately. The first line is prefixed with `head`, and the other
+    /// lines keep their indentation.
     pub fn lines(self, head: &str, text: &str) -> String {
         let filled = text.lines().enumerate().map(|(i, line)| {
             let unindented = line.trim_start();
@@ -253,8 +253,8 @@ impl Table {
         self.rows.push(cells);
     }
 
-    /// Renders the table. If it is wider than the terminal, the remaining columns follow below,
-    /// with the first column repeated.
+    /// Renders the table. Columns that do not fit into the terminal's width go into further blocks
+    /// below, each of which repeats the first column.
     pub fn render(&self, medium: Medium) -> String {
         let Medium::Terminal { width, .. } = medium else {
             return self.as_tab_separated();
@@ -263,7 +263,7 @@ impl Table {
             .map(|column| self.column_width(column))
             .collect();
         let blocks = split_into_blocks(&widths, width);
-        // Use as few blocks as possible, and balance their widths.
+        // Balance the blocks of columns: find the narrowest width that needs no additional block.
         let narrowest = (1..width)
             .find(|narrower| self::split_into_blocks(&widths, *narrower).len() == blocks.len());
         let blocks = narrowest.map_or(blocks, |narrower| {

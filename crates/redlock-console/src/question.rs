@@ -17,8 +17,8 @@ pub enum Answer {
     No,
 }
 
-/// Checks that a prompt is possible. Call this first, so that a missing terminal fails regardless
-/// of whether a prompt turns out to be needed.
+/// Checks that there is a terminal to prompt on. Call this at the start of a subcommand, so that a
+/// script without a terminal always fails, and not only on runs that need a prompt.
 ///
 /// # Errors
 ///

@@ -16,7 +16,8 @@ pub fn mask_passwords(text: &str) -> String {
     let Some(at) = value else {
         return mask_logins(text);
     };
-    // If an `@` follows, the word "password" may itself be part of a URL's credentials.
+    // If an `@` follows, the word "password" may itself be part of a URL's credentials. In that
+    // case mask everything after the `://`.
     let scheme = text[..at].rfind("://").filter(|_| text[at..].contains('@'));
     let shown = scheme.map_or(at + 1, |scheme| scheme + "://".len());
     mask_logins(&text[..shown]) + HIDDEN

@@ -40,8 +40,8 @@ impl Signals {
     /// Installs handlers for the `wanted` signals.
     ///
     /// Signals that were ignored at startup (`nohup`, or `&` in a script) stay ignored. Signals
-    /// that were blocked at startup are unblocked: the parent blocked them for one of its own
-    /// threads, and the command must receive them too.
+    /// that were blocked at startup are unblocked. Such a block is only inherited from a thread of
+    /// the parent process, and would keep the signals from the command that we run.
     pub fn listen(wanted: &[Signal]) -> Result<Self, Failure> {
         HAS_OWN_HANDLERS.store(true, Ordering::Relaxed);
         Self::install_handlers(wanted)
@@ -82,7 +82,7 @@ impl Signals {
     pub async fn next_ending(&mut self) -> Signal {
         loop {
             let signal = self.next().await;
-            // A terminal sends SIGWINCH whenever its window is resized.
+            // Skip SIGWINCH, which ends no process: it only reports a resized terminal window.
             if signal != Signal::WINCH {
                 return signal;
             }
@@ -108,7 +108,8 @@ pub(crate) async fn pid1_termination_signal() -> Result<Signal, Failure> {
     }
 }
 
-/// Unblocks the signals for this thread, which is enough for signals to the process.
+/// Unblocks the signals for the calling thread. One thread is enough, because a signal to the
+/// process is delivered to any thread that does not block it.
 pub fn unblock(signals: &[Signal]) {
     let known = signals
         .iter()

@@ -1,7 +1,7 @@
 //! Non-blocking, infallible writes to stderr, through a bounded queue and a writer thread.
 //!
 //! The reader may have closed stderr or stopped reading, or the disk may be full. None of these may
-//! delay a lock.
+//! delay acquiring, renewing or releasing a distributed lock.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -11,8 +11,8 @@ use std::time::Duration;
 
 /// The capacity of the writer thread's queue. Further messages are dropped.
 const QUEUE_CAPACITY: usize = 1024;
-/// How long an exiting process waits for a slow reader. It may wait this long twice: for space in
-/// the queue, and for the queue to be written.
+/// How long an exiting process waits for a slow reader of stderr. The timeout applies twice: to
+/// waiting for space in the message queue, and to waiting for the queue to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
 const FLUSH_PAUSE: Duration = Duration::from_millis(5);
 const FLUSH_TRIES: u32 = 50;
@@ -62,8 +62,8 @@ pub fn say(bytes: Vec<u8>) {
     }
 }
 
-/// Discards all further log lines. The client's tasks log until the process exits, and the final
-/// error message should come last.
+/// Discards all further log lines, so that the final error message comes last. Otherwise the
+/// client's background tasks would keep logging until the process exits.
 pub fn end_log() {
     *IS_LOG_ENABLED
         .lock()
@@ -86,7 +86,8 @@ pub fn flush() {
 fn writer_queue() -> &'static SyncSender<WriterMessage> {
     WRITER_QUEUE.get_or_init(|| {
         let (sender, receiver) = sync_channel(QUEUE_CAPACITY);
-        // If the thread cannot be started, the receiver is dropped.
+        // If the thread cannot be started, the receiver is dropped. `say` then finds the queue
+        // disconnected, and writes to stderr directly.
         let _ = thread::Builder::new()
             .name("stderr".to_owned())
             .spawn(move || run_writer(&receiver));

@@ -24,8 +24,9 @@ use redlock_resp::{Reply, Request};
 /// between its read and its write.
 const TRIES_MAX: usize = 16;
 
-/// The minimum TTL of a lock on the nodes. A shorter TTL is raised to this one. A client may
-/// request such a TTL when it keeps a lock only for the remainder of a period.
+/// The minimum TTL of a lock on the nodes. A shorter TTL is raised to this one instead of being
+/// refused. Clients request such TTLs when they keep a lock until the end of a period that is
+/// almost over.
 const MIN_TTL: Duration = Duration::from_millis(10);
 
 /// The bytes that are percent-encoded when a value is stored, in addition to non-ASCII bytes. `%`
@@ -125,8 +126,8 @@ impl LockHandle {
     }
 
     /// Runs a single command outside a script or transaction. A command that deletes the lock or
-    /// sets its TTL may have been meant for an earlier lock than the current one;
-    /// [`stale_delete`](crate::stale_delete) describes the rule for that case.
+    /// sets its TTL may arrive after the sender's own lock has expired. `stale_delete_guard.rs`
+    /// describes when such a command leaves the next holder's lock alone.
     ///
     /// # Errors
     ///
@@ -136,7 +137,7 @@ impl LockHandle {
         let max_ttl = self.backend().max_ttl;
         // A guess at the lock's state, which is tried before the state is read.
         let mut guess = None;
-        // The reply if the command turns out to be meant for an earlier lock.
+        // The reply to send if the sender's lock has expired and the command is therefore skipped.
         let mut stale_reply = None;
         match command {
             "GET" | "MGET" | "GETRANGE" => {
@@ -210,7 +211,8 @@ impl LockHandle {
                 }
                 return Ok(changed.unwrap_or(stale_reply));
             }
-            // Other connections may have extended the lock, so its remaining TTL is unknown.
+            // Guess that the connection's last lock is still held. A guess for a TTL change omits
+            // the remaining time, because other connections may have extended the lock.
             guess = Some(if is_delete {
                 held_lock_from_token(&token, Some(left))
             } else {
@@ -276,8 +278,9 @@ impl LockHandle {
         ))
     }
 
-    /// Makes one try of [`run_transaction`](Self::run_transaction), with the state `found`, whose
-    /// read began at `started_at`. Returns `None` if the lock is no longer in that state.
+    /// Makes one try of [`run_transaction`](Self::run_transaction), assuming that the lock is in
+    /// the state `found`. `started_at` is when the read of that state began. Returns `None` if the
+    /// lock is no longer in that state.
     async fn try_transaction(
         &self,
         found: Option<&HeldLock>,
@@ -374,8 +377,8 @@ impl LockHandle {
         }
     }
 
-    /// Updates the expiry of the connection's last lock, if that is the lock that was extended. A
-    /// `DEL` then counts as stale only after the new `ttl`.
+    /// Updates the remembered expiry of the connection's last lock, if `held` is that lock.
+    /// Otherwise a `DEL` after the old expiry would be mistaken for a late one.
     fn update_last_lock_expiry(&self, held: &HeldLock, ttl: Duration) {
         if let Some(LastLock { token, .. }) = self.connection_last_lock()
             && value_from_token(&token) == held.value
@@ -392,8 +395,8 @@ impl LockHandle {
         if held.owner == LockIdentity::Foreign {
             return Ok(false);
         }
-        // Read the host's last lock before the release. After the release, another thread on that
-        // host may acquire the lock and replace the entry.
+        // Look up the lock that is remembered for this host before releasing. After the release,
+        // another thread on that host may acquire the lock and replace the entry.
         let host_last_lock = self.host_last_lock();
         let releasing =
             release_by_token_or_value(self.lock.clone(), held.clone(), self.connection_last_lock());
@@ -440,9 +443,9 @@ impl LockHandle {
         })
     }
 
-    /// Tries to acquire the lock, and returns whether that succeeded. Returns `false` without
-    /// contacting the nodes if another attempt found the lock held after `since`, and no client of
-    /// this server has released the lock after that attempt.
+    /// Tries to acquire the lock, and returns whether that succeeded. If another attempt found the
+    /// lock held after `since`, returns `false` without contacting the nodes. That shortcut is not
+    /// taken if a client of this server has released the lock in the meantime.
     async fn try_acquire(
         &self,
         value: &[u8],
@@ -494,7 +497,7 @@ impl LockHandle {
             Err(outage) => outage,
         };
         *last_outcome = found(now(), Err(outage.clone()));
-        // A hung node may still set the key.
+        // A hung node may still set the key later, so track the lock as not confirmed released.
         self.backend().unconfirmed.add(&self.name, now());
         Err(outage)
     }
@@ -525,15 +528,16 @@ impl LockHandle {
             return held_lock_from_token(stored, left);
         }
         HeldLock {
-            // The value includes the token's random part, so no client of this server mistakes the
-            // lock for its own.
+            // Report the whole stored token as the value, including its random part, so that no
+            // client of this server mistakes this foreign lock for its own.
             value: stored.as_bytes().to_vec(),
             remaining: left,
             owner: LockIdentity::Foreign,
         }
     }
 
-    /// Stores a lock that was just read as the connection's last lock, if its token is known.
+    /// Remembers the lock that the connection has just read, so that a `DEL` after its expiry can
+    /// be recognized as late. Does nothing if the lock's token is unknown.
     fn remember_as_last_lock(&self, found: Option<&HeldLock>) {
         if let Some(held) = found
             && let LockIdentity::Token(token) = &held.owner
@@ -560,9 +564,10 @@ impl LockHandle {
     }
 }
 
-/// Releases a lock. Uses the token if `held` contains it, or if the connection's last lock has the
-/// same value. Otherwise releases the lock by its value. A release by token is a single command,
-/// which is retried until every node has replied. A release by value needs a second command.
+/// Releases a lock by its token if that is known, and otherwise by its value. The token comes from
+/// `held`, or from the connection's last lock if that has the same value. The token is preferred
+/// because it needs a single command, which is retried until every node has replied. A release by
+/// value needs a second command.
 async fn release_by_token_or_value(
     lock: TokenLock,
     held: HeldLock,

@@ -17,7 +17,8 @@ pub(crate) struct AttemptQueues(Mutex<HashMap<String, Arc<AttemptQueue>>>);
 /// The attempt queue of one lock, which lets one attempt run at a time.
 #[derive(Debug, Default)]
 pub(crate) struct AttemptQueue {
-    /// The outcome of the latest attempt. An attempt holds this mutex while it runs.
+    /// The outcome of the latest attempt. An attempt holds this mutex while it runs, which makes
+    /// the other attempts on the same lock wait.
     pub(crate) last_outcome: tokio::sync::Mutex<Option<AttemptOutcome>>,
     /// When a client of this server last released the lock.
     released: Mutex<Option<Instant>>,
@@ -39,12 +40,13 @@ impl AttemptQueue {
     }
 }
 
-/// The outcome of an attempt. It also applies to all requests that arrived no later than `at`.
+/// The outcome of an attempt to acquire a lock. Requests that arrived no later than `at` reuse it
+/// instead of contacting the nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct AttemptOutcome {
     pub(crate) at: Instant,
-    /// `Ok` if the lock was held at that time, by this attempt or by another holder. An error if
-    /// too few nodes replied.
+    /// `Ok` if the lock was held at the time `at`, by this attempt or by another holder. An error
+    /// if too few nodes replied.
     pub(crate) held_or_outage: Result<(), Refusal>,
 }
 

@@ -12,8 +12,8 @@ use crate::transaction::{
 use crate::{ServerState, lua};
 use redlock_resp::{Reply, Request};
 
-/// A script argument is tried as the lock's current value only if it has at most this many bytes.
-/// At most `GUESSES_MAX` arguments are tried.
+/// Limits for guessing a lock's current value from a script's arguments, which saves a read from
+/// the nodes. At most `GUESSES_MAX` arguments are tried, each of at most this many bytes.
 const GUESS_BYTES_MAX: usize = 512;
 const GUESSES_MAX: usize = 3;
 
@@ -77,7 +77,8 @@ impl Client {
                 Ok(Reply::count(done.count()))
             }
             (_, [lock]) => lock.run_command(request).await,
-            // The command names no lock, or several. An empty draft produces the matching error.
+            // The command names no lock, or several. Run it on a dummy lock to get the right error
+            // reply.
             _ => LockDraft::new(b"", None, std::time::Duration::ZERO).run_command(request),
         }
     }
@@ -112,8 +113,8 @@ impl Client {
             let reply = run(&mut draft);
             return draft.into_change().and(reply);
         };
-        // Most scripts acquire a free lock, or compare the lock's value with an argument. Guessing
-        // these states saves a read from the nodes.
+        // Most scripts expect the lock to be free, or to have one of their arguments as its value.
+        // Try these states as guesses first: a correct guess saves a read from the nodes.
         let values = arguments
             .iter()
             .filter(|value| value.len() <= GUESS_BYTES_MAX);

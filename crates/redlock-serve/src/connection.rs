@@ -73,8 +73,8 @@ async fn run_session(
             break;
         }
         let has_room = running.replies.len() < RUNNING_MAX && output.len() < REQUEST_BYTES_MAX;
-        // No `select!` branch may await in its body. That would suspend this connection's commands,
-        // and other connections may be waiting for them.
+        // No `select!` branch may await in its body. This loop also polls the connection's running
+        // commands, so they would stall, and so would other connections that wait for them.
         tokio::select! {
             biased;
             Some(reply) = running.replies.next() => {
@@ -188,7 +188,8 @@ impl RunningCommands {
         }
         let answer = async move {
             for ended in earlier {
-                // The earlier command drops the sender when it finishes.
+                // Wait for the earlier command on this lock, which drops the sender when it
+                // finishes.
                 let _ = ended.await;
             }
             let mut bytes = Vec::new();

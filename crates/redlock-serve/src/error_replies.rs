@@ -5,10 +5,10 @@ use crate::metrics;
 
 /// The reason why a command is not executed.
 ///
-/// phpredis returns `false` for an error that begins with `ERR`, and throws all other errors.
-/// However, `false` also means "the lock is held" or "the key was new", so a program would misread
-/// the error. So an error begins with `ERR` only if a single Redis of the version that we report
-/// would return an error too.
+/// An error reply begins with `ERR` only if a single Redis of the version that we report would
+/// return an error too. The reason is phpredis, which returns `false` for `ERR` replies and throws
+/// an exception for all other errors. A program would misread that `false` as "the lock is held" or
+/// "the key was new".
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// An error that a single Redis would return too. The text includes the error code.
@@ -32,16 +32,16 @@ impl Refusal {
         Self::NotServed(format!("unknown command '{command}': {LOCKS_ONLY_HINT}"))
     }
 
-    /// The refusal of an unknown subcommand. Clients try subcommands of any Redis version, and
-    /// continue if a subcommand is refused.
+    /// The refusal of an unknown subcommand. It is an ordinary `ERR` reply, because clients probe
+    /// for subcommands of other Redis versions, and carry on after such an error.
     pub(crate) fn unknown_subcommand(command: &str, subcommand: &str) -> Self {
         Self::Redis(format!(
             "ERR unknown subcommand '{subcommand}' of '{command}': {LOCKS_ONLY_HINT}"
         ))
     }
 
-    /// The refusal of invalid arguments. Clients match the words "syntax error", and fall back to a
-    /// script.
+    /// The refusal of invalid arguments. The text must contain "syntax error": clients look for
+    /// these words, and then fall back to a script.
     pub(crate) fn syntax_error(what: &str) -> Self {
         Self::Redis(format!("ERR syntax error: {what}"))
     }
@@ -61,15 +61,16 @@ impl Refusal {
         }
     }
 
-    /// Converts the refusal into an `ERR` reply to a command that is being queued in a transaction.
-    /// For any other error, phpredis would throw an exception and stay in transaction mode. In that
-    /// mode it returns an object for every command, which programs mistake for success.
+    /// Converts the refusal into an `ERR` reply, for a command that is sent between `MULTI` and
+    /// `EXEC`. With any other error prefix, phpredis would throw an exception and stay in
+    /// transaction mode. It would then return an object for every command, which programs mistake
+    /// for success.
     pub(crate) fn for_queued_command(&self) -> Self {
         Self::Redis(format!("ERR not in a transaction: {}", self.error_text()))
     }
 
-    /// The error text for a refused `EXEC`. Clients treat any array as success, even an array of
-    /// errors, and some recognize only `EXECABORT`.
+    /// The error text for a refused `EXEC`: a single `EXECABORT` error. Clients would treat an
+    /// array of errors as success, and some recognize no other error code.
     pub(crate) fn exec_abort_text(&self) -> String {
         format!("EXECABORT Transaction discarded: {}", self.error_text())
     }

@@ -53,8 +53,9 @@ pub(crate) fn handle_command(
                 Ok(Reply::ok())
             }
             ("SETINFO" | "NO-EVICT" | "NO-TOUCH", _) => Ok(Reply::ok()),
-            // With OPTIN, no key is tracked before `CLIENT CACHING`, which is not supported.
-            // Without OPTIN, a client would cache what it has read forever.
+            // Accept key tracking only with OFF or OPTIN, which track nothing here (OPTIN needs the
+            // unsupported `CLIENT CACHING`). In other modes a client would cache its reads forever,
+            // because this server sends no invalidations.
             ("TRACKING", options)
                 if options
                     .iter()
@@ -80,7 +81,8 @@ pub(crate) fn handle_command(
         ("CLUSTER", _) => Err(Refusal::redis_error(
             "ERR This instance has cluster support disabled",
         )),
-        // A client that waits for a message about a lock would wait forever.
+        // Refuse the subscription: this server publishes nothing, so a client that waits for a
+        // message about a lock would wait forever.
         ("SUBSCRIBE" | "PSUBSCRIBE", [channel]) if !ALLOWED_CHANNELS.contains(&&channel[..]) => {
             Err(refuse_blocking_wait())
         }
@@ -138,7 +140,7 @@ fn authenticate(
             )),
         };
     };
-    // The comparison takes the same time for every password of the right length.
+    // Compare in constant time, so that timing reveals nothing about the password but its length.
     let differ = expected
         .bytes()
         .zip(password)

@@ -85,8 +85,8 @@ pub(crate) fn run_script(
     ran.map_err(|error| {
         let text = error.to_string();
         let first = text.lines().next().unwrap_or_default();
-        // The error must not begin with `ERR`: the script may be valid on a single Redis, which
-        // offers more functions.
+        // The error must not begin with `ERR`, which is reserved for errors that a single Redis
+        // would return too. Redis offers more Lua functions, so the script may be valid on Redis.
         Refusal::UnsupportedOnQuorum(format!("Error running script: {first}"))
     })
 }
@@ -130,7 +130,7 @@ impl CompiledScript {
                 "it took more than {INSTRUCTIONS_MAX} steps"
             )))
         };
-        // The instruction count starts here.
+        // Set the hook for each run, so that the instruction limit counts from zero.
         lua.set_hook(
             HookTriggers::new().every_nth_instruction(INSTRUCTIONS_MAX),
             stop,

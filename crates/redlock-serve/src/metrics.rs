@@ -32,7 +32,7 @@ pub struct Page(PrometheusHandle);
 
 impl Page {
     /// Installs the global metrics recorder of this process. Call this before connecting to the
-    /// nodes.
+    /// nodes, because metrics that are recorded earlier are lost.
     ///
     /// # Errors
     ///

@@ -27,8 +27,8 @@ pub(crate) struct Session {
     pub(crate) name: Vec<u8>,
     /// Whether the client has authenticated, or needs no password.
     pub(crate) is_authenticated: bool,
-    /// Whether the client tried to select a database other than 0. Many clients ignore the error
-    /// and carry on, so their lock commands are refused.
+    /// Whether the client tried to select a database other than 0. Its lock commands are then
+    /// refused, because many clients ignore the error from `SELECT` and carry on.
     pub(crate) has_wrong_database: bool,
     /// The number of channels to which the client has subscribed.
     pub(crate) subscription_count: i64,

@@ -3,23 +3,24 @@
 //!
 //! A typical program reads a key, finds its own value, and deletes the key. If the lock expires
 //! between these steps and another client acquires it, the program deletes the other client's lock.
-//! Normally a `DEL` removes whichever lock is there. The exception is the first `DEL` after the
-//! connection's last lock of that name has expired unreleased: this `DEL` leaves another holder's
-//! lock alone. Threads that share a connection pool may delete over any connection, so this `DEL`
-//! still removes a lock that was acquired from the same host.
+//! Normally a `DEL` removes whichever lock is there. The exception is the first `DEL` on a
+//! connection whose last lock of that name has expired unreleased. This `DEL` does not remove
+//! another holder's lock, unless that lock was acquired from the same host. Threads that share a
+//! connection pool may acquire over one connection and delete over another.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// Number of entries in one generation. The last two generations are kept, which takes about 20 MB
-/// at most. Until it is released, a lock has one entry for its connection and one for its host. A
-/// late `DEL` for a lock whose entry was evicted removes the next holder's lock, as on a single
-/// Redis.
+/// The number of entries in one generation of the cache of last locks. The two newest generations
+/// are kept, which takes at most about 20 MB. An unreleased lock has two entries: one for its
+/// connection and one for its host. Once the entry is evicted, a late `DEL` removes the next
+/// holder's lock, as it would on a single Redis.
 const GENERATION_SIZE: usize = 50_000;
 
-/// The last lock of one name that a connection or a host acquired or read.
+/// The most recent lock with a given name that a connection or a host acquired or read. It is
+/// remembered to recognize a `DEL` that arrives after this lock has expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LastLock {
     pub(crate) token: String,
@@ -27,7 +28,7 @@ pub(crate) struct LastLock {
     pub(crate) expires_at: Instant,
 }
 
-/// The connection or host for which a last lock is remembered.
+/// The connection or host whose most recent lock is remembered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum LockUser {
     /// A connection, identified by its number.
@@ -38,7 +39,8 @@ pub(crate) enum LockUser {
 /// The key of an entry: a connection or host, and the name of a lock.
 type EntryKey = (LockUser, String);
 
-/// The last locks of all connections and hosts, in a bounded cache of two generations.
+/// The most recently acquired or read locks of all connections and hosts. The cache has two
+/// generations: when the young one is full, it replaces the old one.
 #[derive(Debug, Default)]
 pub(crate) struct LastLocks(Mutex<Generations>);
 

@@ -8,13 +8,13 @@ use crate::error_replies::Refusal;
 use crate::wakeup_commands::WakeupCommands;
 use redlock_resp::Reply;
 
-/// A held lock as clients see it. The state was either read from the nodes or guessed; if a guess
-/// is wrong, the nodes change nothing.
+/// A held lock as clients see it. The state was either read from the nodes, or guessed to save that
+/// read. A wrong guess is harmless, because the nodes then reject the change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HeldLock {
     pub(crate) value: Vec<u8>,
-    /// The remaining time that the holder may rely on; `None` for a key without expiry, or in a
-    /// guess.
+    /// The remaining time that the holder may rely on. `None` if the key has no expiry, or if this
+    /// state was guessed instead of read from the nodes.
     pub(crate) remaining: Option<Duration>,
     pub(crate) owner: LockIdentity,
 }
@@ -116,7 +116,7 @@ impl<'a> LockDraft<'a> {
         self.depends_on_ttl
     }
 
-    /// Runs one command on the draft. The command's name must be in upper case.
+    /// Runs one command on this local copy of the lock. The command's name must be in upper case.
     ///
     /// # Errors
     ///
@@ -286,7 +286,7 @@ impl<'a> LockDraft<'a> {
         self.depends_on_ttl = true;
         let left = self.current_state().and_then(|held| held.remaining);
         match condition {
-            // Every lock has a TTL.
+            // `XX` requires an existing TTL, which every lock has.
             "XX" => Ok(true),
             "GT" => Ok(left.is_some_and(|left| left < ttl)),
             "LT" => Ok(left.is_none_or(|left| ttl < left)),

@@ -14,8 +14,8 @@ use crate::backend::now;
 const NAMES_MAX: usize = 10_000;
 
 /// How long a quorum must have been reachable again before all unconfirmed releases count as done.
-/// A node that has recovered from a hang first processes its unread input, and only then receives
-/// the retried releases. The first two retries are one second apart.
+/// This leaves time for a node that was hung to work off its backlog, and then to receive the
+/// retried releases. The first two retries are one second apart.
 const RELEASED_AFTER: Duration = Duration::from_secs(4);
 
 /// Interval between two checks of whether the nodes are connected again.
@@ -54,8 +54,8 @@ impl UnconfirmedReleases {
         }
     }
 
-    /// Records that a quorum has replied. Clears the names if none was added within
-    /// `RELEASED_AFTER`.
+    /// Records that a quorum has replied. If no unconfirmed release was added within
+    /// `RELEASED_AFTER`, all of them count as done and are forgotten.
     pub(crate) fn handle_quorum_reply(&self, now: Instant) {
         let mut pending = self.lock();
         if pending

@@ -11,14 +11,14 @@ pub(crate) struct WakeupCommands {
     /// The script's first wake-up command.
     pub(crate) first: Option<Request>,
     wakeup_lists: Vec<Vec<u8>>,
-    /// Commands that delete or expire a key other than the lock. That key may be a wake-up list, or
-    /// another lock.
+    /// Commands that delete or expire a key other than the script's lock. Such a key may be a list
+    /// that wakes waiters, which is harmless, or another lock.
     commands_on_other_keys: Vec<Request>,
 }
 
 impl WakeupCommands {
-    /// Returns a fake reply if `request` may be part of a wake-up and does not act on `lock`.
-    /// Returns `None` for any other command.
+    /// Returns a fake reply if `request` may be one of the commands with which a script wakes
+    /// waiters. Returns `None` for any other command, and for a command on the key `lock`.
     pub(crate) fn intercept(&mut self, request: &[Vec<u8>], lock: &[u8]) -> Option<Reply> {
         let (command, arguments) = split_command(request);
         let reply = match (command, arguments) {
@@ -38,8 +38,8 @@ impl WakeupCommands {
         Some(reply)
     }
 
-    /// Returns the first recorded command whose key is not a wake-up list, and so may be another
-    /// lock.
+    /// Returns the script's first command that deletes or expires what may be another lock: a key
+    /// that the script did not use as a list for waking waiters.
     pub(crate) fn command_on_other_key(&self) -> Option<&Request> {
         let is_other = |request: &&Request| !self.wakeup_lists.contains(&request[1]);
         self.commands_on_other_keys.iter().find(is_other)
