@@ -13,8 +13,9 @@ pub(crate) enum Fault {
     Revival,
     /// An extension counts even though its reply arrived after the deadline.
     LateExtension,
-    /// Renewals are batched by a lease's original claim instead of its current one. A writer that
-    /// was downgraded to a reader then turns the other leases in its batch into readers.
+    /// Renewals are batched by the claim (kind of lock) that a lease began with, instead of its
+    /// current claim. A writer that was downgraded to a reader is then batched with exclusive
+    /// leases, and turns them into readers.
     StaleClaim,
     /// A renewal recreates the key on a node where it no longer exists.
     RevivedKey,
@@ -26,9 +27,11 @@ pub(crate) enum Fault {
     PlainDel,
     /// A deadline does not allow for clock drift.
     NoDrift,
-    /// A node whose score already equals the fencing token counts as raised to that token.
+    /// A node counts as having raised its score (highest stored fencing token) to the new token,
+    /// even though the score already equaled that token.
     EqualRaise,
-    /// A node that granted counts as raised even though its score is above the fencing token.
+    /// A node that granted the lock counts as having raised its score (highest stored fencing
+    /// token) to the new token, even though the score was already above that token.
     StaleCounted,
     /// A node that may have lost its locks votes without a quarantine.
     NoQuarantine,
@@ -38,7 +41,8 @@ pub(crate) enum Fault {
     UptimeBelieved,
     /// The `max_ttl` values of other clients are read from a node only once.
     MaxTtlReadOnce,
-    /// A restarted server that loads the previous process's record is assumed to be intact.
+    /// A restarted server is assumed to have kept all its locks if it loads the node record of its
+    /// previous process.
     RestartBelieved,
     /// A server whose replication id has changed is assumed to be intact. Like `UptimeBelieved`,
     /// this bug includes `StrangerBelieved`.
@@ -47,8 +51,8 @@ pub(crate) enum Fault {
     NoClockGuard,
     /// A different server at a node's address is treated as the server that was there before.
     StrangerBelieved,
-    /// An observation whose reply was late replaces a newer one, and votes are not tied to the
-    /// observed process.
+    /// An observation of a node whose reply was late replaces a newer observation. In addition, a
+    /// vote counts even if it comes from a server process other than the observed one.
     LateObservation,
     /// The result of a load-balancer probe is reused for every address of the server.
     ProbeOfAnyAddress,
@@ -56,18 +60,19 @@ pub(crate) enum Fault {
     OneListAtATime,
     /// Clients that use only the next voter set get votes before the change is done.
     NewListVotesAtOnce,
-    /// The placeholder for a dead node stays in a closed change, where any new id matches it.
+    /// After a membership change is closed, it still contains the placeholder for a dead node. Any
+    /// new node id then matches that placeholder.
     DeadNodeMatchesAll,
-    /// A larger voter set that is still in the nodes' records excludes every new subset of it, even
-    /// a subset whose clients have already had votes.
+    /// Nodes refuse a new voter set whenever their records still contain a larger set that includes
+    /// it. They do so even if clients of the smaller set have already had votes.
     LongerListRemembered,
-    /// On a node that has lost its data, the voter set of the first client to reconnect has
-    /// priority.
+    /// A node that has lost its data prefers the voter set of the first client to reconnect,
+    /// instead of the voter set that has been in use for longer.
     LaterListWins,
     /// The next waiter in a process is not woken when the head of the queue is dropped.
     LostWakeUp,
-    /// If the head of a queue is dropped during its attempt, its notification is lost instead of
-    /// being passed to the next waiter.
+    /// If the head (first local waiter) is dropped during its attempt, the notification that the
+    /// lock is free is lost. It should be passed to the next waiter.
     LostNotification,
     /// Queue entries of dead clients are kept while the lock is held, so a waiter behind many such
     /// entries sleeps for minutes.

@@ -1,10 +1,14 @@
 //! A model of a client whose virtual machine is frozen by its host. The client's clock stops while
 //! its lease expires, and only the nodes' clocks can reveal that.
 //!
-//! The search covers all orderings, in steps of one second: when the client is frozen, and for how
-//! long; which nodes reply afterwards; which nodes renewed the lease just before the freeze, and
-//! whether their replies are read only after it. Another client acquires the lock as soon as it
-//! can.
+//! The search tries every combination of the following, in steps of one second:
+//!
+//! - when the client is frozen, and for how long;
+//! - which nodes reply afterwards;
+//! - which nodes renewed the lease just before the freeze;
+//! - whether the client reads those renewal replies only after the freeze.
+//!
+//! Another client acquires the lock as soon as it can.
 //!
 //! The model guards against this bug: a frozen client does not learn that its lease is over if the
 //! nodes' clock rates differ by a thousandth, or if one node does not reply.

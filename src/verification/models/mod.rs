@@ -63,8 +63,8 @@ where
         Bounds::Quick => QUICK_STATES,
         Bounds::Full => limit,
     };
-    // The checker stops once every property has a discovery. At least one property always holds, so
-    // the search does not end early.
+    // The checker stops early once it has found an example or a counterexample for every property.
+    // That cannot happen here, because at least one property always holds.
     let checker = model.clone().checker().threads(2);
     let checker = checker.target_state_count(limit).spawn_bfs().join();
     let is_exhausted = checker.state_count() < limit;

@@ -24,9 +24,10 @@ const TTL: Duration = Duration::from_secs(1);
 const PAST_QUARANTINE: Duration = Duration::from_secs(4);
 /// The maximum number of clients that connect through the balancer.
 const CLIENTS_MAX: usize = 5;
-/// The time within which a client must acquire the lock after the balancer has been corrected. It
-/// allows for the longest reconnect backoff before each of three clean probes, for the quarantine
-/// of a different server, and for the turns of the other clients.
+/// The time within which a client must acquire the lock once the balancer leads to a single master
+/// again. It allows for three probes that find one master, each after the longest reconnect
+/// backoff. It also covers the quarantine of a replaced server, and the time in which other clients
+/// hold the lock.
 const RECOVERY_MAX: Duration = Duration::from_secs(30);
 
 /// The masters behind the balancer, which receive its connections round-robin.
@@ -41,8 +42,8 @@ struct Backends {
 struct Balancer {
     backends: Arc<Backends>,
     sockets: Sockets,
-    /// The extra time that every connection after the first needs to open. The first connection
-    /// stalls for the same time when the second is opened.
+    /// The simulated congestion: each connection after the first takes this much longer to open.
+    /// When the second connection is opened, the first one also stalls for this long.
     congestion: Duration,
 }
 
@@ -100,8 +101,8 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
         outcome.lock().unwrap().violations.push(text);
     };
     for master in (0..NODES).filter(|_| random.random_bool(0.6)) {
-        // Each master gets a different client, because the node's id comes from the client's random
-        // numbers.
+        // Use a different client for each master, so that the masters get different node ids. A
+        // node's id comes from the random numbers of the first client that connects to it.
         let direct = builder_for_host(&format!("n{master}"));
         fleet
             .connect_with(CLIENTS_MAX + master, direct)
@@ -172,9 +173,11 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
     outcome
 }
 
+/// A client must wait for its load-balancer probe even if the probe's connections are slow.
+///
 /// The bug: the first of a thousand clients connected immediately, but its probe connections queued
-/// behind all other clients, and it abandoned them. It then had the vote of one master, while the
-/// other clients waited for two seconds before the next client probed.
+/// behind all other clients, so it abandoned the probe. It then counted the vote of one of the
+/// masters. The other clients waited for two seconds before the next one probed.
 #[tokio::test(start_paused = true)]
 async fn looks_are_awaited_while_the_first_connection_is_as_slow() {
     // Longer than the connect timeout, and shorter than the handshake timeout.

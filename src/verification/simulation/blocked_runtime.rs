@@ -29,16 +29,17 @@ const BLOCKED_RUNTIME_SHARE: f64 = 0.3;
 const BLOCKS_FOR: Range<Duration> = Duration::from_millis(200)..Duration::from_secs(8);
 /// The delay of late replies.
 const LATE_BY: Range<Duration> = Duration::from_millis(200)..Duration::from_secs(2);
-/// The maximum number of connections with late replies during one block.
+/// The maximum number of connections whose replies are delayed while a runtime is blocked.
 const LATE_CONNECTIONS_MAX: usize = 4;
-/// The probability that the delay spans the end of the block, when the main connection and the side
-/// connection are both in use.
+/// The probability that replies are still delayed when the runtime is unblocked. At that moment,
+/// the client's main connection and the watchdog's side connection are both in use.
 const LATE_ACROSS_UNBLOCK_SHARE: f64 = 0.6;
 /// The probability that a server restarts while its replies are in flight.
 const CRASH_SHARE: f64 = 0.4;
 
-/// Blocks runtimes in some seeds. While a runtime is blocked, replies on some connections are late,
-/// so that they arrive out of order with those on the client's other connection to the same node.
+/// In some seeds, adds faults that block a client's runtime, and meanwhile delay the replies on
+/// some connections. Replies from one node then arrive out of order across the client's connection
+/// and the watchdog's connection.
 pub(super) fn add_faults(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     if !random.random_bool(BLOCKED_RUNTIME_SHARE) {
         return;
@@ -133,7 +134,8 @@ async fn nodes_that_restart_empty_ten_seconds_apart_take_no_lock() {
     }
 }
 
-/// The lock is won on two nodes, because the third has another client's key for a moment.
+/// Only two nodes have the lock's key, as if the third had denied the attempt. The watchdog must
+/// set the key on the third node, so that the lock survives the crash of another node.
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_was_won_on_two_nodes_survives_the_death_of_one() {
     let fleet = Fleet::new();
@@ -158,8 +160,9 @@ async fn a_loss_says_why_the_watchdog_could_not_connect() {
     assert!(loss.contains("connection refused"), "{loss}");
 }
 
-/// The holder releases the lock at each millisecond around the watchdog's restore of the key. Its
-/// process ends right afterwards, so that the main connection cannot repeat the release.
+/// A key that the watchdog restores must not outlive the lock's release. The test tries a release
+/// at each millisecond around the restore. The holder's process ends right afterwards, so that its
+/// main connection cannot repeat the release.
 #[tokio::test(start_paused = true)]
 async fn a_key_that_the_watchdog_restores_is_released() {
     let restored_after = {
@@ -177,7 +180,8 @@ async fn a_key_that_the_watchdog_restores_is_released() {
         let (service, guard) = BlockableClient::start_blocked_with_lock(&fleet).await;
         fleet.network.servers()[2].delete_keys(&[KEY.to_owned()]);
         sleep(restored_after - MILLISECOND * early).await;
-        // Stalls the side connection, so that the release overtakes the restore.
+        // Stall the watchdog's connection, so that the release reaches the node before the command
+        // that restores the key.
         service.sockets.stall_newest_connection(2, SECOND / 4);
         service.env.unblock_runtime();
         guard.finish().await.unwrap();

@@ -33,7 +33,8 @@ use crate::verification::planted::{self, Fault};
 pub(super) const HEALING_DELAY_MAX: Duration = Duration::from_millis(500);
 /// The longest time that connections need to recover after the last fault.
 const RECONNECT_MAX: Duration = Duration::from_secs(6);
-/// How long a key may remain that no client holds. A failed release is retried every 8 s.
+/// How long a lock key may remain on a server although no client holds the lock. It must exceed the
+/// 8 s after which a failed release is retried.
 const STRAY_KEY_MAX: Duration = Duration::from_secs(10);
 /// The longest delay before a process starts.
 const START_DELAY_MAX: Duration = Duration::from_secs(5);
@@ -54,7 +55,8 @@ pub(super) struct World {
     pub(super) kinds: LockKindMix,
     /// Whether the run ends with a calm phase, in which clients contend without faults.
     pub(super) has_calm_phase: bool,
-    /// The obstacle that blocks waiters after the calm phase, if the run has one.
+    /// The kind of stalled waiter that gets in the way of other waiters after the calm (fault-free)
+    /// phase, if the run has one.
     pub(super) obstacle: Option<Obstacle>,
     pub(super) barrier: ClientBarrier,
     pub(super) node_lists: NodeLists,
@@ -107,7 +109,8 @@ impl ClientBarrier {
 /// left behind; short leases find more bugs in the same time.
 #[derive(Clone, Debug)]
 pub(super) struct LeaseLengths {
-    /// In milliseconds, as are `max_ttls` and `longest_hold`.
+    /// The shortest TTL of a lease, in milliseconds. `max_ttls` and `longest_hold` use that unit
+    /// too.
     pub(super) shortest_ttl: u64,
     /// The possible values of `max_ttl`: the usual value, a longer one and a shorter one.
     pub(super) max_ttls: [u64; 3],
@@ -155,11 +158,12 @@ pub(super) struct Client {
     sockets: Mutex<Option<Sockets>>,
     kills: Watched<u64>,
     send_count: Arc<Watched<u64>>,
-    /// The number of times that its processes were asked to shut down.
+    /// The number of times that the client's processes were asked to shut down.
     shutdown_requests: Watched<u64>,
-    /// The phase that determines the node lists of its next process.
+    /// The step of the membership change that the client's next process is configured for.
     next_phase: Mutex<MembershipPhase>,
-    /// The phase that determines the node lists of its current process. `None` between processes.
+    /// The step of the membership change that the client's current process is configured for.
+    /// `None` between processes.
     current_phase: Watched<Option<MembershipPhase>>,
 }
 
@@ -211,7 +215,8 @@ impl Client {
         self.kills.modify(|kills| *kills += 1);
     }
 
-    /// Configures the next process with the node lists of this phase.
+    /// Configures the client's next process with the node lists of this step of a membership
+    /// change.
     pub(super) fn set_next_phase(&self, naming: MembershipPhase) {
         *self.next_phase.lock().unwrap() = naming;
     }
@@ -251,7 +256,8 @@ impl Client {
             let sendings = Arc::clone(&self.send_count);
             let sockets = Sockets::new(&world.network, &world.rate_oracle, self.index, sendings);
             *self.sockets.lock().unwrap() = Some(sockets.clone());
-            // Read before the first step of the process, which a pause can delay.
+            // Read these counters now, not in the process: a pause can delay its start, and it
+            // would miss a kill or a shutdown request that arrives in the meantime.
             let (kills, requests) = (self.kills.version(), self.shutdown_requests.version());
             let naming = *self.next_phase.lock().unwrap();
             self.current_phase.set(Some(naming));
@@ -343,8 +349,8 @@ impl Client {
         };
         if exit == ProcessExit::RunFinished {
             tokio::time::sleep_until(time.to_instant(world.faults_end + HEALING_DELAY_MAX)).await;
-            // Some clients wait here for all nodes. The others start to acquire at once, and wait
-            // there for a quorum.
+            // Some clients first wait until all nodes vote. The others start to acquire at once, so
+            // that the acquire call itself has to wait for a quorum.
             if world.has_calm_phase && random.random_bool(0.5) {
                 wait_until_all_nodes_vote(world, redlock).await;
             }
@@ -352,8 +358,9 @@ impl Client {
             if world.barrier.wait().await == Arrival::Last {
                 wait_until_lock_keys_are_gone(world).await;
             }
-            // One client's long lease prolongs the quarantines that other clients impose, so all
-            // clients must have finished with their locks before this wait.
+            // Wait for the nodes only now, after all clients have finished with their locks. Until
+            // then, one client's long lease could prolong the quarantines that other clients
+            // impose.
             if world.has_calm_phase {
                 wait_until_all_nodes_vote(world, redlock).await;
             }
@@ -474,8 +481,9 @@ async fn wait_until_all_nodes_vote(world: &World, redlock: &Redlock) {
             || redlock.nodes().iter().any(|node| node.failure().is_some())
             || !queues.can_all_nodes_notify()
     };
-    // A recorded clock offset stays in effect for longer than a lease. Its age is measured by a
-    // node's clock, which a failover may have set back by seconds (seed 25352).
+    // Keep waiting while the clock guard reports a recent jump, for up to one more lease. A
+    // recorded clock offset can stay in effect that long, because its age is measured by a node's
+    // clock, which a failover may have set back by seconds (seed 25352).
     let may_heed_clocks = || {
         time.now() < limit + world.lease_lengths.longest_max_ttl()
             && nodes
@@ -489,9 +497,9 @@ async fn wait_until_all_nodes_vote(world: &World, redlock: &Redlock) {
     }
 }
 
-/// Waits until the servers have no lock keys and no writer intents. No client holds or waits for a
-/// lock at this point, so these keys are left over from killed processes. Any other key that
-/// remains for longer than [`STRAY_KEY_MAX`] is a violation.
+/// Waits until the servers have no lock keys, and no intent keys of waiting writers. No client
+/// holds or waits for a lock at this point. Keys of killed processes may stay until they expire.
+/// Any other lock key that remains for longer than [`STRAY_KEY_MAX`] is a violation.
 async fn wait_until_lock_keys_are_gone(world: &World) {
     let time = world.network.time();
     let late = time.now() + STRAY_KEY_MAX;

@@ -83,7 +83,8 @@ struct PauseState {
     /// The true time at which the current pause began. During the pause, the client's clock keeps
     /// returning the value that it had then.
     paused_since: Option<Duration>,
-    /// The total time that the clock has lost in freezes of the whole machine.
+    /// The total time for which the client's clock stood still because its whole machine was
+    /// frozen.
     lost_time: Duration,
     last_machine_freeze: Option<MachineFreeze>,
     /// Whether synchronous work blocks the client's runtime. The clock and the watchdog keep
@@ -145,7 +146,7 @@ impl ClientEnv {
 
     pub(super) fn unblock_runtime(&self) {
         self.0.pause_state.lock().unwrap().is_blocked = false;
-        // If the process is also paused, the workload suspends itself again.
+        // This is safe during a process pause too: a woken task sees the pause and suspends again.
         self.wake_suspended_tasks();
     }
 

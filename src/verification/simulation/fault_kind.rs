@@ -80,7 +80,7 @@ pub(super) enum DataLoss {
 }
 
 impl FaultKind {
-    /// Whether a node may forget what clients have announced to it.
+    /// Whether the fault can make a node lose what clients have written into its node record.
     pub(super) fn loses_data(self) -> bool {
         matches!(
             self,
@@ -91,7 +91,8 @@ impl FaultKind {
         )
     }
 
-    /// Whether clients are sure to notice the fault only if it lasts for at least
+    /// Whether the fault must last for a minimum time before clients are sure to notice it. That
+    /// time is
     /// [`WorldSize::observation_window`](super::fault_schedule::WorldSize::observation_window).
     pub(super) fn needs_observation_window(self) -> bool {
         matches!(

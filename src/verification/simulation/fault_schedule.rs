@@ -67,15 +67,17 @@ const SECOND_TARGET_WITHIN_MS: u64 = 300;
 /// The share of seeds that have [`PreferredTargets`]. Many bugs need several faults on the same few
 /// nodes, and a client that is not affected.
 const PREFERRED_TARGETS_SHARE: f64 = 0.5;
-/// The probability that a fault of such a seed hits a preferred target.
+/// In a seed that has preferred targets, the probability that a fault hits one of them.
 const PREFERRED_HIT_SHARE: f64 = 0.8;
 /// The probability that a fault is triggered by a client's send.
 const AFTER_SENDING_SHARE: f64 = 0.3;
-/// The upper bound of the delay between that send and the fault. A packet takes up to 3 ms.
+/// The longest delay between a client's send and the fault that it triggers. For comparison, a
+/// packet is in flight for up to 3 ms.
 const AFTER_SENDING_MS: u64 = 9;
 /// The longest time that a fault waits for its client to send something.
 pub(super) const TRIGGER_WAIT_MAX: Duration = Duration::from_millis(400);
-/// The duration of a fault. Most are short; some outlast the longest quarantine of short leases.
+/// The duration of a fault. Most faults are short, but some outlast every quarantine in a run with
+/// short leases.
 const FAULT_DURATION: Range<Duration> = Duration::from_millis(5)..Duration::from_secs(12);
 /// How far a replica lags behind its master.
 const REPLICA_LAG: Range<Duration> = Duration::from_millis(10)..Duration::from_secs(4);
@@ -84,16 +86,16 @@ const REPLICA_LAG: Range<Duration> = Duration::from_millis(10)..Duration::from_s
 const OUTSIDE_ASSUMPTIONS_SHARE: f64 = 0.06;
 /// The share of seeds in which all nodes are restarted one by one.
 const ROLLING_RESTART_SHARE: f64 = 0.1;
-/// The share of seeds in which clocks are stepped ahead. The same share applies, independently, to
-/// machine freezes and clocks that are set back.
+/// The share of seeds in which server clocks are stepped ahead. Independently, the same share of
+/// seeds has frozen client machines and server clocks that are set back.
 const CLOCK_FAULTS_SHARE: f64 = 0.3;
 /// How long a client's machine is frozen.
 const MACHINE_FREEZE_DURATION: Range<Duration> = Duration::from_millis(20)..Duration::from_secs(5);
 /// The largest step by which a server's clock is set back. Keys expire later by that amount.
 const CLOCK_SETBACK_MAX: Duration = Duration::from_secs(1);
 /// The share of seeds in which one client's replies are always slow, though within the timeout.
-/// This reveals a deadline that is too late because it is measured from the reply instead of the
-/// request. Healing another fault that slows the client also ends this one.
+/// Slow replies expose a lease deadline that is wrongly measured from the reply instead of the
+/// request. The slowness ends early if another fault that slows the same client is healed.
 const DISTANT_CLIENT_SHARE: f64 = 0.1;
 const DISTANT_REPLY_DELAY: Duration = Duration::from_millis(150);
 
@@ -133,8 +135,8 @@ pub(super) fn random_schedule(random: &mut StdRng, size: WorldSize) -> FaultSche
         add(first);
         at += Duration::from_millis(random.random_range(1..2 * mean_interval_ms));
     }
-    // Each of these steps has its own random generator, so that adding or changing a step does not
-    // change the other faults of a seed.
+    // Each call below gets its own random generator, so that adding or changing one of them does
+    // not change the other faults of a seed.
     let nodes = preferred.quorum_addresses(size);
     follow_up_faults::add_faults(&mut independent_rng(size.seed, 32), size, &nodes, &mut list);
     maybe_add_freezes_and_clock_setbacks(&mut independent_rng(size.seed, 48), size, &mut list);

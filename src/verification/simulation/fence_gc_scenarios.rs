@@ -12,11 +12,13 @@ use crate::node::FENCES;
 use crate::types::internal_key;
 
 const NAMES: usize = 500;
-/// The number of old tokens that one garbage collection step removes. Fewer than this may remain.
+/// The number of old fencing tokens that one garbage collection step removes. A remainder smaller
+/// than one batch may stay on a node.
 const GC_BATCH_SIZE: usize = 100;
 const MINUTE: Duration = Duration::from_secs(60);
 const RETENTION: Duration = Duration::from_secs(10 * 60);
-/// A client that connects this much earlier than the others is the one that updates the records.
+/// How much earlier a client must connect than the others to become the one that periodically
+/// updates the node records.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 async fn lock_each_name_once(redlock: &Redlock) {
@@ -58,8 +60,8 @@ async fn idle_clients_remove_the_tokens_of_one_that_has_gone() {
     );
 }
 
-/// The client that updates the records finds the clock skew of every node too large, so it removes
-/// no tokens.
+/// A client that takes locks must remove old fencing tokens itself. Here the client that updates
+/// the node records removes none, because its `max_clock_skew` is too strict for every node.
 #[tokio::test(start_paused = true)]
 async fn a_client_that_adds_tokens_does_not_rely_on_others_to_remove_them() {
     let fleet = Fleet::new();

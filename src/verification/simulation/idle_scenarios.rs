@@ -46,8 +46,9 @@ impl IdleClients {
     }
 }
 
-/// If a client had to observe its nodes before its first lock after an idle period, it would need
-/// two round trips within one node timeout, and would fail to acquire a free lock.
+/// An idle client must keep its observations of the nodes fresh. Otherwise its first `try_lock`
+/// would have to observe them first. On distant nodes, those two round trips exceed the node
+/// timeout, so it would fail to acquire a free lock.
 #[tokio::test(start_paused = true)]
 async fn the_first_try_lock_after_a_rest_succeeds_on_far_nodes() {
     for round_trip in [90, 130].map(Duration::from_millis) {
@@ -93,8 +94,8 @@ async fn every_client_notices_an_eviction_with_its_next_observation() {
     }
 }
 
-/// Clients that allow evictions keep the record fresh. That must not hide the new policy from the
-/// other clients.
+/// A node gets an eviction policy while clients that allow evictions keep its node record up to
+/// date. The other clients must still notice the policy, and refuse the node.
 #[tokio::test(start_paused = true)]
 async fn every_client_refuses_a_node_that_begins_to_evict() {
     let idle = IdleClients::new().await;

@@ -284,7 +284,7 @@ impl FaultInjector {
     }
 
     fn switch_address_to_server(&self, address: usize, server: usize) {
-        // A release that is in flight may reach the wrong server.
+        // A release that is in flight may reach the wrong server, so keys may remain on both.
         self.tolerate_stale_keys(self.network.server_at(address));
         self.network.disconnect_and_redirect(address, server);
         self.tolerate_stale_keys(self.server(server));

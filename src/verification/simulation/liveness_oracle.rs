@@ -4,15 +4,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// In the calm phase, a free lock must be acquired within this time. It covers a few round trips,
-/// plus either the backoff after colliding attempts or the node timeout (250 ms) for which the
-/// nodes wait for a notified client. Two clients that want the same two locks, and were each
-/// notified for a different one, wait for that whole timeout. A waiter that is not woken sleeps for
-/// at least half a second, and so exceeds this bound.
+/// In the calm (fault-free) phase, a free lock that has a waiter must be acquired within this time.
+/// A waiter that misses its wake-up sleeps for at least half a second, and so exceeds this bound.
+///
+/// The bound covers a few round trips, plus one of two delays. One is the backoff after colliding
+/// attempts. The other is the node timeout (250 ms), for which the nodes wait for a notified
+/// client. That whole timeout passes if two clients want the same two locks, and each was notified
+/// for a different one.
 pub(super) const FREE_TIME_MAX: Duration = Duration::from_millis(400);
 
-/// The bound of docs/architecture.md for a waiter that finds a free lock by polling: the longest
-/// poll interval, plus a second for the node timeouts and round trips after it.
+/// How long a waiter may take to find a free lock by polling, as docs/architecture.md states. It is
+/// the longest poll interval, plus a second for node timeouts and round trips.
 pub(super) const POLL_LATENCY_MAX: Duration = Duration::from_secs(16);
 
 #[derive(Default)]
@@ -72,8 +74,8 @@ impl LivenessOracle {
         })
     }
 
-    /// Records a new holder of `resources`. Returns the longest time for which a waiter for any of
-    /// them could already have acquired its lock.
+    /// Records a new holder of `resources`. Returns the longest time for which any waiter for these
+    /// resources has been waiting although its lock was free.
     pub(super) fn handle_acquired(&mut self, resources: &[String], now: Duration) -> Duration {
         let meets = |waiter: &&Waiter| waiter.wants.iter().any(|wanted| resources.contains(wanted));
         let waiters = self.waiters.values().filter(meets);
@@ -83,7 +85,7 @@ impl LivenessOracle {
         for resource in resources {
             let resource = self.resources.entry(resource.clone()).or_default();
             resource.holders += 1;
-            // The free time of the next waiter counts from now.
+            // Restart the measurement of how long the resource stays free while it has a waiter.
             resource.free_since = now;
         }
         free.unwrap_or_default()

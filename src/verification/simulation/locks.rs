@@ -58,7 +58,7 @@ impl LockKind {
         }
     }
 
-    /// Returns the number of holders below which a waiter of this kind must be served.
+    /// A waiter of this kind must get the lock while the resource has fewer holders than this.
     pub(super) fn guaranteed_capacity(self) -> usize {
         match self {
             Self::Mutex | Self::Multi | Self::Reader | Self::Writer | Self::Leader => 1,

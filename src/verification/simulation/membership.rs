@@ -20,20 +20,21 @@ use crate::{ListInUse, NodeStatus, OtherClients, Redlock};
 
 /// The share of seeds with a planned change of the node list.
 const CHANGES_SHARE: f64 = 0.02;
-/// Among the other seeds, the share in which nodes die and the list changes to one without them.
+/// Among the seeds without a planned change of the node list, the share in which nodes die and are
+/// then removed from the list.
 const REPLACEMENT_SHARE: f64 = 0.01;
-/// Among the seeds without a change, the share in which a client has a misconfigured node list.
+/// Among the seeds whose node list never changes, the share in which one client has a wrong list.
 const MISTAKE_SHARE: f64 = 0.03;
 /// The maximum number of node restarts after dead nodes were replaced.
 const RESTARTS_MAX: usize = 2;
 /// How long a node is down when the operator restarts it.
 const RESTART_DOWNTIME: Range<Duration> = Duration::from_millis(5)..Duration::from_secs(4);
-/// The share of careful changes that are reverted afterwards.
+/// The share of node list changes by the documented (`Careful`) procedure that are later reverted.
 const REVERT_SHARE: f64 = 0.2;
 /// The share of planned changes that use [`ChangeProcedure::Hurried`].
 const HURRY_SHARE: f64 = 0.4;
-/// A hurried operator draws its pause between client restarts from a range up to at least this
-/// value. Shorter pauses would cause a connection storm.
+/// In a `Hurried` change, the upper bound of the random pause between client restarts is raised to
+/// at least this value. Shorter pauses would cause a connection storm.
 const HURRIED_PAUSE_MAX_MS: u64 = 3_000;
 /// How often the operator polls the status of the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -56,17 +57,18 @@ impl MembershipPhase {
 /// How the operator carries out a change of the node list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChangeProcedure {
-    /// The documented procedure: clients switch to the next list alone only after all clients of
-    /// the former list are gone and the change is done.
+    /// The documented procedure. Clients first use both the old and the new node list. They drop
+    /// the old list only after the change is done and no client uses only the old list.
     Careful,
-    /// Once the nodes have seen a client that uses both lists, the operator repeatedly restarts
-    /// clients with either list or with both, and only then follows the documented procedure. The
-    /// nodes have to keep the clients of the two lists from holding a lock together. Such a seed
-    /// has no faults that lose data, because a node that loses its data forgets the change.
+    /// The operator restarts clients in any order: with the old node list, the new one, or both.
+    /// The nodes must keep clients of different lists from holding a lock together. These restarts
+    /// begin once the nodes have seen a client with both lists, and the documented procedure
+    /// follows them. Such a seed has no faults that lose data, because a node that loses its data
+    /// forgets the change.
     Hurried,
-    /// The nodes that are missing from the next list die, the operator follows the documented
-    /// procedure, and then nodes restart without data. No other fault loses data, because some
-    /// record has to remember the dead nodes: see docs/safety.md.
+    /// The nodes that are missing from the new list die. The operator follows the documented
+    /// procedure, and then restarts nodes without their data. No other fault loses data, because at
+    /// least one node record has to remember the dead nodes: see docs/safety.md.
     Replacing,
 }
 
@@ -166,8 +168,8 @@ impl NodeLists {
             .unwrap_or(0)
     }
 
-    /// Draws the time by which a change prolongs the fault phase, so that most of the change
-    /// happens under faults.
+    /// Draws how much longer the fault phase lasts in a run that changes its node list. The extra
+    /// time lets most of the change happen under faults.
     pub(super) fn draw_extra_fault_time(
         &self,
         random: &mut StdRng,
@@ -296,8 +298,8 @@ impl Operator {
             for phase in (1..=last.0).map(MembershipPhase) {
                 self.move_clients_to_phase(phase).await;
             }
-            // Wait for all nodes: a node that missed the end of the change does not vote for
-            // clients that use only the next list.
+            // Wait until every node reports the change as done. A node that missed the end of the
+            // change would not vote for clients that use only the new node list.
             self.wait_until_change_is_done(MembershipPhase(last.0 - 1), RequiredNodes::All)
                 .await;
         }
@@ -317,8 +319,8 @@ impl Operator {
             .set(Some(world.network.time().now()));
     }
 
-    /// Kills the nodes that are to be replaced, once all nodes have recorded the complete list. In
-    /// some seeds another node restarts before the change begins.
+    /// Kills the nodes that are to be replaced. First waits until every node record has the ids of
+    /// all nodes on the list. In some seeds, another node restarts before the change begins.
     async fn kill_nodes_to_be_replaced(&mut self) {
         let world = Arc::clone(&self.world);
         let members = &world.node_lists;
@@ -337,7 +339,7 @@ impl Operator {
             let text = format!("node {address} dies");
             world.oracle.record_fault("node died", &text);
             let server = world.network.server_at(address);
-            // No release reaches these keys.
+            // A dead server receives no releases, so the oracle must tolerate its lock keys.
             let holders = LOCK_KEYS.iter().flat_map(|key| server.holder_tokens(key));
             holders.for_each(|holder| world.oracle.tolerate_leftover_key(holder));
             server.crash();
@@ -362,8 +364,8 @@ impl Operator {
         restart_without_data(&self.world, address, &mut self.random).await;
     }
 
-    /// Waits until the nodes have seen a client that uses both lists. Then restarts random clients
-    /// with random membership phases until the faults end.
+    /// Waits until the nodes have seen a client that uses both the old and the new node list. Then,
+    /// until the faults end, restarts random clients with the old list, the new list, or both.
     async fn restart_clients_in_random_phases(&mut self) {
         let world = Arc::clone(&self.world);
         let (members, time) = (&world.node_lists, world.network.time());

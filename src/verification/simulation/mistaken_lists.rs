@@ -29,7 +29,8 @@ pub(super) struct MisconfiguredClient {
 #[derive(Clone, Copy)]
 enum Timing {
     /// The client connects and disconnects during the faults, and may be the first client that the
-    /// nodes see. It may lock the other clients out, but only until a minute after it has gone.
+    /// nodes see. The nodes may then refuse the correctly configured clients, but for at most a
+    /// minute after this client has gone.
     DuringFaults,
     /// The client connects after the faults, while the correct list is in use. Clients of the
     /// correct list must keep their votes.

@@ -88,8 +88,8 @@ const LONG_FAULTS_END: Range<Duration> = Duration::from_secs(10)..Duration::from
 const RUN_TIMEOUT: Duration = Duration::from_secs(3600);
 /// All lock keys must be gone this long after the clients have shut down.
 const LOCK_CLEANUP_MAX: Duration = Duration::from_secs(1);
-/// All other temporary keys and all tasks must be gone after this further time. A long wait queue
-/// expires after 50 s.
+/// All temporary keys other than lock keys, and all tasks, must be gone this long after the check
+/// for lock keys. It allows for a long wait queue, which expires after 50 s.
 const FULL_CLEANUP_MAX: Duration = Duration::from_secs(55);
 /// The share of runs in which the nodes are declared new, so that they vote from the start.
 const DECLARED_SHARE: f64 = 0.85;
@@ -101,7 +101,8 @@ const JOBS_SHARE: f64 = 0.15;
 const PROBES_SHARE: f64 = 0.2;
 /// The share of runs that simulate a load balancer in front of several masters.
 const BALANCER_SHARE: f64 = 0.03;
-/// The share of runs with a calm phase. Such a run first waits until all nodes vote again.
+/// The share of runs with a calm phase, in which clients contend without faults. That phase begins
+/// once all nodes vote again.
 const CALM_SHARE: f64 = 0.5;
 /// How often the oracle checks all leases.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -151,7 +152,8 @@ async fn simulate(plan: &RunConfig) -> Outcome {
     let time = TrueTime::start();
     let scale = draw_lease_lengths(&mut random);
     let clients = CLIENT_COUNTS[random.random_range(0..CLIENT_COUNTS.len())];
-    // Membership changes use a separate generator, so that they do not affect other seeds' draws.
+    // Draw membership changes from a separate generator, so that these draws do not shift the other
+    // random choices of a seed.
     let mut membership_random = StdRng::seed_from_u64(plan.seed ^ 1 << 63);
     let is_large = random.random_bool(FIVE_NODES_SHARE);
     let members = NodeLists::draw(&mut membership_random, if is_large { 5 } else { 3 });
@@ -193,7 +195,8 @@ async fn simulate(plan: &RunConfig) -> Outcome {
         exclusion,
     } = fault_schedule::random_schedule(&mut random, size);
     list.retain(|fault| !keeps_data || !fault.kind.loses_data());
-    // docs/safety.md: restoring a backup from before a change requires `redlock nodes forget`.
+    // Do not restore backups in a run that changes its node list. A backup from before the change
+    // requires `redlock nodes forget`: see docs/safety.md.
     list.retain(|fault| {
         !members.has_change() || !matches!(fault.kind, FaultKind::RestoreBackup(_))
     });
@@ -209,8 +212,9 @@ async fn simulate(plan: &RunConfig) -> Outcome {
     let left_seed = left
         .random_bool(unrenewed_locks::UNRENEWED_SHARE)
         .then(|| left.random());
-    // A client that has only a lock's token cannot detect that the acquiring machine was frozen, or
-    // that a clock was stepped.
+    // Runs with unrenewed locks get no freezes, pauses or clock steps. A client that has only a
+    // lock's token cannot detect that the acquiring machine was frozen, or that a clock was
+    // stepped.
     let is_undetectable = |what| {
         matches!(
             what,
@@ -218,7 +222,8 @@ async fn simulate(plan: &RunConfig) -> Outcome {
         )
     };
     list.retain(|fault| left_seed.is_none() || !is_undetectable(fault.kind));
-    // docs/safety.md: a membership change does not wait for leases of more than 20 s.
+    // A membership change does not wait for leases of more than 20 s (see docs/safety.md). So in a
+    // run with a change, the oracle exempts such leases however many nodes have their keys.
     let minority = if members.has_change() {
         usize::MAX
     } else {

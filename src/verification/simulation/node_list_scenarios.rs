@@ -101,8 +101,8 @@ async fn assert_refused(redlock: &Redlock, expected: &NodeFailure) {
     assert!(failures.any(|(_, failure)| failure == expected), "{error}");
 }
 
-/// Regression test: the new id of the restarted node matched the placeholder of a dead node, and no
-/// client could acquire a lock any more.
+/// Regression test: a node that restarted without data got a new id, which matched the placeholder
+/// of a dead node in the recorded node list. No client could acquire a lock any more.
 #[tokio::test(start_paused = true)]
 async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
     let cases: [(&[usize], &[usize]); 2] =
@@ -122,7 +122,8 @@ async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
         dead.for_each(|node| deployment.restart_node(*node, Data::Kept));
         let late = deployment.connect(OTHER, builder_with_nodes(old)).await;
         sleep(MINUTE).await;
-        // docs/safety.md: a late client may go unnoticed if a node of its list has lost its data.
+        // Expect a refusal only if the restarted node is not on the old list. Otherwise the client
+        // that still uses the old list may go unnoticed: see docs/safety.md.
         if !old.contains(&new[0]) {
             assert_refused(&late, &NodeFailure::NodesGivenUp).await;
         }
@@ -130,8 +131,8 @@ async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
     }
 }
 
-/// The new node is down, and a late client uses the former list. Regression test: the service
-/// adopted that retired list, and was then refused too.
+/// After a node was replaced, its replacement is down, and a client with the former node list
+/// connects. Regression test: the service adopted that retired list, and was then refused too.
 #[tokio::test(start_paused = true)]
 async fn a_client_does_not_take_over_a_list_that_was_given_up() {
     let deployment = Deployment::new();
@@ -149,8 +150,8 @@ async fn a_client_does_not_take_over_a_list_that_was_given_up() {
     guard.check().unwrap();
 }
 
-/// A node restarts without data, and a later client with a wrong list reconnects first. Regression
-/// test: that client then had priority, and the service lost its lock.
+/// A node restarts without data, and a client with a wrong node list reconnects to it before the
+/// service does. Regression test: the wrong list then had priority, and the service lost its lock.
 #[tokio::test(start_paused = true)]
 async fn a_list_in_use_keeps_its_votes_when_a_node_restarts() {
     for mistaken in [&[0, 1, 2, 3, 4][..], &[0]] {
@@ -176,9 +177,9 @@ async fn a_list_in_use_keeps_its_votes_when_a_node_restarts() {
     }
 }
 
-/// A service with a longer list connects while the client of a single node is partitioned, so the
-/// longer list becomes the older one. Regression test: jobs that used the single node were still
-/// refused for eight days after the service had gone.
+/// One client uses a single node. While that client is partitioned, a service with a longer node
+/// list connects, so the node treats the longer list as the older one. Regression test: jobs that
+/// used the single node were still refused for eight days after the service had gone.
 #[tokio::test(start_paused = true)]
 async fn a_longer_list_refuses_only_new_clients_and_only_while_it_is_in_use() {
     let deployment = Deployment::new();

@@ -1,8 +1,9 @@
 //! The oracle of the restart guard: no client counts the vote of a server that has just lost its
 //! data.
 //!
-//! Such a vote leads to two holders only if another client holds the lock at that moment, and the
-//! other nodes split accordingly. This oracle reports the vote itself.
+//! Such a vote rarely leads to two holders: another client must hold the lock at that moment, and
+//! the new client must still reach a quorum. So this oracle reports the vote itself, without
+//! waiting for a second holder.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -23,8 +23,9 @@ struct KeyHistory {
 }
 
 impl RevivalOracle {
-    /// Takes the current keys of all servers, each as server, lock and token. Returns a violation
-    /// for each token whose key has reappeared, unless `may_come_back` allows that for the token.
+    /// Returns a violation for each token whose key has reappeared, unless `may_come_back` allows
+    /// that for the token. `keys` lists the current keys of all servers, as (server, lock name,
+    /// token).
     pub(super) fn find_revived_keys(
         &mut self,
         keys: Vec<(usize, &'static str, String)>,

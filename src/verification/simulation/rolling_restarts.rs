@@ -3,7 +3,7 @@
 //! it.
 //!
 //! 20,000 seeds:
-//! `SIM_SEEDS=20000 cargo test --profile sim --lib simulation::restarts -- --nocapture`
+//! `SIM_SEEDS=20000 cargo test --profile sim --lib simulation::rolling_restarts -- --nocapture`
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,8 +35,8 @@ const RESTARTS: usize = 4;
 /// The time between two restarts.
 const RESTART_INTERVAL_MS: Range<u64> = 5_000..12_000;
 const DOWNTIME_MS: Range<u64> = 5..1_000;
-/// A node that has restarted without data votes again after about 9 s. A shorter lease might expire
-/// before then.
+/// The TTLs of the leases. They exceed the 9 s or so after which a node that has restarted without
+/// data votes again, because a shorter lease might expire before then.
 const TTL_MS: Range<u64> = 10_000..20_000;
 const HOLD_TIME_MS: Range<u64> = 10_000..120_000;
 /// Long enough to outlast any restart.
@@ -220,8 +220,8 @@ impl Client {
         }
     }
 
-    /// Returns how many nodes have a key with this token. Just after a loss, the releases are still
-    /// in flight, so the count shows the state at the time of the loss.
+    /// Returns how many nodes have a key with this token. Just after a lease is lost, its releases
+    /// are still in flight, so the count shows the state at the time of the loss.
     fn count_nodes_with_key(&self, token: &str) -> usize {
         let servers = self.internet.servers().iter();
         let has_key = |key: &String, server: &super::network::SimServer| {

@@ -16,8 +16,8 @@ use crate::protocol::ANNOUNCED_TTL_MAX;
 use crate::types::Moment;
 
 /// How late a running holder may be notified of the end of its lease. Timers are exact to a
-/// millisecond, but tokio's timers follow true time, and the client's clock drifts from true time
-/// by 300 ms during the longest lease (60 s).
+/// millisecond, but they follow the simulation's true time. The client's clock drifts from true
+/// time by up to 300 ms during the longest lease (60 s).
 const LOSS_NOTIFICATION_DELAY_MAX: Duration = Duration::from_millis(400);
 
 /// One process of a client. A client that is killed starts a new process later.
@@ -87,8 +87,8 @@ struct TrackedLease {
     deadline: Moment,
     raised_at: Duration,
     watch: LossWatch,
-    /// When the lease was found to have ended: in true time, and by the client's clock, including
-    /// any time for which the process was paused.
+    /// When the oracle found that the lease had ended. The first value is true time. The second is
+    /// the client's clock, which here keeps running during a process pause.
     ended_at: Option<(Duration, Moment)>,
 }
 
@@ -343,9 +343,9 @@ impl Oracle {
         ends.max().unwrap_or_default()
     }
 
-    /// Returns whether another client may hold a lock that was last granted or renewed at `since`.
-    /// This is a limit that docs/safety.md states: no quarantine covers more than 20 s, so an older
-    /// lock is protected only while a majority of the nodes still has its key.
+    /// Returns whether a second holder is tolerated for a lock that was last granted or renewed at
+    /// `since`. No quarantine covers more than 20 s, so an older lock is protected only while a
+    /// majority of the nodes still has its key. docs/safety.md states this limit.
     fn is_exempt_from_exclusion(&self, since: Duration, token: &str) -> bool {
         let now = self.time.now();
         let has_key = |server: &&Arc<SimServer>| {
@@ -369,7 +369,7 @@ impl Oracle {
         let seen = self.state.lock().unwrap();
         seen.tolerated_tokens.contains(token)
             || seen.held.values().any(|held| held.token == token)
-            // In a leader's token, the owner label follows the term.
+            // Search all parts of the token: in a leader's token, the election term comes first.
             || seen.terminated_owners.iter().any(|owner| token.split(':').any(|part| part == owner))
     }
 
@@ -400,8 +400,8 @@ impl OracleState {
         self.outcome.violations.push(text.to_owned());
     }
 
-    /// Records that `wants` was free for the time `free` while it had a waiter, and reports a
-    /// violation if that exceeds the limit.
+    /// Records that the resources in `wants` stayed free for the duration `free` although they had
+    /// a waiter. Reports a violation if that exceeds the limit.
     fn check_free_time(&mut self, wants: &[String], free: Duration, now: Duration) {
         self.outcome.longest_free_time = self.outcome.longest_free_time.max(free);
         if free > self.liveness.free_time_limit() {
@@ -413,10 +413,12 @@ impl OracleState {
 }
 
 impl FencingTokenLog {
-    /// Records a fencing token, and returns an earlier token that conflicts with it. Tokens must
-    /// always be unique. If exclusion is promised, they must increase between locks that exclude
-    /// each other. Otherwise, and among shared locks, they must increase only if a lock was
-    /// requested after the other one was acquired.
+    /// Records a fencing token, and returns an earlier token that conflicts with it. The rules are:
+    ///
+    /// - Tokens are always unique.
+    /// - A lock that was requested after another one was acquired has the larger token.
+    /// - If the run promises mutual exclusion, the later of two conflicting locks has the larger
+    ///   token.
     fn record_and_find_conflict(
         &mut self,
         token: u64,
@@ -462,8 +464,9 @@ impl TrackedLease {
             (true, None) => {}
             (true, Some((_, at))) => {
                 self.ended_at = None;
-                // The machine may have been frozen together with its clock, by which `max_hold` is
-                // measured.
+                // An ended lease that is valid again is a violation, unless the holder's clock is
+                // still before the end. That can happen after a machine freeze, which also stops
+                // the clock that measures `max_hold`.
                 if clock >= at {
                     return Some(format!(
                         "the lease of {} is valid after its end",
@@ -491,8 +494,8 @@ impl TrackedLease {
         format!("{} of {resources}", self.process.owner_label())
     }
 
-    /// Returns whether the holder's machine was frozen, and the holder has not yet read the clocks
-    /// of enough nodes to intersect every quorum. Until then, the holder cannot detect the freeze.
+    /// Returns whether the holder's machine was frozen and the holder cannot know it yet. To detect
+    /// a freeze, the holder must read the clocks of enough nodes to intersect every quorum.
     /// docs/safety.md states this limit.
     fn may_be_unaware_of_freeze(&self) -> bool {
         let Some(MachineFreeze { at, .. }) = self.process.ambient.last_machine_freeze() else {
@@ -505,9 +508,9 @@ impl TrackedLease {
         })
     }
 
-    /// Returns whether the lease is valid only because the holder's clock stopped during a freeze
-    /// shorter than the round trips of two clock readings. A client cannot distinguish such a
-    /// freeze from network latency. docs/safety.md states this limit.
+    /// Returns whether the lease is valid only because a very short machine freeze stopped the
+    /// holder's clock. A freeze that is shorter than the round trips of two clock readings looks
+    /// like network latency, so a client cannot detect it. docs/safety.md states this limit.
     fn is_prolonged_by_undetectable_freeze(&self) -> bool {
         let ambient = &self.process.ambient;
         let (Some(MachineFreeze { lasted, .. }), Some(lease)) =

@@ -173,7 +173,7 @@ async fn resume_after_stall(
     if let SocketState::Stalled(written) = std::mem::replace(&mut socket.state, SocketState::Closed)
     {
         if !written.is_empty() {
-            // The peer may be gone.
+            // Ignore a failure to send: the server may have closed the connection.
             end.send(time.now(), &written);
         }
         if Arc::strong_count(&shared) > 1 {
@@ -191,7 +191,8 @@ fn close(socket: &Mutex<Socket>) {
     socket.reader.take().into_iter().for_each(Waker::wake);
 }
 
-/// The watchdog shares the simulation's runtime. Blocking suspends only the client's own tasks.
+/// Runs the watchdog's tasks on the simulation's own runtime, not on a separate thread. They keep
+/// running when a fault blocks the client's runtime, which suspends only the client's own tasks.
 impl SideRuntime for Sockets {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         tokio::spawn(task);
@@ -238,7 +239,7 @@ impl Connector for Dialer {
                 return std::future::pending().await;
             }
             let path = (*client, self.address);
-            // A probe opens eight further connections at once.
+            // A load-balancer probe opens eight further connections at once.
             let at_once = if internet.probes_enabled() { 9 } else { 1 };
             storms.handle_connect(path, at_once, internet.time().now());
             let end = internet.connect(path).await?;

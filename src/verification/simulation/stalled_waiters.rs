@@ -11,10 +11,11 @@ use tokio::time::{sleep, timeout};
 use super::liveness_oracle::{FREE_TIME_MAX, POLL_LATENCY_MAX};
 use super::network::{SimServer, SimulatedNetwork};
 
-/// For each kind of obstacle, the share of runs in which it follows the calm phase.
+/// For each kind of stalled waiter (`Obstacle`), the share of runs that add it after the calm
+/// phase.
 const OBSTACLE_SHARE: f64 = 0.2;
-/// The possible numbers of queue entries that a crash loop leaves per round. One script call
-/// removes at most 100.
+/// The possible numbers of dead wait queue entries that a crash-looping waiter leaves per round.
+/// Some exceed 100, the most that one script call removes.
 const DEAD_ENTRIES: [usize; 4] = [1, 10, 150, 400];
 /// The number of rounds in which a crash loop leaves entries, and the maximum pause before each
 /// round, in milliseconds.
@@ -24,8 +25,9 @@ const CRASH_PAUSE: u64 = 40;
 const UNPOLLED_MAX: u32 = 3;
 /// The maximum time for which a future is polled before polling stops.
 const POLL_TIME_MAX_MS: u64 = 60;
-/// The maximum delay that one stalled head causes: its longest sleep, the node timeout after that,
-/// and another node timeout for a notified client.
+/// The longest delay that one stalled head (a first local waiter that is no longer polled) causes.
+/// It is the sum of the head's longest sleep, a node timeout until the stall is detected, and
+/// another node timeout in which the nodes wait for a notified client.
 const STALLED_HEAD_DELAY_MAX: Duration = Duration::from_millis(1500);
 
 #[derive(Clone, Copy, Debug)]
@@ -43,8 +45,8 @@ impl Obstacle {
         random.random_bool(OBSTACLE_SHARE * 2.0).then_some(obstacle)
     }
 
-    /// Returns how long a lock may stay free while it has a live waiter. A future that stops in the
-    /// middle of an attempt keeps its keys for `ttl`.
+    /// Returns how long a lock may stay free while it has a live waiter. Each unpolled future adds
+    /// `ttl`, because it may stop in the middle of an attempt and keep its keys until they expire.
     pub(super) fn free_time_limit(self, ttl: Duration) -> Duration {
         match self {
             Self::CrashLoop => POLL_LATENCY_MAX,

@@ -14,9 +14,9 @@ pub(super) type Path = (usize, usize);
 /// [`CONNECTS_WINDOW`]. The backoff between attempts grows to a second.
 const CONNECTS_MAX: usize = 36;
 const CONNECTS_WINDOW: Duration = Duration::from_secs(10);
-/// The maximum number of commands per second on one path. A client that polls for both locks
-/// continuously needs up to 950: three per attempt, plus a release if a node in quarantine granted
-/// the lock.
+/// The maximum number of commands per second from one client to one address. A client that polls
+/// for both of the run's locks continuously needs up to 950. Each attempt takes three commands,
+/// plus a release if a node in quarantine granted the lock.
 const COMMANDS_MAX: u64 = 1200;
 
 #[derive(Default)]
@@ -25,7 +25,7 @@ pub(super) struct RateOracle(Mutex<TrafficCounts>);
 #[derive(Default)]
 struct TrafficCounts {
     connects: BTreeMap<Path, VecDeque<Duration>>,
-    /// For each path, the current second and the number of commands sent in it.
+    /// For each pair of client and address, the current second and the commands sent in it.
     commands: BTreeMap<Path, (u64, u64)>,
     peak: PeakTraffic,
     violations: Vec<String>,
@@ -73,7 +73,8 @@ impl RateOracle {
         }
     }
 
-    /// Resets the client's connection counts, because a new process starts with a short backoff.
+    /// Resets the client's connection counts, because a new process starts again with the shortest
+    /// reconnect backoff.
     pub(super) fn handle_process_started(&self, client: usize) {
         self.0
             .lock()

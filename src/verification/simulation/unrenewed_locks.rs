@@ -1,5 +1,5 @@
 //! Simulation of locks that are not renewed: locks that are managed by their token alone, and locks
-//! whose guard has left the keys to expire.
+//! whose holder called `Guard::leave`, so that the keys stay until they expire.
 
 use std::time::Duration;
 

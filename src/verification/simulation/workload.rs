@@ -27,18 +27,18 @@ const LATE_EXTENSION_SHARE: f64 = 0.3;
 /// Every client must acquire a free lock within this time after the last fault has been healed and
 /// the last misconfigured client has gone.
 const SERVED_WITHIN: Duration = Duration::from_secs(60);
-/// The minimum wait after healing. It applies to a client that starts to acquire only after its
-/// time limit, and may have to wait for other clients.
+/// The minimum time that a client waits for a lock after the faults are healed. A client may start
+/// to acquire only after its time limit has passed, and may still have to wait for other clients.
 const HEALED_WAIT_MIN: Duration = Duration::from_secs(3);
 /// How many locks each worker acquires in the calm phase.
 const CALM_LOCKS: usize = 2;
 
-/// The probability that polling of a lock future is interrupted during the faults, and the longest
-/// such gap, in milliseconds.
+/// `GAP_SHARE` is the probability that a worker temporarily stops polling a lock future during the
+/// faults. `GAP_MAX` is the longest such gap, in milliseconds.
 const GAP_SHARE: f64 = 0.1;
 const GAP_MAX: u64 = 2000;
-/// The maximum wait in the calm phase. It is longer than the oracle allows a lock with a waiter to
-/// stay free.
+/// How long an acquire call waits in the calm (fault-free) phase. This exceeds the oracle's limit
+/// for a free lock with a waiter, so the oracle detects a missed wake-up before the call gives up.
 const CALM_WAIT: Duration = Duration::from_secs(40);
 
 /// How long [`contend_continuously`] runs.
@@ -56,9 +56,9 @@ pub(super) struct LockKindMix {
     calm_phase: Vec<LockKind>,
 }
 
-/// The probability of [`HoldStyle::UntilExpiry`] in a process that has restarted with longer
-/// leases, which the other clients have yet to learn of. Other processes use the probability in
-/// [`LeaseLengths`](super::clients::LeaseLengths).
+/// The probability of [`HoldStyle::UntilExpiry`] in a process that has restarted with a longer
+/// `max_ttl`. The other clients have yet to learn of that `max_ttl`. All other processes use the
+/// probability in [`LeaseLengths`](super::clients::LeaseLengths).
 const RESTARTED_HOLD_UNTIL_EXPIRY_SHARE: f64 = 0.6;
 /// The probability that a run uses a given kind of lock.
 const KIND_SHARE: f64 = 0.5;
@@ -100,7 +100,7 @@ pub(super) struct Session<'a> {
     pub(super) process: &'a Process,
     pub(super) redlock: &'a Redlock,
     pub(super) phase: MembershipPhase,
-    /// In milliseconds, like `ttl`.
+    /// The process's `max_ttl` setting, in milliseconds. `ttl` uses that unit too.
     pub(super) max_ttl: u64,
     pub(super) ttl: u64,
     pub(super) keep_alive: bool,
@@ -125,7 +125,7 @@ pub(super) async fn run_fault_phase(session: &Session<'_>, random: &mut StdRng) 
 }
 
 /// Acquires every lock once, after all faults were healed. The time limits count from the last
-/// disturbance.
+/// disturbance: a fault, a change of the node list, or a misconfigured client.
 pub(super) async fn acquire_all_after_healing(session: &Session<'_>, random: &mut StdRng) {
     let world = session.world;
     let time_left = |limit: Duration| {
@@ -219,8 +219,9 @@ pub(super) async fn contend_with_obstacle(
     all_done.await;
 }
 
-/// Starts to acquire the lock of the calm phase, and returns the pending future, or `None` if it
-/// completes at once. The oracle does not count the future as a live waiter.
+/// Starts to acquire the lock that clients contend for in the calm (fault-free) phase. Returns the
+/// pending future, or `None` if it completes at once. The oracle does not count the future as a
+/// live waiter.
 async fn start_unpolled_acquire<'a>(
     session: &'a Session<'_>,
     random: &mut StdRng,
@@ -364,8 +365,9 @@ async fn run_lock_cycle(session: &Session<'_>, random: &mut StdRng) {
     release_or_drop(session, holding, random).await;
 }
 
-/// Acquires a lock on another resource, with the same options as the held lock. Leases with the
-/// same short TTL are often renewed by one command, even if their kinds differ.
+/// Acquires a second lock on another resource, with the same options as the held lock. This tests
+/// batched renewals: leases with the same short TTL are often renewed by one command, even if their
+/// kinds differ.
 async fn acquire_other_resource(
     session: &Session<'_>,
     held: &str,

@@ -6,9 +6,9 @@
 //! clock may or may not run ahead by the drift factor. Each clock jump of a scenario happens at
 //! most once, at any time, between any two observations or commands of any client.
 //!
-//! Running clients observe all nodes whenever time has passed, except for the first client, which
-//! holds the lock and is partitioned. A client that starts later observes only the nodes from which
-//! it requests the lock.
+//! Running clients observe all nodes whenever time has passed. The exception is the first client,
+//! which holds the lock and is partitioned. A client that starts later observes only the nodes from
+//! which it requests the lock.
 
 mod tests;
 
@@ -48,7 +48,8 @@ enum Rule {
     RecordedOffsetsIgnored,
     /// A client records a node's clock offsets even after it has detected a jump of that clock.
     OffsetsWrittenAfterJump,
-    /// A client protects only leases up to its own TTL, and not the longer leases of other clients.
+    /// After a clock jump, a client delays grants only for its own TTL. That does not protect the
+    /// longer leases of other clients.
     OwnTtlOnly,
     /// A grant counts immediately, even though a clock jump may have expired the key of a lease
     /// that is still valid.
@@ -133,8 +134,8 @@ enum Step {
     Execute(usize, usize),
 }
 
-/// The true time at step `now`. It starts at 1000 s, which exceeds the age of any reading that
-/// matters.
+/// The true time at step `now`. It starts at 1000 s instead of zero, so that it is larger than the
+/// age of any clock reading that matters.
 fn true_time(now: u64) -> Duration {
     Duration::from_secs(1_000 + now)
 }
@@ -265,8 +266,8 @@ impl ClockGuardModel {
             Some(&*old),
             &observation_at(node, reading.clock, clocks),
         );
-        // Store the record only if its clock offsets changed, so that equivalent states compare
-        // equal.
+        // Store the node record only if its clock offsets changed. Otherwise, states that differ
+        // only in irrelevant fields of the record would be searched separately.
         if record.clock_offsets != old.clock_offsets {
             old.clone_from(&record);
         }
@@ -342,7 +343,7 @@ impl ClockGuardModel {
             .handle_acquire_reply(NodeId(node), vote, RaiseOutcome::NoToken, now);
         client.votes[node] = Some(vote);
         match client.lease.vote_tally().decision() {
-            // The lease may only become valid later, if a grant is delayed.
+            // If a grant is delayed after a clock jump, the won lease becomes valid only later.
             Decision::Won => client.phase = Phase::Holding,
             Decision::Failed => client.phase = Phase::Failed,
             Decision::Pending => {}

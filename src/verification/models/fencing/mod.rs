@@ -1,6 +1,7 @@
 //! A model of fencing tokens: attempts on three nodes, without any assumption about time.
 //!
-//! Nodes garbage-collect old scores. Age depends on clocks, which may go back, so a node may remove
+//! Each node stores a score (the highest fencing token it has seen), and garbage-collects old
+//! scores. A score's age depends on clocks, which may go back. So in this model a node may remove
 //! its score at any moment.
 //!
 //! A message may be delayed forever. A reply in flight is therefore equivalent to a command that
@@ -16,7 +17,8 @@ use rules::returned_token;
 
 const NODES: usize = 3;
 const ATTEMPTS_MAX: usize = 3;
-/// The maximum number of second rounds per attempt.
+/// The maximum number of second rounds per attempt. A second round tries a higher fencing token,
+/// after the proposed token has failed to raise the scores of a quorum.
 const ROUNDS_MAX: usize = 2;
 
 const UNIQUE: &str = "tokens are unique";
@@ -45,13 +47,13 @@ struct FencingModel {
     initial_scores: Vec<[u8; NODES]>,
     /// How many times nodes may lose their data, in total.
     losses: u8,
-    /// How many second rounds an attempt tries.
+    /// How many second rounds (retries with a higher fencing token) an attempt may run.
     rounds: usize,
     interleaving: Interleaving,
     removal: ScoreRemoval,
     removal_timing: RemovalTiming,
-    /// The attempts that ignore the floor, as a bit set. They model clients of version 0.1.3 and
-    /// earlier.
+    /// The attempts that ignore a node's floor (its highest garbage-collected score), as a bit set.
+    /// They model clients of version 0.1.3 and earlier.
     floorless: u8,
     keys: Keys,
     /// The quorums that each attempt needs. An attempt without an entry needs a majority of all
@@ -69,14 +71,15 @@ enum Keys {
     Permits,
 }
 
-/// The node lists of which an attempt needs a quorum. The first node is on both lists.
+/// The node lists of which an attempt needs a quorum. During a membership change there is a current
+/// list and a next list, and the first node is on both.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum RequiredQuorums {
     /// The next list, which consists of all three nodes.
     OfNextList,
     /// The current list, which consists of only the first node.
     OfCurrentList,
-    /// Both lists, as during a membership change.
+    /// Both the current and the next node list, as during a membership change.
     OfBothLists,
 }
 
@@ -85,13 +88,13 @@ enum RequiredQuorums {
 enum ScoreRemoval {
     /// Nodes keep their scores.
     Never,
-    /// A removed score raises the node's floor, which a client reads after each raise. The raise
-    /// counts only if the token is above the floor.
+    /// Each node keeps a floor: the highest score that it has removed. A client reads the floor
+    /// after raising the score, and counts the raise only if its token is above the floor.
     WithFloor,
     /// Wrong if clocks go back: a removed score leaves no trace.
     WithoutFloor,
-    /// Wrong if clocks go back: a client reads the floor before it proposes a token, instead of
-    /// after the raise.
+    /// Wrong if clocks go back: a client reads the floor (the highest removed score) before it
+    /// proposes a token, instead of after it has raised the score.
     FloorReadBefore,
 }
 
@@ -100,7 +103,8 @@ enum ScoreRemoval {
 enum RemovalTiming {
     /// At any moment, because clocks may go back.
     AnyTime,
-    /// Only when the score is older than all unfinished attempts. This models correct clocks.
+    /// Only when the score is below the wall-clock reading of every unfinished attempt. This models
+    /// correct clocks.
     OnlyOldScores,
 }
 
@@ -138,7 +142,8 @@ struct Node {
     messages: [Messages; ATTEMPTS_MAX],
 }
 
-/// The key of the lock. The owner does not matter, because only `KeyVanishes` removes the key.
+/// The state of the lock's key on a node. The owner is not modelled, because no step checks it:
+/// only `KeyVanishes` removes the key.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
     Free,
@@ -149,8 +154,8 @@ enum Key {
 struct Messages {
     acquire: AcquireProgress,
     second_round: SecondRound,
-    /// The tokens of raises that are still in flight after their round has ended. 0 marks a free
-    /// slot.
+    /// The fencing tokens of `ZADD` commands (raises) that are still in flight after their round
+    /// has ended. 0 marks a free slot.
     late_raises: [u8; ROUNDS_MAX],
 }
 
@@ -162,24 +167,24 @@ enum AcquireProgress {
     Sent,
     Granted,
     Denied,
-    /// The `ZADD` was executed, and the floor has not been read yet.
+    /// The `ZADD` was executed. The node's floor (highest removed score) has not been read yet.
     AwaitingFloor(Raised),
-    /// The node granted. The fields are the result of the raise, and the node's counter under
-    /// [`Rule::CounterPerNode`].
+    /// The node granted the lock. The first field says whether its score was raised. The second is
+    /// the node's count of grants, which only [`Rule::CounterPerNode`] uses.
     GrantedWithRaise(Raised, u8),
     /// Both commands were executed, and the client no longer needs the reply.
     Finished,
 }
 
-/// The progress of an attempt's second round on one node. The round reads the scores, and then
-/// raises them to a higher token.
+/// The progress of an attempt's second round on one node. That round reads the nodes' scores
+/// (stored fencing tokens), and then raises them to a higher token.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 enum SecondRound {
     NotAsked,
     Reading,
     Read(u8),
     Raising,
-    /// The `ZADD` was executed, and the floor has not been read yet.
+    /// The `ZADD` was executed. The node's floor (highest removed score) has not been read yet.
     AwaitingFloor(Raised),
     Answered(Raised),
 }
@@ -220,14 +225,15 @@ enum Step {
     Start(usize),
     Set(usize, usize),
     Zadd(usize, usize),
-    /// The node executes the read of the floor that follows a raise.
+    /// After a raise of the score, the client reads the node's floor (highest removed score).
     ReadFloor(usize, usize),
     /// The client ends its first round with the grants of the nodes in this bit set.
     Decide(usize, u8),
     ReadScore(usize, usize),
     ChooseToken(usize),
     Raise(usize, usize),
-    /// The node executes a late raise. The third field is the index into `late_raises`.
+    /// The node executes a raise (`ZADD`) whose round has already ended. The third field is the
+    /// index into `late_raises`.
     RaiseLate(usize, usize, usize),
     EndRound(usize),
     KeyVanishes(usize),

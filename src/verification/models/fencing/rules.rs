@@ -58,7 +58,7 @@ impl FencingModel {
         self.floorless >> attempt & 1 == 1
     }
 
-    /// Whether an attempt reads the floor after each raise.
+    /// Whether an attempt reads a node's floor (highest removed score) after each raise of a score.
     pub(super) fn reads_floor(&self, attempt: usize) -> bool {
         self.removal == ScoreRemoval::WithFloor && !self.is_floorless(attempt)
     }
@@ -91,8 +91,9 @@ impl FencingModel {
         (if raised { Raised::Yes } else { Raised::No }, 0)
     }
 
-    /// Ends the first round after a quorum has granted. Either the proposal becomes the token, or a
-    /// second round starts on the nodes that granted.
+    /// Ends the first round after a quorum has granted. If the proposed fencing token raised the
+    /// scores of a quorum, the attempt keeps it. Otherwise a second round starts on the nodes that
+    /// granted.
     pub(super) fn end_first_round(&self, state: &mut State, attempt: usize, seen: u8) {
         let token = state.attempts[attempt].proposal;
         let mut lease = new_lease_state(self.quorum(attempt), token);
@@ -155,7 +156,8 @@ impl FencingModel {
             lease.handle_acquire_reply(node, Vote::Granted, RaiseOutcome::Stale, NOW);
         }
         lease.next_step(NOW);
-        // The number of failed rounds stands in for the random margin.
+        // The library adds a random margin to the next token. To stay deterministic, the model uses
+        // the number of failed rounds as the margin.
         let margin = state.attempts[attempt].failed_rounds.into();
         lease.handle_not_raised(RoundFailure::Contended, margin, NOW);
         let token = lease.choose_fence_above_scores(&scores, self.wall_clocks[attempt].into());
@@ -208,8 +210,8 @@ impl FencingModel {
         for node in &mut state.nodes {
             let messages = &mut node.messages[attempt];
             if messages.second_round == SecondRound::Raising {
-                // The slots are sorted in ascending order, so free slots come first. The first slot
-                // is free, because there are as many slots as an attempt has rounds.
+                // Slot 0 is free: free slots hold 0 and so sort first, and there is one slot for
+                // each round that an attempt can run.
                 messages.late_raises[0] = token;
                 messages.late_raises.sort_unstable();
             }

@@ -6,12 +6,12 @@
 //! nodes and later makes an attempt on some nodes; anything may happen in between, including the
 //! passing of time. Each client does so a limited number of times.
 //!
-//! Two mechanisms are left out, so that the membership rules alone must ensure mutual exclusion:
-//! quarantines, which deny the vote to a node that lacks the locks of the list in use, and the
-//! announcement of nodes to each other.
+//! Two mechanisms are left out, so that the membership rules alone must ensure mutual exclusion.
+//! The first is the quarantine, which denies the vote to a node that lacks the locks of the list in
+//! use. The second is that clients tell each node which other nodes they use with it.
 //!
-//! Assumption: a client with both lists has observed a quorum of each before the first client with
-//! only the new list starts. The search begins after that point.
+//! Assumption: a client that uses both lists has observed a quorum of each list. Only then does the
+//! first client start that uses only the new list. The search begins after that point.
 
 mod tests;
 
@@ -33,8 +33,8 @@ const NEW: usize = 2;
 const MEMBERSHIPS: [&str; 3] = ["2 of a b c", "2 of a b c > 2 of c d e", "2 of c d e"];
 
 const STEP: Duration = Duration::from_secs(10);
-/// The time step at which the search begins. The old-list client observed at time 0, so any lease
-/// that it could have acquired then has just expired.
+/// The time step at which the search begins. The client with the old node list last observed the
+/// nodes at step 0. Any lease that it could have acquired with that observation has just expired.
 const SEARCH_START: u8 = 3;
 /// The TTL of all leases, in steps: 20 s, the default of [`Observation`].
 const TTL: u8 = 2;
@@ -48,7 +48,7 @@ const ONE_HOLDER: &str = "one holder at a time";
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
     Shipped,
-    /// A client with both lists accepts a quorum of either list alone.
+    /// A client that uses both the old and the new node list accepts a quorum of just one of them.
     OneListAtATime,
     /// Clients with only the new list get votes before the change is done.
     NextNotAwaited,
@@ -56,7 +56,8 @@ enum Rule {
     PresentNotClosed,
     /// The change is closed while clients with the old list may still hold leases.
     ClosedTooEarly,
-    /// The old list counts as closed once a single node has closed the change, instead of a quorum.
+    /// Clients treat the membership change as closed (no more votes for the old list) once a single
+    /// node has closed it, instead of a quorum.
     OneNodeCloses,
 }
 
@@ -67,7 +68,7 @@ struct MembershipModel {
     steps: u8,
     /// Whether the old-list client becomes active again during the search.
     old_client_returns: bool,
-    /// The sets of nodes that the client with both lists may reach, each as a bit set.
+    /// The sets of nodes that the client with both node lists (old and new) may reach, as bit sets.
     both_reaches: Vec<u8>,
 }
 
@@ -87,8 +88,8 @@ struct Node {
 
 #[derive(Clone, Debug, Default, Hash, PartialEq, Eq)]
 struct Client {
-    /// Whether the client has used up its observation. The client with both lists may observe once
-    /// per time step, and the other clients once per search.
+    /// Whether the client has already observed as often as it may. The client with both node lists
+    /// (old and new) may observe once per time step, and the other clients once per search.
     has_observed: bool,
     has_attempted: bool,
     /// The client's latest observation of each node: its time, the reason why the node has no vote

@@ -11,8 +11,8 @@ use crate::protocol::{
 use crate::types::{Epoch, NodeId};
 
 impl RestartGuardModel {
-    /// Observes every reachable node twice. The client's membership is complete only after the
-    /// first pass, and the second pass announces it.
+    /// Observes every reachable node twice. The first pass tells the client the nodes' ids, which
+    /// complete its membership. The second pass writes that membership into the node records.
     fn observe_all(&self, state: &mut State, number: usize) {
         let meets = &self.clients[number].reaches;
         for node in meets.iter().chain(meets) {

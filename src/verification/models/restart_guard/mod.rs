@@ -35,22 +35,25 @@ const ONE_HOLDER: &str = "one holder at a time";
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
     Shipped,
-    /// A restarted node counts even though no client had recorded that its previous process
-    /// persisted every write.
+    /// After a restart, a node votes without a quarantine, even though no client had recorded that
+    /// the previous server process persisted every write.
     DurabilityAssumed,
     /// The promotion of a replica is not treated as a state loss.
     PromotionIgnored,
-    /// A record that was created anew after a restart counts as intact, however recent it is.
+    /// A node that restarted without its node record is assumed to have lost no locks, however
+    /// recently the record was created again.
     RecreatedRecordTrusted,
     /// Clients do not notice that a different server has replaced a node's server.
     ReplacementNotNoticed,
     /// A quarantine covers only the client's own `max_ttl`, and not those of other clients.
     OwnTtlOnly,
-    /// The TTLs announced on other nodes are not read again before a quarantine ends.
+    /// Before a node's quarantine ends, clients do not check again whether the other nodes have
+    /// recorded a longer `max_ttl`.
     TtlNotReadAgain,
-    /// A node that was declared new keeps that status after a state loss.
+    /// A node that the operator declared new stays exempt from quarantine even after it loses data.
     DeclarationKept,
-    /// Clients do not compare record versions, and so miss that a node has loaded old data.
+    /// Clients do not compare the versions of node records, and so miss that a node has loaded old
+    /// data.
     RollbackNotNoticed,
     /// A quarantine ends one and a half steps too early.
     QuarantineTooShort,
@@ -100,13 +103,13 @@ enum ClientGoal {
 enum InitialHistory {
     /// The nodes have been in use for a long time.
     LongAgo,
-    /// The nodes have been in use for a long time, and the fourth server has temporarily replaced
-    /// one of them.
+    /// The nodes have been in use for a long time, and a spare (fourth) server has temporarily
+    /// replaced one of them.
     AlternatingServers,
     /// The nodes have just been set up, and were declared new.
     DeclaredNew,
-    /// The nodes have been in use for a long time. The fourth server has run equally long, but no
-    /// client has used it.
+    /// The nodes have been in use for a long time. A spare (fourth) server has run equally long,
+    /// but no client has used it.
     WithUnusedServer,
 }
 
@@ -141,7 +144,7 @@ enum Fault {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum DataLoss {
     Nothing,
-    /// The most recent writes, which are the lock keys. The record survives.
+    /// The most recent writes, which are the lock keys. The node record survives.
     Locks,
     All,
 }

@@ -1,5 +1,5 @@
-//! Observations in the restart guard model. Clients observe, announce and derive eligibility by the
-//! library's own rules; a scenario may disable one rule.
+//! Observations in the restart guard model. Clients read and update node records, and decide whose
+//! votes count, by the library's own rules. A scenario may disable one rule.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::protocol::{
 };
 use crate::types::{Eviction, GuardMode, Moment, Ttl};
 
-/// A step of time: longer than the observation interval and all margins.
+/// The length of one time step. It exceeds the interval at which clients observe nodes, and all
+/// safety margins of the library.
 pub(super) const STEP: Duration = Duration::from_secs(10);
 /// The names of the servers: one for each of the three nodes, and a fourth that can replace one of
 /// them. In most scenarios, the fourth was a node of other clients.
@@ -103,8 +104,8 @@ impl RestartGuardModel {
         record
     }
 
-    /// Observes a node as its supervisor does, but atomically. In the library, a client retries its
-    /// observation if another client has updated the record in the meantime.
+    /// Observes a node as the library's connection task (supervisor) does, but atomically. The
+    /// library instead retries if another client has updated the node record in the meantime.
     pub(super) fn observe(&self, state: &mut State, number: usize, node: usize) {
         let now = state.now;
         let server = state.server_of_node[node];
@@ -147,7 +148,8 @@ impl RestartGuardModel {
             was_replica: server.was_replica && self.rule != Rule::PromotionIgnored,
             durability,
             unused_for: (self.all_nodes_local && !is_used).then(|| STEP * u32::from(now - started)),
-            // The id is derived from the process, so that a wiped node gets a new id each time.
+            // Derive the node id from the server's `run_id`, so that a node gets a new id each time
+            // it restarts without data.
             new_id: run_id.replace(':', ""),
             is_copy,
             missing_versions: missing,
@@ -180,8 +182,8 @@ impl RestartGuardModel {
         let known = |seen: &Option<ObservedNode>| {
             let mut known = seen.as_ref()?.to_view();
             let record = known.record_mut();
-            // A wiped node also gets a new id, and so looks like a replaced server. That check
-            // would hide the omission of the rule for recreated records, so it is disabled as well.
+            // Under `RecreatedRecordTrusted`, also disable the check for replaced servers. A wiped
+            // node gets a new id, so that check would quarantine it and hide the omitted rule.
             let ignores_replacement =
                 is_left_out(&[Rule::RecreatedRecordTrusted, Rule::ReplacementNotNoticed]);
             if ignores_replacement {
@@ -215,8 +217,8 @@ impl RestartGuardModel {
         if is_left_out(&[Rule::QuarantineTooShort]) {
             counts.start = counts.start.saturating_sub(STEP + STEP / 2);
         }
-        // Announcing nodes to each other also forces a new observation, which would hide the
-        // omission of these rules.
+        // Under these two wrong rules, let votes count forever. Otherwise the client would have to
+        // observe the nodes again to announce them to each other, which would hide the bug.
         if is_left_out(&[Rule::ReplacementNotNoticed, Rule::TtlNotReadAgain]) {
             counts.end = Moment::NEVER;
         }
