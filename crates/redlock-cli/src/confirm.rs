@@ -48,7 +48,8 @@ pub(crate) trait Change {
     async fn apply(&self, client: &Client, before: Self::Before) -> Result<Outcome, Failure>;
 }
 
-/// A read-only client, which modifies the nodes only through explicit `dangerous_*` calls.
+/// A client that modifies the nodes only through explicit `dangerous_*` calls, and is otherwise
+/// read-only.
 pub(crate) struct Client {
     pub(crate) redlock: Redlock,
     pub(crate) settings: Settings,

@@ -24,8 +24,8 @@ pub(crate) struct InspectedResource {
 }
 
 impl InspectedResource {
-    /// Inspects the lock and the semaphore called `name`. The number of `slots` is used only if no
-    /// node knows it.
+    /// Inspects the lock and the semaphore called `name`. The semaphore's number of slots is read
+    /// from the nodes. `slots` is the fallback if no node knows that number.
     pub(crate) async fn inspect(
         redlock: &Redlock,
         name: &str,
@@ -155,7 +155,7 @@ pub(crate) fn describe_holder(lock: &Inspection) -> Option<String> {
     }
 }
 
-/// Placeholder for a waiter without an owner name, which is a client of an earlier version.
+/// The name shown for a waiter that has no owner name. Clients of earlier versions send none.
 const UNNAMED_WAITER: &str = "a client without a name";
 
 /// Lists each waiter's owner and how long it has waited.
@@ -167,7 +167,8 @@ pub(crate) fn describe_waiters(waiters: &[Waiter]) -> String {
     waiters.collect::<Vec<_>>().join(", ")
 }
 
-/// Describes when and with which exit code a job ended that has left its lock to expire.
+/// Describes when a job ended, and with which exit code. This is known for a job whose lock was
+/// left to expire instead of being released.
 fn describe_work_end(ended: WorkEnd) -> String {
     let code = ended.exit_code();
     let code = code.map(|code| format!(" with exit code {code}"));

@@ -40,8 +40,8 @@ struct Cli {
     command: Command,
 }
 
-// A new subcommand also needs its exit codes in `exit_codes.rs`, a group in `help.rs`, and a row
-// and its exit codes in `docs/tool.md`. A read-only subcommand needs a line in
+// A new subcommand also needs: its exit codes in `exit_codes.rs`; a group in `help.rs`; a table row
+// and its exit codes in `docs/tool.md`. If it is read-only, also add it to this crate's
 // `tests/tool/monitor.rs`.
 #[derive(Subcommand)]
 enum Command {

@@ -52,11 +52,11 @@ pub(crate) fn list_state_label(list: &ListInUse) -> (&'static str, Tone) {
 
 /// Configured nodes that did not reply and may have been removed by a membership change.
 ///
-/// Records identify nodes by id, and the id of an unreachable node is unknown, so only the operator
-/// can confirm the suspicion.
+/// Node records identify nodes by id, and this client cannot read the id of an unreachable node. So
+/// only the operator can confirm that these are the removed nodes.
 pub(crate) struct PossiblyMovedNodes {
     pub(crate) nodes: Vec<String>,
-    /// How long ago a client last announced both lists.
+    /// How long ago a client last announced the membership change (the old and the new node list).
     ago: Duration,
 }
 
@@ -100,8 +100,9 @@ pub(crate) enum OtherListClients {
 }
 
 impl OtherListClients {
-    /// Finds the clients that are connected to only some of our nodes, given each node's client
-    /// list. A client with our node list is connected to all of them.
+    /// Finds the clients that use a different node list, given the clients that are connected to
+    /// each node. A client with our node list connects to all our nodes, so one that is missing
+    /// from some of them counts as different.
     pub(crate) fn from_client_lists(clients: &[NodeResult<BTreeSet<String>>]) -> Self {
         let answers: Vec<_> = clients
             .iter()

@@ -1,4 +1,5 @@
-//! Per-node survey results, accumulated for `doctor`, `tune` and `--watch`.
+//! Per-node results of surveys (rounds of status queries and measurements), accumulated for
+//! `doctor`, `tune` and `--watch`.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
@@ -23,7 +24,7 @@ pub(crate) struct SurveyedNode {
     pub(crate) facts: Option<NodeFacts>,
     /// Host and port of the current master, if it is discovered through Sentinels.
     pub(crate) master: Option<String>,
-    /// The connection's certificate that expires first, if it expires soon.
+    /// The certificate of this connection that expires first. `None` unless it expires soon.
     pub(crate) expiring: Option<ExpiringCertificate>,
     pub(crate) measured: Option<Measurements>,
     pub(crate) pace: VoteTimeliness,
@@ -37,8 +38,8 @@ pub(crate) struct Measurements {
     pub(crate) round_trips: Vec<Duration>,
     /// The 99th percentile of the round trips in the last survey.
     pub(crate) p99: Duration,
-    /// Vote latency samples: the write latencies, or each survey's slowest round trip if the Redis
-    /// user may not write.
+    /// Samples of how long a vote takes, measured as write latencies. If the Redis user may not
+    /// write, each survey contributes its slowest round trip instead.
     pub(crate) votes: Vec<Duration>,
     /// The highest write latency in the last survey; `None` if the Redis user may not write.
     pub(crate) write: Option<Duration>,
@@ -62,8 +63,8 @@ pub(crate) enum VoteTimeliness {
 }
 
 impl VoteTimeliness {
-    /// Classifies vote latencies. A single late vote among others is ignored, because this machine
-    /// may have caused it.
+    /// Classifies vote latencies. If only one of several votes is late, it is ignored, because this
+    /// machine may have caused the delay.
     pub(crate) fn of(votes: &[Duration], node_timeout: Duration) -> Self {
         let late = votes.iter().filter(|vote| **vote > node_timeout).count();
         match late {
@@ -106,9 +107,9 @@ impl VotingState {
     }
 }
 
-/// A certificate is overdue for renewal when it has less than this time and less than a fifth of
-/// its lifetime left. Certificates are normally renewed earlier: in the last third of their
-/// lifetime, and weeks ahead if they last for months.
+/// A certificate is overdue for renewal once its remaining time falls below this margin. For a
+/// short-lived certificate, the margin is capped at a fifth of its lifetime. Normal renewal happens
+/// earlier: in the last third of the lifetime, and weeks ahead if it lasts for months.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(14 * 24 * 3600);
 const RENEWAL_MARGIN_DIVISOR: u32 = 5;
 
@@ -127,7 +128,8 @@ impl SurveyedNode {
         status.name().clone_into(&mut self.name);
         self.id = status.id().map(str::to_owned);
         self.addresses = survey.addresses().to_vec();
-        // Fall back to the survey's failure: a hung node is only detected by sending it a request.
+        // If the node's status shows no failure, use the survey's. A hung node looks healthy until
+        // it is sent a request, as the survey does.
         let failure = status
             .failure()
             .filter(|failure| !affects_only_new_clients(failure));
@@ -194,9 +196,9 @@ impl SurveyedNode {
         self.state() == VotingState::Votes
     }
 
-    /// Returns the addresses that the node's name resolves to on this machine, because the name may
-    /// resolve to a different server on other hosts. `None` if there are none, or if the name
-    /// already contains one.
+    /// Returns the addresses that the node's host name resolves to on this machine. They help to
+    /// spot a name that leads to a different server on other hosts. `None` if there are no
+    /// addresses, or if the node's name already contains one of them.
     pub(crate) fn resolved_addresses(&self) -> Option<String> {
         let addresses: Vec<_> = self.addresses.iter().map(ToString::to_string).collect();
         let is_told = addresses.iter().any(|address| self.name.contains(address));
@@ -304,9 +306,9 @@ fn now() -> SystemTime {
     SystemTime::now()
 }
 
-/// Whether `failure` affects only newly started clients, such as this tool. These failures arise
-/// when a new client reaches too few other nodes to learn which node lists include the failing
-/// node, or to compare that node's clock with theirs.
+/// Whether `failure` affects only newly started clients, such as this tool. A new client needs the
+/// other nodes to check a node: to learn which node lists include it, and to compare its clock.
+/// These failures mean that too few of the other nodes were reachable.
 pub(crate) fn affects_only_new_clients(failure: &NodeFailure) -> bool {
     matches!(
         failure,

@@ -11,8 +11,8 @@ use redlock_console::{Exit, mask_passwords, quote, stderr};
 
 use crate::Cli;
 
-/// Prints clap's message and returns the exit code: 0 for help and version, and 64 instead of
-/// clap's 2 for a usage error.
+/// Prints clap's message and returns the exit code: 0 for help and version, and 64 for a usage
+/// error (where clap itself would use 2).
 pub(crate) fn report_clap_error(error: &clap::Error) -> ExitCode {
     let exit = if error.use_stderr() {
         Exit::USAGE

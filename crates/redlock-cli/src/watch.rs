@@ -126,8 +126,8 @@ fn refresh_heading() -> String {
 const DEFAULT_ROWS: usize = 24;
 
 /// Returns the output that draws `text` over the previous screen without flicker. If the text does
-/// not fit, its middle is omitted, because a table starts with the important rows and the verdict
-/// comes last.
+/// not fit, its middle is omitted. Both ends matter more: a table starts with the important rows,
+/// and the verdict comes last.
 fn render_screen(text: &str, width: usize, rows: usize) -> String {
     // The last row is reserved for the cursor.
     let room = if rows == 0 { DEFAULT_ROWS } else { rows } - 1;
@@ -155,8 +155,9 @@ fn render_screen(text: &str, width: usize, rows: usize) -> String {
     screen + "\u{1b}[J"
 }
 
-/// Returns `line` followed by the sequence that erases the rest of its row. A line that fills its
-/// row gets no such sequence: the cursor stays on the last character, which xterm would erase.
+/// Returns `line` followed by the escape sequence that erases the rest of its row. The sequence is
+/// omitted if the line fills its row: the cursor then stays on the last character, and xterm would
+/// erase that character.
 fn with_erase_to_row_end(line: &str, width: usize) -> String {
     if !line.is_empty() && visible_width(line).is_multiple_of(width) {
         format!("{line}\n")

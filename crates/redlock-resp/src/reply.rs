@@ -7,8 +7,8 @@ use crate::request::number;
 /// The maximum length of a line or string that the decoder accepts, as in Redis
 /// (`proto-max-bulk-len`).
 const BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// The maximum nesting depth that the decoder accepts. In Redis, only a table returned by a script
-/// nests deeper.
+/// The maximum nesting depth that the decoder accepts. No Redis reply nests deeper, unless a script
+/// returns a deeper table.
 const DEPTH_MAX: usize = 16;
 
 /// A server's reply to a command.

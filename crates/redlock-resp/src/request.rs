@@ -59,8 +59,8 @@ pub fn read_request(bytes: &[u8], limits: Limits) -> Result<Option<(Request, usi
     Ok(Some((request, at)))
 }
 
-/// Parses the length header at offset `at`. Returns the length (`None` if it is not a number) and
-/// the offset of the next line, or `None` if the header is incomplete.
+/// Parses the length header at offset `at`. Returns `None` if the header is incomplete. Otherwise
+/// returns the length and the offset of the next line. The length is `None` if it is not a number.
 fn read_length_header(
     bytes: &[u8],
     at: usize,

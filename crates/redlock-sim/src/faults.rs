@@ -80,8 +80,8 @@ impl Server {
         self.state.keyspace.snapshot()
     }
 
-    /// Starts a replica of this server, with the same settings. The first replica changes the
-    /// master's replication id, as on a real server that creates its backlog.
+    /// Starts a replica of this server, with the same settings. Attaching the first replica changes
+    /// the master's replication id, as a real master does when it creates its replication backlog.
     #[must_use]
     pub fn attach_replica(&mut self, name: &str, now: WallTime) -> Self {
         let State {

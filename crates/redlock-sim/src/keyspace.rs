@@ -7,8 +7,8 @@ use std::time::Duration;
 use crate::sorted_set::SortedSet;
 use crate::time::WallTime;
 
-/// How long changes stay in the journal. This must exceed both the period whose writes are lost in
-/// a crash, and the replication lag of a replica.
+/// How long changes stay in the undo journal. The journal is used to simulate the writes lost in a
+/// crash and the lag of a replica, so it must reach back further than either.
 const JOURNAL_RETENTION: Duration = Duration::from_secs(5);
 
 /// The full address of a key: its database number and its name.
@@ -149,8 +149,8 @@ impl Keyspace {
         };
     }
 
-    /// Whether the journal already has the key's value from before `now`. This avoids one journal
-    /// entry per field when a script updates a hash.
+    /// Whether the journal already has the value that the key had before `now`. If so, the caller
+    /// adds no entry. Otherwise a script that updates a hash would add one entry per field.
     fn is_in_journal(&self, place: &DbKey, now: WallTime) -> bool {
         self.journal
             .iter()

@@ -82,8 +82,9 @@ impl Change for Break {
     const DECLINED: &'static str = "nothing was broken";
 
     async fn read_state(&self, client: &Client) -> Result<Vec<Target>, Failure> {
-        // `--slot` always refers to the semaphore, not to the plain lock of the same name, even if
-        // no node knows the number of slots any more.
+        // Without `--slots`, assume just enough slots to include the highest `--slot`. Otherwise,
+        // if no node knows the number of slots any more, we would target the plain lock of that
+        // name.
         let last = self.slot.iter().max().map(|last| last.saturating_add(1));
         let slots = self.slots.or(last);
         let InspectedResource { lock, slots } =
@@ -148,8 +149,9 @@ impl Change for Break {
         (!text.is_empty()).then(|| text + &medium.fill("", meaning))
     }
 
-    /// Whether the confirmation still covers every target. A holder that arrived after the prompt
-    /// keeps the lock. If only such holders are left, the operator is prompted again.
+    /// Whether the confirmation still covers every target. It does not cover a holder that arrived
+    /// after the prompt, so such a holder keeps its lock. If a target has only such holders, the
+    /// operator is prompted again.
     fn is_confirmation_still_valid(&self, shown: &Vec<Target>, now: &Vec<Target>) -> bool {
         let was_shown = |now: &Target| {
             let present = holder_format::current_holders(&now.before);
@@ -234,8 +236,9 @@ impl Break {
         contents.any(is_meant)
     }
 
-    /// Describes the keys whose owners do not hold the lock, one line for each node and owner.
-    /// Breaking the lock removes these keys too.
+    /// Describes the keys of owners that do not hold the lock, for example because their keys are
+    /// on too few nodes. Returns one line for each node and owner. Breaking the lock removes these
+    /// too.
     fn describe_non_holder_keys(&self, target: &Target) -> Vec<String> {
         let holders = holder_format::current_holders(&target.before);
         let mut others = Vec::new();
@@ -263,7 +266,7 @@ impl Target {
         matches!(self.before.state(), LockState::Held(holder) if holder.ended().is_some())
     }
 
-    /// Whether any node has readers, with or without a quorum.
+    /// Whether any node stores readers of this lock, even if they are on fewer than a quorum.
     fn has_readers(&self) -> bool {
         self.before
             .nodes()
@@ -289,7 +292,8 @@ enum BreakOutcome {
     PermitsRemain,
     /// The key holds application data, and was not removed.
     OtherData,
-    /// The lock may still be held, through nodes that did not reply or may have lost their state.
+    /// The lock may still be held: the holder's quorum may consist of nodes that did not reply, or
+    /// that may have lost their state.
     MayStillBeHeld,
 }
 
@@ -312,8 +316,8 @@ impl BreakOutcome {
         }
         let former = holder_format::current_holders(before);
         let present = holder_format::current_holders(after);
-        // A new holder may have acquired the lock. The old holder may also still have it, through
-        // nodes that did not reply earlier and are back now.
+        // If the lock is held now, tell a new holder from the old one. The old holder may have kept
+        // the lock through nodes that did not reply earlier and are back now.
         let is_former =
             |holder: &Holder| before.state() == LockState::Unknown || is_among(holder, &former);
         if after.state() == LockState::Unknown || present.iter().any(is_former) {
@@ -405,8 +409,8 @@ impl BreakResult {
     }
 
     /// Returns a warning that the nodes that did not reply may still have the key, or an empty
-    /// string if all replied. Once they are back and other nodes are down, the lock appears to be
-    /// held.
+    /// string if all replied. A leftover key can make the lock appear held later, when those nodes
+    /// are back and others are down.
     fn leftover_warning(&self, before: &Inspection) -> String {
         let silent = self.nodes.iter().filter(|node| node.result().is_err());
         let silent: Vec<_> = silent.map(NodeResult::name).collect();

@@ -144,7 +144,7 @@ fn origin_as_json(origin: &SettingOrigin) -> Value {
 fn as_json(settings: &Settings) -> Value {
     let values = settings.effective().map(|(setting, value, origin)| {
         let origin = origin_as_json(origin);
-        // `place` is a deprecated name.
+        // The JSON field `place` is a deprecated alias of `origin`.
         (
             setting.name().to_owned(),
             json!({ "value": value, "origin": origin, "place": origin }),
@@ -174,7 +174,7 @@ fn as_text(settings: &Settings, medium: Medium) -> String {
     let mut rows = Vec::new();
     for (setting, value, origin) in settings.effective() {
         let name = setting.name();
-        // A URL never contains a comma followed by a space.
+        // Splitting the node list at ", " is safe, because a URL never contains that sequence.
         let values = if name == "nodes" {
             value.split(", ").collect()
         } else {

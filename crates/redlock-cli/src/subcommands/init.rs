@@ -68,8 +68,8 @@ impl Change for DeclareNew {
         Some(prompt_text(before))
     }
 
-    /// Whether the servers are unchanged. A node that has restarted since the prompt may have lost
-    /// locks that were granted in the meantime.
+    /// Whether the servers are unchanged since the prompt. A node that has restarted may have lost
+    /// locks that were granted in the meantime, so the operator must confirm again.
     fn is_confirmation_still_valid(&self, shown: &Vec<NodeStatus>, now: &Vec<NodeStatus>) -> bool {
         confirm::are_same_servers(shown, now)
     }
@@ -109,8 +109,8 @@ impl NodeDeclaration {
     }
 }
 
-/// Adds each node's current status to its declaration result. Uses a new client, because a
-/// connected client only notices a declaration when it reconnects.
+/// Pairs each node's declaration result with its current status. The status comes from a new
+/// client, because an existing client notices that a node was declared new only on reconnecting.
 async fn with_current_status(
     declared: Vec<NodeResult<Declared>>,
     settings: &Settings,
@@ -168,15 +168,15 @@ fn prompt_text(nodes: &[NodeStatus]) -> String {
     text
 }
 
-/// Returns the nodes whose quarantine a declaration would end, grouped by the advice for the
-/// quarantine's cause.
+/// Returns the nodes whose quarantine would end if they were declared new. They are grouped by the
+/// advice text for the cause of their quarantine.
 fn overridden_quarantines(nodes: &[NodeStatus]) -> BTreeMap<&'static str, Vec<&str>> {
     let mut overruled: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for node in nodes {
         let Some(NodeFailure::Quarantined { cause, .. }) = node.failure() else {
             continue;
         };
-        // A declaration does not affect quarantines with other causes.
+        // Declaring a node new ends its quarantine only for these causes.
         if let QuarantineCause::NewOrWiped
         | QuarantineCause::NotDurable
         | QuarantineCause::DurabilityUnknown = cause

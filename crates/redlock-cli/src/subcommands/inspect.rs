@@ -111,7 +111,8 @@ impl View for InspectView {
             && let Some(held) = holder.held()
         {
             let _ = writeln!(text, "held for {}", short(held));
-            // Nodes retain a lock's fencing token for longer than this.
+            // Nodes keep a fencing token for more than five minutes. Only for a lock held longer
+            // than that can garbage collection explain a missing token.
             let is_old = held > Duration::from_secs(5 * 60);
             if is_old && slots.is_empty() && !lock.nodes().any(|node| node.fence().is_some()) {
                 let why = "only the holder knows its fencing token: nodes remove old ones";
@@ -198,8 +199,8 @@ fn node_as_json(node: &NodeInspection) -> Value {
     })
 }
 
-/// Converts a fencing token to a JSON number. A whole number, such as every token of this library,
-/// has no fractional part.
+/// Converts a fencing token to a JSON number. Going through a string makes a whole number print as
+/// `7` instead of `7.0`. All fencing tokens of this library are whole numbers.
 fn fence_as_json(fence: f64) -> Value {
     fence.to_string().parse().unwrap_or_default()
 }

@@ -24,13 +24,14 @@ use crate::watch::{self, View, WatchArgs};
 /// The maximum number of names that are inspected. Each name costs a request to every node.
 const INSPECTED_NAMES_MAX: usize = 1000;
 
-/// The name of a semaphore that is never acquired, used as a probe. If its slot is reported as
-/// unknown instead of free, a lock could be held although no node listed it, so the list may be
-/// incomplete. Every Redis user that may take locks can read this name.
+/// The name of a dummy semaphore, which is inspected to test whether the listing is complete.
+/// Nobody acquires it, so its slot should be reported as free. If it is reported as unknown, a real
+/// lock could also be held without any node listing it. Every Redis user that may take locks can
+/// read this name.
 const PROBE_SEMAPHORE: &str = "a name for redlock list alone";
 
-/// The longest remaining TTL for which the quarantine prevents a second holder after nodes restart.
-/// Locks with more time left are marked with `*`.
+/// The longest remaining TTL that is safe from node restarts: the quarantine of a restarted node
+/// outlasts it, and so prevents a second holder. Locks with more time left are marked with `*`.
 const PROTECTED_TTL_MAX: Duration = Duration::from_secs(20);
 
 const HELD_GAUGE_HELP: &str = "How long the lock has been held, while the work under it goes on";
@@ -152,12 +153,13 @@ async fn find_locks(
         .inspect_semaphore(PROBE_SEMAPHORE, 1)
         .await?
         .remove(0);
-    // A held lock has keys on a quorum, so the search found it if fewer than a quorum of nodes
-    // failed.
+    // A held lock has keys on a quorum. If fewer nodes than that failed, at least one node with the
+    // key replied, so the search found the lock.
     let is_searched = failures.len() < settings.quorum() && unseen.state() != LockState::Unknown;
     // The names that were not inspected may include locks.
     let is_complete = is_searched && (left_out == 0 || answer == HoldStatus::Held);
-    // A node may allow this user to search, but not to read a lock.
+    // If the search reported no failures, show those of reading a lock instead. A node may allow
+    // this Redis user to search, but not to read a lock.
     if let Some(row) = unknown.first().filter(|_| failures.is_empty()) {
         failures.extend(holder_format::describe_node_failures(&row.lock));
     }
@@ -251,7 +253,7 @@ impl View for LockListing {
         }
         let mut text = table.render(medium);
         if let Medium::Terminal { .. } = medium {
-            // The slots of a semaphore have the same waiters.
+            // Show the waiters once for each name, because all slots of a semaphore share them.
             for rows in self.held.chunk_by(|one, next| one.name == next.name) {
                 let Row { name, waiting, .. } = &rows[0];
                 if !waiting.is_empty() {
@@ -300,8 +302,8 @@ impl View for LockListing {
 }
 
 impl LockListing {
-    /// Formats the held locks as Prometheus gauges: the job's exit code for a lock that was left to
-    /// expire, and the time held for any other lock.
+    /// Formats the held locks as Prometheus gauges. If a lock's job has ended and left it to
+    /// expire, the gauge is the job's exit code. For any other lock, it is the time held.
     fn as_gauges(&self) -> String {
         let mut held = String::new();
         write_gauge_header(&mut held, "redlock_lock_held_seconds", HELD_GAUGE_HELP);

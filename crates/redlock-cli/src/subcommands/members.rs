@@ -90,9 +90,10 @@ enum ChangeStage {
     NoVotes,
     /// This client has a single node list, and other clients use the conflicting lists in `others`.
     ConflictingLists { others: Vec<ConflictingList> },
-    /// The change is blocked until the clients that use `lists` are restarted with both lists.
+    /// The change is blocked until the clients that still use `lists` are restarted with both the
+    /// old and the new node list.
     Blocked { lists: Vec<String> },
-    /// The old node list is being closed.
+    /// The old node list is being closed, so that clients with only that list get no more votes.
     ClosingOldList,
     /// The change is complete: clients that have only the new list get votes.
     Done,
@@ -133,10 +134,11 @@ impl ChangeStage {
                 .filter(|list| list.is_ours)
                 .filter_map(|list| list.progress)
         };
-        // A node that is unreachable now does not count for clients of the new list either.
+        // Only reachable nodes need to report that the change is done. An unreachable node gives no
+        // votes to clients of the new list either.
         let seen = nodes.iter().filter(|node| node.is_connected()).count();
-        // Clients that saw a node under a different id are changing from a different list. Their
-        // change must finish as well.
+        // Other clients may know one of the old nodes under a different id. Their change then
+        // appears as a separate entry, and must finish as well.
         let is_under_way = |list: &ListInUse| {
             !list.is_ours
                 && list.may_hold_locks

@@ -21,12 +21,12 @@ Listens as a Redis server would. Each command about a lock becomes one over the 
 EXPIRE and the scripts and transactions that release and extend locks. It serves nothing else. Any number of such servers may \
 run, because each keeps nothing: a lock that was taken through one is released through any other.";
 
-/// How many node timeouts a request waits for a quorum before it gets an error. With the default
-/// settings, that is less than the one second after which many clients time out.
+/// How long a request waits for a quorum before it gets an error, in multiples of `node_timeout`.
+/// With the default settings, the wait is below one second, which is the timeout of many clients.
 const NODE_TIMEOUTS_TO_WAIT: u32 = 3;
 
-/// How long shutdown waits for unreachable nodes in order to release locks. Kubernetes kills a
-/// process after 30 s.
+/// How long shutdown waits for unreachable nodes in order to release locks. It stays below the 30 s
+/// after which Kubernetes kills a terminating process.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The maximum number of lock names in one log line.
@@ -79,10 +79,11 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         metrics,
         ..
     } = args;
-    // Each request brings its own TTL, but the default `ttl` must still not exceed `max_ttl`.
+    // Set both `max_ttl` and `ttl` from `--max-ttl`. Each request brings its own TTL, but
+    // validation still rejects a default `ttl` above `max_ttl`.
     let flag = |ttl: Duration| format!("{}ms", ttl.as_millis());
     let builder = nodes.builder().flag("--max-ttl", "max_ttl", &flag(max_ttl));
-    // No client of this server can read a fencing token.
+    // Turn fencing off, because this server's clients have no way to read a fencing token.
     let builder = builder.fencing(Fencing::Off);
     let settings = checked(builder.flag(
         "--max-ttl",
@@ -95,7 +96,8 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         .await
         .map_err(Failure::refused("use --listen"))?;
     let listen = listener.local_addr().unwrap_or(listen);
-    // Clients may resolve `localhost` to either IPv4 or IPv6, and not try the other address.
+    // Also listen on the IPv6 loopback address. A client may resolve `localhost` to either IPv4 or
+    // IPv6, and not try the other address.
     let other_listener = if listen.ip() == Ipv4Addr::LOCALHOST {
         let same_port = (Ipv6Addr::LOCALHOST, listen.port());
         TcpListener::bind(same_port).await.ok()

@@ -127,7 +127,7 @@ pub(crate) fn run_command(
         return no_permission(&name, sender);
     }
     if state.replication.is_replica {
-        // A replica does not enforce the memory limit; only its master does.
+        // A replica refuses writes. It skips the memory check, which only a master enforces.
         if is_write_command(&name) {
             return error_reply(READ_ONLY);
         }

@@ -1,8 +1,8 @@
 //! The embedded Lua interpreter.
 //!
 //! All servers on a thread share one interpreter, which is safe because scripts leave no state in
-//! Lua. Setting up Lua, compiling, and creating `redis.call` for each script would take a large
-//! part of a simulation's time.
+//! Lua. Sharing saves setting up Lua, compiling, and creating `redis.call` for each script run,
+//! which would take a large part of a simulation's time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ pub(super) fn run(
     let answer = INTERPRETER.with(|interpreter| interpreter.run(hash, text, words, state, call));
     answer.unwrap_or_else(|lua_error| {
         let message = error_text(&lua_error);
-        // Redis 6.2 wraps the errors of commands.
+        // Redis 6.2 prefixes a command's error with the script's hash and position.
         error_reply(if state.settings.version == Version::Redis6 {
             format!("ERR Error running script (call to f_{hash}): @user_script: 1: -{message}")
         } else {
@@ -77,7 +77,8 @@ impl Interpreter {
         }));
         lua.globals()
             .raw_set("redis", create_redis_table(&lua, &running)?)?;
-        // Remove `math.random`, because the state of C's generator is shared by the whole process.
+        // Remove `math.random` to keep runs deterministic: it uses C's generator, whose state is
+        // shared by the whole process.
         let guard = "
             math.random, math.randomseed = nil, nil
             setmetatable(_G, {
@@ -143,8 +144,8 @@ impl Interpreter {
 fn create_string_array(lua: &Lua, words: &[Vec<u8>]) -> mlua::Result<Table> {
     let texts = words.iter().map(|word| std::str::from_utf8(word));
     match texts.collect::<Result<Vec<_>, _>>() {
-        // This is the fast path: `mlua` pushes a `&str` directly, but creates a handle for each
-        // byte string.
+        // Pass valid UTF-8 as `&str`, which is faster: `mlua` pushes a `&str` directly, but creates
+        // a handle for each byte string.
         Ok(texts) => lua.create_sequence_from(texts),
         Err(_) => lua.create_sequence_from(words.iter().map(|word| mlua::BString::from(&word[..]))),
     }

@@ -6,12 +6,13 @@
 use super::native::{Native, Redis};
 use redlock_resp::Reply;
 
-/// The maximum number of disconnected clients that one search removes. This constant and the next
-/// two mirror those in `notify.lua`.
+/// The maximum number of disconnected clients that one search of a wait queue removes. This
+/// constant and the next two mirror those in `notify.lua`.
 const GONE_MAX: usize = 100;
-/// The maximum TTL, in milliseconds, of a queue in which all clients poll every second.
+/// A wait queue with at most this TTL, in milliseconds, has only clients that poll every second.
 const ALL_LOOK: i64 = 10_000;
-/// Above this ticket, a score cannot distinguish one microsecond from the next.
+/// The upper limit of a ticket (a waiter's registration time in microseconds). Tickets are sorted
+/// set scores, and above 2^53 a float cannot distinguish one microsecond from the next.
 const LAST_TICKET: i64 = 1 << 53;
 
 /// Returns the Rust implementation of the library's script called `name`. This crate and the
@@ -22,7 +23,7 @@ pub fn lock_script(name: &str) -> Native {
         "ACQUIRE_MANY" => acquire_many,
         "ACQUIRE_SHARED" => acquire_shared,
         "ACQUIRE_SLOT" => acquire_slot,
-        // In-process nodes are declared new from the start, so every declaration is a repeat.
+        // In-process nodes start out declared new, so `DECLARE` always replies "already declared".
         "DECLARE" => |_| Reply::Bulk(b"again".to_vec()),
         "EXTEND" => extend,
         "EXTEND_SHARED" => extend_shared,
@@ -300,8 +301,9 @@ fn notify_and_reply(redis: &mut Redis<'_>, removed: Vec<i64>) -> Reply {
     Reply::Bulk(answers.into_iter().flat_map(format_integer).collect())
 }
 
-/// Notifies the next waiter if the key is free, unless an earlier notified waiter still has time
-/// for its attempt. Returns 2 if a waiter was notified, and 0 otherwise.
+/// Notifies the next waiter if the key is free. Unless this call follows the key's removal, an
+/// earlier notified waiter first gets `grace` milliseconds for its attempt. Returns 2 if a waiter
+/// was notified, and 0 otherwise.
 fn notify_if_free(
     redis: &mut Redis<'_>,
     queue: &[u8],
@@ -397,7 +399,8 @@ fn remove_disconnected_waiters(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, 
     }
 }
 
-/// Whether the caller may join the lock's current readers. Only readers pass an `intent` key.
+/// Whether the caller may join the lock's current readers. `intent` names the key with which a
+/// waiting writer blocks new readers. It is empty if the caller is not a reader.
 fn may_read(redis: &mut Redis<'_>, lock: &[u8], intent: &[u8]) -> bool {
     !intent.is_empty() && last_reader(redis, lock).is_some() && !exists(redis, intent)
 }
@@ -542,8 +545,8 @@ fn write_record(redis: &mut Redis<'_>) -> Reply {
     Reply::Int(1)
 }
 
-/// Calls `answer` for each key with that key's two arguments. The per-key arguments follow the
-/// first `common` arguments.
+/// Calls `answer` for each key of a batch, with that key's two arguments. In `ARGV`, these pairs
+/// start after the `common` arguments that all keys share.
 fn map_keys<T>(
     redis: &mut Redis<'_>,
     common: usize,
@@ -632,7 +635,8 @@ fn mark_notified(redis: &mut Redis<'_>, queue: &[u8], channel: &[u8]) {
     redis.call(&[b"ZADD", queue, b"XX", &called, channel]);
 }
 
-/// Notifies the first client in the queue that it is first, if its poll interval may be long.
+/// Tells the first waiting client that it is at the front of the queue. Skipped if the queue's TTL
+/// shows that all clients poll every second anyway.
 fn tell_first(redis: &mut Redis<'_>, queue: &[u8], resource: &[u8]) {
     if pttl(redis, queue) <= ALL_LOOK {
         return;
@@ -763,8 +767,8 @@ fn now_millis(redis: &mut Redis<'_>) -> i64 {
     micros(redis) / 1000
 }
 
-/// Parses the integer part of a number. Exponents are not supported, because only numbers larger
-/// than any timestamp have one.
+/// Parses the integer part of a number. Exponent notation is not supported: Redis uses it only for
+/// numbers larger than any timestamp.
 fn parse_integer_part(text: &[u8]) -> i64 {
     let whole = text.split(|byte| *byte == b'.').next().unwrap_or(text);
     std::str::from_utf8(whole)

@@ -1,9 +1,9 @@
 //! Script commands. Scripts run unmodified in Lua 5.1, the version that Redis uses. Without the
 //! feature `lua`, only scripts with a Rust implementation can run.
 //!
-//! There is one difference from a real server: if a script catches an error of `redis.call` with
-//! Lua's own `pcall`, the error is not a table. An error that `redis.pcall` returns is a table, as
-//! on a real server.
+//! There is one difference from a real server. If a script catches an error of `redis.call` with
+//! Lua's own `pcall`, the error value is not a table here. Errors that `redis.pcall` returns are
+//! tables, both here and on a real server.
 
 #[cfg(feature = "lua")]
 mod interpreter;

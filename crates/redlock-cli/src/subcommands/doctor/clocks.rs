@@ -8,8 +8,9 @@ use redlock_quorum::Settings;
 use super::findings::{Finding, problem};
 use crate::node_report::SurveyedNode;
 
-/// The largest offset for which the advice is to slew the clock instead of stepping it. NTP slews
-/// it away within minutes to hours: by default, chrony slews by up to 8 %, and ntpd by 0.05 %.
+/// The largest clock offset for which the advice is to slew (adjust gradually) instead of step. NTP
+/// corrects such an offset within minutes to hours: by default, chrony changes the clock's rate by
+/// up to 8 %, and ntpd by 0.05 %.
 const SLEWABLE_OFFSET_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the findings about clock offsets. `skew` is the local clock's distance from the nodes'
@@ -28,8 +29,8 @@ pub(super) fn findings(
     };
     let skewed = skew.map(|skew| local_skew_finding(skew, median, settings));
     let mut findings = Vec::from_iter(skewed);
-    // While the nodes agree with each other, the local offset is harmless until it exceeds
-    // `max_clock_skew`.
+    // Look for outliers only if the nodes disagree with each other. An offset of the local clock
+    // alone is harmless up to `max_clock_skew`, and a larger one is reported above.
     if clocks.iter().any(|clock| clock.deviates_from(median)) {
         findings.extend(outlier_findings(&clocks, settings));
     }
@@ -51,7 +52,7 @@ fn local_skew_finding(skew: Duration, median: i64, settings: &Settings) -> Findi
     )
 }
 
-/// Returns a finding for each node whose clock deviates from the most common time.
+/// Returns a finding for each node whose clock deviates from the time that most clocks agree on.
 fn outlier_findings(clocks: &[Clock<'_>], settings: &Settings) -> Vec<Finding> {
     let common = ClockGroup::most_common(clocks);
     let outliers = clocks
@@ -104,8 +105,8 @@ struct Clock<'a> {
     node: &'a SurveyedNode,
     /// How far the node's clock is ahead of the local clock, in microseconds.
     offset: i64,
-    /// The largest offset that is not reported: the drift allowance plus one round trip, which is
-    /// the measurement error.
+    /// The largest offset that is not reported. It is the allowance for clock drift plus the
+    /// measurement error (one round trip).
     tolerance: Duration,
 }
 
@@ -165,8 +166,8 @@ impl ClockGroup {
         self.nodes + usize::from(self.is_ours)
     }
 
-    /// Describes the group's members for a message about one node. `others` is the number of the
-    /// remaining nodes.
+    /// Names the clocks in this group, for a message about a node that deviates from them. `others`
+    /// is the number of nodes apart from the deviating one.
     fn describe_members(&self, others: usize) -> String {
         let nodes = if self.nodes == others {
             "the other nodes'".to_owned()

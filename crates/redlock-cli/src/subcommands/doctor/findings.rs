@@ -119,8 +119,8 @@ fn expiring_certificate_findings(nodes: &[SurveyedNode]) -> impl Iterator<Item =
     })
 }
 
-/// Returns the finding for a conflicting node list of other clients. Such a list either allows two
-/// holders of one lock, or denies our list its votes.
+/// Returns the finding for a node list of other clients that conflicts with ours. Such a list
+/// either allows two holders of one lock, or stops our nodes' votes from counting for us.
 fn conflicting_list_finding(other: &ConflictingList, nodes: &[SurveyedNode]) -> Finding {
     let theirs = format_list_with_names(&other.list, |id| {
         let mut known = nodes.iter();
@@ -137,8 +137,8 @@ fn conflicting_list_finding(other: &ConflictingList, nodes: &[SurveyedNode]) -> 
         let id = node.id.as_deref();
         id.is_some_and(|id| other.list.contains(id))
     };
-    // While other clients use exactly one of our nodes, the votes of our remaining nodes do not
-    // count.
+    // If the other clients' list shares exactly one node with ours, that is the node to report. The
+    // conflict stops the votes of all our other nodes from counting.
     if nodes.len() > 2 && nodes.iter().filter(is_on_it).count() == 1 {
         return problem(
             other.nodes.clone(),
@@ -168,9 +168,9 @@ fn conflicting_list_finding(other: &ConflictingList, nodes: &[SurveyedNode]) -> 
     )
 }
 
-/// Describes the addresses that our node names resolve to, for each node that `list` replaces with
-/// a different server. The other clients may be configured with the same host names, which resolve
-/// differently for them.
+/// Describes the addresses of each of our nodes in whose place the other clients' `list` has a
+/// different server. This helps to spot a host name that both sides have configured, but that
+/// resolves differently for them.
 fn describe_differently_resolved_names(list: &str, nodes: &[SurveyedNode]) -> Vec<String> {
     let (_, ids) = list.split_once(" of ").unwrap_or_default();
     let ids: Vec<_> = ids.split(' ').collect();
@@ -211,7 +211,7 @@ fn durability_findings(nodes: &[SurveyedNode], quarantine: Duration) -> Vec<Find
         nodes
             .iter()
             .filter(move |node| node.is_voting() && node.persistence() == Some(wanted))
-            // No persistence setting protects against a failover.
+            // Skip nodes that may fail over: no persistence setting prevents that loss of writes.
             .filter(|node| !node.may_fail_over())
     };
     let cost = || match quarantine {
@@ -241,8 +241,8 @@ fn durability_findings(nodes: &[SurveyedNode], quarantine: Duration) -> Vec<Find
     findings
 }
 
-/// Returns a note for the nodes on which this Redis user may not write, so that no lock could be
-/// tried. Applies to monitoring users, and to users with an incomplete ACL rule.
+/// Returns a note for the nodes on which this Redis user may not write, so that `doctor` could not
+/// try a lock. This happens to monitoring users, and to users with an incomplete ACL rule.
 fn no_write_permission_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
     let may_not_write = |node: &&SurveyedNode| {
         let measured = node.measured.as_ref();

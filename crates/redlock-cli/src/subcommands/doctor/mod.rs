@@ -85,7 +85,8 @@ enum Health {
 struct QuorumStatus {
     nodes: usize,
     needed: usize,
-    /// Whether the node list is being changed, so that a lock needs a quorum of each list.
+    /// Whether the node list is being changed. A lock then needs a quorum of both the old and the
+    /// new list.
     has_two_lists: bool,
     voting: usize,
     /// Whether the voting nodes form a quorum.
@@ -136,8 +137,8 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     watch.show_once_or_watch(format, look).await
 }
 
-/// Runs one health check. Each check connects a new client, because a client reads a node's facts
-/// when it connects.
+/// Runs one health check. Each check connects a new client to get fresh data, because a client
+/// reads a node's facts (`INFO` and `CONFIG GET`) when it connects.
 async fn run_health_check(settings: &Settings, sample: Duration) -> Diagnosis {
     let redlock = settings.clone().connect().await;
     let earlier = redlock.survey().await;

@@ -29,15 +29,16 @@ pub(super) fn findings(
     findings.extend(slow_round_trip_findings(nodes, settings));
     findings.extend(slow_write_findings(nodes, settings));
     findings.extend(longer_max_ttl_finding(settings, longest_max_ttl));
-    // During a membership change there are two node lists, so the total count is meaningless.
+    // Skip the advice on the number of nodes during a membership change. The total then covers both
+    // the old and the new node list, so it is meaningless.
     if !settings.changes_nodes() {
         findings.extend(node_count_finding(nodes));
     }
     findings
 }
 
-/// Returns a finding for each node whose clock rate differs from the local one by more than the
-/// drift allows.
+/// Returns a finding for each node whose clock rate differs from the local one by more than
+/// `clock_drift_factor` allows.
 ///
 /// A fast node expires leases early. A slow node means that the local clock is too fast relative to
 /// it. In both cases the node keeps its vote.
@@ -208,7 +209,8 @@ fn longer_max_ttl_finding(settings: &Settings, longest: Duration) -> Option<Find
 fn node_count_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
     let is_duplicate =
         |node: &SurveyedNode| matches!(node.failure, Some(NodeFailure::Duplicate { .. }));
-    // Users may have listed every member of a Redis Cluster, although the cluster is one node.
+    // Give no advice on the number of nodes if duplicates inflate it. For example, users may list
+    // every member of a Redis Cluster, although the cluster is one node.
     if nodes.iter().any(is_duplicate) {
         return None;
     }

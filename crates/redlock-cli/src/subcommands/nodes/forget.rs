@@ -1,4 +1,5 @@
-//! `redlock nodes forget`: removes the clients' announcements from the nodes' records.
+//! `redlock nodes forget`: removes from the node records what clients have announced, such as their
+//! node lists and their longest lease.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -59,7 +60,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
 
 struct Forget;
 
-/// The announcements that the nodes' records currently hold.
+/// What clients have announced in the node records: their node lists and their longest lease.
 struct Announcements {
     nodes: Vec<NodeStatus>,
     longest_max_ttl: Duration,
@@ -74,7 +75,8 @@ impl Change for Forget {
     async fn read_state(&self, client: &Client) -> Result<Announcements, Failure> {
         // The survey ensures that every node has been contacted.
         client.redlock.survey().await;
-        // A client that has just exited still appears active, so wait for its announcement to age.
+        // Wait for conflicting node lists to become inactive. A client that has just exited still
+        // appears active until its last announcement is old enough.
         let are_gone = async {
             while active_conflicting_list(&client.redlock.nodes(), &client.settings).is_some() {
                 sleep(POLL_INTERVAL).await;

@@ -33,18 +33,20 @@ pub(super) type EnvVariable = (&'static str, String);
 /// The prefix of the environment variables that are set for the command. If the command is itself a
 /// client of this library, it interprets an unknown variable with this prefix as a setting.
 const PREFIX: &str = "REDLOCK_";
-/// The prefix of a second name for each variable. No client interprets that name as a setting.
+/// Each variable is also set under this prefix, in place of `REDLOCK_`. No client interprets these
+/// aliases as settings.
 const ALIAS_PREFIX: &str = "REDLOCKRUN_";
 
 /// The environment variable that holds the lock's resource name.
 const RESOURCE_VARIABLE: &str = "REDLOCK_RESOURCE";
-/// The environment variable that holds the fencing token. A store can use the token to reject a
-/// command whose lock another owner has acquired since.
+/// The environment variable that holds the fencing token. With the token, a data store can reject
+/// the command's writes after another owner has acquired the lock.
 const FENCING_TOKEN_VARIABLE: &str = "REDLOCK_FENCING_TOKEN";
 
 /// How long the guardian may take to start and connect, even on a busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
-/// Extra time for the guardian after the command should have ended. The guardian is then killed.
+/// How long to wait for the guardian beyond the time by which the command should have ended. After
+/// that, the guardian is killed.
 const GUARDIAN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// The policy for terminating the command and its descendants.
@@ -126,14 +128,14 @@ impl Command {
         for name in exec_shim::SYSTEMD_PID_VARIABLES {
             if std::env::var(name).is_ok_and(|pid| pid == std::process::id().to_string()) {
                 guardian.env(name, exec_shim::PID_PLACEHOLDER);
-                // Newer systemd versions also identify the process by LISTEN_PIDFDID. Without that
-                // variable, LISTEN_PID applies.
+                // Make the command rely on LISTEN_PID alone. Newer systemd versions also set
+                // LISTEN_PIDFDID, which identifies this process instead of the command.
                 guardian.env_remove("LISTEN_PIDFDID");
             }
         }
         // Give the guardian its own process group, so that it survives a signal that kills ours.
-        // The exception is a sandbox in which our group has no id: the command could not join that
-        // group, and has to inherit it through the guardian.
+        // The exception is a sandbox in which our group has no id. The command cannot join our
+        // group by id, so the guardian must stay in it for the command to inherit it.
         if group != Some(GROUP_OUTSIDE_NAMESPACE) {
             guardian.process_group(0);
         }
@@ -176,8 +178,8 @@ impl Command {
 
     /// Forwards a signal that we received, unless the terminal has sent it to the command as well.
     pub(super) async fn forward_signal(&mut self, signal: Signal) {
-        // Some commands, such as `timeout`, create their own process group, which terminal signals
-        // do not reach.
+        // Check the command's process group. Some commands, such as `timeout`, create their own
+        // group, and then miss the signals from the terminal.
         let command = self
             .pid
             .and_then(|pid| read_process(pid.as_raw_nonzero().get()));

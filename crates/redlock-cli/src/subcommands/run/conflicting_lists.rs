@@ -71,7 +71,7 @@ pub(super) async fn check_no_conflict(client: &Client) -> Result<(), Failure> {
 ///
 /// # Errors
 ///
-/// [`Failure::NodesLeftOut`] if our nodes do not vote for that reason.
+/// [`Failure::NodesLeftOut`] if our nodes do not vote because our list is such a subset.
 pub(super) fn check_not_subset(redlock: &Redlock) -> Result<(), Failure> {
     let nodes = redlock.nodes();
     let mut lists = nodes.iter().flat_map(NodeStatus::lists);
@@ -92,7 +92,7 @@ pub(crate) struct ConflictingList {
     pub(crate) nodes: Vec<String>,
     /// Whether this list has been in use for longer than ours.
     was_first: bool,
-    /// Whether this list denies ours its votes. See [`ListInUse`].
+    /// Whether this list stops the nodes' votes from counting for our list. See [`ListInUse`].
     pub(crate) keeps_ours_out: bool,
 }
 
@@ -109,8 +109,8 @@ impl ConflictingList {
     }
 }
 
-/// Returns the other clients' node lists that currently allow two holders of one lock, or that deny
-/// our list its votes.
+/// Returns the other clients' node lists that currently conflict with ours. Such a list allows two
+/// holders of one lock, or stops the nodes' votes from counting for us.
 pub(crate) fn active_conflicting_lists(
     nodes: &[NodeStatus],
     settings: &Settings,
@@ -145,8 +145,8 @@ fn is_older_than_our_list(list: &ListInUse, node: &NodeStatus) -> bool {
     ours.is_none_or(|ours| ours.begun < list.begun)
 }
 
-/// Resolves with a failure once a conflicting node list denies us a quorum. That does not clear by
-/// itself, so waiting for the lock is pointless. Cancel safe.
+/// Resolves with a failure once a conflicting node list denies us a quorum. Such a conflict does
+/// not go away by itself, so the caller should stop waiting for the lock. Cancel safe.
 pub(super) async fn wait_for_conflict(client: &Client) -> Failure {
     loop {
         sleep(CONFLICT_POLL_INTERVAL).await;
@@ -184,8 +184,8 @@ pub(crate) fn conflicting_nodes(nodes: &[NodeStatus], settings: &Settings) -> Ve
         .collect()
 }
 
-/// Whether the list `theirs` is harmless because its quorums intersect ours as long as the nodes
-/// selected by `has_no_vote` do not vote.
+/// Whether the other clients' node list `theirs` is harmless, which means that each of its quorums
+/// shares a node with each of ours. Our quorums exclude the nodes for which `has_no_vote` is true.
 ///
 /// A node that was wiped or replaced gets a new id, so our own earlier node list looks like a
 /// foreign one. The node's vote does not count during its quarantine, so each of our quorums still
@@ -216,9 +216,9 @@ fn is_in_dispute(node: &NodeStatus) -> bool {
     node.failure() == Some(&NodeFailure::NodesInDispute)
 }
 
-/// Whether a node is quarantined for any cause but a replacement. Its clients notice such a state
-/// loss before the node votes again, so no action is needed. After a replacement, in contrast,
-/// clients may keep using the old server.
+/// Whether a node is quarantined, unless the cause is that its server was replaced. A state loss on
+/// the same server needs no action, because all clients notice it before the node votes again.
+/// After a replacement, in contrast, some clients may keep using the old server.
 fn has_lost_state(node: &NodeStatus) -> bool {
     matches!(
         node.failure(),

@@ -94,7 +94,7 @@ impl Descendants {
     }
 
     /// Sends SIGTERM to all descendants, and SIGCONT so that stopped ones handle it. Call this only
-    /// once, so that processes started for cleanup are spared.
+    /// once: a second call would also terminate the processes that they start in order to clean up.
     pub(super) fn terminate(&self) {
         self.signal_all(Signal::TERM);
         self.signal_all(Signal::CONT);

@@ -60,8 +60,8 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
             let elected = async {
                 let leadership = tokio::select! {
                     leadership = election.campaign() => leadership?,
-                    // Runs concurrently with the campaign, which a node that drops packets would
-                    // otherwise delay.
+                    // Check for application data during the campaign instead of before it.
+                    // Otherwise a node that drops packets would delay the campaign's start.
                     never = report_blocking_application_data(client, &name) => match never {},
                 };
                 conflicting_lists::check_no_conflict(client).await?;
@@ -79,9 +79,10 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
                 client,
             };
             match job.run(&command, &variables, events).await {
-                // Do not campaign again if the command was asked to stop, because it should not
-                // restart on this host. Likewise under systemd: the command may have reported that
-                // the service is stopping, and systemd would then kill the next command.
+                // Campaign again after losing the lock, except in two cases. If the command was
+                // asked to stop, it should not restart on this host. Under systemd, the command may
+                // have reported that the service is stopping, and systemd would then kill the next
+                // command.
                 Err(lost @ Failure::LockLost { .. })
                     if !events.is_ending && std::env::var_os("NOTIFY_SOCKET").is_none() =>
                 {
@@ -107,9 +108,9 @@ async fn report_blocking_application_data(client: &Client, name: &str) -> Infall
 
 /// Waits for the next signal that terminates a candidate.
 ///
-/// A leader forwards all signals to its command, which may use SIGUSR1, SIGUSR2 or SIGHUP to reload
-/// or to rotate logs, so a candidate ignores these. However, SIGHUP does terminate a candidate that
-/// had a terminal.
+/// A candidate ignores SIGUSR1, SIGUSR2 and SIGHUP. They are meant for the leader, which forwards
+/// them to its command to make it reload or rotate logs. However, SIGHUP does terminate a candidate
+/// that had a terminal.
 ///
 /// `has_terminal` must be sampled at startup, because the terminal is already gone when SIGHUP
 /// arrives.

@@ -13,12 +13,12 @@ use rustix::process::{Pid, getppid};
 
 use super::platform::{die_with_parent, is_trusted_peer, socket_address};
 
-/// Timeout for reading the error number. The read should not block, because the number is written
-/// right after connecting.
+/// Timeout for reading the error number of a failed `exec` from the socket. The read should not
+/// block, because `run-exec` writes the number right after connecting.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The variables in which systemd names the process that receives its sockets and the process that
-/// must send watchdog pings.
+/// The environment variables in which systemd passes a pid: that of the process that receives its
+/// sockets, and that of the process that must send watchdog pings.
 pub(super) const SYSTEMD_PID_VARIABLES: [&str; 2] = ["LISTEN_PID", "WATCHDOG_PID"];
 /// The value that `redlock run` gives the [`SYSTEMD_PID_VARIABLES`], because the command's pid is
 /// not known yet. `run-exec` replaces it with its own pid, which the command keeps after `exec`.
@@ -46,7 +46,7 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     } = args;
     die_with_parent().map_err(Failure::refused("be told of the end of its parent"))?;
     if getppid() != Pid::from_raw(parent) {
-        // The parent died before the parent-death signal was set.
+        // The parent died before `die_with_parent` took effect, so the kernel will not kill us.
         return Ok(Exit::INTERNAL);
     }
     let Some((program, arguments)) = command.split_first() else {

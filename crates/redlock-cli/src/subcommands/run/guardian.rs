@@ -28,8 +28,8 @@ use super::platform::{
 };
 use super::reaper::{Reaped, Reaper};
 
-/// How long descendants may take to exit by themselves after the command: long enough to drain a
-/// pipe.
+/// How long descendants may take to exit by themselves after the command has exited: long enough to
+/// drain a pipe.
 const LINGER: Duration = Duration::from_millis(500);
 /// The longest interval between checks of the lease deadline. One long timer is not enough, because
 /// timers do not advance while the machine is suspended.
@@ -62,9 +62,9 @@ pub(super) struct GuardianConfig {
 pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     let failed = Failure::refused("guard the command");
     let mut reaper = Reaper::start()?;
-    // Signals that end `redlock run` are often sent to all processes of a service, and must not end
-    // the guardian. Install a handler instead of ignoring them, because the command would inherit
-    // ignored signals.
+    // The guardian must survive the signals that end `redlock run`, which are often sent to all
+    // processes of a service. Install handlers instead of ignoring the signals, because the command
+    // would inherit the "ignore" setting.
     let _handlers = Signals::listen(ALL)?;
     adopt_orphans();
     let mut wire = Channel::new(connect(&args.socket).map_err(failed)?);
@@ -184,8 +184,8 @@ impl Guardian {
         }
     }
 
-    /// If the lease appears to have expired, reads the messages that arrived while this process was
-    /// paused. They may contain a later deadline.
+    /// If the lease appears to have expired, reads the pending messages from `redlock run`. A later
+    /// deadline may have arrived while this process was paused.
     async fn read_pending_messages(&mut self) {
         while self.parent == Parent::Lives
             && self.state != State::Terminating
@@ -211,7 +211,8 @@ impl Guardian {
                 }
                 Reaped::Ended(..) => {}
                 Reaped::NoneExited => return LoopControl::Continue,
-                // Only on Linux are orphaned descendants reparented to us.
+                // Outside Linux, orphans are not reparented to us. So descendants may still be
+                // running although we have no children.
                 Reaped::Childless
                     if cfg!(not(target_os = "linux")) && !self.descendants.have_all_exited() =>
                 {
@@ -264,7 +265,8 @@ impl Guardian {
             }
             None => {
                 self.parent = Parent::Died;
-                // The lease will not be renewed any more, so kill the command by its deadline.
+                // Nobody renews the lease any more, so send SIGKILL by the lease deadline at the
+                // latest.
                 let left =
                     Duration::from_nanos(self.config.lease_until.saturating_sub(clock::now()));
                 self.terminate(now, self.config.ending.kill_after.min(left));
@@ -272,8 +274,8 @@ impl Guardian {
         }
     }
 
-    /// Forwards a signal to the command but not to its workers, because the command knows what they
-    /// must finish first.
+    /// Forwards a signal to the command only, not to its child processes. The command knows best
+    /// which work they must finish before they stop.
     ///
     /// Shells are the exception. A shell forwards no signals, and runs a trap only after its
     /// foreground child has exited, so a terminating signal is sent to a shell's children too.
@@ -285,7 +287,8 @@ impl Guardian {
             } else {
                 Vec::new()
             };
-            // Signal the shell first, or it would continue with its next command.
+            // Signal the shell before its children. Otherwise it would see a child exit, and
+            // continue with its next command.
             for process in [command].into_iter().chain(children) {
                 let _ = kill_process(process, signal);
             }

@@ -12,8 +12,8 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ToGuardian {
     /// The lease deadline, in nanoseconds of [`redlock_console::clock`]. The guardian terminates
-    /// the command at that time unless a later deadline has arrived. This covers the case in which
-    /// `redlock run` is stopped.
+    /// the command at that time unless a later deadline has arrived. So the command ends with the
+    /// lease even if `redlock run` is paused, as by SIGSTOP.
     LeaseUntil(u64),
     /// Forward the signal with this number to the command.
     Signal(i32),

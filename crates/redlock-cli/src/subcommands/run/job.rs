@@ -55,14 +55,16 @@ struct CommandOutcome {
 
 impl Job<'_> {
     /// Runs the command to completion, and then releases the lock or leaves it to expire. On an
-    /// error, dropping the guard hands the release to the client, whose shutdown waits for it.
+    /// error, the guard is dropped, so the client releases the lock in the background. The client's
+    /// shutdown waits for that release.
     pub(super) async fn run(
         self,
         command: &[OsString],
         variables: &[EnvVariable],
         events: &mut ProcessEvents,
     ) -> Result<Exit, Failure> {
-        // If the guardian is killed, the command's descendants become our children.
+        // Adopt orphans, so that we can still terminate the command's descendants if the guardian
+        // is killed.
         adopt_orphans();
         let ending = self.client.ending;
         let terminal = SavedTerminalModes::save();
@@ -81,8 +83,8 @@ impl Job<'_> {
         {
             terminal.restore();
         }
-        // After a suspend, the command's exit and the lease's expiry may be noticed at the same
-        // time.
+        // Check the guard even if no loss was reported. After a machine suspend, we may notice the
+        // command's exit before the report that the lease has expired.
         if loss.is_some() || !self.guard.is_valid() {
             return Err(self.lock_lost_failure(status, loss.as_ref()));
         }

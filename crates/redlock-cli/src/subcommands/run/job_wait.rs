@@ -1,9 +1,10 @@
 //! The waiting policy for a job that many hosts start at the same time, and that only one of them
 //! may run.
 //!
-//! A host that waits for longer than another host's `--hold-at-least` would run the job a second
-//! time. So while another owner holds the lock, a host waits for at most half of that time. While
-//! there is no quorum, no host can start the job, and the wait continues for almost the whole time.
+//! The winning host keeps the lock for `--hold-at-least`. A host that waited longer would then get
+//! the lock, and run the job a second time. So while another owner holds the lock, a host waits for
+//! at most half of `--hold-at-least`. While there is no quorum, no host can start the job, so the
+//! wait may last almost all of `--hold-at-least`.
 
 use std::time::Duration;
 
@@ -14,9 +15,9 @@ use super::descendants::now;
 use super::locks::{AcquiredLock, LockHandle};
 use super::skip_message::SAME_RUN_DIVISOR;
 
-/// The wait ends at least this long before `--hold-at-least` has elapsed. Another host may have
-/// started this much earlier, and acquired the lock just before the quorum was lost. That host's
-/// lock would then expire this much earlier too.
+/// How long before the end of `--hold-at-least` a host stops waiting, at the latest. The margin
+/// covers another host that started this much earlier and won just before the quorum was lost. Its
+/// lock expires this much earlier too, and a host that still waited would run the job again.
 const START_SKEW_MARGIN: Duration = Duration::from_secs(1);
 /// How long the hosts contend once the quorum is back: long enough for one of them to win even if
 /// their first attempts collide.
@@ -56,7 +57,8 @@ impl JobWaitPolicy {
         let round = CONTENTION_PERIOD + self.node_timeout;
         let left = || longest.saturating_sub(now() - self.began);
         let waited = loop {
-            // If the quorum does not come back, the last round reports why.
+            // Wait for a quorum, but keep time for one last attempt. The error is ignored: if the
+            // quorum does not come back, that attempt reports why.
             let _ = redlock.ready(left().saturating_sub(round)).await;
             if left() < ATTEMPT_MIN {
                 break longest;

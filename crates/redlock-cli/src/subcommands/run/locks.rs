@@ -12,7 +12,7 @@ use crate::holder_format;
 /// The kind of lock that the command line asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LockKind {
-    /// An exclusive lock on all keys or none.
+    /// An exclusive lock on all the given keys, acquired all or nothing.
     Exclusive,
     /// A read lock on one key.
     Shared,
@@ -88,7 +88,7 @@ impl LockHandle {
             Self::One(mutex) => mutex.try_lock().await.map(AcquiredLock::of),
             Self::Several(multi) => multi.try_lock().await.map(AcquiredLock::of),
             Self::Reader(lock) => lock.try_read().await.map(AcquiredLock::of),
-            // No retry here, because the retry's guard would not carry the slot number.
+            // A semaphore skips the retry below, whose guard would not carry the slot number.
             Self::Slot(semaphore) => {
                 return semaphore.try_acquire().await.map(AcquiredLock::of_permit);
             }

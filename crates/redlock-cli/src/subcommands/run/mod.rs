@@ -95,7 +95,8 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         config: common.config_option(),
     };
     let began = descendants::now();
-    // If a skipped run exits with success, the user expects only one of the hosts to run the job.
+    // With `--conflict-exit-code 0`, the user expects only one host to run the job. The wait must
+    // then end before another host's `--hold-at-least` does.
     let job_hold = hold_at_least.filter(|_| skipping.exit == Exit::SUCCESS);
     let work = async |client: &Client, events: &mut ProcessEvents| {
         let redlock = &client.redlock;

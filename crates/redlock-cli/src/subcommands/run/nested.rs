@@ -30,7 +30,8 @@ struct Lock {
     /// The holder's start time. Together with the pid, it identifies a process even if pids are
     /// reused.
     started: u64,
-    /// The configured names of the nodes, and the ids of the nodes that had been contacted.
+    /// Identifies the lock's nodes: their configured names, plus the ids of those that the holder
+    /// had contacted.
     nodes: Vec<String>,
     key: String,
 }
@@ -106,7 +107,8 @@ impl<'a> EnclosingLocks<'a> {
     }
 
     fn qualified_key(&self, key: &str) -> String {
-        // A semaphore is distinct from the mutex of the same name. No mutex may have this prefix.
+        // Prefix a semaphore's name, to tell it from a mutex of the same name. No mutex name may
+        // have this prefix.
         let slots = match self.kind {
             LockKind::Slots(_) => "redlock-quorum:slot:",
             LockKind::Exclusive | LockKind::Shared => "",

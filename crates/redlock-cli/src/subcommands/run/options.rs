@@ -137,8 +137,8 @@ impl CommonArgs {
         if let Some(wait) = wait {
             builder = builder.max_wait(wait);
         }
-        // Never raise `max_ttl` silently, because that would lengthen the quarantine for all
-        // clients.
+        // Report a `--ttl` above `max_ttl` as an error. Silently raising `max_ttl` instead would
+        // lengthen the quarantine of restarted nodes for all clients.
         let is_too_long = |mistake: &SettingsError| {
             matches!(
                 mistake.reason(),

@@ -11,8 +11,8 @@ use super::options::Client;
 use crate::node_report::{affects_only_new_clients, form_quorum};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of consecutive failed checks that count as an outage. Together they take longer than
-/// a node restart.
+/// The number of consecutive checks without a quorum that count as an outage. These checks span
+/// more time than a node restart takes, so a restart is not reported.
 const CHECKS_FOR_OUTAGE: u32 = 5;
 
 /// Monitors the nodes, and reports the start and the end of each outage once. Cancel safe.
@@ -27,7 +27,8 @@ pub(super) async fn report_outages(client: &Client) -> Infallible {
     let mut is_clock_wrong = false;
     loop {
         sleep(CHECK_INTERVAL).await;
-        // `redlock elect` retries failed attempts, so clock skew would otherwise go unreported.
+        // Report clock skew here. It makes attempts fail, but `redlock elect` retries them without
+        // reporting why.
         let clock = redlock.check_clock().await.map_err(Failure::from);
         if let Err(wrong) = &clock
             && !is_clock_wrong
@@ -50,7 +51,7 @@ pub(super) async fn report_outages(client: &Client) -> Infallible {
     }
 }
 
-/// When this host can get a quorum, judging by the current state of the nodes.
+/// How soon this host can get a quorum, judging by the current state of the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum QuorumAvailability {
     Now,

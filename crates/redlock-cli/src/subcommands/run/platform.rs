@@ -82,7 +82,7 @@ pub(super) fn own_executable_command() -> io::Result<Command> {
 /// Makes this process a subreaper, so that orphaned descendants become its children. Linux only.
 pub(super) fn adopt_orphans() {
     #[cfg(target_os = "linux")]
-    // Fails only on kernels before 3.4. Orphans outside the process group are not found there.
+    // Fails only on kernels before 3.4, where we then miss orphans outside the process group.
     let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
 }
 
@@ -138,7 +138,8 @@ pub(super) fn children_of_shell(pid: Pid) -> Vec<Pid> {
 }
 
 /// Whether the first word of `/proc/PID/cmdline` names a shell. For a script, that word is the
-/// interpreter. The process name would be the script's name, and the executable may be `busybox`.
+/// interpreter. The alternatives are unreliable: the process name would be the script's name, and
+/// the executable may be `busybox`.
 fn is_shell(command_line: &str) -> bool {
     let program = command_line.split('\0').next().unwrap_or_default();
     let name = program.rsplit('/').next().unwrap_or_default();

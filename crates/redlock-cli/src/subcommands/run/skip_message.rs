@@ -10,9 +10,9 @@ use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
 use super::locks::LockKind;
 use crate::holder_format;
 
-/// Runs on two hosts count as the same scheduled run if their start times differ by no more than
-/// `--hold-at-least` divided by this number. This works because `--hold-at-least` is slightly less
-/// than the interval between scheduled runs.
+/// Tells whether two hosts are executing the same scheduled run. They are if their start times
+/// differ by at most `--hold-at-least` divided by this number. Different runs are further apart,
+/// because `--hold-at-least` is slightly less than the interval between scheduled runs.
 pub(super) const SAME_RUN_DIVISOR: u32 = 2;
 
 /// The information needed to report a skipped run.
@@ -102,7 +102,8 @@ impl SkipContext {
         };
         let audience = match blocker {
             Some(blocker) if blocker.is_of_earlier_run => Audience::Everybody,
-            // A key without an expiry blocks all later runs as well.
+            // Report a key without an expiry even in cron jobs, because it blocks all later runs
+            // too.
             Some(blocker) if blocker.holder.remaining().is_none() => Audience::Everybody,
             _ => Audience::Terminal,
         };

@@ -20,8 +20,9 @@ impl SavedTerminalModes {
         Some(Self { file, modes })
     }
 
-    /// Restores the saved modes, as shells do after a command was killed. Does nothing in the
-    /// background, where another job owns the terminal and the attempt would stop this process.
+    /// Restores the saved modes, as shells do after a command was killed. Does nothing if this
+    /// process is in the background: another job then owns the terminal, and changing its modes
+    /// would stop this process (SIGTTOU).
     pub(super) fn restore(&self) {
         if tcgetpgrp(&self.file).is_ok_and(|foreground| foreground == getpgrp()) {
             // Fails only if the terminal is gone.

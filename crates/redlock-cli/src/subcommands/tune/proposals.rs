@@ -11,7 +11,8 @@ use redlock_quorum::{Persistence, SettingOrigin, Settings};
 use super::rules::{self, RestartEffect, Verdict};
 use crate::node_report::SurveyedNode;
 
-/// The latency percentile on which proposals are based. The output calls it "at times".
+/// The latency percentile on which proposals are based. The output describes this latency as what a
+/// vote takes "at times".
 pub(super) const TAIL_PERCENTILE: usize = 99;
 
 /// The recommendation for one setting.

@@ -56,11 +56,12 @@ const DRIFT_FACTOR_MIN: f64 = 0.001;
 /// The largest `clock_drift_factor` that is proposed. The setting must be below 0.1.
 const DRIFT_FACTOR_MAX: f64 = 0.09;
 /// `clock_drift_floor` is wasteful if it exceeds the TTL divided by this number. Users set such a
-/// large value to cover clock steps, but a node loses its vote after a step anyway.
+/// large value to cover clock steps. That is unnecessary, because a node whose clock steps loses
+/// its vote anyway.
 const FLOORS_IN_TTL: u32 = 20;
 
-/// Returns the default of a duration setting. No proposed time limit is below its default, because
-/// machines pause occasionally, and a short measurement misses that.
+/// Returns the default of a duration setting. Proposals never go below the default, because a short
+/// measurement misses the occasional pauses of a machine.
 fn default_duration(name: &str) -> Duration {
     humantime::parse_duration(&default_setting_text(name)).unwrap_or_default()
 }
@@ -88,7 +89,8 @@ fn judge_duration(
 /// Judges `node_timeout`. `slowest` is the 99th percentile vote latency of the slowest node, whose
 /// vote is needed when other nodes fail.
 pub(crate) fn judge_node_timeout(in_use: Duration, slowest: Duration) -> Verdict<Duration> {
-    // Cap at a quarter of the longest lease that every quarantine outlasts.
+    // Cap the timeout at a quarter of the default `max_ttl`, which is the longest lease that every
+    // quarantine outlasts.
     let most = default_duration("max_ttl") / 4;
     let least = (slowest * ROUND_TRIPS_IN_NODE_TIMEOUT).min(most);
     let proposal = round_up_to_two_digits(least * 3 / 2).max(default_duration("node_timeout"));
@@ -119,15 +121,16 @@ fn round_up_to_two_digits(duration: Duration) -> Duration {
 
 /// Returns the shortest TTL with which a lease survives the replacement of stalled connections.
 ///
-/// A renewal starts after a third of the TTL, and the connections may stall from then on.
-/// `of_quorum` is the vote latency of the slowest node in the fastest quorum.
+/// A renewal starts after a third of the TTL, so recovery from a stall must fit into the other two
+/// thirds. `of_quorum` is the vote latency of the slowest node in the fastest quorum.
 pub(crate) fn shortest_ttl(node_timeout: Duration, of_quorum: Duration) -> Duration {
     let recovery = node_timeout * NODE_TIMEOUTS_TO_RECOVER + TCP_RETRANSMIT_DELAY;
     (recovery * 3 / 2).max(of_quorum * ROUND_TRIPS_IN_TTL)
 }
 
 pub(crate) fn judge_ttl(in_use: Duration, shortest: Duration) -> Verdict<Duration> {
-    // With a longer TTL, two clients could hold the lock after nodes have lost their data.
+    // Cap the TTL at the default `max_ttl`. A longer lease could outlast the quarantine of nodes
+    // that have lost their data, and then two clients could hold the lock.
     let most = default_duration("max_ttl");
     let proposal = round_up_to_two_digits(shortest * 3 / 2).max(default_duration("ttl"));
     judge_duration(in_use, shortest.min(most), proposal.min(most), 4)
@@ -196,7 +199,7 @@ pub(super) struct QuorumSize {
     pub(super) lock: Option<Duration>,
     /// The lock latency after the `may_be_lost` fastest nodes have failed.
     pub(super) lock_with_failures: Option<Duration>,
-    /// How many nodes may lose a lock's key without a second client being able to acquire the lock.
+    /// How many nodes may lose a held lock's key while the lock still excludes a second client.
     pub(super) may_forget: usize,
 }
 

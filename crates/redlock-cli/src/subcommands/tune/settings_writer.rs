@@ -50,8 +50,8 @@ fn read_and_edit(path: &Path, proposals: &[Proposal]) -> Result<String, Failure>
         .map_err(Failure::refused("change the settings file"))
 }
 
-/// The byte order mark that some editors write. The TOML parser drops it, as it drops CRLF line
-/// endings.
+/// The byte order mark that some editors write. The TOML parser drops it, so it has to be restored
+/// after an edit, like CRLF line endings.
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 fn apply_to_toml<'a>(
