@@ -26,9 +26,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 /// disk.
 const SHM_DIRECTORY: &str = "/dev/shm";
 
-/// Free space required for the files of one node. An AOF is rewritten once it reaches 64 MB, and
-/// two AOFs exist during the rewrite. A smaller memory-backed directory (containers often get 64
-/// MB) is not used, because a server exits if it cannot write its AOF.
+/// The free space that `/dev/shm` must have per node to be used. A server exits if it cannot write
+/// its append-only file (AOF). The AOF is rewritten at 64 MB, and two copies exist during the
+/// rewrite. Containers often have only 64 MB in `/dev/shm`.
 const SPACE_PER_NODE: u64 = 160 * 1024 * 1024;
 
 /// The options of a [`LocalCluster`]. Created by [`LocalCluster::builder`].
@@ -42,7 +42,8 @@ pub struct LocalClusterBuilder {
     server: Option<PathBuf>,
     tls: Option<TlsFiles>,
     command_timeout: Duration,
-    /// Whether the nodes are declared new, which asserts that no client can hold a lock on them.
+    /// Whether the nodes are declared new: marked as holding no earlier locks, so that their votes
+    /// count without a quarantine.
     are_declared: bool,
     /// Whether each server has a clock of its own, instead of the machine's.
     have_clocks: bool,
@@ -131,8 +132,9 @@ impl LocalClusterBuilder {
         self.directive("cluster-enabled", "yes")
     }
 
-    /// Does not declare the nodes new. Outside tests, `redlock init` performs that step. The nodes
-    /// are then in quarantine until they have been up for longer than any lock lasts.
+    /// Skips declaring the nodes new, the step that `redlock init` performs outside tests. The
+    /// nodes then start in quarantine: their votes do not count until they have been up for longer
+    /// than any lock lasts.
     pub fn undeclared(mut self) -> Self {
         self.are_declared = false;
         self

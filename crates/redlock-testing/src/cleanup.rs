@@ -9,10 +9,10 @@ use std::sync::{Mutex, PoisonError};
 
 use super::error::{ClusterError, system_error};
 
-/// The shell script of the cleanup process. It tracks which process groups start and end, until its
-/// input pipe closes, which happens however the test process exits. It then kills the remaining
-/// groups and removes the directory. The second `rm` is for files that a killed process still had
-/// open.
+/// The shell script of the cleanup process. It reads from a pipe which server process groups have
+/// started and ended. The pipe closes when the test process exits, for whatever reason. The script
+/// then kills the remaining groups and removes the cluster's directory. It retries the `rm` in case
+/// a killed process still had files open.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
 groups=
@@ -59,15 +59,16 @@ impl CleanupProcess {
     pub(super) fn report_process_group(&self, event: &str, group: u32) {
         let mut pipe = self.pipe.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(pipe) = pipe.as_mut() {
-            // Ignore errors: a test must not fail because the reaper has exited, and `Drop` still
-            // cleans up.
+            // Ignore errors: a test must not fail because the cleanup shell has exited. The
+            // cluster's `Drop` still cleans up.
             let _ = writeln!(pipe, "{event} {group}");
         }
     }
 }
 
 impl Drop for CleanupProcess {
-    /// Closes the pipe and waits for the shell, which at most removes an empty directory.
+    /// Closes the pipe and waits for the shell to exit. That is quick, because the cluster has
+    /// already killed its servers and removed their files.
     fn drop(&mut self) {
         *self.pipe.lock().unwrap_or_else(PoisonError::into_inner) = None;
         let _ = self.shell.wait();

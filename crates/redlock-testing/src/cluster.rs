@@ -23,9 +23,9 @@ pub const MAX_NODES: usize = 64;
 /// startup.
 const PORT_RETRIES: u32 = 5;
 
-/// How long to wait for a server to notice a change of its clock. Valkey 9 reads the clock once a
-/// millisecond, and extrapolates from the processor's counter in between. There is no way to tell
-/// whether the server has read the clock.
+/// How long to wait for a server to notice a change of its clock. Valkey 9 reads the clock only
+/// once a millisecond, and extrapolates in between. The wait is fixed, because there is no way to
+/// tell when the server has read the clock.
 const CLOCK_SETTLE_TIME: Duration = Duration::from_millis(2);
 
 /// Prefix of the library's internal keys.
@@ -34,7 +34,8 @@ const INTERNAL_PREFIX: &str = "redlock-quorum:";
 /// Prefix of the keys of semaphore slots, which count as locks.
 const SLOT_PREFIX: &str = "redlock-quorum:slot:";
 
-/// Key of the node's record; see the library's script `write_record.lua`.
+/// The key of the node record, the hash in which clients store what they have observed about a
+/// node. See the library's script `write_record.lua`.
 const RECORD_KEY: &str = "redlock-quorum:node";
 
 /// The hash tag with which all keys on a Redis Cluster begin.
@@ -73,8 +74,8 @@ pub struct LocalCluster {
     control_ports: Vec<u16>,
     command_timeout: Duration,
     pub(super) memory: SavedMemoryLimits,
-    // Field order matters: the directory is dropped after the processes, and before `setup`, which
-    // owns the cleanup process. The cleanup process then finds nothing left to do.
+    // Field order matters: the servers are dropped first, then this directory, then `setup`.
+    // Dropping `setup` ends the cleanup process, which by then has nothing left to clean up.
     directory: TempDir,
     setup: ServerSettings,
 }
@@ -128,11 +129,13 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    /// Declares every node new. A node whose directives forbid writes stays undeclared.
+    /// Marks every node as new, as `redlock init` does, so that its votes count without a
+    /// quarantine. A node whose configuration forbids writes stays unmarked.
     pub(super) fn declare_nodes_new(&self) -> Result<(), ClusterError> {
         let record = match self.setup.extra_ports {
             ExtraPorts::None => RECORD_KEY.to_owned(),
-            // Only the master that owns the slot accepts this key.
+            // In a Redis Cluster, only the master that owns the key's hash slot accepts the write
+            // below. The other members' error replies are ignored.
             ExtraPorts::Bus => format!("{HASH_TAG}{RECORD_KEY}"),
         };
         for node in 0..self.len() {

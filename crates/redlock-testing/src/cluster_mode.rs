@@ -119,7 +119,7 @@ fn poll_until_reply(
         if is_wanted(&last) {
             return Ok(Some(()));
         }
-        // Members gossip once a second.
+        // Members gossip only once a second, so there is no point in polling at full speed.
         thread::sleep(POLL_INTERVAL);
         Ok(None)
     })?;

@@ -18,8 +18,8 @@ const BUS_PORT_OFFSET: u16 = 10_000;
 /// 32768.
 const LAST_CLUSTER_MEMBER_PORT: u16 = 22_767;
 
-/// Distance between the first ports that two processes try, so that concurrent tests rarely
-/// collide.
+/// Each process starts its search for a free port at an offset of its process id times this number,
+/// so that concurrent tests rarely try the same ports.
 const PROCESS_STRIDE: u32 = 97;
 
 /// Number of ports that this process has tried.
@@ -37,7 +37,7 @@ pub(super) struct ReservedPort {
     _reservations: Vec<UdpSocket>,
 }
 
-/// The extra ports that a server uses along with each port that it is given.
+/// Which ports a server listens on besides its client port. They are reserved together with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ExtraPorts {
     None,
@@ -46,7 +46,8 @@ pub(super) enum ExtraPorts {
 }
 
 impl ExtraPorts {
-    /// The offsets of all ports that a server uses, including 0 for the port that it is given.
+    /// The offsets from a server's client port to each port that it uses, including 0 for the
+    /// client port itself.
     fn offsets(self) -> &'static [u16] {
         match self {
             Self::None => &[0],

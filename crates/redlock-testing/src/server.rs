@@ -82,7 +82,8 @@ impl fmt::Display for NodeState {
 #[derive(Debug)]
 pub(super) struct ServerSettings {
     pub(super) binary: PathBuf,
-    /// Whether each server has a TLS port, plus a plain port for the cluster's own commands.
+    /// Whether each server has a TLS port. If so, it also has a plain port for
+    /// `LocalCluster::command`.
     pub(super) has_tls: bool,
     /// The ports that the caller chose for the first nodes. The remaining nodes take any free port.
     pub(super) chosen_ports: Vec<u16>,
@@ -102,7 +103,7 @@ pub(super) struct Server {
     directory: PathBuf,
     port: ReservedPort,
     clock: Clock,
-    /// The plain port for the cluster's own commands; `None` if they use `port`.
+    /// The extra port without TLS that `LocalCluster::command` uses; `None` if `port` has no TLS.
     control: Option<ReservedPort>,
     /// The server's process; `None` while the server is stopped.
     process: Option<Child>,
@@ -144,7 +145,7 @@ impl Server {
         self.port.number()
     }
 
-    /// The port for the cluster's own commands, which never uses TLS.
+    /// The port on which `LocalCluster` sends its own commands to the server. It never uses TLS.
     pub(super) fn control_port(&self) -> u16 {
         self.control
             .as_ref()
@@ -247,8 +248,8 @@ impl Server {
         let Some(mut child) = self.process.take() else {
             return Ok(());
         };
-        // The group includes the child processes that rewrite the server's files. An error means
-        // that the process has already exited.
+        // Kill the whole process group, which includes the children that the server forks to
+        // rewrite its files. An error means that the server has already exited.
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
         child
             .wait()

@@ -55,7 +55,8 @@ pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exi
             signal = signals.next() => Some(signal),
             () = ready(()) => None,
         };
-        // If the second run was interrupted, its partial verdict is still printed.
+        // Skip the comparison if an interrupt left either run without a verdict. An
+        // interrupted second run that has a partial verdict is still compared.
         if let Some(signal) = interrupted
             && verdicts.len() < 2
         {

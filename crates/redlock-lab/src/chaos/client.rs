@@ -27,12 +27,12 @@ use redlock_testing::support::Random;
 
 /// How often a holder checks its deadline, and how often a client checks its connections.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// The number of lease checks per write to the store. During a long hold, a client thus writes five
-/// times a second.
+/// How many lease checks a holder makes per write to the store. With one check every 20 ms
+/// (`CHECK_INTERVAL`), a client writes five times a second during a long hold.
 const CHECKS_PER_WRITE: u32 = 10;
 /// How long a client waits after losing its lease before it checks that the lease is still invalid.
 const WATCH_AFTER_LOSS: Duration = Duration::from_millis(60);
-/// The shortest pause between two jobs. Each job opens new connections to all nodes.
+/// The shortest pause between two locks of a job (a client that connects anew for each lock).
 const JOB_PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The capacity of the channel for write acknowledgements. Only one write is in flight at a time.
 const ACK_CAPACITY: usize = 4;
@@ -73,8 +73,8 @@ impl Args {
     /// Builds and validates the client's settings.
     fn build_settings(&mut self) -> Result<Settings, Failure> {
         let nodes = std::mem::take(&mut self.nodes);
-        // All clients use the same node names, even if their proxies differ, because the names
-        // determine which node hosts a wait queue.
+        // The node names determine which node hosts a wait queue. All clients therefore use the
+        // same names, even if they reach the nodes through different proxies.
         let urls = std::env::var(URLS).unwrap_or_default();
         let named = urls.split(' ').zip(&self.name);
         let named = named.map(|(url, name)| NodeOptions::new(url).name(name));
@@ -86,8 +86,8 @@ impl Args {
             builder = nodes.over(builder);
         }
         if !self.name.is_empty() {
-            // The settings file may list the current and next nodes of a real service. Override
-            // both lists.
+            // The settings file may list the nodes of a real service, in `nodes` and `next_nodes`.
+            // Override both settings, so that only this run's nodes are used.
             builder = builder.nodes(named).next_nodes([] as [NodeOptions; 0]);
         }
         checked(builder.owner(&self.owner))
@@ -103,7 +103,8 @@ pub async fn run(mut args: Args) -> Result<Exit, Failure> {
     resume_on_parent_death()?;
     let settings = args.build_settings()?;
     let redlock = settings.clone().connect().await;
-    // A job is too short-lived to watch the nodes or the leader.
+    // Only long-lived clients watch for changes of the nodes and of the leader. A job (a client
+    // that connects anew for each lock) is too short-lived for that.
     let watches = args.work.lead_one_in > 0;
     let watched = (!args.is_job).then(|| redlock.clone());
     let counter = args.counter.as_deref().map(Counter::open).transpose();
@@ -143,8 +144,8 @@ pub async fn run(mut args: Args) -> Result<Exit, Failure> {
 /// Asks the kernel to send SIGCONT to this process when its parent dies.
 ///
 /// A paused client then resumes and finds its stdin closed, instead of staying stopped for ever.
-/// The kernel also continues orphaned processes by itself, but too early for a client that is just
-/// about to be stopped.
+/// The kernel also sends SIGCONT to orphaned processes on its own. That signal can arrive just
+/// before the client is stopped, and then has no effect.
 fn resume_on_parent_death() -> Result<(), Failure> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::CONT))
@@ -186,8 +187,8 @@ impl Client {
         let (guard, slot) = loop {
             emit_event(next.attempt_event());
             if self.args.is_job {
-                // Shut the previous job's client down in the background, so that it does not delay
-                // this job.
+                // A job uses a new `Redlock` for each attempt. Shut the previous one down in the
+                // background, so that it does not delay this attempt.
                 let before =
                     std::mem::replace(&mut self.redlock, self.settings.clone().connect().await);
                 tokio::spawn(async move { before.shutdown().await });
@@ -197,8 +198,8 @@ impl Client {
                 Err(error) => emit_event(lock_error_event(&error)),
             }
         };
-        // Declared after the guard and therefore dropped before it, so the end of the hold is
-        // reported before the lock is released.
+        // The end of the hold must be reported before the lock is released. `reported` does that on
+        // drop, and is dropped before `guard` because it is declared later.
         let mut reported = ReportedLease::begin(&guard, slot);
         let worked = tokio::select! {
             biased;
@@ -217,21 +218,21 @@ impl Client {
             Err(loss) => {
                 reported.report_loss(&loss);
                 sleep(WATCH_AFTER_LOSS).await;
-                // The lease must not become valid again. If it does, the verdict reports a
-                // violation.
+                // Check the lost lease once more. If it has become valid again, the verdict reports
+                // a violation.
                 reported.report_changes(&guard);
             }
         }
     }
 
-    /// Performs the write that ends a hold, if the lease is still valid. After that check, the
-    /// write reaches the store even if the lease is lost in the meantime.
+    /// Performs the last write of a hold, if the lease is still valid. The lease is checked only
+    /// before the simulated write delay, so the write may reach the store after the lease is lost.
     async fn write_at_end_of_hold(&mut self, guard: &Guard, reported: &mut ReportedLease) {
         if guard.is_valid() {
             let write_takes = self.args.work.write_takes;
             if !write_takes.is_zero() {
-                // Skew the delay towards zero, so that fast writes overtake the occasional slow
-                // one.
+                // Cubing makes most write delays short and a few long. A later holder's fast write
+                // can then overtake a slow one, which exercises the store's fencing check.
                 let share = self.rng.f64_between(0.0, 1.0).powi(3);
                 reported
                     .report_changes_for(write_takes.mul_f64(share), guard)

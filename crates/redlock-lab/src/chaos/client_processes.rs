@@ -139,8 +139,8 @@ impl ClientProcesses {
         self.clients[client].life
     }
 
-    /// Acknowledges a write to the client's process number `life`, unless that process has already
-    /// ended.
+    /// Tells a client that the store has processed its write. `life` is the number of the client's
+    /// process that wrote. Does nothing if that process has ended.
     pub(crate) async fn acknowledge_write(&mut self, client: usize, life: usize) {
         let process = &mut self.clients[client];
         let stdin = process
@@ -150,8 +150,8 @@ impl ClientProcesses {
         if let Some(stdin) = stdin
             && process.life == life
         {
-            // Errors are ignored, because a killed client needs no acknowledgement. The write does
-            // not block for a paused client, whose pipe can buffer this one line.
+            // Errors are ignored, because a killed client needs no acknowledgement. Sending does
+            // not block even if the client is paused, because the pipe buffers this one line.
             let _ = stdin.write_all(b"\n").await;
         }
     }
@@ -202,8 +202,8 @@ impl ClientProcesses {
     }
 }
 
-/// Returns the owner label of a client's process number `life`. The values of that process's lock
-/// keys begin with this label.
+/// Returns the owner label of one process of a client. `life` numbers the client's processes from
+/// 1. The process's lock keys have values that begin with this label.
 pub(crate) fn format_owner_label(client: usize, life: usize) -> String {
     format!("client-{client}.{life}")
 }

@@ -13,8 +13,8 @@ use crate::unavailable_node_report::UnavailableNode;
 /// (see [`redlock_console::clock`]). Resources are identified by number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Event {
-    /// When the event happened. The clock is read before a call that acquires or releases a lock,
-    /// and after any other call.
+    /// When the event happened. An event that announces a call to acquire or release a lock is
+    /// timed before that call. An event that reports a result is timed after the call.
     pub(crate) at: u64,
     #[serde(flatten)]
     pub(crate) what: EventKind,
@@ -82,7 +82,7 @@ impl From<Sharing> for history::Sharing {
     fn from(sharing: Sharing) -> Self {
         match sharing {
             Sharing::Exclusive => Self::Exclusive,
-            // The limit on the number of holders is checked separately.
+            // A semaphore counts as shared here. A separate check limits its number of holders.
             Sharing::Shared | Sharing::Slots(_) => Self::Shared,
         }
     }
@@ -100,11 +100,12 @@ pub(crate) enum MissReason {
     Other,
 }
 
-/// Resources from this number upwards are held for a long time, so that their leases get renewed
-/// and lost. Resources with lower numbers are held briefly.
+/// The first resource number that is used for long holds, in which leases get renewed and lost.
+/// Resources with lower numbers are held briefly.
 pub(crate) const FIRST_LONG_RESOURCE: usize = 1000;
 
-/// The number of the only resource in a run that increments the shared counter.
+/// The resource number of the lock that protects the shared counter. A run that increments the
+/// counter uses no other resource.
 pub(crate) const COUNTER_RESOURCE: usize = 2 * FIRST_LONG_RESOURCE;
 
 /// The resource number of the semaphore.

@@ -11,12 +11,12 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use super::client::CHECK_INTERVAL;
 use super::event::{Event, EventKind};
 
-/// How far a deadline must advance to count as a renewal: more than 1 ms, in nanoseconds. Smaller
-/// differences come from sampling the same deadline at different moments.
+/// A deadline must advance by more than this (1 ms, in nanoseconds) to count as a renewal. The
+/// deadline is computed as now plus the remaining validity, so it varies slightly between checks.
 const RENEWAL_THRESHOLD: u64 = 1_000_000;
 
-/// The state of a held lease as last reported to the parent. Dropping this value reports the
-/// release, so the end of the hold is reported wherever the client's work is cancelled.
+/// The state of a held lease as last reported to the parent process. Dropping this value reports
+/// the release, so the parent learns of it even if the client's work is cancelled.
 pub(super) struct ReportedLease {
     deadline: u64,
     state: State,
@@ -108,8 +108,8 @@ impl Drop for ReportedLease {
 /// Returns the current time and the lease's remaining validity, both in nanoseconds. The validity
 /// is 0 once the lease has ended.
 fn sample_validity(guard: &Guard) -> (u64, u64) {
-    // Read the clock before the remaining validity, so that their sum is never later than the true
-    // deadline.
+    // Callers add the two values to get the deadline. Reading the clock first ensures that a delay
+    // between the two readings makes that sum too early, never too late.
     let before = clock::now();
     (before, clock::nanos(guard.remaining()))
 }

@@ -13,8 +13,8 @@ use super::judge::leftovers::was_node_faulty;
 use super::run_log::RunLog;
 use super::target_nodes::{self, ObservedKey};
 
-/// How long releases may take to arrive after the clients have exited. The limit is capped at a
-/// third of the TTL, because a leaked key has to be seen before it expires.
+/// How long releases may take to reach the nodes after the clients have exited. A third of the TTL
+/// is used instead if that is shorter, so that a leaked key is seen before it expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 const SCAN_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -28,8 +28,8 @@ pub(crate) async fn find_leftover_keys(
 ) -> Result<Vec<LeftKey>, String> {
     let began_at = clock::now();
     let limit = RELEASE_TIMEOUT.min(run.guarantees.ttl / 3);
-    // Skip nodes with a recent fault: after an interrupt, the clients may have exited before they
-    // reconnected to such a node.
+    // Skip nodes with a recent fault. If the run was interrupted, the clients may have exited
+    // before they could reconnect to such a node and release their keys on it.
     let ended = began_at..began_at;
     let reached = (0..run.targets.node_count())
         .filter(|node| !was_node_faulty(log, &run.guarantees, *node, &ended));

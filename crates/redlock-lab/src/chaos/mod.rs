@@ -199,8 +199,8 @@ async fn run_once(
     let mut builder = self::placeholder_settings_builder(args, &kind, &scenario);
     let mistakes = builder.clone().settings().err();
     if mistakes.iter().flatten().any(|one| one.setting() == "ttl") {
-        // A scenario sets a short `max_ttl` to keep quarantines short. Drop that setting, because
-        // the user may have chosen a longer `ttl`.
+        // The user's `ttl` may exceed the scenario's `max_ttl`, which is set low to keep
+        // quarantines short. Try again without that `max_ttl`.
         let settings = &mut scenario.settings;
         settings.retain(|assignment| assignment.setting != "max_ttl");
         builder = self::placeholder_settings_builder(args, &kind, &scenario);
@@ -544,8 +544,8 @@ pub(crate) fn client_scenario_arguments(scenario: &Scenario, client: usize) -> V
         arguments.extend(["--default".into(), format!("{setting}={value}").into()]);
     }
     for name in &scenario.nodes {
-        // All clients use the same node names, even if their proxies differ, because the names
-        // determine which node hosts a wait queue.
+        // The node names determine which node hosts a wait queue. All clients therefore use the
+        // same names, even if they reach the nodes through different proxies.
         arguments.extend(["--name".into(), name.replace(' ', "-").into()]);
     }
     let jobs = scenario.work.jobs.min(scenario.clients / 2);
@@ -566,7 +566,8 @@ fn placeholder_settings_builder(
     scenario: &Scenario,
 ) -> RedlockBuilder {
     let url = |node: usize| match kind {
-        // A container may use TLS. One TLS URL keeps TLS settings from being rejected.
+        // Validation rejects TLS settings unless some node uses TLS. The containers may use it, so
+        // make one placeholder a TLS URL.
         NodeSource::Containers(_) if node == 1 => "rediss://127.0.0.1:1".to_owned(),
         NodeSource::Containers(_)
         | NodeSource::Local
@@ -589,8 +590,8 @@ fn placeholder_settings_builder(
     builder.next_nodes([] as [NodeOptions; 0])
 }
 
-/// Returns names for as many local nodes as the settings file lists, or `None` without a valid
-/// settings file. The nodes in the file are never contacted.
+/// Returns names for the local nodes to start, one for each node in the `--config` file. Returns
+/// `None` without a valid file. The nodes listed in the file are never contacted.
 fn node_names_from_config(args: &Args) -> Option<Vec<String>> {
     // Errors in the file are reported later, together with those of all other settings.
     let settings = redlock_quorum::Redlock::builder()

@@ -10,7 +10,7 @@ use redlock_testing::{ClientFault, Clients, Data, Nemesis};
 use super::scenario::{Fault, FaultKind, Scenario, Timing, VictimCount, Victims, fault_phase_end};
 use redlock_testing::support::Random;
 
-/// How long a victim still counts as faulty after healing, when further random faults are chosen.
+/// How long a healed node or client still counts as faulty when the next random faults are planned.
 /// Clients take up to a second to reconnect to a node.
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
 /// The maximum number of faults in one run. A scenario that needs more would inject a fault every
@@ -47,8 +47,8 @@ pub(crate) enum FaultAction {
     Client { client: usize, fault: ClientFault },
 }
 
-/// How many random faults are drawn to find one with an available victim. If all draws fail, no
-/// fault is planned for that moment.
+/// How often the planner draws a random fault in search of one that has a healthy node or client to
+/// hit. If all draws fail, no fault is planned for that moment.
 const DRAW_ATTEMPTS_MAX: u32 = 8;
 
 /// Plans all faults of a run, sorted by start time. `quarantine` is how long a node's votes do not
@@ -110,8 +110,8 @@ impl PlannedFault {
 }
 
 impl FaultAction {
-    /// Whether the two faults cannot be active at once. They conflict if they have the same victim,
-    /// unless each affects only a single client's route to that node.
+    /// Whether the two faults must not be active at once, because they hit the same node or client.
+    /// Two faults of single clients' routes to one node do not conflict.
     pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Client { client, .. }, Self::Client { client: other, .. }) => client == other,
@@ -220,8 +220,8 @@ impl Planner {
                     FaultKind::Client(_) => {
                         most_clients.saturating_sub(count_faulty(&self.clients, &period))
                     }
-                    // Neither fault keeps a node from voting, so the limit on faulty nodes does not
-                    // apply.
+                    // A script flush or clock step does not count as taking a node down, so the
+                    // limit on faulty nodes does not apply.
                     FaultKind::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. }) => {
                         self.nodes.len()
                     }
@@ -302,7 +302,8 @@ impl Planner {
             FaultKind::Node(_) | FaultKind::Client(_) => Vec::new(),
         };
         let aftermath = match origin {
-            // For scheduled faults, the scenario alone decides when the next fault follows.
+            // Reserve no recovery time after a scheduled fault: the scenario's own timing decides
+            // when the next fault follows.
             FaultOrigin::Scheduled { .. } => Duration::ZERO,
             FaultOrigin::Random => self.recovery_time(&fault.kind),
         };
@@ -350,7 +351,7 @@ impl Planner {
                 | Nemesis::Restart { data: Data::Lost }
                 | Nemesis::FlushAll,
             ) => self.quarantine + RECOVERY_TIME,
-            // Neither fault keeps a node from voting.
+            // A script flush or clock step does not count as taking a node down.
             FaultKind::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. }) => Duration::ZERO,
             FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Client(_) => RECOVERY_TIME,
         }

@@ -88,7 +88,8 @@ impl Progress {
             .faults
             .iter()
             .filter(|applied| applied.healed_at.is_none());
-        // A run exceeds its planned duration if the machine is too slow to reach the goal in time.
+        // Show the planned duration only until it has passed. On a slow machine, a run continues
+        // beyond it until the clients have made the required number of counter increments.
         let all = if elapsed < self.duration {
             format!(" of {}", self.duration.as_secs())
         } else {

@@ -19,9 +19,8 @@ use crate::unavailable_node_report::UnavailableNode;
 pub(crate) struct RunLog {
     /// When the first client was started.
     pub(crate) started_at: u64,
-    /// The beginning of the run, from which faults are timed: when all clients were ready and a
-    /// lock had been acquired. 0 until then. If the run ends before that point, this is set to
-    /// `started_at`.
+    /// The time from which faults are scheduled: the moment when all clients were ready and a lock
+    /// had been acquired. It is 0 before that moment. A run that ends earlier gets `started_at`.
     pub(crate) began_at: u64,
     /// When the last fault was healed.
     pub(crate) healed_at: u64,
@@ -69,7 +68,8 @@ pub(crate) struct ClientLog {
     pub(crate) waits: Vec<FailedWait>,
     /// Each change of the set of unavailable nodes: its time and the new set.
     pub(crate) lost_nodes: Vec<(u64, Vec<UnavailableNode>)>,
-    /// Each leader that the client saw, as `(life, time, term)`.
+    /// Each leader that the client saw, as `(life, time, term)`. `life` is the number of the
+    /// client's process.
     pub(crate) leaders: Vec<(usize, u64, u64)>,
     /// For each release that was not confirmed in time, the nodes that failed and why.
     pub(crate) unconfirmed: Vec<Vec<UnavailableNode>>,
@@ -118,8 +118,8 @@ pub(crate) struct StoreWrite {
 pub(crate) struct Hold {
     pub(crate) life: usize,
     pub(crate) resource: usize,
-    /// The index of the resource within its lock. To count locks, count only the records with index
-    /// 0.
+    /// The position of this resource among the resources of a multi-resource lock. To count each
+    /// lock once, count only the holds with index 0.
     pub(crate) resource_index: usize,
     pub(crate) sharing: Sharing,
     pub(crate) slot: Option<usize>,
@@ -303,8 +303,8 @@ impl RunLog {
                 }
             }
             EventKind::Released => {
-                // This never overwrites a loss: after reporting a loss, a client reports no
-                // release.
+                // `Released` never overwrites `Lost`, because a client that has reported the loss
+                // of a lock does not report its release.
                 for hold in log.holds_of_last_lock() {
                     hold.end = HoldEnd::Released { at };
                 }

@@ -75,9 +75,9 @@ pub(crate) struct Runner<'a> {
     tasks: JoinSet<TaskResult>,
     /// The active faults that need healing: each fault's index in the log, and when to heal it.
     healings: Vec<(usize, Duration)>,
-    /// The faults that are due but have not started yet. `under_way` has the faults that have
-    /// started and are not healed.
+    /// The faults that are due but have not started yet.
     due: Vec<PlannedFault>,
+    /// The faults that have started and are not healed yet.
     under_way: Vec<FaultAction>,
     /// When the last key scan finished, or `None` while a scan is running.
     scanned_at: Option<u64>,
@@ -114,8 +114,8 @@ enum TaskResult {
         fault_index: usize,
         result: Result<(), String>,
     },
-    /// A key scan that started at `began` has finished. An error is ignored, because it means that
-    /// a fault has just been applied to a scanned node.
+    /// A scan for lock keys that started at `began` has finished. A failed scan is ignored, because
+    /// it only means that a fault hit a node during the scan.
     KeysScanned {
         began: u64,
         found: Result<Vec<ObservedKey>, String>,
@@ -178,7 +178,8 @@ impl<'a> Runner<'a> {
             self.progress.update_status_if_due(&self.log);
             self.enforce_time_limit();
             if self.log.began_at == 0 {
-                // Nodes that were not declared as new start in quarantine.
+                // Allow for a quarantine: nodes that were not declared new (as by `redlock init`)
+                // cannot vote until it has passed.
                 let limit = READY_TIMEOUT + promise.quarantine;
                 let Some(unready) = self.log.why_not_ready() else {
                     self.log.began_at = clock::now();
@@ -233,9 +234,9 @@ impl<'a> Runner<'a> {
         ));
     }
 
-    /// Finishes the run: heals the remaining faults, lets the clients work until each has acquired
-    /// a lock again or the progress bound has passed, shuts the clients down, and scans for leaked
-    /// keys.
+    /// Finishes the run: heals the remaining faults, waits for the clients to recover, shuts them
+    /// down, and scans for leaked keys. The wait ends when each client has acquired a lock again,
+    /// or after `progress_bound`.
     pub(crate) async fn finish_run(&mut self) {
         let mut ticks = interval(TICK);
         self.heal_due_faults(Duration::MAX);
@@ -256,9 +257,9 @@ impl<'a> Runner<'a> {
             }
         }
         self.log.ended_at = clock::now();
-        // Stop the clients and scan for keys before stopping the user's program, which can be slow.
-        // Meanwhile a client waiting for a write acknowledgement would appear to report a loss too
-        // late, and a leaked key could expire before the scan.
+        // Stop the user's program last, because that can be slow and would distort the verdict. A
+        // client would wait that long for its write acknowledgement, and so report a lost lease too
+        // late. A leaked key could also expire before the scan.
         self.stop_clients(&mut ticks).await;
         if self.log.errors.is_empty() && self.log.abort_reasons.is_empty() {
             let Setup {
@@ -287,8 +288,8 @@ impl<'a> Runner<'a> {
         self.progress.clear_status_line();
     }
 
-    /// Waits until every client has reconnected to all nodes and acquired a lock, and the goal is
-    /// reached. Gives up after the progress bound.
+    /// Waits until every client has reconnected to all nodes and acquired a lock, and the shared
+    /// counter has reached its `IncrementGoal`. Gives up after `progress_bound`.
     async fn wait_for_recovery(&mut self, ticks: &mut tokio::time::Interval) {
         let healed_at = self.log.healed_at;
         let goal = self.setup.goal;
@@ -310,7 +311,8 @@ impl<'a> Runner<'a> {
             );
             self.log.errors.push(trouble);
         }
-        // The judge checks for a lack of progress. Only failures to reconnect are recorded here.
+        // Record only the clients that failed to reconnect. Clients that acquired no lock are
+        // reported later, when the log is judged.
         for (client, lost) in self.log.disconnected_since(healed_at) {
             self.log.errors.push(format!(
                 "client {client} had not found {lost} again after {bound:?}"
@@ -499,9 +501,9 @@ impl<'a> Runner<'a> {
 
 /// Fault injection: applies faults when they are due, one at a time per victim, and heals them.
 impl Runner<'_> {
-    /// Starts the due faults that do not conflict with an active fault, and postpones the others.
-    /// For example, Docker takes a second to restart a container, and that node's next fault has to
-    /// wait.
+    /// Starts the faults that are due, but postpones any whose node or client still has a
+    /// conflicting fault. For example, Docker takes a second to restart a container, and that
+    /// node's next fault has to wait.
     fn apply_due_faults(&mut self, elapsed: Duration) {
         let end = fault_phase_end(self.run.scenario.duration);
         for planned in std::mem::take(&mut self.due) {
@@ -588,8 +590,8 @@ impl Runner<'_> {
                             .heal_fault(client, fault)
                             .map_err(|error| error.to_string()),
                         ClientFault::Kill if processes.is_alive(client) => {
-                            // The killed process has not been reaped, because its pipe has not been
-                            // drained yet. Retry later.
+                            // The client cannot restart until its killed process is reaped, which
+                            // happens once that process's output has been read. Retry later.
                             self.healings.push((fault_index, until));
                             continue;
                         }

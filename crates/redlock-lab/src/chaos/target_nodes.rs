@@ -107,7 +107,8 @@ impl Targets {
                 .filter(|node| is_cluster_member(&*nodes, *node))
                 .collect(),
         };
-        // A container's address may change on restart. The proxies follow it to the new address.
+        // Containers always get proxies. A container's address may change on restart, and the proxy
+        // keeps the clients' URLs working.
         let needs_proxies = matches!(kind, NodeSource::Containers(_))
             || node_and_network_faults(scenario)
                 .any(|nemesis| nodes.check(&nemesis) == Err(Refusal::NoProxy));
@@ -285,8 +286,8 @@ pub(crate) async fn read_keys(
     mut of: Vec<usize>,
     keys: Vec<String>,
 ) -> Result<Vec<ObservedKey>, String> {
-    // Skip TLS nodes and Redis Cluster members: only the clients support TLS and can locate keys in
-    // a cluster. A leaked key also shows up on the other nodes.
+    // Skip TLS nodes and Redis Cluster members, because this scan can neither speak TLS nor locate
+    // keys in a cluster. A leaked key also shows up on the other nodes.
     of.retain(|node| {
         !targets.cluster_members.contains(node)
             && !targets.nodes().node_url(*node).starts_with("rediss:")
@@ -368,8 +369,8 @@ fn start_local_cluster(scenario: &Scenario) -> Result<LocalCluster, ClusterError
         return builder.start();
     }
     match builder.clone().adjustable_clocks().start() {
-        // Fall back to normal clocks. A scheduled clock fault is rejected later, with an error that
-        // names the fault.
+        // Start the nodes with the machine's clock instead. Random clock faults are then dropped,
+        // and a scheduled one is rejected later with an error that names it.
         Err(ClusterError::ClocksNotAdjustable { .. }) if scenario.random.is_some() => {
             builder.start()
         }

@@ -97,8 +97,8 @@ impl CounterHistory {
             ));
         }
         let earlier_failures = std::mem::take(&mut judgement.failures).into_iter();
-        // `earlier_failures` starts with one entry per violation, in the same order as
-        // `violations`.
+        // Drop the messages about overlaps. `earlier_failures` starts with one message per
+        // violation, in the order of `violations`, so the two can be walked in step.
         let mut violations = judgement.violations.iter();
         wrong.extend(earlier_failures.filter(|_| !violations.next().is_some_and(is_overlap)));
         judgement.failures = wrong;

@@ -21,16 +21,16 @@ const SECOND_FAULT_DELAY: (f64, f64) = (0.3, 1.2);
 /// The pause between the two faults if only one node may be down at a time. It lets clients
 /// reconnect to the first node.
 const PAUSE_BETWEEN_FAULTS: Duration = Duration::from_secs(2);
-/// The divisor for the fault-free time at the end. The runner keeps the last fifth of a run free of
-/// faults, so the demo adds a quarter to the time that its faults take.
+/// The demo extends its run by a quarter of the time that its faults take. That quarter is the last
+/// fifth of the whole run, which the runner keeps free of faults.
 const FAULT_FREE_DIVISOR: u32 = 4;
 
 /// The lock settings of the demo.
 ///
-/// The TTL is long compared with a critical section, so only a lost release can leave a key behind
-/// for longer than the final key scan takes. After `max_wait`, a client learns which nodes failed,
-/// reports them, and tries again. The retry delays are shorter than the defaults, because the
-/// critical sections are short.
+/// The TTL is long compared with a critical section, so a key whose release was lost is still there
+/// for the final scan to find. `max_wait` makes a waiting client stop, report which nodes failed,
+/// and try again. The retry delays are shorter than the defaults, because the critical sections are
+/// short.
 const SETTINGS: [(&str, &str); 4] = [
     ("ttl", "6s"),
     ("max_wait", "500ms"),

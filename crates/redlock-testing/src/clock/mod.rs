@@ -17,7 +17,8 @@ const SOURCE: &str = include_str!("shim.c");
 const CLOCK_FILE_ENV_VAR: &str = "REDLOCK_CLOCK";
 /// The default C compiler, which has this name on every Unix. `CC` overrides it.
 const COMPILER: &str = "cc";
-/// The lowest clock rate, in parts per million. A much slower clock would run backwards.
+/// The lowest rate error of a clock, in parts per million: 90 % too slow. Below -1,000,000, the
+/// clock would run backwards.
 const PPM_MIN: i32 = -900_000;
 
 /// Compiles the library that gives a server its own clock, and returns its path in `directory`.
@@ -67,7 +68,7 @@ pub(super) fn is_library_loaded(library: &Path, pid: u32) -> bool {
 #[derive(Debug)]
 pub(super) struct Clock {
     path: PathBuf,
-    /// The index of the active record. The clock file holds two records.
+    /// Which of the clock file's two copies of the clock state the server reads: 0 or 1.
     active_record: u64,
     offset_micros: i64,
     ppm: i32,
@@ -116,8 +117,9 @@ impl Clock {
         self.write_clock_file()
     }
 
-    /// Writes the clock's state to the inactive record of the file, and then makes that record the
-    /// active one.
+    /// Publishes the clock's state to the server. The file holds two copies of the state. This
+    /// writes the unused copy and then switches to it, so that the server does not read a
+    /// half-written state.
     fn write_clock_file(&mut self) -> Result<(), ClusterError> {
         self.active_record ^= 1;
         let record = [self.offset_micros, i64::from(self.ppm), self.since_micros];

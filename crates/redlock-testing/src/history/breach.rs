@@ -25,8 +25,8 @@ pub struct Breach {
     pub assumption: Assumption,
     /// The start of the breach, in nanoseconds of the clock that the sections use.
     pub from: u64,
-    /// The end of the breach plus the longest TTL. Until then, leases that were granted before or
-    /// during the breach may still be valid.
+    /// The time at which the assumption held again, plus the longest TTL. The TTL is added because
+    /// leases granted before or during the breach may stay valid for that long.
     pub until: u64,
 }
 
@@ -43,7 +43,8 @@ impl Verdict {
     /// grow in real-time order, losses are reported, and late writes are refused.
     pub fn excusing(mut self, breaches: &[Breach]) -> Self {
         let is_excused = |violation: &Violation| {
-            // A fencing token can be issued twice only if nodes lose their scores.
+            // A reused fencing token is excused only by a `Memory` breach, because reuse requires
+            // that nodes forget the highest token they have stored.
             let is_reuse = matches!(violation, Violation::TokenReused { .. });
             if !is_reuse && !violation.is_timing_dependent() {
                 return false;

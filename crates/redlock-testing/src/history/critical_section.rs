@@ -42,9 +42,10 @@ pub enum Sharing {
 }
 
 impl Section {
-    /// The validity window: from `acquired_at` up to, but excluding, the earlier of `deadline` and
-    /// `ended_at`. The window is empty if the acquisition was recorded after the deadline. That is
-    /// not a violation: the client was paused, and its guard is no longer valid.
+    /// The period in which the client could rely on the lock. It starts at `acquired_at`, and ends
+    /// just before `deadline` or `ended_at`, whichever is earlier. The window is empty if the
+    /// acquisition was recorded after the deadline. That is not a violation: the client was paused,
+    /// and its guard is no longer valid.
     pub fn window(&self) -> Range<u64> {
         let end = self
             .ended_at

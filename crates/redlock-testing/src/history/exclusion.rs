@@ -18,8 +18,8 @@ pub(super) fn find_overlaps(sections: &[&Section], limit: usize) -> Vec<Violatio
         let mut excluded = exclusive.clone();
         match later.sharing {
             Sharing::Exclusive => {
-                // Prune the readers only for an exclusive section, so that the check does not take
-                // quadratic time with many concurrent readers.
+                // Drop the readers that have ended. Doing this for every section, not only for
+                // exclusive ones, would take quadratic time with many concurrent readers.
                 shared.retain(is_held);
                 excluded.extend(&shared);
                 exclusive.push(later);

@@ -25,9 +25,8 @@ pub(super) fn find_token_violations(sections: &[&Section]) -> Vec<Violation> {
     let exclusive = exclusive.filter(|section| section.sharing == Sharing::Exclusive);
     let acquired = RunningMaxToken::new(sections.iter().copied(), |section| section.acquired_at);
     let ended = RunningMaxToken::new(held, |section| section.window().end);
-    // Readers are compared only with exclusive sections. A reader may be granted while another
-    // reader holds the lock, so the order of two readers' windows says nothing about the order of
-    // their grants.
+    // A reader's fencing token is compared only with those of exclusive sections. Readers can hold
+    // the lock together, so the times of their holds do not show which was granted first.
     let ended_exclusive = RunningMaxToken::new(exclusive, |section| section.window().end);
     for later in sections {
         // Compare only with sections that were acquired strictly before the request, because two
@@ -54,8 +53,8 @@ pub(super) fn find_token_violations(sections: &[&Section]) -> Vec<Violation> {
     violations
 }
 
-/// A running maximum of fencing tokens: instants in ascending order, each with the section that has
-/// the highest token up to that instant.
+/// An index for finding the highest fencing token up to a given time. Each entry is a time and the
+/// section with the highest token until then. The entries are sorted by time.
 struct RunningMaxToken<'a>(Vec<(u64, &'a Section)>);
 
 impl<'a> RunningMaxToken<'a> {

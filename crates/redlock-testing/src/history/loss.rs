@@ -31,9 +31,9 @@ pub struct Standstill {
     pub until: u64,
 }
 
-/// Checks the loss notifications. Each holder must be notified within `bound` nanoseconds of its
-/// deadline or, if its process was paused at that time, of the end of that [`Standstill`]. A lost
-/// lock must stay lost.
+/// Checks that each holder was notified of a lost lock in time, and that a lost lock stayed lost.
+/// The notification is due within `bound` nanoseconds of the lease's deadline. If the holder's
+/// process was paused at the deadline, `bound` counts from the end of that [`Standstill`].
 pub fn check_losses(losses: &[LossNotice], standstills: &[Standstill], bound: u64) -> Verdict {
     let violations = losses.iter().flat_map(|loss| {
         let due = standstills

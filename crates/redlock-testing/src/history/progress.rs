@@ -33,11 +33,10 @@ pub struct LeftKey {
 /// Checks liveness: while a client waits for a lock, some client acquires it within `bound`
 /// nanoseconds.
 ///
-/// The check covers every client that waited for longer than `bound` after `healed_at`: the
-/// `waiters`, and the clients of `sections` that acquired late. For each such wait, some client
-/// must have acquired the resource within `bound` of the start of the wait, or of `healed_at` if
-/// that is later. The bound must exceed the longest time for which a client holds a lock, plus the
-/// TTL if clients crash, plus the longest quarantine if nodes restart.
+/// Only waiting after `healed_at`, the end of the faults, counts. The waits checked are those
+/// longer than `bound`: of the `waiters`, and of the clients in `sections`. Some client must have
+/// acquired the resource within the first `bound` nanoseconds of each. Choose a `bound` above the
+/// longest hold, plus the TTL if clients crash, plus the longest quarantine if nodes restart.
 pub fn check_progress(
     sections: &[Section],
     waiters: &[Waiter],

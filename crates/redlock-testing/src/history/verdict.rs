@@ -84,8 +84,8 @@ pub enum Violation {
     LossLate {
         /// The record of the late notification.
         loss: LossNotice,
-        /// The deadline, or the end of the process pause in which the deadline fell, in
-        /// nanoseconds.
+        /// When the notification became due, in nanoseconds: the lease's deadline. If the process
+        /// was paused at the deadline, it is the end of that pause.
         due: u64,
         /// Nanoseconds after `due` within which the holder had to be notified.
         bound: u64,

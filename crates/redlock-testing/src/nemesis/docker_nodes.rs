@@ -374,13 +374,14 @@ impl Container {
         })
     }
 
-    /// Empties the volume of a stopped container by running a second, unreachable server on that
-    /// volume. A server is used because the image may have no shell. The node's own server is not
-    /// used, because clients must never see it become empty without a restart.
+    /// Empties the volume of a stopped container by running a temporary server (the wiper) on it,
+    /// which clients cannot reach. A server does the job because the image may have no shell.
+    /// Flushing the node's own server would not do: clients must never see it become empty without
+    /// a restart.
     fn wipe_data(&self) -> Result<(), ClusterError> {
         let wiper = format!("{WIPER_NAME_PREFIX}-{}", self.name);
-        // The wiper runs as the node's user, because the node must be able to write the files that
-        // the wiper leaves behind.
+        // Run the wiper (the temporary server that empties the volume) as the node's user, so that
+        // the node can write to the files that the wiper leaves behind.
         let user = run_docker(&["inspect", "--format", "{{.Config.User}}", &self.name])?;
         run_docker(&[
             "run",

@@ -24,8 +24,8 @@ impl SavedMemoryLimits {
         if let Reply::Array(pair) = &reply {
             limit = pair.get(1).and_then(Reply::text);
         }
-        // Every server uses more than one byte, so it refuses all commands that may need more
-        // memory.
+        // A limit of one byte is always exceeded, so the server refuses all commands that may need
+        // more memory.
         send_checked(nodes, node, &["CONFIG", "SET", "maxmemory", "1"])?;
         let limit = limit.unwrap_or(UNLIMITED).to_owned();
         self.lock().entry(node).or_insert(limit);

@@ -110,8 +110,9 @@ pub enum FaultDuration {
 
 /// A set of nodes, numbered from 0, into which faults can be injected.
 ///
-/// Each node can have one lasting nemesis at a time. It is an error to heal a nemesis that another
-/// has replaced, such as the pause of a node that was then killed.
+/// Each node can have one lasting nemesis (fault) at a time, and a new one replaces the previous
+/// one. It is an error to heal a replaced nemesis, such as the pause of a node that was then
+/// killed.
 ///
 /// All methods block, with Docker for up to two seconds. Call them from a blocking thread where
 /// that matters.

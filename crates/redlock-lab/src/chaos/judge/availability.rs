@@ -13,8 +13,9 @@ const HAND_OVER: Duration = Duration::from_millis(250);
 /// The availability of locks during a run, over all resources.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Availability {
-    /// The share of the time, from 0 to 1 and averaged over the resources, in which a lock was held
-    /// by a live client, was not wanted, or was passing to the next holder.
+    /// The share of the run in which locks were available, from 0 to 1, averaged over the
+    /// resources. A lock counts as available while a live client holds it, nobody wants it, or it
+    /// is passing to the next holder.
     pub(crate) share: f64,
     /// The periods longer than [`HAND_OVER`] in which a client waited for a lock that no live
     /// client held.

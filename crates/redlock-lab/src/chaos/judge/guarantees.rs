@@ -13,8 +13,8 @@ use super::super::plan::FaultAction;
 use super::super::run_log::{AppliedFault, RunLog};
 use super::nanos;
 
-/// How long the rollback of a failed attempt may take on a busy machine. The TTL has to be longer
-/// than this, or a leaked key expires before it can be detected.
+/// How long a failed attempt may take to delete its keys on a busy machine. A key that stays longer
+/// counts as leaked. With a TTL below this time, leaked keys expire undetected.
 const ROLLBACK_TIME: Duration = Duration::from_secs(1);
 /// Extra time allowed for acquiring a lock on a busy machine.
 const ACQUIRE_SLACK: Duration = Duration::from_secs(3);
@@ -70,13 +70,14 @@ impl Guarantees {
             quarantine: settings.quarantine(),
             key_prefix: value_of(settings, "key_prefix"),
             rollback_within: settings.node_timeout() + ROLLBACK_TIME,
-            // The current holder has to finish, or a killed holder's lease has to expire.
+            // A waiter may have to wait for the current holder to finish (`longest_hold`), or for a
+            // killed holder's lease to expire (`ttl`).
             progress_bound: longest_hold + ttl + ACQUIRE_SLACK,
         }
     }
 
-    /// Returns a breach for each fault that broke an assumption. A breach lasts from the start of
-    /// the fault until the last affected lease has expired.
+    /// Returns the periods in which faults broke a safety assumption of the lock, one `Breach` per
+    /// fault. Each lasts from the start of the fault until the last affected lease has expired.
     pub(super) fn assumption_breaches(&self, log: &RunLog) -> Vec<Breach> {
         let breach = |applied: &AppliedFault| {
             let FaultAction::Node { nemesis, .. } = &applied.action else {
@@ -99,9 +100,9 @@ impl Guarantees {
             Nemesis::ClockRate { ppm } if i64::from(*ppm) > self.drift_ppm => {
                 Some(Assumption::Clocks)
             }
-            // These faults break no assumption. They affect neither keys nor clocks, or only make
-            // keys live longer, or are handled by the restart guard (state loss) or the clock guard
-            // (clock steps).
+            // These faults break no safety assumption. Some affect neither keys nor clocks, and
+            // some only make keys live longer. The restart guard handles those that lose data, and
+            // the clock guard handles clock steps.
             Nemesis::Kill { .. }
             | Nemesis::Restart { .. }
             | Nemesis::Pause
@@ -177,7 +178,8 @@ impl Guarantees {
             Nemesis::ClockStep {
                 step: ClockStep::Backward(by),
             } => Some(*by),
-            // The leases that a forward step endangers have to expire first.
+            // A forward step makes keys expire early. The node's votes count again only after all
+            // leases that relied on those keys have ended.
             Nemesis::ClockStep {
                 step: ClockStep::Forward(_),
             } => Some(self.max_ttl + self.drift + Self::RECONNECT),

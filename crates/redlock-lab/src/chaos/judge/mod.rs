@@ -28,8 +28,8 @@ use super::event::{Sharing, resource_name};
 use super::run_log::{Hold, HoldEnd, RunLog, WaitOutcome};
 use super::scenario::Scenario;
 
-/// How long after a lease's deadline the guard may signal the loss. The library's timer needs only
-/// milliseconds. The rest allows for a machine with more processes than processors.
+/// How long after a lease's deadline the guard may take to signal the loss. The library needs only
+/// milliseconds, but on an overloaded machine the process may have to wait for a processor.
 const LOSS_BOUND: Duration = Duration::from_secs(1);
 
 /// The complete verdict on a run.
@@ -42,13 +42,13 @@ pub(crate) struct Judgement {
     pub(crate) excused: Vec<Violation>,
     /// Each planned part of the run that did not take place, as a sentence without a full stop.
     pub(crate) untested: Vec<String>,
-    /// The clients that could not acquire a lock, sorted by longest wait first.
+    /// The clients that could not acquire a lock, longest wait first.
     pub(crate) starved: Vec<Starvation>,
     pub(crate) counts: Counts,
     pub(crate) availability: Availability,
     pub(crate) latency: Latency,
-    /// For each fault, the time from its start and from its healing until the next lock was
-    /// acquired.
+    /// For each fault, how long it took until the next lock was acquired: measured once from the
+    /// fault's start, and once from its healing.
     pub(crate) recoveries: Vec<RecoveryTimes>,
 }
 

@@ -49,8 +49,8 @@ pub(super) fn describe_untested_parts(log: &RunLog, scenario: &Scenario) -> Vec<
     if log.acquired_lock_count() == 0 {
         untested.push("nobody ever had a lock".to_owned());
     } else if log.increments == 0 && !is_contended(log) {
-        // A run with the shared counter needs no contention: the counter's value shows whether the
-        // run was correct.
+        // A run without contention has not tested mutual exclusion. Runs that increment the shared
+        // counter are exempt, because they are judged by the counter's value.
         untested.push("no client ever wanted a lock that another one had".to_owned());
     }
     untested
@@ -64,8 +64,8 @@ fn prevents_voting(fault: &Fault) -> bool {
     )
 }
 
-/// Explains why a scheduled fault does not count as tested. Returns `None` if some repetition of
-/// the fault reached all of its victims, or if the user excluded the fault.
+/// Explains why a scheduled fault does not count as tested. Returns `None` if the fault was applied
+/// to all its victims (nodes or clients) at least once, or if the user excluded it.
 fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault) -> Option<String> {
     if scenario.excludes_fault(fault.name) {
         return None;
@@ -79,7 +79,7 @@ fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault)
         }
     }
     let mut what = fault.name.to_owned();
-    // The demo's faults have no position, because they do not come from a file.
+    // Name the fault's line and column in the scenario file. The demo's faults come from no file.
     if fault.position != Position::default() {
         what = format!("{what} ({})", fault.position);
     }

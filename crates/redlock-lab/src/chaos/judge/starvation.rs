@@ -7,8 +7,8 @@ use super::super::run_log::{ClientLog, FailedWait, RunLog, WaitOutcome};
 use super::availability::AvailabilityGap;
 use crate::unavailable_node_report::UnavailableNode;
 
-/// A period in which a client could not acquire a lock: either no live client held the lock, or the
-/// client never acquired any lock in the run.
+/// A period in which a client waited for a lock in vain. A wait counts only if no live client held
+/// the lock meanwhile, or if the waiting client acquired no lock in the whole run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Starvation {
     pub(crate) client: usize,
@@ -24,8 +24,8 @@ impl Starvation {
     }
 }
 
-/// Returns the clients that waited during an availability gap or never acquired a lock, sorted by
-/// longest wait first.
+/// Returns the starved clients, longest wait first. A client is starved if it waited for a lock
+/// that no live client held (one of `gaps`), or if it never acquired a lock.
 pub(super) fn find_starved(log: &RunLog, gaps: &[AvailabilityGap]) -> Vec<Starvation> {
     let mut denied = Vec::new();
     for (client, seen) in log.clients.iter().enumerate() {
@@ -129,8 +129,8 @@ fn describe_node_failures(log: &RunLog, failures: &[UnavailableNode]) -> String 
     failures.join(", ")
 }
 
-/// Explains a gap by a holder that was killed, if there was one. A killed client's key remains
-/// until its TTL expires.
+/// Returns an explanation if a killed holder caused `gap`, a period in which nobody could acquire
+/// the lock. A killed client's key blocks the lock until its TTL expires.
 fn describe_killed_holder(log: &RunLog, gap: &AvailabilityGap) -> Option<String> {
     let killed = log.clients.iter().enumerate().find(|(_, client)| {
         client.holds.iter().any(|hold| {

@@ -13,7 +13,8 @@ use super::timeline::{draw_label, draw_time_axis};
 const HEIGHT: f64 = 170.0;
 const TOP: f64 = 22.0;
 const BOTTOM: f64 = HEIGHT - 8.0;
-/// The number of time bins: few enough that each bin has enough samples for a percentile.
+/// The number of intervals (bins) into which the chart divides the run. With more, a bin would have
+/// too few samples for a percentile.
 const BINS: usize = 138;
 /// The lower end of the logarithmic latency axis, in seconds (0.1 ms).
 const LATENCY_MIN: f64 = 1e-4;

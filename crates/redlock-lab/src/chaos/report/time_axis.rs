@@ -6,8 +6,8 @@ pub(super) const WIDTH: f64 = 1200.0;
 pub(super) const LEFT: f64 = 84.0;
 /// The x coordinate at which the time axis ends. The margin leaves space for the last tick label.
 pub(super) const RIGHT: f64 = WIDTH - 24.0;
-/// The number of columns, two units wide each, in which lanes are drawn. Events are aggregated per
-/// column, because a run has far more events than a picture has pixels.
+/// The number of columns into which the time axis is divided, each two SVG units wide. Events are
+/// aggregated per column, because a run has far more events than a picture has pixels.
 pub(super) const COLUMNS: usize = 546;
 /// The possible distances between two ticks, in seconds.
 const TICK_STEPS: [f64; 15] = [

@@ -18,7 +18,8 @@ const NODE_LANE_HEIGHT: f64 = 16.0;
 const LANE_SPACING: f64 = 4.0;
 const SECTION_SPACE: f64 = 14.0;
 const GAP_STRIP_HEIGHT: f64 = 10.0;
-/// The number of shades that show how much of a column a client spent holding or waiting.
+/// The number of colour shades in a client's lane. The shade of a column (a slice of time) shows
+/// for how much of that time the client was holding or waiting.
 const SHADE_LEVELS: usize = 4;
 
 /// The number of characters that fit into the label to the left of a lane.

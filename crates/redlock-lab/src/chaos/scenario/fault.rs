@@ -347,7 +347,8 @@ fn read_parameters(
                 fields.read_optional("clients", |value| VictimCount::parse(value, limits.clients));
             match clients {
                 Some((clients, _)) => return FaultKind::Route { clients, link },
-                // Some kinds of node can cut their own network, without a proxy.
+                // A cut for all clients becomes `Nemesis::Cut`, which Docker nodes can apply
+                // without a proxy.
                 None if link == Link::Cut => return FaultKind::Node(Nemesis::Cut),
                 None => {}
             }

@@ -23,8 +23,8 @@ pub(crate) use self::toml_reader::{Position, ScenarioError};
 use self::toml_reader::{SourceFile, TableReader};
 pub(crate) use self::values::DurationRange;
 
-/// The maximum length of the fault-free phase at the end of a run, in which clients have to acquire
-/// locks again. Up to this limit, the phase is a fifth of the run.
+/// A run ends with a fault-free phase, in which clients have to acquire locks again. That phase
+/// takes a fifth of the run, but no longer than this.
 const FAULT_FREE_MAX: Duration = Duration::from_secs(3);
 const FAULT_FREE_DIVISOR: u32 = 5;
 
@@ -32,8 +32,8 @@ const FAULT_FREE_DIVISOR: u32 = 5;
 const NODES_MAX: usize = 31;
 /// The maximum number of clients. Each client is a process with a connection to every node.
 pub(crate) const CLIENTS_MAX: usize = redlock_testing::MAX_CLIENTS;
-/// The maximum number of resources of each kind. With more, locks would never be contended. This is
-/// also the first number of the resources with long holds.
+/// The maximum number of briefly held resources, and likewise of long-held ones. With more, locks
+/// would never be contended. The long-held resources are numbered from this value upwards.
 const RESOURCES_MAX: usize = super::event::FIRST_LONG_RESOURCE;
 /// The minimum duration of a run. A shorter run would end before the first client is ready.
 const DURATION_MIN: Duration = Duration::from_secs(1);
@@ -312,8 +312,9 @@ fn read_scenario(
     });
     let own_clients = fields.read_or_default("clients", 8, values::integer_parser(1, CLIENTS_MAX));
     let clients = given.clients.unwrap_or(own_clients);
-    // Validate faults against the longer of both durations. If the user shortens the run, some
-    // faults may fall outside it, and the verdict lists them as untested.
+    // Validate fault times against the file's duration or `--duration`, whichever is longer.
+    // Shortening a run is then no error: the verdict lists the faults that were cut off as
+    // untested.
     let longest = duration
         .iter()
         .map(|(own, _)| *own)

@@ -245,8 +245,8 @@ impl<'a, 'v> TableReader<'a, 'v> {
     }
 
     /// Like [`reject_unknown_fields`](Self::reject_unknown_fields), but also treats the names in
-    /// `more` as known. For a leftover field with a known name, `why` returns the error message, or
-    /// `None` to accept the field.
+    /// `more` as known. `why` is called for each field that is known but was not consumed. It
+    /// returns an error message, or `None` to accept the field.
     pub(super) fn reject_unread_fields_with(
         mut self,
         more: &[&'static str],
