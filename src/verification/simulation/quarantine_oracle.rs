@@ -3,7 +3,8 @@
 //!
 //! Such a vote rarely leads to two holders: another client must hold the lock at that moment, and
 //! the new client must still reach a quorum. So this oracle reports the vote itself, without
-//! waiting for a second holder.
+//! waiting for a second holder. For the same reason it reports a client that goes back to an older
+//! observation of a node, which can undo a quarantine.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -23,8 +24,17 @@ pub(super) async fn check_votes_continuously(
     redlock: &Redlock,
 ) -> Infallible {
     let nodes = &redlock.coordinator.nodes;
+    let mut observed_at = Vec::new();
     loop {
         let version = nodes.tracker.version();
+        let views = nodes.tracker.node_views();
+        let latest = views.iter().map(|view| Some(view.as_ref()?.reading.sent));
+        let before = std::mem::replace(&mut observed_at, latest.collect());
+        if observed_at.iter().zip(&before).any(|(now, then)| now < then) {
+            let owner = process.owner_label();
+            let text = format!("{owner} went back to an older observation of a node");
+            world.oracle.report_violation(&text);
+        }
         let links = nodes.links();
         let now = nodes.now();
         for (node, link) in nodes.node_ids().zip(&links) {
