@@ -108,7 +108,7 @@ impl TokenLock {
     pub async fn take(&self, value: &str, ttl: Duration) -> Result<Taking, LockError> {
         let settings = self.coordinator.settings();
         settings.check_runtime()?;
-        if settings.values.only_looks {
+        if settings.values.is_read_only {
             return Err(LockError::OnlyLooks);
         }
         ensure_in_range(

@@ -413,7 +413,7 @@ impl RedlockBuilder {
     /// The client still writes what it observes about a node, such as a restart, to the node record
     /// that all clients share. Other clients rely on these observations.
     pub fn only_looks(mut self) -> Self {
-        self.values.only_looks = true;
+        self.values.is_read_only = true;
         self
     }
 

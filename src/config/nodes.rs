@@ -407,8 +407,8 @@ pub(crate) struct TlsOptions {
 
 impl ConnectOptions {
     /// Rejects TLS options that apply to none of `nodes`. Ignoring them could leave the user
-    /// believing that connections are encrypted. `name` maps the per-node name of a setting to the
-    /// name to report.
+    /// believing that connections are encrypted. `name` translates an option's key into the one
+    /// that the error shows.
     fn reject_unused(
         &self,
         nodes: &[NodeUrl],

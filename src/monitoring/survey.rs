@@ -124,8 +124,8 @@ impl NodeGroup {
     /// Returns the longest lease duration that any client of the nodes has announced.
     pub(crate) fn longest_max_ttl(&self) -> Duration {
         let longest = self.tracker.longest_announced_ttl().as_duration();
-        // A value above `ANNOUNCED_TTL_MAX` carries an identifier of the announcing client in its
-        // milliseconds. They are not part of the duration, so round down to whole seconds.
+        // Above `ANNOUNCED_TTL_MAX`, only the whole seconds are the duration. The milliseconds
+        // identify the announcing client, so drop them.
         if longest <= ANNOUNCED_TTL_MAX {
             longest
         } else {

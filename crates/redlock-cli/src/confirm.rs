@@ -119,7 +119,7 @@ pub(crate) async fn run<C: Change>(
 
 /// Whether two snapshots show the same servers: no node has restarted, been replaced, disconnected
 /// or reconnected in between.
-pub(crate) fn are_same_servers(shown: &[NodeStatus], now: &[NodeStatus]) -> bool {
+pub(crate) fn are_servers_unchanged(shown: &[NodeStatus], now: &[NodeStatus]) -> bool {
     let server = |node: &NodeStatus| {
         (
             node.is_connected(),

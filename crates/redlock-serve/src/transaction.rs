@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::error_replies::Refusal;
-use crate::wakeup_commands::WakeupCommands;
+use crate::ignored_wakeups::WakeupCommands;
 use redlock_resp::Reply;
 
 /// A held lock as clients see it. The state was either read from the nodes, or guessed to save that

@@ -40,7 +40,7 @@ const MERGE_PERIOD: Duration = Duration::from_secs(10 * 60);
 #[derive(Debug)]
 pub(crate) struct ClockJumps {
     quorum: Quorum,
-    /// The largest jump that can go unnoticed in the drift allowed between two readings.
+    /// The largest jump that cannot be told apart from normal drift between two clock readings.
     undetectable_jump: Duration,
     /// When the latest jump was noticed, in nanoseconds on our clock, or 0 if there was none.
     /// Provides a lock-free fast path, because there is almost never a jump to account for.

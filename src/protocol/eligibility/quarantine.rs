@@ -366,7 +366,7 @@ impl EligibilityCheck<'_> {
     }
 
     /// Whether we withheld our announcement from this node or from another connected node, because
-    /// an older superset excludes our voter set.
+    /// earlier clients use all of our nodes and more, with quorums that can miss ours.
     fn is_excluded_by_superset(&self) -> bool {
         let mut reached = self.other_nodes().filter(|other| other.is_up);
         self.own.is_excluded || reached.any(|other| other.is_excluded)

@@ -133,8 +133,8 @@ pub(super) struct LeaseLengths {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LongerLeaseTiming {
     FromTheStart,
-    /// Only a client's later processes have longer leases. Processes that are already connected to
-    /// the nodes then have to learn of these leases.
+    /// A client uses the usual `max_ttl` at first, and a longer one after it restarts. Clients that
+    /// are already connected then have to discover the longer leases.
     Later,
 }
 

@@ -30,7 +30,11 @@ pub(super) async fn check_votes_continuously(
         let views = nodes.tracker.node_views();
         let latest = views.iter().map(|view| Some(view.as_ref()?.reading.sent));
         let before = std::mem::replace(&mut observed_at, latest.collect());
-        if observed_at.iter().zip(&before).any(|(now, then)| now < then) {
+        if observed_at
+            .iter()
+            .zip(&before)
+            .any(|(now, then)| now < then)
+        {
             let owner = process.owner_label();
             let text = format!("{owner} went back to an older observation of a node");
             world.oracle.report_violation(&text);

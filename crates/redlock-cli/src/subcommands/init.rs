@@ -71,7 +71,7 @@ impl Change for DeclareNew {
     /// Whether the servers are unchanged since the prompt. A node that has restarted may have lost
     /// locks that were granted in the meantime, so the operator must confirm again.
     fn is_confirmation_still_valid(&self, shown: &Vec<NodeStatus>, now: &Vec<NodeStatus>) -> bool {
-        confirm::are_same_servers(shown, now)
+        confirm::are_servers_unchanged(shown, now)
     }
 
     async fn apply(&self, client: &Client, _: Vec<NodeStatus>) -> Result<Outcome, Failure> {

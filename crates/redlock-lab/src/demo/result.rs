@@ -215,11 +215,13 @@ fn node_failures_as_json(log: &RunLog, node: usize, name: &str) -> Value {
     let mut votes: BTreeMap<&str, u64> = BTreeMap::new();
     for client in &log.clients {
         let lost = client.lost_nodes.iter().flat_map(|(_, lost)| lost);
-        for reason in failure_reasons(lost, node).collect::<BTreeSet<_>>() {
+        for reason in unavailability_reasons(lost, node).collect::<BTreeSet<_>>() {
             *workers.entry(reason).or_default() += 1;
         }
         let missing = client.waits.iter().flat_map(|wait| &wait.failures);
-        for reason in failure_reasons(missing.chain(client.unconfirmed.iter().flatten()), node) {
+        for reason in
+            unavailability_reasons(missing.chain(client.unconfirmed.iter().flatten()), node)
+        {
             *votes.entry(reason).or_default() += 1;
         }
     }
@@ -227,7 +229,7 @@ fn node_failures_as_json(log: &RunLog, node: usize, name: &str) -> Value {
 }
 
 /// Returns the failure reasons of the entries in `missing` that concern `node`.
-fn failure_reasons<'a>(
+fn unavailability_reasons<'a>(
     missing: impl Iterator<Item = &'a UnavailableNode>,
     node: usize,
 ) -> impl Iterator<Item = &'a str> {

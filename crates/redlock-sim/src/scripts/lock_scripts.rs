@@ -10,7 +10,7 @@ use redlock_resp::Reply;
 /// constant and the next two mirror those in `notify.lua`.
 const GONE_MAX: usize = 100;
 /// A wait queue with at most this TTL, in milliseconds, has only clients that poll every second.
-const ALL_LOOK: i64 = 10_000;
+const FAST_POLL_QUEUE_TTL: i64 = 10_000;
 /// The upper limit of a ticket (a waiter's registration time in microseconds). Tickets are sorted
 /// set scores, and above 2^53 a float cannot distinguish one microsecond from the next.
 const LAST_TICKET: i64 = 1 << 53;
@@ -636,9 +636,9 @@ fn mark_notified(redis: &mut Redis<'_>, queue: &[u8], channel: &[u8]) {
 }
 
 /// Tells the first waiting client that it is at the front of the queue. Skipped if the queue's TTL
-/// shows that all clients poll every second anyway.
+/// is short: a client sets a longer one only if it polls less often than every second.
 fn tell_first(redis: &mut Redis<'_>, queue: &[u8], resource: &[u8]) {
-    if pttl(redis, queue) <= ALL_LOOK {
+    if pttl(redis, queue) <= FAST_POLL_QUEUE_TTL {
         return;
     }
     let first: [&[u8]; 7] = [b"ZRANGEBYSCORE", queue, b"0", b"+inf", b"LIMIT", b"0", b"1"];

@@ -12,7 +12,7 @@
 local GONE_MAX = 100
 -- If a queue's TTL is at most this many milliseconds, all its clients poll every second. Clients
 -- that poll less often set a longer TTL.
-local ALL_LOOK = 10000
+local FAST_POLL_QUEUE_TTL = 10000
 -- The highest ticket. Tickets are times in microseconds, and above 2^53 (in the year 2255) a score
 -- cannot distinguish one microsecond from the next.
 local LAST_TICKET = 9007199254740991
@@ -83,7 +83,7 @@ end
 -- contains, so it cannot be mistaken for the notification of a free lock.
 local function tell_first(queue, resource)
   local kept = redis.pcall('PTTL', queue)
-  if type(kept) == 'number' and kept > ALL_LOOK then
+  if type(kept) == 'number' and kept > FAST_POLL_QUEUE_TTL then
     local first = redis.pcall('ZRANGEBYSCORE', queue, '0', '+inf', 'LIMIT', '0', '1')[1]
     if first then
       redis.pcall('PUBLISH', first, '\n' .. resource)

@@ -52,8 +52,8 @@ struct FencingModel {
     interleaving: Interleaving,
     removal: ScoreRemoval,
     removal_timing: RemovalTiming,
-    /// The attempts that ignore a node's floor (its highest garbage-collected score), as a bit set.
-    /// They model clients of version 0.1.3 and earlier.
+    /// The bit set of attempts that ignore a node's floor: the highest fencing token that the node
+    /// has garbage-collected. They model clients of version 0.1.3 and earlier.
     floorless: u8,
     keys: Keys,
     /// The quorums that each attempt needs. An attempt without an entry needs a majority of all

@@ -6,7 +6,7 @@ use std::time::Duration;
 use redlock_console::output::short;
 use redlock_quorum::{Persistence, Settings, TlsCause};
 
-use super::{client_limit, settings_checks};
+use super::{client_limit, client_settings_checks};
 use crate::node_list_format::{PossiblyMovedNodes, format_list_with_names};
 use crate::node_report::{ExpiringCertificate, SurveyedNode};
 use crate::subcommands::run::conflicting_lists::ConflictingList;
@@ -71,7 +71,7 @@ pub(super) fn collect_findings(
     findings.extend(eviction_finding(nodes));
     findings.extend(durability_findings(nodes, settings.quarantine()));
     findings.extend(no_write_permission_finding(nodes));
-    findings.extend(settings_checks::findings(
+    findings.extend(client_settings_checks::findings(
         nodes,
         settings,
         longest_max_ttl,

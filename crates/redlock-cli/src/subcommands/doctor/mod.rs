@@ -1,11 +1,11 @@
 //! `redlock doctor`: checks the health of the nodes, and gives advice.
 
 mod client_limit;
+pub(crate) mod client_settings_checks;
 mod clocks;
 mod findings;
 mod prometheus;
 mod report;
-pub(crate) mod settings_checks;
 
 use std::time::Duration;
 

@@ -108,7 +108,7 @@ impl Change for Forget {
             matches!(now.other_clients(), OtherClients::Different(_))
                 && now.other_clients() != shown.other_clients()
         };
-        confirm::are_same_servers(&shown.nodes, &now.nodes)
+        confirm::are_servers_unchanged(&shown.nodes, &now.nodes)
             && !shown.nodes.iter().zip(&now.nodes).any(is_new)
             && now.longest_max_ttl <= shown.longest_max_ttl
     }

@@ -19,7 +19,7 @@ use super::descendants::now;
 use super::guardian_protocol::FromGuardian;
 use super::options::{Client, ProcessEvents};
 use super::platform::adopt_orphans;
-use super::terminal::SavedTerminalModes;
+use super::terminal_modes::SavedTerminalModes;
 
 /// How many times per TTL the lease deadline is sent to the guardian. For comparison, the lease is
 /// renewed after a third of the TTL.

@@ -9,7 +9,7 @@ pub(crate) mod guardian;
 mod guardian_protocol;
 mod help;
 mod job;
-mod job_wait;
+mod lock_wait_policy;
 mod locks;
 mod nested;
 mod options;
@@ -17,7 +17,7 @@ mod outage_notices;
 mod platform;
 mod reaper;
 mod skip_message;
-mod terminal;
+mod terminal_modes;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use redlock_console::settings::{after_help, duration};
 use redlock_console::{Exit, Failure, Report, clock};
 
 use self::job::{Job, MinimumHold};
-use self::job_wait::JobWaitPolicy;
+use self::lock_wait_policy::JobWaitPolicy;
 use self::locks::{AcquiredLock, LockHandle, LockKind};
 use self::nested::{EnclosingLocks, HELD_LOCKS_VARIABLE};
 use self::options::{Client, CommonArgs, ProcessEvents};
