@@ -90,7 +90,7 @@ fn new_tracker(
     };
     let terms = AnnouncedSettings {
         retention: values.fence_retention().as_secs(),
-        is_read_only: values.only_looks,
+        is_read_only: values.is_read_only,
         new_nodes: values.new_nodes,
     };
     EligibilityTracker::new(names, quorum, terms, guard, now, clocks)
@@ -132,7 +132,7 @@ impl NodeGroup {
                 stall_timeout: values.node_timeout * STALL_AFTER_NODE_TIMEOUTS,
                 // Garbage-collect old fencing tokens even if this client does not use fencing,
                 // because the clients that wrote them may be gone.
-                fence_gc: (!values.only_looks)
+                fence_gc: (!values.is_read_only)
                     .then(|| FenceGc::new(values.fence_retention(), values.max_clock_skew)),
                 node: NodeId(i),
                 tracker: Arc::clone(&tracker),

@@ -121,7 +121,7 @@ impl LockOptions {
     }
 
     fn build_request(&self) -> Result<LockRequest<'_>, LockError> {
-        if self.coordinator.settings().values.only_looks {
+        if self.coordinator.settings().values.is_read_only {
             return Err(LockError::OnlyLooks);
         }
         self.keep.check()?;

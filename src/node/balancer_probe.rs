@@ -100,10 +100,10 @@ impl Dialer {
             return false;
         }
         let key = result_key(&address);
-        let only_looks = tracker.settings.is_read_only;
+        let is_read_only = tracker.settings.is_read_only;
         let took = began.until(self.config.env.now());
         let is_suspicious = self.clean_probes_needed.load(Ordering::Relaxed) > 0;
-        if !only_looks
+        if !is_read_only
             && !is_suspicious
             && self
                 .is_probed_by_another_client(connection, &key, facts, last, began)
@@ -133,7 +133,7 @@ impl Dialer {
             () = wait_for_probe_timeout(connection, *connect_timeout / 2 + took * 2) => None,
         };
         let has_several = found.unwrap_or(is_suspicious);
-        if only_looks {
+        if is_read_only {
             return has_several;
         }
         if has_several {
