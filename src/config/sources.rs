@@ -134,7 +134,7 @@ impl RedlockBuilder {
         let origin = SettingOrigin::Flag { flag: flag.into() };
         match Setting::find_by_name(setting) {
             Some(setting) => {
-                self.apply_value(setting, Some(&string_value(value)), Path::new(""), origin)
+                self.apply_value(setting, Some(&string_value(value)), Path::new(""), origin);
             }
             None => self
                 .errors

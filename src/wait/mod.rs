@@ -261,7 +261,7 @@ impl Listener for Queues {
         self.update(|local| {
             claim
                 .resources_in(keys)
-                .for_each(|key| local.mark_wanted_by_others(key))
+                .for_each(|key| local.mark_wanted_by_others(key));
         });
     }
 }

@@ -66,7 +66,7 @@ impl<'a> Waiter<'a> {
         let random = self.queues.nodes.random_u64();
         self.queues.update(|local| {
             self.wait
-                .handle_register_outcome(local, outcome, now, random)
+                .handle_register_outcome(local, outcome, now, random);
         });
     }
 

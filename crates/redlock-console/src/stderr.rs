@@ -57,7 +57,7 @@ pub fn say(bytes: Vec<u8>) {
         // The writer thread could not be started. Write directly: reporting a failure is worth the
         // risk of blocking.
         Err(TrySendError::Disconnected(WriterMessage::Bytes(bytes))) => {
-            drop(io::stderr().write_all(&bytes))
+            drop(io::stderr().write_all(&bytes));
         }
     }
 }

@@ -121,7 +121,7 @@ impl Reply {
             Self::Bulk(bytes) => write_string('$', bytes, out),
             Self::Double(number) if is_resp3 => write_line(',', number, out),
             Self::Verbatim(text) if is_resp3 => {
-                write_string('=', format!("txt:{text}").as_bytes(), out)
+                write_string('=', format!("txt:{text}").as_bytes(), out);
             }
             Self::Double(text) | Self::Verbatim(text) => write_string('$', text.as_bytes(), out),
             Self::Map(pairs) if is_resp3 => write_line('%', &pairs.len().to_string(), out),

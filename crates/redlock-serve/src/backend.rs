@@ -158,7 +158,7 @@ impl LockHandle {
                         return Ok(if is_taken { Reply::ok() } else { Reply::Nil });
                     }
                     Some(SetCondition::ValueEquals(value)) => {
-                        guess = Some(HeldLock::with_value(&value))
+                        guess = Some(HeldLock::with_value(&value));
                     }
                 }
             }
@@ -173,7 +173,7 @@ impl LockHandle {
                 stale_reply = Some(Reply::Int(0));
             }
             "DELIFEQ" | "DELEX" => {
-                guess = arguments.last().map(|value| HeldLock::with_value(value))
+                guess = arguments.last().map(|value| HeldLock::with_value(value));
             }
             _ => {}
         }

@@ -59,7 +59,7 @@ impl<T> PendingCalls<T> {
             CallerState::Finished => return Poll::Ready(self.slots.remove(slot).call),
             CallerState::Waiting(waker) => waker.clone_from(cx.waker()),
             caller @ (CallerState::NotPolled | CallerState::Dropped) => {
-                *caller = CallerState::Waiting(cx.waker().clone())
+                *caller = CallerState::Waiting(cx.waker().clone());
             }
         }
         Poll::Pending

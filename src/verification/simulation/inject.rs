@@ -103,10 +103,10 @@ impl FaultInjector {
                 );
             }
             FaultKind::OutOfMemory(server) => {
-                self.server(server).with(|server| server.set_full(true))
+                self.server(server).with(|server| server.set_full(true));
             }
             FaultKind::Evict(server) => {
-                self.set_eviction_policy(server, 100_000_000, "allkeys-lru")
+                self.set_eviction_policy(server, 100_000_000, "allkeys-lru");
             }
             FaultKind::AttachReplica(server) => attach_dummy_replica(self.server(server)),
             FaultKind::Failover { address, .. } => return self.start_replica_on_spare(address),
@@ -176,7 +176,7 @@ impl FaultInjector {
                 client, address, ..
             } => self.set_route_delay(client, address, longest, back),
             FaultKind::SlowClient { client, .. } => {
-                self.set_all_route_delays(client, longest, back)
+                self.set_all_route_delays(client, longest, back);
             }
             FaultKind::BlockRuntime(client) => self.clients[client].env().unblock_runtime(),
             FaultKind::Stall { .. }
@@ -206,12 +206,12 @@ impl FaultInjector {
                 }
             }
             FaultKind::OutOfMemory(server) => {
-                self.server(server).with(|server| server.set_full(false))
+                self.server(server).with(|server| server.set_full(false));
             }
             FaultKind::Evict(server) => self.set_eviction_policy(server, 0, "noeviction"),
             FaultKind::AttachReplica(server) => self.server(server).with(Server::detach_replica),
             FaultKind::Failover { address, lag } => {
-                self.fail_over_to_replica(address, lag, &context)
+                self.fail_over_to_replica(address, lag, &context);
             }
             FaultKind::RevokeCommand(server, command) => self.server(server).with(|server| {
                 for user in server.settings_mut().users.values_mut() {

@@ -66,11 +66,11 @@ impl MisconfiguredClient {
         match self.timing {
             Timing::DuringFaults => {
                 self.connect_and_disconnect_repeatedly(world, machine, random)
-                    .await
+                    .await;
             }
             Timing::WhileLockIsHeld => {
                 self.connect_while_lock_is_held(world, machine, random)
-                    .await
+                    .await;
             }
         }
     }

@@ -72,7 +72,11 @@ async fn acquire_and_leave(session: &Session<'_>, name: &str, lasts: Duration) {
     oracle.tolerate_leftover_key(token.clone());
     match guard.leave(lasts).await {
         Ok(()) => {
-            oracle.track_unrenewed_lock(name, &token, (acquired + lasts).saturating_sub(time.now()))
+            oracle.track_unrenewed_lock(
+                name,
+                &token,
+                (acquired + lasts).saturating_sub(time.now()),
+            );
         }
         Err(error) => oracle.log(&format!("{token} is not left: {error}")),
     }

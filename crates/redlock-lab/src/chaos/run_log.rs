@@ -281,7 +281,7 @@ impl RunLog {
             }
             EventKind::Missed { why, failures } => {
                 if let Some(wanted) = log.wanted.clone() {
-                    log.waits.extend(wanted.to_failed_waits(
+                    log.waits.extend(wanted.into_failed_waits(
                         at,
                         WaitOutcome::Missed(why),
                         &failures,
@@ -320,7 +320,7 @@ impl RunLog {
             EventKind::Leader { term } => log.leaders.extend(term.map(|term| (life, at, term))),
             EventKind::Nodes { lost } => log.lost_nodes.push((at, lost)),
             EventKind::Failed { error } => {
-                self.errors.push(format!("client {client} failed: {error}"))
+                self.errors.push(format!("client {client} failed: {error}"));
             }
         }
     }
@@ -347,7 +347,7 @@ impl RunLog {
         let log = &mut self.clients[client];
         if let Some(wanted) = log.wanted.take() {
             log.waits
-                .extend(wanted.to_failed_waits(now, WaitOutcome::CutShort, &[]));
+                .extend(wanted.into_failed_waits(now, WaitOutcome::CutShort, &[]));
         }
     }
 
@@ -562,7 +562,7 @@ impl ClientLog {
 impl PendingLock {
     /// Converts the most recent call, which did not acquire the lock, into one [`FailedWait`] per
     /// resource.
-    fn to_failed_waits(
+    fn into_failed_waits(
         self,
         until: u64,
         outcome: WaitOutcome,

@@ -197,10 +197,10 @@ fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
                 head_state.lose();
             }
             HeadAction::Register(NotifyTarget::Next) => {
-                head_state.register(QueueReply::OurTurn, now, ALL)
+                head_state.register(QueueReply::OurTurn, now, ALL);
             }
             HeadAction::Register(NotifyTarget::Nobody) => {
-                head_state.register(QueueReply::Free, now, ALL)
+                head_state.register(QueueReply::Free, now, ALL);
             }
             HeadAction::Sleep(until) => now = until.as_nanos() / 1_000_000 + 1,
         }

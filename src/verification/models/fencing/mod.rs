@@ -76,11 +76,11 @@ enum Keys {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum RequiredQuorums {
     /// The next list, which consists of all three nodes.
-    OfNextList,
+    NextList,
     /// The current list, which consists of only the first node.
-    OfCurrentList,
+    CurrentList,
     /// Both the current and the next node list, as during a membership change.
-    OfBothLists,
+    BothLists,
 }
 
 /// Whether nodes garbage-collect scores, and how a removed score is accounted for.
@@ -289,7 +289,7 @@ impl Model for FencingModel {
                 match messages.acquire {
                     AcquireProgress::Sent => steps.push(Step::Set(attempt, node)),
                     AcquireProgress::Granted | AcquireProgress::Denied => {
-                        steps.push(Step::Zadd(attempt, node))
+                        steps.push(Step::Zadd(attempt, node));
                     }
                     AcquireProgress::AwaitingFloor(_) => steps.push(Step::ReadFloor(attempt, node)),
                     AcquireProgress::Unsent
@@ -435,7 +435,7 @@ impl Model for FencingModel {
                 match self.removal {
                     ScoreRemoval::Never | ScoreRemoval::WithoutFloor => {}
                     ScoreRemoval::FloorReadBefore | ScoreRemoval::WithFloor => {
-                        *floor = removed.max(*floor)
+                        *floor = removed.max(*floor);
                     }
                 }
             }

@@ -16,9 +16,9 @@ impl FencingModel {
     pub(super) fn quorum(&self, attempt: usize) -> Quorum {
         let first = Quorum::majority(1);
         match self.required_quorums.get(attempt) {
-            None | Some(RequiredQuorums::OfNextList) => Quorum::majority(NODES),
-            Some(RequiredQuorums::OfCurrentList) => first,
-            Some(RequiredQuorums::OfBothLists) => {
+            None | Some(RequiredQuorums::NextList) => Quorum::majority(NODES),
+            Some(RequiredQuorums::CurrentList) => first,
+            Some(RequiredQuorums::BothLists) => {
                 let next = first.with_next(NodeSet::first_n(NODES), QuorumSize::Majority);
                 next.unwrap()
             }

@@ -138,10 +138,10 @@ fn tokens_of_permits_grow_although_scores_are_removed() {
 #[test]
 fn tokens_grow_on_two_lists_of_nodes_although_scores_are_removed() {
     for lists in [
-        [RequiredQuorums::OfCurrentList, RequiredQuorums::OfBothLists],
-        [RequiredQuorums::OfBothLists, RequiredQuorums::OfCurrentList],
-        [RequiredQuorums::OfBothLists, RequiredQuorums::OfNextList],
-        [RequiredQuorums::OfNextList, RequiredQuorums::OfBothLists],
+        [RequiredQuorums::CurrentList, RequiredQuorums::BothLists],
+        [RequiredQuorums::BothLists, RequiredQuorums::CurrentList],
+        [RequiredQuorums::BothLists, RequiredQuorums::NextList],
+        [RequiredQuorums::NextList, RequiredQuorums::BothLists],
     ] {
         let name = format!("fencing, scores are removed, {lists:?}");
         let model = FencingModel {

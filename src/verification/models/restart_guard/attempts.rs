@@ -128,7 +128,7 @@ impl RestartGuardModel {
         let lease = &mut client.lease;
         match command {
             Command::Acquire => {
-                lease.handle_acquire_reply(node, vote, RaiseOutcome::NoToken, moment_at(now))
+                lease.handle_acquire_reply(node, vote, RaiseOutcome::NoToken, moment_at(now));
             }
             Command::Restore(_) => lease.handle_restored(node, sent, vote, moment_at(now)),
             Command::Extend => {

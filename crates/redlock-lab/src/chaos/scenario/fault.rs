@@ -316,7 +316,7 @@ fn read_parameters(
             *data = fields.read_or_default("data", *data, values::keyword_parser(DATA));
         }
         FaultKind::Node(Nemesis::ClockStep { step }) => {
-            fields.read_into("by", what, step, self::parse_clock_step)
+            fields.read_into("by", what, step, self::parse_clock_step);
         }
         FaultKind::Node(Nemesis::ClockRate { ppm }) => {
             fields.read_into(
