@@ -69,8 +69,8 @@ impl SharedLease {
         let _ = self.downgraded.set(Claim::Shared { key: key.clone() });
         drop(state);
         // Send an extension to make the nodes convert the key. Its TTL is the remaining validity,
-        // so the deadline stays the same. It also lets a node count whose original grant arrived
-        // too late.
+        // so the deadline stays the same. If a node granted the lock too late to be counted, the
+        // extension also gives it another chance to count.
         let extended = self.extend(Ttl::from_duration(self.remaining().max(Ttl::MIN)));
         let _ = self.coordinator.nodes.with_timers(extended).await;
         self.coordinator

@@ -86,8 +86,8 @@ fn last_known_vote(
         (Ok(_), None, last_failure) => last_failure.map(|(_, failure)| failure),
         (Err(failure), ..) => Some(failure),
     };
-    // No failure means that no renewal was sent to the node, perhaps because this process was
-    // paused.
+    // If there is no failure to report, the node was never sent a renewal. This process may have
+    // been paused.
     failure.map_or(NodeVote::NotAwaited, NodeVote::Unknown)
 }
 

@@ -47,7 +47,8 @@ struct ScheduleState<L> {
     alarm: Option<Moment>,
     /// Whether all leases are due now, because their deadlines may have moved.
     are_all_due: bool,
-    /// Set once the client accepts no more leases: the reason with which all leases end.
+    /// Why the schedule was closed; `None` while it accepts leases. All leases end with this
+    /// reason.
     closed: Option<EndReason>,
 }
 

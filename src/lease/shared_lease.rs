@@ -35,8 +35,8 @@ use crate::wait::NotifyTargets;
 /// need no check.
 const FIRST_CHECK_DELAY: Duration = Duration::from_millis(20);
 
-/// How long after the acquire request we still await the nodes that had not replied when the
-/// attempt was decided.
+/// How long we wait for late replies, measured from the acquire request. A reply is late if it
+/// arrives after the attempt was decided.
 ///
 /// Each pending reply takes 300 bytes, and a hung or lagging node may owe very many after a burst
 /// of locks. After this time, a command that has not left the process is withdrawn, and a later
@@ -45,9 +45,9 @@ const LATE_REPLY_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A lease that is being acquired or is held.
 ///
-/// The `inner` mutex is held both to end the lease and to queue any command that sets one of its
-/// keys. So no such command is queued after the end, and the end releases every key that was set
-/// before.
+/// Ending the lease requires the `inner` mutex. So does queueing any command that sets one of its
+/// keys. Thus no such command is queued once the lease has ended, and the releases cover every key
+/// that was set.
 pub(crate) struct SharedLease {
     /// The number of the lease, unique within this client.
     pub(super) number: u64,
@@ -264,9 +264,9 @@ impl SharedLease {
         })
     }
 
-    /// Calls `handle` through [`update_state`](Self::update_state), to apply the vote of `node` on
-    /// an extension or renewal. If the vote is a denial and the node has lost data, for example in
-    /// a restart, first tells the lease state when that happened.
+    /// Applies the vote of `node` on an extension or renewal, by passing `handle` to
+    /// [`update_state`](Self::update_state). A node may deny because it has lost data, for example
+    /// in a restart. In that case, the time of the data loss is recorded first.
     pub(super) fn handle_vote<T>(
         &self,
         node: NodeId,

@@ -65,8 +65,8 @@ impl TokenKeys<'_> {
         let sent_at = nodes.now();
         let deadline = sent_at + nodes.settings.values.drift.validity(terms.ttl);
         // Exclude the nodes that have loaded older data since the lock was requested. A full token
-        // contains the time of that request. If the caller knows only the lock's value, use time 0,
-        // which excludes every node that is known to have ever loaded older data.
+        // contains the time of that request. If the caller knows only the lock's value, use time 0.
+        // That excludes a node if we know of any time at which it loaded older data.
         let taken_ms = LockValue::new(self.token.as_bytes()).requested_at_ms();
         let rolled_back = nodes
             .tracker
@@ -171,7 +171,7 @@ impl TokenKeys<'_> {
 }
 
 /// Returns the outcome of a release round; `None` if too few nodes replied. Unlike a lease, a token
-/// lock has no known deadline, so we cannot assume that nodes that did not reply still had the
+/// lock has no known deadline. So if a node did not reply, we cannot assume that it still had the
 /// keys.
 fn release_outcome(round: &Round) -> Option<Released> {
     if round.decision() == Decision::Won {

@@ -111,9 +111,9 @@ async fn run_watchdog(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
 /// has ended.
 fn overdue_leases(coordinator: &Coordinator, now: Moment) -> Option<Vec<Arc<SharedLease>>> {
     let schedule = &coordinator.schedule;
-    // The renewer may run on time while the connection tasks are stuck behind blocking work. Its
-    // leases then never look overdue. So if it has flagged a late renewal, also return the leases
-    // that are scheduled for a retry.
+    // The renewer may run on time while the connection tasks are stuck behind blocking work. The
+    // schedule then shows no overdue check, although the renewals are late. The renewer sets a flag
+    // in that case, and we also return the leases that are scheduled for a retry.
     if schedule.is_any_late.swap(false, Ordering::Relaxed) {
         schedule.leases_due_before(now + RENEWAL_RETRY_MAX)
     } else {

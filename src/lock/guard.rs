@@ -115,10 +115,10 @@ impl Guard {
         deadline_from_remaining(|| self.remaining())
     }
 
-    /// Extends the lease to `ttl` from now, 10 ms to `max_ttl`. Never shortens the lease: a quorum
-    /// of nodes keeps the lock at least as long as before. An extension beyond `max_hold` is
-    /// capped: the result is `Ok`, and [`remaining`](Self::remaining) returns the time that is
-    /// left.
+    /// Extends the lease to `ttl` from now. `ttl` must be between 10 ms and `max_ttl`. Never
+    /// shortens the lease: a quorum of nodes keeps the lock at least as long as before. An
+    /// extension beyond `max_hold` is capped: the result is `Ok`, and
+    /// [`remaining`](Self::remaining) returns the time that is left.
     ///
     /// # Errors
     ///
@@ -168,8 +168,8 @@ impl Guard {
         Ok(())
     }
 
-    /// Releases the lock. Returns when a quorum of nodes has confirmed the release, after at most
-    /// `node_timeout`; the release on the other nodes continues in the background.
+    /// Releases the lock. Waits up to `node_timeout` for a quorum of nodes to confirm. The release
+    /// continues on the other nodes in the background.
     ///
     /// A lease that had already expired is not an error: the result is
     /// [`Released::AlreadyExpired`].

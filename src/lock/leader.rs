@@ -174,11 +174,15 @@ impl LeaderWatch {
     /// Waits for the next change of the [`LeaderState`]: to another leader, to vacant, or to
     /// unknown. The first call returns the current state.
     ///
-    /// Polls the nodes every half second, and waits at most `connect_timeout` for their replies.
-    /// The unknown state is reported only after two consecutive polls agree. So is a leader with a
-    /// lower term than the previous leader, which can occur when nodes have lost their data. A
-    /// leader that leads only between two polls is missed. Once the runtime in which the client was
-    /// connected has ended, this returns [`LeaderState::Unknown`] every half second.
+    /// Polls the nodes every half second, and waits at most `connect_timeout` for their replies. A
+    /// leader that leads only between two polls is missed.
+    ///
+    /// Two states are reported only after two consecutive polls agree. One is the unknown state.
+    /// The other is a leader whose term is lower than the previous leader's, which can occur when
+    /// nodes have lost their data.
+    ///
+    /// Once the runtime in which the client was connected has ended, this returns
+    /// [`LeaderState::Unknown`] every half second.
     ///
     /// # Cancel safety
     ///

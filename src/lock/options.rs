@@ -12,8 +12,8 @@ use crate::lease::{Coordinator, LockRequest, TokenLabel, lock, try_lock};
 use crate::protocol::Retry;
 use crate::types::Claim;
 
-/// The time limit for retrying while competing attempts split the votes, so that none gets the
-/// lock. It is a multiple of `node_timeout`.
+/// How long to retry after collisions, as a multiple of `node_timeout`. In a collision, competing
+/// attempts split the votes, and none gets the lock.
 const COLLISION_LIMIT_NODE_TIMEOUTS: u32 = 4;
 
 /// A claim (the resources to lock, and in which mode), with the options for acquiring and holding
@@ -184,9 +184,9 @@ macro_rules! setters {
             self.set(|locking| locking.keep.keep_alive = keep_alive)
         }
 
-        /// Sets the maximum time for which the lock may be held, at least 10 ms, overriding the
-        /// client's default. After this time the client releases the lock, and the holder sees
-        /// [`Loss::MaxHold`](crate::Loss::MaxHold).
+        /// Sets the maximum time for which the lock may be held, overriding the client's default.
+        /// Must be at least 10 ms. After this time the client releases the lock, and the holder
+        /// sees [`Loss::MaxHold`](crate::Loss::MaxHold).
         pub fn max_hold(self, max_hold: std::time::Duration) -> Self {
             self.set(|locking| locking.keep.max_hold = Some(max_hold))
         }

@@ -20,9 +20,9 @@ use crate::lease::Coordinator;
 /// with [`Retry::exponential`](crate::Retry::exponential) or [`Retry::fixed`](crate::Retry::fixed)
 /// are not in the queue.
 ///
-/// If a writer dies while it waits, new readers wait for two more seconds, or for up to a minute if
-/// the writer used another [`Retry`](crate::Retry) strategy. If a reader dies, writers wait until
-/// its TTL has passed.
+/// If a writer dies while it waits, new readers wait for two more seconds. If that writer used
+/// another [`Retry`](crate::Retry) strategy, they wait for up to a minute. If a reader dies,
+/// writers wait until its TTL has passed.
 ///
 /// Not reentrant: **a task that holds the lock and waits for it again waits for itself**, even if
 /// it only reads. A writer may have arrived in between: the writer waits for the first read lock,

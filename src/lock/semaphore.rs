@@ -57,7 +57,7 @@ impl Semaphore {
         self.locking.claim.first_resource()
     }
 
-    /// Waits until a permit is free, for at most `max_wait`, and acquires it.
+    /// Acquires a permit. Waits up to `max_wait` for one to become free.
     ///
     /// # Errors
     ///
@@ -84,9 +84,9 @@ impl Semaphore {
         })
     }
 
-    /// Acquires a permit if one is free, within `node_timeout`; never waits for another owner. It
-    /// may fail although a permit is free: if other clients are waiting for a permit, or if they
-    /// win the race for eight slots in a row.
+    /// Acquires a permit if one is free. Takes at most `node_timeout`, and never waits for another
+    /// owner. It can fail even though a permit is free. That happens if other clients are waiting
+    /// for a permit, or if they win the race for eight slots in a row.
     ///
     /// # Errors
     ///

@@ -53,8 +53,8 @@ pub enum LockState {
     /// The lock is not held, even if the nodes with unknown state all have the key. Any keys that
     /// were found are on too few nodes, and belong to an attempt that failed or is still running.
     NotHeld,
-    /// The state depends on nodes that this client cannot judge: they did not reply, their votes do
-    /// not count, or only other clients are configured with them.
+    /// The state depends on nodes that this client cannot judge. Such a node did not reply, has no
+    /// valid vote, or appears only in other clients' configurations.
     Unknown,
 }
 
@@ -129,8 +129,8 @@ impl Holder {
         self.remaining
     }
 
-    /// How long ago the holder acquired the lock, comparing the holder's clock with a node's.
-    /// `None` if the key does not record the time, as with other implementations.
+    /// How long ago the holder acquired the lock. This compares the holder's timestamp with a
+    /// node's clock. `None` if the key does not record the time, as with other implementations.
     #[must_use]
     pub fn held(&self) -> Option<Duration> {
         self.held

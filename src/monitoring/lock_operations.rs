@@ -169,8 +169,8 @@ impl NodeGroup {
         }
     }
 
-    /// Returns a vote for each node, with the failure of each node that did not reply to the
-    /// inspection or whose vote does not count.
+    /// Returns a vote for each node. If a node did not reply to the inspection, or its vote does
+    /// not count, its entry holds the reason.
     pub(crate) fn inspection_votes(&self, seen: &Inspection) -> Votes {
         let known = self.node_statuses().into_iter().zip(seen.nodes());
         let votes =

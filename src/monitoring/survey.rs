@@ -124,8 +124,8 @@ impl NodeGroup {
     /// Returns the longest lease duration that any client of the nodes has announced.
     pub(crate) fn longest_max_ttl(&self) -> Duration {
         let longest = self.tracker.longest_announced_ttl().as_duration();
-        // Above `ANNOUNCED_TTL_MAX`, only the whole seconds are the duration. The milliseconds
-        // identify the announcing client, so drop them.
+        // A value above `ANNOUNCED_TTL_MAX` has two parts. Its whole seconds are the duration, and
+        // its milliseconds identify the client that announced it. Drop the milliseconds.
         if longest <= ANNOUNCED_TTL_MAX {
             longest
         } else {

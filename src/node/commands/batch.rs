@@ -33,9 +33,9 @@ use crate::node::connection::{
 use crate::protocol::{ClockReading, RaiseOutcome};
 use crate::types::{Moment, internal_key};
 
-/// Maximum number of keys that one command sets or releases. Such a command blocks the server for
-/// 0.1 ms if the keys are already gone, as in nearly all retried releases, and for 1 ms if it has
-/// to remove each key and notify a waiter for each.
+/// Maximum number of keys that one command sets or releases. A full release blocks the server for 1
+/// ms if it removes every key and notifies a waiter for each. It takes 0.1 ms if the keys are
+/// already gone, as in nearly all retried releases.
 pub(crate) const BATCH_MAX: usize = 128;
 
 /// How many calls are sent unbatched after one call has made a whole batch fail.
@@ -47,10 +47,10 @@ pub(crate) const BATCH_MAX: usize = 128;
 /// it from slowing down other locks again.
 const UNBATCHED_CALLS: usize = 1000;
 
-/// Batches calls into the bytes of a write, and splits the replies into results for each call.
+/// Encodes several calls into one socket write, and splits the replies into a result per call.
 #[derive(Default)]
 pub(crate) struct Batcher {
-    /// The bytes of the latest write. `sent` is the time at which they were encoded.
+    /// The bytes of the latest socket write. `sent` is the time at which they were encoded.
     pub(crate) bytes: Vec<u8>,
     sent: Moment,
     /// The command with which the server releases a key.
@@ -122,8 +122,8 @@ impl Batcher {
         }
     }
 
-    /// Encodes the calls of one write, each given with its slot. Calls on the same key keep their
-    /// order.
+    /// Encodes the calls for one socket write. Each call comes with its slot, which identifies the
+    /// call when its reply arrives. Calls on the same key keep their order.
     ///
     /// After every 50 new fencing tokens, `step` may supply a garbage collection call that removes
     /// 100 old ones. Removal thus keeps pace however fast tokens are created.

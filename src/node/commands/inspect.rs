@@ -70,8 +70,8 @@ pub(crate) fn inspect_holder(resource: &Resource) -> Command<KeySnapshot> {
 }
 
 /// Builds a command that reads the full snapshot of a claim's first key. The snapshot also covers a
-/// semaphore: the slot's semaphore if the claim is a slot, otherwise the semaphore that has the
-/// lock's name.
+/// semaphore. If the claim is a semaphore slot, that semaphore is read. Otherwise, the semaphore
+/// with the same name as the lock is read.
 pub(crate) fn inspect_key(claim: &Claim) -> Command<KeySnapshot> {
     let resource = &claim.keys()[0];
     let semaphore = match claim.as_slot() {

@@ -26,9 +26,10 @@ use crate::types::{
 /// key. With a `fence`, `ZADD redlock-quorum:fences GT CH fence key` follows, once for all
 /// resources. With `reads_clock`, `TIME` comes last.
 ///
-/// Pipelined native commands are faster than one script. Relative to a bare `SET` on a quorum,
-/// their measured latency is 1.07, and the script's is 1.22. They need not be atomic: if the node's
-/// clock jumps between `SET` and `TIME`, the client treats that like a jump before `SET`.
+/// Pipelined native commands are faster than one script. They were measured at 1.07 times the
+/// latency of a bare `SET` on a quorum, and the script at 1.22 times. The commands need not be
+/// atomic: if the node's clock jumps between `SET` and `TIME`, the client treats that like a jump
+/// before `SET`.
 pub(crate) fn acquire(
     claim: &Claim,
     precedence: ReaderPrecedence,
@@ -313,8 +314,8 @@ fn parse_extend_many(replies: Replies) -> Result<Vec<KeyReply>, NodeFailure> {
     Ok(answers.collect())
 }
 
-/// Builds the command that releases a claim: deletes each key whose value is `owner`. For each key
-/// in `notify`, a waiter is notified, which then has `grace` for its attempt.
+/// Builds the command that releases a claim: deletes each key whose value is `owner`. Also notifies
+/// one waiter for each key in `notify`. `grace` is the time that this waiter gets for its attempt.
 pub(crate) fn delete_key(
     claim: &Claim,
     owner: &[u8],

@@ -5,8 +5,8 @@ use super::scripts::LuaScript;
 use crate::node::connection::{Argument, push_command_header};
 use crate::types::Resource;
 
-/// One caller's keys and arguments for a script. Some scripts serve all calls of one write in a
-/// single invocation.
+/// One caller's keys and arguments for a script. Some scripts support batching: one invocation
+/// serves all calls that are written to the socket together.
 pub(crate) struct ScriptCall {
     script: &'static LuaScript,
     /// The encoded arguments of all sections.

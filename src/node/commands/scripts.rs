@@ -96,10 +96,10 @@ impl UncachedScripts {
     }
 }
 
-/// Builds a pipeline that marks the server as used, by loading the script that writes the node
-/// record. This client may have had nothing to write, and so may not have loaded it yet. With
-/// [`PERMISSIONS`], the server then has two cached scripts. The restart guard takes that count as
-/// evidence that the server has been used as a node.
+/// Builds a pipeline that marks the server as used. The restart guard takes two cached scripts as
+/// evidence that a server has been used as a node. One of them is [`PERMISSIONS`]. This pipeline
+/// loads the other, which writes the node record. If this client had nothing to write, it has not
+/// loaded that script yet.
 pub(crate) fn mark_server_as_used() -> Pipeline {
     let load = Request::new("SCRIPT", ReplyShape::Text).arg("LOAD");
     let mut pipeline = Pipeline::default();
@@ -128,9 +128,9 @@ macro_rules! scripts {
     };
 }
 
-// In the release scripts, the helper functions of `notify.lua` come after the release code. A
-// release without waiters thus returns before they are defined, which would take a server longer
-// than the release itself.
+// In the release scripts, the helper functions of `notify.lua` come after the release code.
+// Defining them takes a server longer than the release itself. In this order, a release without
+// waiters returns early and skips that cost.
 scripts! {
     ACQUIRE_MANY = "acquire_many" => |callers, _| ReplyShape::OneOrEach(callers);
     ACQUIRE_SHARED = "acquire_shared" => |callers, _| ReplyShape::OneOrEach(callers);
