@@ -100,9 +100,9 @@ pub(crate) enum OtherListClients {
 }
 
 impl OtherListClients {
-    /// Finds the clients that use a different node list, given the clients that are connected to
-    /// each node. A client with our node list connects to all our nodes, so one that is missing
-    /// from some of them counts as different.
+    /// Finds the clients that use a different node list. `clients` holds each node's connected
+    /// clients. A client with our node list connects to all our nodes. So if a client is missing
+    /// from one of them, we assume that its list differs.
     pub(crate) fn from_client_lists(clients: &[NodeResult<BTreeSet<String>>]) -> Self {
         let answers: Vec<_> = clients
             .iter()

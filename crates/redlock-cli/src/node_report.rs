@@ -107,9 +107,11 @@ impl VotingState {
     }
 }
 
-/// A certificate is overdue for renewal once its remaining time falls below this margin. For a
-/// short-lived certificate, the margin is capped at a fifth of its lifetime. Normal renewal happens
-/// earlier: in the last third of the lifetime, and weeks ahead if it lasts for months.
+/// A certificate is overdue for renewal when it has less than this time left. For a short-lived
+/// certificate, the margin is capped at a fifth of its lifetime.
+///
+/// Normal renewal happens earlier, in the last third of the lifetime. A certificate that lasts for
+/// months is normally renewed weeks before it expires.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(14 * 24 * 3600);
 const RENEWAL_MARGIN_DIVISOR: u32 = 5;
 
@@ -128,8 +130,8 @@ impl SurveyedNode {
         status.name().clone_into(&mut self.name);
         self.id = status.id().map(str::to_owned);
         self.addresses = survey.addresses().to_vec();
-        // If the node's status shows no failure, use the survey's. A hung node looks healthy until
-        // it is sent a request, as the survey does.
+        // If the node's status shows no failure, use the survey's failure. The status of a hung
+        // node looks healthy until a request is sent, and the survey does send requests.
         let failure = status
             .failure()
             .filter(|failure| !affects_only_new_clients(failure));

@@ -139,8 +139,8 @@ pub enum Failure {
     Internal(String),
 }
 
-/// Where the "lock is held" message of [`Failure::Held`] is shown if the user has chosen exit code
-/// 0 for that case.
+/// Who sees the "lock is held" message of [`Failure::Held`]. This matters only if the user has
+/// chosen exit code 0 for a held lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
     /// Print the message only on a terminal. Another host holds the lock and does the work, so cron
@@ -158,8 +158,12 @@ impl Failure {
         move |source| Self::System { action, source }
     }
 
-    /// Whether to print no message. This is the case for a held lock that the user counts as
-    /// success (exit code 0), if the message is meant only for a terminal and stderr is not one.
+    /// Whether to suppress the message. Only the message about a held lock is suppressed, and only
+    /// if all of these are true:
+    ///
+    /// - The user counts a held lock as success (exit code 0).
+    /// - The message is meant only for a terminal.
+    /// - stderr is not a terminal.
     pub fn is_silent(&self) -> bool {
         matches!(
             self,

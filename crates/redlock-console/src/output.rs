@@ -157,8 +157,8 @@ impl Medium {
     }
 }
 
-/// Returns the terminal's width, or a default if it reports 0. A terminal whose size was never set
-/// does that, as under `script` or `docker run -t` without a client.
+/// Returns the terminal's width, or a default if the terminal reports 0. It reports 0 if its size
+/// was never set, for example under `script`, or under `docker run -t` without a client.
 fn width_or_default(columns: u16) -> usize {
     if columns == 0 {
         WIDTH

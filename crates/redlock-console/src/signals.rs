@@ -39,9 +39,11 @@ pub struct Signals(Vec<(Signal, unix::Signal)>);
 impl Signals {
     /// Installs handlers for the `wanted` signals.
     ///
-    /// Signals that were ignored at startup (`nohup`, or `&` in a script) stay ignored. Signals
-    /// that were blocked at startup are unblocked. Such a block is only inherited from a thread of
-    /// the parent process, and would keep the signals from the command that we run.
+    /// Signals that were ignored at startup (`nohup`, or `&` in a script) stay ignored.
+    ///
+    /// Signals that were blocked at startup are unblocked. They are blocked only because we
+    /// inherited the signal mask of a thread in the parent process. If they stayed blocked, they
+    /// would never reach the command that we run.
     pub fn listen(wanted: &[Signal]) -> Result<Self, Failure> {
         HAS_OWN_HANDLERS.store(true, Ordering::Relaxed);
         Self::install_handlers(wanted)
@@ -93,8 +95,8 @@ impl Signals {
 /// Lets terminating signals end this process when it is PID 1 of a container. The kernel does not
 /// apply a signal's default action to PID 1, so the process needs a handler.
 ///
-/// Resolves when this process is PID 1, receives such a signal, and runs a subcommand that has no
-/// handlers of its own. Cancel safe.
+/// Resolves when such a signal arrives. Never resolves if this process is not PID 1, or if the
+/// subcommand has its own handlers. Cancel safe.
 pub(crate) async fn pid1_termination_signal() -> Result<Signal, Failure> {
     if std::process::id() != 1 {
         return pending().await;

@@ -70,7 +70,7 @@ pub fn end_log() {
         .unwrap_or_else(PoisonError::into_inner) = false;
 }
 
-/// Waits until everything has been written, for at most half a second.
+/// Waits up to half a second for the queued messages to be written.
 pub fn flush() {
     let (sender, receiver) = sync_channel(1);
     for _ in 0..FLUSH_TRIES {

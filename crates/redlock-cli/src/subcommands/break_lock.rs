@@ -82,9 +82,9 @@ impl Change for Break {
     const DECLINED: &'static str = "nothing was broken";
 
     async fn read_state(&self, client: &Client) -> Result<Vec<Target>, Failure> {
-        // Without `--slots`, assume just enough slots to include the highest `--slot`. Otherwise,
-        // if no node knows the number of slots any more, we would target the plain lock of that
-        // name.
+        // Without `--slots`, assume just enough slots to include the highest `--slot`. This matters
+        // if no node knows the number of slots any more. Without a number, we would target the
+        // plain lock with the same name.
         let last = self.slot.iter().max().map(|last| last.saturating_add(1));
         let slots = self.slots.or(last);
         let InspectedResource { lock, slots } =
@@ -149,9 +149,9 @@ impl Change for Break {
         (!text.is_empty()).then(|| text + &medium.fill("", meaning))
     }
 
-    /// Whether the confirmation still covers every target. It does not cover a holder that arrived
-    /// after the prompt, so such a holder keeps its lock. If a target has only such holders, the
-    /// operator is prompted again.
+    /// Whether the operator's confirmation still covers every target. It covers only the holders
+    /// that the prompt showed, so a newer holder keeps its lock. If all holders of a target are
+    /// new, the operator is prompted again.
     fn is_confirmation_still_valid(&self, shown: &Vec<Target>, now: &Vec<Target>) -> bool {
         let was_shown = |now: &Target| {
             let present = holder_format::current_holders(&now.before);
@@ -225,7 +225,8 @@ impl Break {
         Ok(BreakResult { nodes, after, end })
     }
 
-    /// Whether any node has a key of `target` that the command line asks to remove.
+    /// Whether there is anything to remove for `target` on any node. The command-line options
+    /// determine which kinds of key count.
     fn has_keys_to_remove(&self, target: &Target) -> bool {
         let is_meant = |content: KeyContent| match content {
             KeyContent::Lock(_) => target.slot.is_none() || !self.slot.is_empty(),

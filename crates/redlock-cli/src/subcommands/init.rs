@@ -168,8 +168,8 @@ fn prompt_text(nodes: &[NodeStatus]) -> String {
     text
 }
 
-/// Returns the nodes whose quarantine would end if they were declared new. They are grouped by the
-/// advice text for the cause of their quarantine.
+/// Returns the nodes whose quarantine would end if they were declared new. Each cause of quarantine
+/// has an advice text, which is the key of the map.
 fn overridden_quarantines(nodes: &[NodeStatus]) -> BTreeMap<&'static str, Vec<&str>> {
     let mut overruled: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for node in nodes {

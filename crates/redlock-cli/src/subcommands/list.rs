@@ -30,8 +30,9 @@ const INSPECTED_NAMES_MAX: usize = 1000;
 /// read this name.
 const PROBE_SEMAPHORE: &str = "a name for redlock list alone";
 
-/// The longest remaining TTL that is safe from node restarts: the quarantine of a restarted node
-/// outlasts it, and so prevents a second holder. Locks with more time left are marked with `*`.
+/// Locks with more time left than this are marked with `*`, because they are not safe from node
+/// restarts. A lock with less time left expires before a restarted node leaves quarantine, so it
+/// cannot get a second holder.
 const PROTECTED_TTL_MAX: Duration = Duration::from_secs(20);
 
 const HELD_GAUGE_HELP: &str = "How long the lock has been held, while the work under it goes on";
@@ -153,13 +154,13 @@ async fn find_locks(
         .inspect_semaphore(PROBE_SEMAPHORE, 1)
         .await?
         .remove(0);
-    // A held lock has keys on a quorum. If fewer nodes than that failed, at least one node with the
-    // key replied, so the search found the lock.
+    // A held lock has keys on a quorum of nodes. If the failed nodes are fewer than a quorum, at
+    // least one node with the key has replied. So the search has found the lock.
     let is_searched = failures.len() < settings.quorum() && unseen.state() != LockState::Unknown;
     // The names that were not inspected may include locks.
     let is_complete = is_searched && (left_out == 0 || answer == HoldStatus::Held);
-    // If the search reported no failures, show those of reading a lock instead. A node may allow
-    // this Redis user to search, but not to read a lock.
+    // If the search reported no failures, show the failures from reading a lock instead. A node may
+    // allow this Redis user to search, but not to read a lock.
     if let Some(row) = unknown.first().filter(|_| failures.is_empty()) {
         failures.extend(holder_format::describe_node_failures(&row.lock));
     }

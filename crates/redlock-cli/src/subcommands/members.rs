@@ -137,8 +137,8 @@ impl ChangeStage {
         // Only reachable nodes need to report that the change is done. An unreachable node gives no
         // votes to clients of the new list either.
         let seen = nodes.iter().filter(|node| node.is_connected()).count();
-        // Other clients may know one of the old nodes under a different id. Their change then
-        // appears as a separate entry, and must finish as well.
+        // Other clients may know one of the old nodes under a different id. Their membership change
+        // then appears as a separate entry in the node's lists. It must finish as well.
         let is_under_way = |list: &ListInUse| {
             !list.is_ours
                 && list.may_hold_locks

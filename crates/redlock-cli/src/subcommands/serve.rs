@@ -25,8 +25,8 @@ run, because each keeps nothing: a lock that was taken through one is released t
 /// With the default settings, the wait is below one second, which is the timeout of many clients.
 const NODE_TIMEOUTS_TO_WAIT: u32 = 3;
 
-/// How long shutdown waits for unreachable nodes in order to release locks. It stays below the 30 s
-/// after which Kubernetes kills a terminating process.
+/// How long shutdown waits for unreachable nodes, so that it can release locks on them. This is
+/// less than 30 s, because Kubernetes kills a terminating process after that time.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The maximum number of lock names in one log line.

@@ -144,8 +144,8 @@ pub async fn run(mut args: Args) -> Result<Exit, Failure> {
 /// Asks the kernel to send SIGCONT to this process when its parent dies.
 ///
 /// A paused client then resumes and finds its stdin closed, instead of staying stopped for ever.
-/// The kernel also sends SIGCONT to orphaned processes on its own. That signal can arrive just
-/// before the client is stopped, and then has no effect.
+/// The kernel's automatic SIGCONT to orphaned processes is not enough. It can arrive just before
+/// the client is stopped, and then has no effect.
 fn resume_on_parent_death() -> Result<(), Failure> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::CONT))

@@ -139,8 +139,8 @@ impl ClientProcesses {
         self.clients[client].life
     }
 
-    /// Tells a client that the store has processed its write. `life` is the number of the client's
-    /// process that wrote. Does nothing if that process has ended.
+    /// Tells a client that the store has processed its write. A client may be restarted, so `life`
+    /// says which of its processes sent the write. Does nothing if that process has ended.
     pub(crate) async fn acknowledge_write(&mut self, client: usize, life: usize) {
         let process = &mut self.clients[client];
         let stdin = process
@@ -202,8 +202,8 @@ impl ClientProcesses {
     }
 }
 
-/// Returns the owner label of one process of a client. `life` numbers the client's processes from
-/// 1. The process's lock keys have values that begin with this label.
+/// Returns the owner label of a client process. The value of each lock key that the process sets
+/// begins with this label. `life` is 1 for the client's first process, and grows with each restart.
 pub(crate) fn format_owner_label(client: usize, life: usize) -> String {
     format!("client-{client}.{life}")
 }

@@ -14,8 +14,8 @@ use crate::subcommands::tune::rules::{self, ROUND_TRIPS_IN_TTL, Verdict};
 
 /// Returns the findings about the settings.
 ///
-/// `longest_max_ttl` is the largest `max_ttl` among all clients. `skew` is the local clock's
-/// distance from the nodes' clocks, and is only given if it is too large to acquire a lock.
+/// `longest_max_ttl` is the largest `max_ttl` among all clients. `skew` is how far the local clock
+/// is from the nodes' clocks. It is `None` unless the skew prevents acquiring a lock.
 pub(super) fn findings(
     nodes: &[SurveyedNode],
     settings: &Settings,

@@ -8,13 +8,13 @@ use redlock_quorum::Settings;
 use super::findings::{Finding, problem};
 use crate::node_report::SurveyedNode;
 
-/// The largest clock offset for which the advice is to slew (adjust gradually) instead of step. NTP
-/// corrects such an offset within minutes to hours: by default, chrony changes the clock's rate by
-/// up to 8 %, and ntpd by 0.05 %.
+/// Up to this offset, `doctor` advises adjusting a clock gradually (slewing) instead of making it
+/// jump (stepping). NTP corrects such an offset within minutes to hours. By default, chrony changes
+/// the clock's rate by up to 8 %, and ntpd by 0.05 %.
 const SLEWABLE_OFFSET_MAX: Duration = Duration::from_secs(2);
 
-/// Returns the findings about clock offsets. `skew` is the local clock's distance from the nodes'
-/// clocks, and is only given if it is too large to acquire a lock.
+/// Returns the findings about clock offsets. `skew` is how far the local clock is from the nodes'
+/// clocks. It is `None` unless the skew prevents acquiring a lock.
 pub(super) fn findings(
     nodes: &[SurveyedNode],
     settings: &Settings,

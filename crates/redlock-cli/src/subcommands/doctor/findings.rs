@@ -119,8 +119,8 @@ fn expiring_certificate_findings(nodes: &[SurveyedNode]) -> impl Iterator<Item =
     })
 }
 
-/// Returns the finding for a node list of other clients that conflicts with ours. Such a list
-/// either allows two holders of one lock, or stops our nodes' votes from counting for us.
+/// Returns the finding for other clients that use a conflicting node list. The conflict either
+/// allows two holders of one lock, or stops our nodes' votes from counting for us.
 fn conflicting_list_finding(other: &ConflictingList, nodes: &[SurveyedNode]) -> Finding {
     let theirs = format_list_with_names(&other.list, |id| {
         let mut known = nodes.iter();
@@ -168,9 +168,9 @@ fn conflicting_list_finding(other: &ConflictingList, nodes: &[SurveyedNode]) -> 
     )
 }
 
-/// Describes the addresses of each of our nodes in whose place the other clients' `list` has a
-/// different server. This helps to spot a host name that both sides have configured, but that
-/// resolves differently for them.
+/// Helps to spot a host name that resolves to a different server for other clients. Finds our nodes
+/// that are missing from their `list`, and describes the addresses that each name resolves to here.
+/// Returns nothing if the two lists differ in length.
 fn describe_differently_resolved_names(list: &str, nodes: &[SurveyedNode]) -> Vec<String> {
     let (_, ids) = list.split_once(" of ").unwrap_or_default();
     let ids: Vec<_> = ids.split(' ').collect();

@@ -133,7 +133,8 @@ impl Change for Forget {
     }
 }
 
-/// Returns a node list that running clients still announce, and whose locks may not exclude ours.
+/// Returns a conflicting node list that running clients still announce. Locks taken with that list
+/// may not exclude our locks.
 fn active_conflicting_list(nodes: &[NodeStatus], settings: &Settings) -> Option<ConflictingList> {
     let is_there = |other: &ConflictingList| {
         let mut lists = nodes.iter().flat_map(NodeStatus::lists);

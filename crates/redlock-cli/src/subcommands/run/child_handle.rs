@@ -45,7 +45,7 @@ const FENCING_TOKEN_VARIABLE: &str = "REDLOCK_FENCING_TOKEN";
 
 /// How long the guardian may take to start and connect, even on a busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long to wait for the guardian beyond the time by which the command should have ended. After
+/// The guardian's extra time to finish, counted from when the command should have ended. After
 /// that, the guardian is killed.
 const GUARDIAN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
@@ -134,8 +134,8 @@ impl Command {
             }
         }
         // Give the guardian its own process group, so that it survives a signal that kills ours.
-        // The exception is a sandbox in which our group has no id. The command cannot join our
-        // group by id, so the guardian must stay in it for the command to inherit it.
+        // The exception is a sandbox in which our group has no id. There, the command can only join
+        // our group by inheriting it from the guardian. So the guardian must stay in our group.
         if group != Some(GROUP_OUTSIDE_NAMESPACE) {
             guardian.process_group(0);
         }

@@ -168,8 +168,8 @@ async fn conflict_failure(redlock: &Redlock, nodes: Vec<String>) -> Failure {
     Failure::OtherLists { nodes, clients }
 }
 
-/// Returns the nodes that make `redlock run` refuse to start. Other clients used these nodes before
-/// this client did, with a different node list or quorum, so their locks may not exclude ours.
+/// Returns the nodes that make `redlock run` refuse to start. Other clients were using these nodes
+/// first, and have a different node list or quorum. Their locks may therefore not exclude ours.
 pub(crate) fn conflicting_nodes(nodes: &[NodeStatus], settings: &Settings) -> Vec<String> {
     let differ = |node: &&NodeStatus| match node.other_clients() {
         OtherClients::Different(theirs) => {
@@ -216,9 +216,11 @@ fn is_in_dispute(node: &NodeStatus) -> bool {
     node.failure() == Some(&NodeFailure::NodesInDispute)
 }
 
-/// Whether a node is quarantined, unless the cause is that its server was replaced. A state loss on
-/// the same server needs no action, because all clients notice it before the node votes again.
-/// After a replacement, in contrast, some clients may keep using the old server.
+/// Whether a node is quarantined for any cause other than a replaced server.
+///
+/// If the same server loses its state, no action is needed: all clients notice the loss before the
+/// node votes again. A replacement is different, because some clients may keep using the old
+/// server.
 fn has_lost_state(node: &NodeStatus) -> bool {
     matches!(
         node.failure(),

@@ -17,8 +17,8 @@ use super::platform::{die_with_parent, is_trusted_peer, socket_address};
 /// block, because `run-exec` writes the number right after connecting.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The environment variables in which systemd passes a pid: that of the process that receives its
-/// sockets, and that of the process that must send watchdog pings.
+/// The environment variables in which systemd passes a pid. `LISTEN_PID` names the process that
+/// receives systemd's sockets. `WATCHDOG_PID` names the process that must send watchdog pings.
 pub(super) const SYSTEMD_PID_VARIABLES: [&str; 2] = ["LISTEN_PID", "WATCHDOG_PID"];
 /// The value that `redlock run` gives the [`SYSTEMD_PID_VARIABLES`], because the command's pid is
 /// not known yet. `run-exec` replaces it with its own pid, which the command keeps after `exec`.

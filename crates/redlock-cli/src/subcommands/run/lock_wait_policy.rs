@@ -15,9 +15,10 @@ use super::descendants::now;
 use super::locks::{AcquiredLock, LockHandle};
 use super::skip_message::SAME_RUN_DIVISOR;
 
-/// How long before the end of `--hold-at-least` a host stops waiting, at the latest. The margin
-/// covers another host that started this much earlier and won just before the quorum was lost. Its
-/// lock expires this much earlier too, and a host that still waited would run the job again.
+/// A host stops waiting at least this long before `--hold-at-least` ends, so that the job does not
+/// run twice. Another host may have started this much earlier, and won the lock just before the
+/// quorum was lost. That lock also expires this much earlier. A host that was still waiting would
+/// then run the job again.
 const START_SKEW_MARGIN: Duration = Duration::from_secs(1);
 /// How long the hosts contend once the quorum is back: long enough for one of them to win even if
 /// their first attempts collide.

@@ -78,7 +78,8 @@ impl LockHandle {
     }
 
     /// Tries to acquire the lock without waiting. Hosts that start at the same time can split the
-    /// vote, so a denial is retried if the lock has no holder, as in [`Redlock::try_lock`].
+    /// vote, so that nobody wins. A denied attempt is therefore retried if the lock has no holder,
+    /// as in [`Redlock::try_lock`].
     pub(super) async fn try_lock(
         &self,
         redlock: &Redlock,
@@ -88,7 +89,8 @@ impl LockHandle {
             Self::One(mutex) => mutex.try_lock().await.map(AcquiredLock::of),
             Self::Several(multi) => multi.try_lock().await.map(AcquiredLock::of),
             Self::Reader(lock) => lock.try_read().await.map(AcquiredLock::of),
-            // A semaphore skips the retry below, whose guard would not carry the slot number.
+            // A semaphore skips the retry below. The retry returns a plain guard, which has no slot
+            // number.
             Self::Slot(semaphore) => {
                 return semaphore.try_acquire().await.map(AcquiredLock::of_permit);
             }

@@ -16,8 +16,8 @@ pub(super) const HELD_LOCKS_VARIABLE: &str = "REDLOCK_HELD";
 /// The maximum number of ancestors to visit. No real process tree is this deep.
 const ANCESTORS_MAX: usize = 1000;
 
-/// The locks of the enclosing `redlock run` processes, with the client and lock kind to compare
-/// them against.
+/// The locks held by the enclosing `redlock run` processes. `client` and `kind` describe the lock
+/// that this process wants, for comparison.
 pub(super) struct EnclosingLocks<'a> {
     above: Vec<Lock>,
     client: &'a Client,
@@ -30,8 +30,8 @@ struct Lock {
     /// The holder's start time. Together with the pid, it identifies a process even if pids are
     /// reused.
     started: u64,
-    /// Identifies the lock's nodes: their configured names, plus the ids of those that the holder
-    /// had contacted.
+    /// The lock's nodes. Contains the configured name of every node, and the id of each node that
+    /// the holder had contacted.
     nodes: Vec<String>,
     key: String,
 }
@@ -53,8 +53,8 @@ impl<'a> EnclosingLocks<'a> {
     /// # Errors
     ///
     /// [`Failure::Nested`] if an ancestor holds one of `keys` on one of our nodes. A process that
-    /// merely reuses the pid does not count. Neither does a finished run whose environment a daemon
-    /// has inherited.
+    /// merely reuses the holder's pid does not count. A finished run does not count either, even if
+    /// a daemon has inherited its environment.
     pub(super) fn check_not_held_by_ancestor(
         &self,
         keys: &[String],

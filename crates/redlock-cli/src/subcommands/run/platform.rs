@@ -13,8 +13,8 @@ use rand::rngs::SysRng;
 use redlock_console::Failure;
 use rustix::process::Pid;
 
-/// The id that a process group outside our PID namespace appears to have, as under bwrap or
-/// firejail.
+/// A process group outside our PID namespace appears to have this id. That happens in sandboxes
+/// such as bwrap and firejail.
 pub(super) const GROUP_OUTSIDE_NAMESPACE: i32 = 0;
 
 /// The names by which shells are recognized. docs/tool.md lists them.

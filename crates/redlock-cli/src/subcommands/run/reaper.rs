@@ -10,8 +10,8 @@ use rustix::process::{Pid, Signal, WaitOptions, wait};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::timeout;
 
-/// How often to check for exited children without a signal, because several SIGCHLDs may be merged
-/// into one.
+/// How often to check for exited children even if no SIGCHLD has arrived. This is needed because
+/// several SIGCHLDs may be merged into one.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reaps every child that exits, including adopted ones, so that none remains a zombie.

@@ -10,8 +10,8 @@ use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
 use super::locks::LockKind;
 use crate::holder_format;
 
-/// Tells whether two hosts are executing the same scheduled run. They are if their start times
-/// differ by at most `--hold-at-least` divided by this number. Different runs are further apart,
+/// Used to decide whether two hosts are executing the same scheduled run. Start times within one
+/// run differ by at most `--hold-at-least / SAME_RUN_DIVISOR`. Different runs are further apart,
 /// because `--hold-at-least` is slightly less than the interval between scheduled runs.
 pub(super) const SAME_RUN_DIVISOR: u32 = 2;
 
@@ -31,8 +31,8 @@ impl SkipContext {
         self.hold_at_least.map(|time| time / SAME_RUN_DIVISOR)
     }
 
-    /// Whether `holder` acquired the lock so long before this run began that it must belong to an
-    /// earlier scheduled run.
+    /// Whether `holder` belongs to an earlier scheduled run. It does if it acquired the lock more
+    /// than `same_run_window` before this run began.
     fn is_of_earlier_run(&self, holder: &Holder) -> bool {
         let held = holder.held().unwrap_or_default();
         let before = held.saturating_sub(clock::since(self.began));

@@ -190,8 +190,8 @@ fn non_durable_nodes<'a>(settings: &Settings, nodes: &'a [SurveyedNode]) -> Vec<
         .collect()
 }
 
-/// Returns a lower bound on the relative difference between the rates of the node's clock and the
-/// local clock: the measured difference minus its uncertainty.
+/// Compares the rate of the node's clock with that of the local clock. Returns a lower bound on
+/// their relative difference: the measured difference minus its uncertainty.
 fn min_rate_difference(node: &SurveyedNode) -> Option<f64> {
     let rate = node.clock_rate()?;
     Some((rate.ppm.abs() - rate.uncertainty_ppm).max(0.0) / 1e6)

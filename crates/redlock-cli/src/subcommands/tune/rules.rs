@@ -89,8 +89,8 @@ fn judge_duration(
 /// Judges `node_timeout`. `slowest` is the 99th percentile vote latency of the slowest node, whose
 /// vote is needed when other nodes fail.
 pub(crate) fn judge_node_timeout(in_use: Duration, slowest: Duration) -> Verdict<Duration> {
-    // Cap the timeout at a quarter of the default `max_ttl`, which is the longest lease that every
-    // quarantine outlasts.
+    // Cap the timeout at a quarter of the default `max_ttl`. That default is the longest lease that
+    // is sure to expire before any quarantine ends.
     let most = default_duration("max_ttl") / 4;
     let least = (slowest * ROUND_TRIPS_IN_NODE_TIMEOUT).min(most);
     let proposal = round_up_to_two_digits(least * 3 / 2).max(default_duration("node_timeout"));
@@ -155,8 +155,8 @@ pub(super) fn judge_max_ttl(
     }
 }
 
-/// Judges `clock_drift_factor`. `apart` is a lower bound on the relative difference between the
-/// rates of a node's clock and the local clock.
+/// Judges `clock_drift_factor`. `apart` compares the rate of a node's clock with that of the local
+/// clock. It is a lower bound on their relative difference.
 pub(super) fn judge_clock_drift_factor(in_use: f64, apart: f64) -> Verdict<f64> {
     if in_use >= DRIFT_FACTOR_MIN.max(apart * 2.0) {
         return Verdict::Keep;
@@ -199,7 +199,8 @@ pub(super) struct QuorumSize {
     pub(super) lock: Option<Duration>,
     /// The lock latency after the `may_be_lost` fastest nodes have failed.
     pub(super) lock_with_failures: Option<Duration>,
-    /// How many nodes may lose a held lock's key while the lock still excludes a second client.
+    /// The number of nodes that can safely lose the key of a held lock. If more lose it, a second
+    /// client could acquire the lock.
     pub(super) may_forget: usize,
 }
 
