@@ -72,9 +72,9 @@ struct ClientRuntime {
 
 impl Drop for ClientRuntime {
     fn drop(&mut self) {
-        // Dropping a runtime waits for its thread, which panics in async code, so shut it down in
-        // the background in that case. In synchronous code the wait is wanted, because it lets the
-        // thread send the last releases.
+        // Dropping a runtime waits for its thread. In synchronous code we want that wait, because
+        // it lets the thread send the last releases. In async code the wait would panic, so shut
+        // the runtime down in the background instead.
         if let (Some(runtime), Ok(_)) = (self.runtime.take(), Handle::try_current()) {
             runtime.shutdown_background();
         }

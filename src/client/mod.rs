@@ -52,8 +52,9 @@ pub struct Redlock {
     pub(crate) coordinator: Arc<Coordinator>,
 }
 
-/// A marker trait that nothing implements. The stubs of functions that need the feature `config`
-/// have it as a bound, so that calling one gives a compile error that names the feature.
+/// A marker trait that nothing implements. Without the feature `config`, the functions that need it
+/// are replaced by stubs with this trait as a bound. Calling a stub then gives a compile error that
+/// names the feature.
 #[cfg(not(feature = "config"))]
 #[diagnostic::on_unimplemented(
     message = "this function needs the feature `config` of redlock-quorum",
@@ -262,8 +263,8 @@ impl Redlock {
     }
 
     /// Creates a mutex with this name: 1 to 512 bytes of UTF-8 without control characters. The name
-    /// must not begin with `redlock-quorum:`, with or without the
-    /// [`key_prefix`](RedlockBuilder::key_prefix) in front of it.
+    /// must not begin with `redlock-quorum:`. Neither may its key, which includes the
+    /// [`key_prefix`](RedlockBuilder::key_prefix).
     ///
     /// The Redis key is the prefix followed by the name. Most other Redlock implementations use the
     /// same key, so their clients and ours respect each other's locks.
@@ -414,9 +415,9 @@ impl Redlock {
         stats
     }
 
-    /// Measures every node, for operators and monitoring: reads each node's time 50 times, then the
-    /// number of its clients, and writes five times to a scratch key. Then waits at most
-    /// `node_timeout` to learn which nodes the other clients use.
+    /// Measures every node, for operators and monitoring. The survey reads each node's time 50
+    /// times, reads its number of clients, and writes five times to a scratch key. It then waits up
+    /// to `node_timeout` to learn which nodes the other clients use.
     ///
     /// The survey starts once the first connection attempt to each node has ended. For a distant
     /// node it then takes half a second plus about seven round trips. A node that does not reply to
@@ -527,10 +528,10 @@ impl Redlock {
             .await
     }
 
-    /// Lists, for every node, the clients of this library that are connected to it, each with
+    /// Lists the clients of this library that are connected to each node. An entry names the
     /// program, process and host: `web, process 812, at 10.0.0.7`. A client that is connected to
-    /// only some of the nodes uses a different node list. The ACL user needs permission for `CLIENT
-    /// LIST`.
+    /// only some of the nodes uses a different node list. The ACL user needs permission for
+    /// `CLIENT LIST`.
     ///
     /// # Cancel safety
     ///
@@ -629,9 +630,9 @@ impl Redlock {
     }
 
     /// Like [`dangerous_break`](Redlock::dangerous_break), but removes a lock or permit only if its
-    /// holder is still the one that the [`Inspection`] `seen` found. Intended for an operator who
-    /// was shown the holder before deciding: a client that has acquired the lock since then keeps
-    /// it.
+    /// holder has not changed since the [`Inspection`] `seen`. Intended for an operator who looks
+    /// at the holder before deciding. If another client has acquired the lock in the meantime, that
+    /// client keeps it.
     ///
     /// # Errors
     ///
@@ -696,14 +697,14 @@ impl Redlock {
         self.coordinator.nodes.declare_new().await
     }
 
-    /// Deletes what clients have announced to the nodes: which nodes and quorum each client uses,
-    /// and its longest lease. Running clients announce again within seconds. `redlock nodes forget`
-    /// calls this.
+    /// Deletes the announcements that clients have stored on the nodes. An announcement contains a
+    /// client's node list, quorum and longest lease. Running clients announce again within seconds.
+    /// `redlock nodes forget` calls this.
     ///
     /// Intended for an operator who knows that **no running client uses other nodes or a longer
     /// `max_ttl`**: if such a client still runs, two clients can hold the same lock at the same
-    /// time. Without this call, a client's announcement expires a little more than its `max_ttl`
-    /// after it was last written, because all its leases must have expired by then.
+    /// time. Without this call, an announcement expires once its client stops refreshing it. That
+    /// takes a little longer than the client's `max_ttl`, so all its leases have expired by then.
     ///
     /// [`NodeResult::result`] contains the reason if a node was unreachable or did not reply.
     ///

@@ -19,8 +19,8 @@ const VALUE_BYTES_MAX: usize = 512;
 /// `node_timeout`.
 const TIME_LIMIT_NODE_TIMEOUTS: u32 = 4;
 
-/// The time limit for retrying while competing attempts split the votes, so that none gets the
-/// lock. It is a multiple of `node_timeout`. One of the attempts normally wins much earlier.
+/// How long to keep retrying after split votes, as a multiple of `node_timeout`. Votes are split
+/// when attempts compete and none gets the lock. One of them normally wins much earlier.
 const COLLISION_LIMIT_NODE_TIMEOUTS: u32 = 40;
 
 /// A lock that is owned through its token, which any process may use. Created by
@@ -209,10 +209,11 @@ impl TokenLock {
             .await
     }
 
-    /// Like [`shorten`](Self::shorten), but identifies the lock by the value with which it was
-    /// [taken](Self::take), instead of by its token. It can only move the expiry later: if most
-    /// nodes already keep the lock for longer than `ttl`, it returns [`ExtendError::Lost`]. In that
-    /// case, get the token from [`holder`](Self::holder), and call `shorten`.
+    /// Like [`shorten`](Self::shorten), but identifies the lock by the `value` passed to
+    /// [`take`](Self::take), instead of by its token. Unlike `shorten`, it can only move the expiry
+    /// later. If most nodes already keep the lock for longer than `ttl`, it returns
+    /// [`ExtendError::Lost`]. In that case, get the token from [`holder`](Self::holder), and call
+    /// `shorten`.
     ///
     /// # Errors
     ///

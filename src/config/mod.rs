@@ -312,7 +312,8 @@ impl RedlockBuilder {
 
         /// The longest TTL that any lock may request; from 10 ms to 24 h. It also determines the
         /// quarantine, in which a node that may have lost locks has no vote. The quarantine lasts a
-        /// little longer than the largest `max_ttl` of all clients, counting at most 20 s of it.
+        /// little longer than the largest `max_ttl` of all clients. For this purpose, a `max_ttl`
+        /// above 20 s counts as 20 s.
         max_ttl(max_ttl: Duration) => max_ttl = max_ttl;
 
         /// The validity that a lease must have left when the lock is acquired; below the TTL.
@@ -338,8 +339,8 @@ impl RedlockBuilder {
         keep_alive(keep_alive: bool) => values.keep.keep_alive = keep_alive;
 
         /// The maximum time for which a lock may be held; at least 10 ms. After this time the lock
-        /// is released, and its holder sees a loss. The limit bounds how long a hung holder, whose
-        /// lease is still renewed, blocks other clients.
+        /// is released, and its holder sees a loss. Without a limit, a hung holder can block other
+        /// clients indefinitely, because its lease is still renewed.
         max_hold(max_hold: Duration) => values.keep.max_hold = Some(max_hold);
 
         /// Whether locks carry fencing tokens. All clients of a resource that checks tokens must
@@ -357,10 +358,11 @@ impl RedlockBuilder {
         /// Each retained name costs a node about 120 bytes.
         fence_retention(retention: Duration) => values.fence_retention = Some(retention);
 
-        /// Turns the restart guard off: grants count immediately, even from nodes that may have
-        /// lost locks because they restarted without persisting every write, lost their data, or
-        /// were promoted. **Two clients can then hold one lock at the same time.** Intended for
-        /// nodes whose restarts are delayed by other means, and for benchmarks.
+        /// Turns the restart guard off: grants count immediately, even from a node that may have
+        /// lost locks. A node can lose locks if it restarts without having persisted every write,
+        /// loses its data, or is promoted from a replica. **Two clients can then hold one lock at
+        /// the same time.** Intended for nodes whose restarts are delayed by other means, and for
+        /// benchmarks.
         dangerous_no_restart_guard() => values.restart_guard = GuardMode::Off;
 
         /// Turns the clock guard off: grants count even if the node's clock jumped ahead, or ran
@@ -368,9 +370,9 @@ impl RedlockBuilder {
         /// time.** Intended for benchmarks, and for nodes whose clocks are never stepped.
         dangerous_no_clock_guard() => values.clock_guard = GuardMode::Off;
 
-        /// Lets nodes vote that have a `maxmemory` and a `maxmemory-policy` other than
-        /// `noeviction`. **Such a node evicts locks when its memory is full, and two clients can
-        /// then hold one lock at the same time.**
+        /// Lets a node vote even if it may evict keys. Such a node has a `maxmemory`, and a
+        /// `maxmemory-policy` other than `noeviction`. **It evicts locks when its memory is full,
+        /// and two clients can then hold one lock at the same time.**
         dangerous_allow_eviction() => values.eviction = Eviction::Allowed;
 
         /// Lets a node vote immediately if it has no node record (the data that earlier clients
@@ -398,17 +400,18 @@ impl RedlockBuilder {
         self.mark_set_in_code("retry.delay")
     }
 
-    /// Makes the client read-only, for monitoring and tools. A read-only client announces neither
-    /// its node list nor its `max_ttl`, so it may list only some of the nodes, or different nodes
-    /// than the clients that acquire locks. If it announced such a list, other clients would
-    /// conclude that a node was replaced, and ignore that node's votes for a while.
+    /// Makes the client read-only, for monitoring and tools. A normal client announces its node
+    /// list and its `max_ttl` by storing them on the nodes. A read-only client announces neither,
+    /// so its list may be incomplete, or differ from that of the other clients. If it announced
+    /// such a list, they would conclude that a node was replaced, and ignore that node's votes for
+    /// a while.
     ///
     /// The client may call [`inspect`](crate::Redlock::inspect),
     /// [`survey`](crate::Redlock::survey), [`nodes`](crate::Redlock::nodes),
     /// [`leader`](crate::Election::leader) and [`watch`](crate::Election::watch). Locks of every
     /// kind fail with [`LockError::OnlyLooks`](crate::LockError::OnlyLooks), because no node would
     /// know of their leases. [`NodeStatus::failure`](crate::NodeStatus::failure) says whether a
-    /// node would vote for a client with the same settings that takes locks.
+    /// node would vote for this client if the client were not read-only.
     ///
     /// The client still writes what it observes about a node, such as a restart, to the node record
     /// that all clients share. Other clients rely on these observations.
@@ -521,8 +524,8 @@ impl RedlockBuilder {
         self.check_retry(errors);
     }
 
-    /// Rejects retry settings from a file, a variable or a flag that the selected strategy does not
-    /// use.
+    /// Rejects retry settings that the selected strategy does not use. Checks only settings that
+    /// come from a file, a variable or a flag.
     fn check_retry(&self, errors: &mut ErrorCollector<'_>) {
         let (unused, strategy) = settings::unused_retry_settings(self.values.retry.strategy);
         for setting in unused {

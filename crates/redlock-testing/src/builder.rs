@@ -124,17 +124,17 @@ impl LocalClusterBuilder {
         self
     }
 
-    /// Runs the servers in cluster mode (`cluster-enabled yes`), as one Redis Cluster or as one
-    /// Redis Cluster each. Startup takes 2 s longer, because a new member accepts no writes for
-    /// that time.
+    /// Runs the servers in cluster mode (`cluster-enabled yes`). `mode` says whether they join one
+    /// Redis Cluster, or each forms its own. Startup takes 2 s longer, because a new member accepts
+    /// no writes for that time.
     pub fn cluster_mode(mut self, mode: ClusterMode) -> Self {
         self.mode = Some(mode);
         self.directive("cluster-enabled", "yes")
     }
 
-    /// Skips declaring the nodes new, the step that `redlock init` performs outside tests. The
-    /// nodes then start in quarantine: their votes do not count until they have been up for longer
-    /// than any lock lasts.
+    /// Starts the nodes in quarantine: their votes do not count until they have been up for longer
+    /// than any lock lasts. By default the cluster avoids this wait by declaring the nodes new, as
+    /// `redlock init` does outside tests.
     pub fn undeclared(mut self) -> Self {
         self.are_declared = false;
         self

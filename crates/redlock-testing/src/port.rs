@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::error::ClusterError;
 
-/// First port of the range that clusters use. The range lies below Linux's ephemeral ports (from
-/// 32768), so that neither a client's connection nor a `bind` to port 0 takes the port of a server
-/// that is down.
+/// First port of the range that clusters use. The range lies below Linux's ephemeral ports, which
+/// start at 32768. Otherwise a client's connection, or a `bind` to port 0, could take a server's
+/// port while the server is down.
 const FIRST_PORT: u16 = 20_000;
 const LAST_PORT: u16 = 31_999;
 
@@ -18,8 +18,8 @@ const BUS_PORT_OFFSET: u16 = 10_000;
 /// 32768.
 const LAST_CLUSTER_MEMBER_PORT: u16 = 22_767;
 
-/// Each process starts its search for a free port at an offset of its process id times this number,
-/// so that concurrent tests rarely try the same ports.
+/// Spreads concurrent tests over the port range, so that they rarely try the same ports. A process
+/// multiplies its id by this number, and starts its search for a free port at that offset.
 const PROCESS_STRIDE: u32 = 97;
 
 /// Number of ports that this process has tried.
@@ -46,8 +46,8 @@ pub(super) enum ExtraPorts {
 }
 
 impl ExtraPorts {
-    /// The offsets from a server's client port to each port that it uses, including 0 for the
-    /// client port itself.
+    /// The ports that a server uses, as offsets from its client port. Includes 0 for the client
+    /// port itself.
     fn offsets(self) -> &'static [u16] {
         match self {
             Self::None => &[0],

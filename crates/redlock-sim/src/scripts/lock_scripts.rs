@@ -9,7 +9,8 @@ use redlock_resp::Reply;
 /// The maximum number of disconnected clients that one search of a wait queue removes. This
 /// constant and the next two mirror those in `notify.lua`.
 const GONE_MAX: usize = 100;
-/// A wait queue with at most this TTL, in milliseconds, has only clients that poll every second.
+/// A threshold for a wait queue's TTL, in milliseconds. If the TTL is no longer than this, all
+/// clients in the queue poll every second.
 const FAST_POLL_QUEUE_TTL: i64 = 10_000;
 /// The upper limit of a ticket (a waiter's registration time in microseconds). Tickets are sorted
 /// set scores, and above 2^53 a float cannot distinguish one microsecond from the next.
@@ -301,9 +302,10 @@ fn notify_and_reply(redis: &mut Redis<'_>, removed: Vec<i64>) -> Reply {
     Reply::Bulk(answers.into_iter().flat_map(format_integer).collect())
 }
 
-/// Notifies the next waiter if the key is free. Unless this call follows the key's removal, an
-/// earlier notified waiter first gets `grace` milliseconds for its attempt. Returns 2 if a waiter
-/// was notified, and 0 otherwise.
+/// Notifies the next waiter if the key is free. Returns 2 if it notified a waiter, and 0 otherwise.
+///
+/// A notified waiter has `grace` milliseconds to try the lock. During that time no other waiter is
+/// notified, unless the caller has just removed the key (`removed` is 1).
 fn notify_if_free(
     redis: &mut Redis<'_>,
     queue: &[u8],
@@ -399,8 +401,8 @@ fn remove_disconnected_waiters(redis: &mut Redis<'_>, key: &[u8], me: &Vec<u8>, 
     }
 }
 
-/// Whether the caller may join the lock's current readers. `intent` names the key with which a
-/// waiting writer blocks new readers. It is empty if the caller is not a reader.
+/// Whether the caller may join the lock's current readers. A waiting writer blocks new readers by
+/// setting a key. `intent` is the name of that key, or empty if the caller is not a reader.
 fn may_read(redis: &mut Redis<'_>, lock: &[u8], intent: &[u8]) -> bool {
     !intent.is_empty() && last_reader(redis, lock).is_some() && !exists(redis, intent)
 }
@@ -545,8 +547,8 @@ fn write_record(redis: &mut Redis<'_>) -> Reply {
     Reply::Int(1)
 }
 
-/// Calls `answer` for each key of a batch, with that key's two arguments. In `ARGV`, these pairs
-/// start after the `common` arguments that all keys share.
+/// Calls `answer` for each key of a batch. `ARGV` starts with `common` arguments that all keys
+/// share. Two arguments for each key follow, and are passed to `answer`.
 fn map_keys<T>(
     redis: &mut Redis<'_>,
     common: usize,
@@ -635,8 +637,9 @@ fn mark_notified(redis: &mut Redis<'_>, queue: &[u8], channel: &[u8]) {
     redis.call(&[b"ZADD", queue, b"XX", &called, channel]);
 }
 
-/// Tells the first waiting client that it is at the front of the queue. Skipped if the queue's TTL
-/// is short: a client sets a longer one only if it polls less often than every second.
+/// Tells the first waiting client that it is at the front of the queue. Only a client that polls
+/// less than once a second needs this message. Such a client gives the queue a long TTL, so nothing
+/// is sent if the TTL is short.
 fn tell_first(redis: &mut Redis<'_>, queue: &[u8], resource: &[u8]) {
     if pttl(redis, queue) <= FAST_POLL_QUEUE_TTL {
         return;
@@ -661,9 +664,10 @@ fn notify_next(
     Some(channel)
 }
 
-/// Publishes a message to the first subscribed client, and returns its channel. Removes the
-/// disconnected clients ahead of that client. `me` counts as subscribed, and gets no message. If
-/// the ticket `behind` is given, the search starts after that ticket.
+/// Publishes a message to the first subscribed client in the queue, and returns its channel.
+/// Disconnected clients ahead of it are removed. The caller's own channel, `me`, counts as
+/// subscribed but gets no message. If `behind` is given, the search starts after that ticket (a
+/// waiter's registration time).
 fn publish_to_first(
     redis: &mut Redis<'_>,
     queue: &[u8],

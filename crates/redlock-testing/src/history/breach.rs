@@ -25,19 +25,19 @@ pub struct Breach {
     pub assumption: Assumption,
     /// The start of the breach, in nanoseconds of the clock that the sections use.
     pub from: u64,
-    /// The time at which the assumption held again, plus the longest TTL. The TTL is added because
-    /// leases granted before or during the breach may stay valid for that long.
+    /// The end of the breach's effects: the longest TTL after the assumption held again. Leases
+    /// granted before or during the breach may stay valid for that long.
     pub until: u64,
 }
 
 impl Verdict {
-    /// Moves the violations that `breaches` may cause even in a correct lock to the
-    /// [excused](Self::excused) list:
+    /// Moves violations to the [excused](Self::excused) list if one of `breaches` explains them.
+    /// Even a correct lock can show these violations during a breach:
     ///
-    /// - overlaps that intersect the period of a breach
-    /// - fencing tokens out of window order ([`Order::Ended`](super::Order::Ended)) that intersect
-    ///   the period of a breach
-    /// - a fencing token that was issued twice after nodes had lost their scores
+    /// - overlapping sections
+    /// - fencing tokens that do not grow from one validity window to the next
+    ///   ([`Order::Ended`](super::Order::Ended))
+    /// - a fencing token that was issued twice, if nodes lost their data
     ///
     /// The remaining violations break guarantees that hold even during a breach: fencing tokens
     /// grow in real-time order, losses are reported, and late writes are refused.

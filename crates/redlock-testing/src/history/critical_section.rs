@@ -23,8 +23,9 @@ pub struct Section {
     pub acquired_at: u64,
     /// The guard's deadline after the last renewal.
     pub deadline: u64,
-    /// The time just before the call that released the lock, or when the client learned that it had
-    /// lost the lock. `None` if neither happened: the lock then counts as held until the deadline.
+    /// When the client stopped relying on the lock: just before it called release, or when it
+    /// learned of the loss. `None` if neither happened. The lock then counts as held until the
+    /// deadline.
     pub ended_at: Option<u64>,
     /// The guard's fencing token, if there is one.
     pub fencing_token: Option<u64>,

@@ -18,8 +18,9 @@ pub(super) fn find_overlaps(sections: &[&Section], limit: usize) -> Vec<Violatio
         let mut excluded = exclusive.clone();
         match later.sharing {
             Sharing::Exclusive => {
-                // Drop the readers that have ended. Doing this for every section, not only for
-                // exclusive ones, would take quadratic time with many concurrent readers.
+                // Drop the readers that have ended. Do this only when the current section is
+                // exclusive: doing it for every section would take quadratic time with many
+                // concurrent readers.
                 shared.retain(is_held);
                 excluded.extend(&shared);
                 exclusive.push(later);

@@ -2,7 +2,7 @@
 
 use super::verdict::{Verdict, Violation};
 
-/// The record of a holder being notified that its lease ended. All times are nanoseconds of the
+/// Records when a holder was notified that its lease had ended. All times are nanoseconds of the
 /// clock that the sections use.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LossNotice {

@@ -3,12 +3,12 @@
 use super::critical_section::{Section, check_time_order, group_by_resource};
 use super::verdict::{OVERLAP_LIMIT, Verdict, Violation};
 
-/// Checks the holders of semaphores that have this number of permits. For this check, a section's
-/// resource is the semaphore, not its slot.
+/// Checks that no semaphore has more than `permits` holders. For this check, a section's resource
+/// is the semaphore, not its slot.
 ///
 /// At most `permits` validity windows of a resource may overlap at any instant. Reports each
-/// section that was acquired while all permits were taken, together with their holders, up to
-/// [`OVERLAP_LIMIT`] in total. Takes O(n log n + n * permits).
+/// section that was acquired while all permits were taken, and the sections that held the permits.
+/// Stops at [`OVERLAP_LIMIT`] reports. Takes O(n log n + n * permits).
 pub fn check_permits(sections: &[Section], permits: usize) -> Verdict {
     let mut found = Vec::new();
     for sections in group_by_resource(sections).values() {

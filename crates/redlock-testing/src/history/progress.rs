@@ -33,10 +33,12 @@ pub struct LeftKey {
 /// Checks liveness: while a client waits for a lock, some client acquires it within `bound`
 /// nanoseconds.
 ///
-/// Only waiting after `healed_at`, the end of the faults, counts. The waits checked are those
-/// longer than `bound`: of the `waiters`, and of the clients in `sections`. Some client must have
-/// acquired the resource within the first `bound` nanoseconds of each. Choose a `bound` above the
-/// longest hold, plus the TTL if clients crash, plus the longest quarantine if nodes restart.
+/// Checks the waits of both the `waiters` and the clients in `sections`. `healed_at` is the end of
+/// the faults, and only the part of a wait after that time counts. If that part is longer than
+/// `bound`, some client must have acquired the resource within its first `bound` nanoseconds.
+///
+/// Choose a `bound` above the longest time that a lock is held. Add the TTL if clients crash, and
+/// the longest quarantine if nodes restart.
 pub fn check_progress(
     sections: &[Section],
     waiters: &[Waiter],

@@ -28,9 +28,9 @@ pub enum Answer {
     Refused,
 }
 
-/// Checks that a store enforces fencing: it must not accept a write after a write to the same
-/// resource with a larger token. `writes` must be in the order of the store's decisions. With such
-/// a store, a holder's late writes do no harm, whatever delayed them.
+/// Checks that a store enforces fencing. Once it has accepted a write to a resource, it must refuse
+/// writes to that resource with a smaller token. A holder's late writes then do no harm, whatever
+/// delayed them. `writes` must be in the order of the store's decisions.
 pub fn check_writes(writes: &[Write]) -> Verdict {
     let mut largest: BTreeMap<&str, &Write> = BTreeMap::new();
     let mut violations = Vec::new();

@@ -93,7 +93,8 @@ pub enum Link {
 }
 
 impl<N: Nodes> Linked<N> {
-    /// Puts proxies between `nodes` and each of `clients` clients, from 1 to [`MAX_CLIENTS`].
+    /// Puts a proxy between each client and each node. `clients` is the number of clients, from 1
+    /// to [`MAX_CLIENTS`].
     ///
     /// # Errors
     ///
@@ -180,7 +181,8 @@ impl<N: Nodes> Nodes for Linked<N> {
 
     fn apply(&self, node: usize, nemesis: &Nemesis) -> Result<(), NemesisError> {
         match link_fault_of(nemesis) {
-            // Prefer a real network cut to the proxy's if the nodes support it, as Docker nodes do.
+            // Cut the real network if the nodes support that, as Docker nodes do. Cutting the link
+            // at the proxy is the fallback.
             Some(_) if self.nodes.check(nemesis).is_ok() => self.nodes.apply(node, nemesis),
             Some((from, link)) => {
                 self.set_link(from, node, link);

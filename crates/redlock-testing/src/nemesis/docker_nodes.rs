@@ -374,10 +374,10 @@ impl Container {
         })
     }
 
-    /// Empties the volume of a stopped container by running a temporary server (the wiper) on it,
-    /// which clients cannot reach. A server does the job because the image may have no shell.
-    /// Flushing the node's own server would not do: clients must never see it become empty without
-    /// a restart.
+    /// Empties the volume of a stopped container. A temporary server (the wiper) mounts the volume
+    /// and flushes it. Clients cannot reach the wiper. A server is used because the image may have
+    /// no shell. Flushing the node's own server would not do: clients must never see a node become
+    /// empty without a restart.
     fn wipe_data(&self) -> Result<(), ClusterError> {
         let wiper = format!("{WIPER_NAME_PREFIX}-{}", self.name);
         // Run the wiper (the temporary server that empties the volume) as the node's user, so that
@@ -448,9 +448,9 @@ fn command_line_and_env(name: &str) -> Result<Vec<String>, ClusterError> {
         .collect())
 }
 
-/// Splits a command line, given as one argument per line, into words. An argument that contains
-/// spaces is kept whole if it is the value of the preceding option, and is otherwise split as a
-/// shell command.
+/// Splits a command line into words. `command` has one argument per line. The value of an option
+/// stays one word, even if it contains spaces. Any other argument with spaces is split as a shell
+/// would split it.
 fn split_command_line(command: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     for argument in command.lines() {
