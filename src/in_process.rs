@@ -22,13 +22,13 @@ use crate::types::sync::Mutex;
 use crate::types::{Env, Moment, Timer};
 
 /// The earliest start of a cluster's wall clock, in microseconds since the epoch (January 2027).
-/// Fencing tokens derive from this clock. Library versions up to 0.1.2 start it at this time, so an
-/// earlier start would give lower tokens than those that tests may have stored.
+/// Fencing tokens derive from this clock. Library versions up to 0.1.2 start the clock at this
+/// time, and tests may have stored their tokens. An earlier start would give lower tokens.
 const START_MICROS_MIN: u64 = 1_800_000_000_000_000;
 /// The capacity of a pipe in bytes. The writer waits when the pipe is full.
 const PIPE_BYTES: usize = 64 * 1024;
-/// The maximum number of data chunks from a client to a node that the simulated network delay holds
-/// back at a time. Further data waits in the client's pipe.
+/// How many of a client's data chunks the simulated network may delay at a time on their way to a
+/// node. Further data waits in the client's pipe.
 const IN_FLIGHT_MAX: usize = 1024;
 
 /// Three simulated nodes inside the process, for unit tests: they need no server, no port and no C

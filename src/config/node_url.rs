@@ -47,8 +47,8 @@ impl Scheme {
 /// One node's address, credentials and transport.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeUrl {
-    /// The node's name in messages. The default is host and port, or service and first sentinel,
-    /// followed by `/db` unless the database is 0.
+    /// The node's name in messages. By default, this is the host and port. A node behind Sentinels
+    /// is named by its service and first sentinel instead. A database other than 0 adds `/db`.
     pub(crate) name: Arc<str>,
     pub(crate) location: Location,
     pub(crate) db: i64,
@@ -239,8 +239,11 @@ fn url_error(scheme: &str, url: String, problem: &str) -> SettingsError {
 }
 
 /// Formats a URL's scheme, host and port for error messages, and omits the parts that may contain a
-/// password. Returns `None` if the URL cannot be parsed. Also returns `None` if anything follows
-/// the address: a password with an unescaped `/`, `?` or `#` would be partly parsed as the address.
+/// password.
+///
+/// Returns `None` if the URL cannot be parsed, or if anything follows the address. In the second
+/// case, the parser may have taken part of the password for the address. That happens when the
+/// password has an unescaped `/`, `?` or `#`.
 fn redacted_address(url: &str) -> Option<String> {
     let url = Url::parse(url).ok()?;
     let ends_with_address =

@@ -241,8 +241,8 @@ impl ParsedNodes {
                 self.nodes.push(node);
                 self.nodes.len() - 1
             }
-            // A server may appear twice only if it is once in `nodes` and once in `next_nodes`,
-            // with the same database.
+            // A server may be listed in both `nodes` and `next_nodes`, if the database is the same.
+            // Any other repetition is an error.
             Some(place)
                 if is_next && !self.next.contains(&place) && self.nodes[place].db == node.db =>
             {
@@ -260,8 +260,8 @@ impl ParsedNodes {
         Ok(())
     }
 
-    /// Builds the quorum that a lock needs. That is `present`, the quorum of the current node list,
-    /// and during a migration also a quorum of `next_nodes`.
+    /// Builds the quorum that a lock needs. Normally this is `present`, the quorum of the current
+    /// node list. During a migration, a lock also needs a quorum of `next_nodes`.
     pub(super) fn joint_quorum(
         &self,
         present: Quorum,
@@ -407,8 +407,8 @@ pub(crate) struct TlsOptions {
 
 impl ConnectOptions {
     /// Rejects TLS options that apply to none of `nodes`. Ignoring them could leave the user
-    /// believing that connections are encrypted. `name` translates an option's key into the one
-    /// that the error shows.
+    /// believing that connections are encrypted. `name` maps an option's key to the setting name
+    /// for the error message.
     fn reject_unused(
         &self,
         nodes: &[NodeUrl],

@@ -15,9 +15,11 @@ pub(super) fn base_setting_name(setting: &str) -> &str {
     setting.trim_end_matches("_file").trim_end_matches("_env")
 }
 
-/// Maps a setting to its dependencies: the other settings that determine its bounds. If a
-/// dependency is invalid, errors in the dependent setting are not reported. If a dependency puts
-/// the setting's default out of bounds, the error points to where that dependency was set.
+/// For each setting, lists its dependencies: the other settings that determine its bounds.
+///
+/// If a dependency is invalid, errors in the dependent setting are not reported. A valid dependency
+/// can still put the setting's default out of bounds. The error then points to where the dependency
+/// was set.
 const DEPENDENCIES: [(&str, &[&str]); 6] = [
     ("quorum", &["nodes"]),
     ("next_quorum", &["next_nodes"]),
@@ -48,8 +50,8 @@ impl SettingOrigins {
             .map_or(&SettingOrigin::Default, |(_, origin)| origin)
     }
 
-    /// Adds to an error the place where the invalid value was set. A default value has no such
-    /// place, so its error points to the other setting whose value put the default out of bounds.
+    /// Adds to an error the place where the invalid value was set. A default has no such place, but
+    /// another setting can put it out of bounds. The error then points to that setting.
     fn attach_origin(&self, mut error: SettingsError) -> SettingsError {
         let own = self.origin_of(error.setting());
         if *own != SettingOrigin::Default {

@@ -20,9 +20,10 @@ use super::{NodeOptions, Password, RedlockBuilder, ensure_in_range};
 use crate::error::{SettingOrigin, SettingsError};
 use crate::types::Secret;
 
-/// Variables that begin with `REDLOCK_` but are not settings: the path of the CLI's settings file,
-/// the variables that `redlock run` sets for its command, and those of this project's Docker nodes
-/// and tests.
+/// Variables that begin with `REDLOCK_` but are not settings:
+/// - the path of the CLI's settings file;
+/// - the variables that `redlock run` sets for its command;
+/// - the variables of this project's Docker nodes and tests.
 const NON_SETTING_VARIABLES: [&str; 10] = [
     "REDLOCK_CONFIG",
     "REDLOCK_RESOURCE",
@@ -107,8 +108,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// Returns the setting whose variable has exactly this name. Otherwise records an error for a
-    /// likely typo, or logs a warning.
+    /// Returns the setting that this variable sets. The name must match exactly. If there is no
+    /// match, a likely typo is recorded as an error, and any other name is logged as a warning.
     fn setting_for_variable(&mut self, prefix: &str, variable: &str) -> Option<&'static Setting> {
         let name = variable[prefix.len()..].to_ascii_lowercase();
         let name = name.replace("__", ".");
@@ -276,8 +277,8 @@ fn apply_toml(builder: &mut RedlockBuilder, path: &str, base: &Path, text: &str)
     if errors.is_empty() {
         source.apply_table(builder, "", document.get_ref());
     }
-    // The settings of a file with syntax errors are ignored: the part that the parser recovered may
-    // lack any of them, which would cause misleading follow-up errors.
+    // Ignore all settings of a file with syntax errors. The parser may have recovered only some of
+    // them, and the missing ones would cause misleading errors.
     builder.errors.extend(errors.iter().map(|error| {
         let span = error.span().unwrap_or(0..0);
         let rest = text.get(span.start..).unwrap_or_default();

@@ -243,8 +243,8 @@ impl Counters {
         }
     }
 
-    /// Corrects the counters for a lease that was counted as released, but turns out to have been
-    /// lost before.
+    /// Corrects the counters when a release reveals that the lease was already lost. The lease had
+    /// been counted as released.
     pub(crate) fn record_lost_before_release(&self, loss: &Loss) {
         self.totals.released.fetch_sub(1, Ordering::Relaxed);
         self.record_loss(loss);

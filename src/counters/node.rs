@@ -13,9 +13,9 @@ use crate::types::Moment;
 /// The smoothing factor of the mean round trip: the latest sample has a weight of 1/8, as in TCP's
 /// estimate (RFC 6298).
 const ROUND_TRIP_SMOOTHING: u64 = 8;
-/// After a gap this long between the starts of two samples, the mean round trip is outdated, and is
-/// lowered to the new sample if that is faster. So one pause of a rarely used node does not make it
-/// look slow for long.
+/// The gap between the starts of two samples after which the mean round trip is outdated. If the
+/// new sample is faster than an outdated mean, it replaces the mean. Otherwise one pause would make
+/// a rarely used node look slow for a long time.
 const ROUND_TRIP_STALE_AFTER: Duration = Duration::from_millis(250);
 
 /// The labels of votes, in the order of [`Vote`].
@@ -132,9 +132,9 @@ impl NodeCounters {
         }
     }
 
-    /// Starts a round-trip sample when bytes are about to be written, unless one is running. Like
-    /// [`finish_round_trip_sample`](Self::finish_round_trip_sample), called only by the
-    /// connection's driver.
+    /// Starts a round-trip sample when bytes are about to be written. Does nothing if a sample is
+    /// already running. Only the connection's driver calls this method and
+    /// [`finish_round_trip_sample`](Self::finish_round_trip_sample).
     pub(crate) fn start_round_trip_sample(&self, now: Moment) {
         if load_counter(&self.sent_at) == 0 {
             self.sent_at.store(now.as_nanos(), Ordering::Relaxed);

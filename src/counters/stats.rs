@@ -53,7 +53,7 @@ pub struct Attempts {
 pub struct Losses {
     /// Too few nodes renewed the lease in time.
     pub expired: u64,
-    /// The subset of `expired` that this process failed to renew because it was paused for too
+    /// How many of the `expired` locks were not renewed because this process was paused for too
     /// long.
     pub stood_still: u64,
     /// Too many nodes no longer had the key.

@@ -71,8 +71,8 @@ impl ClockGuard {
             return None;
         }
         // Hold the history mutex until the jump is recorded. Only the first reading after a jump
-        // reveals it. Without the mutex, a concurrent later reading, which shows no jump, could get
-        // its grant counted first.
+        // reveals it, and later readings look normal. Without the mutex, a grant that comes with a
+        // later reading could count before the jump is recorded.
         let mut history = self.histories[node.0].lock();
         let gained = history.handle_reading(reading, self.rule);
         let concerns_all = self.clock_jumps.handle_reading(node, reading, gained);

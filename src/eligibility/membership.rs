@@ -38,19 +38,19 @@ pub struct ListInUse {
     pub list: String,
     /// Whether this client uses the list.
     pub is_ours: bool,
-    /// How long ago clients began to use the list, with no long pause since then.
+    /// How long clients have been using the list without a long pause.
     pub begun: Duration,
     /// How long ago a client last announced the list.
     pub announced: Duration,
     /// Whether clients that use the list may still hold valid leases.
     pub may_hold_locks: bool,
-    /// Whether the list is in use and does not intersect ours: one of its quorums may have no node
-    /// in common with one of our quorums. A client with that list could then hold a lock at the
-    /// same time as this client.
+    /// Whether a client with this list could hold a lock at the same time as this client. That is
+    /// the case if the list is in use, and one of its quorums may share no node with one of ours.
     pub misses_ours: bool,
-    /// Whether clients with our list get no votes, because our list is newer than this list and
-    /// only a subset of it. See [`NodeFailure::NodesLeftOut`](crate::NodeFailure::NodesLeftOut).
-    /// This is also reported to a read-only client.
+    /// Whether this list prevents clients with our list from getting votes. That happens when our
+    /// list is newer and has only some of this list's nodes. See
+    /// [`NodeFailure::NodesLeftOut`](crate::NodeFailure::NodesLeftOut). The field is also set for a
+    /// read-only client.
     pub keeps_ours_out: bool,
     /// Whether this client is changing its node list, and the change is waiting for the clients of
     /// this list to stop.
@@ -84,8 +84,8 @@ impl EligibilityTracker {
         })
     }
 
-    /// Whether our voter set is [excluded by an older superset](find_excluding_superset) in the
-    /// current observation.
+    /// Whether this client must get no votes because earlier clients use our nodes plus others.
+    /// Their node list is called an [older superset](find_excluding_superset).
     ///
     /// A client whose votes have ever counted is exempt, because it may hold locks. This function
     /// therefore first sets `had_votes` if a quorum of nodes has been eligible.
@@ -108,19 +108,21 @@ impl EligibilityTracker {
         self.excluding_superset(members, ours, read).is_some()
     }
 
-    /// Returns the [older superset](find_excluding_superset) that excludes our voter set, according
-    /// to the records of the connected nodes. `read` overrides the stored record of the node that
-    /// is being observed. It holds the node, its new record, and that record's
-    /// `memberships_known_until` time.
+    /// Searches the records of the connected nodes for an [older
+    /// superset](find_excluding_superset): an earlier, larger node list that keeps this client from
+    /// getting votes.
+    ///
+    /// While a node is being observed, `read` replaces its stored record. The tuple holds the node,
+    /// its new record, and that record's `memberships_known_until` time.
     fn excluding_superset<'a>(
         &self,
         members: &'a [TrackedNode],
         ours: &Membership,
         read: Option<(NodeId, &'a NodeRecord, u64)>,
     ) -> Option<&'a Membership> {
-        // Without the restart guard all votes count, so the client is never excluded: it must
-        // announce itself to other clients. A client whose votes have counted before is not
-        // excluded either, because it may hold locks.
+        // Two kinds of client are never excluded. A client without the restart guard counts all
+        // votes, so it must announce itself to other clients. A client whose votes have counted
+        // before may hold locks.
         if self.restart_guard.guarding == GuardMode::Off || self.had_votes.load(Ordering::Relaxed) {
             return None;
         }
@@ -188,8 +190,9 @@ impl EligibilityTracker {
         }
     }
 
-    /// Whether the membership change `list` has reached `Closed` in the records of a quorum of the
-    /// current voter set. Clients that use only the current set can then no longer get a quorum.
+    /// Whether the membership change `list` has shut out the clients that use only the current
+    /// voter set. They can no longer get a quorum once a quorum of that set has recorded the change
+    /// as `Closed`.
     pub(super) fn is_closed_on_current_quorum(
         &self,
         members: &[TrackedNode],

@@ -21,8 +21,8 @@ use crate::types::{Env, Moment, NewNodeAssumption, NodeId, Ttl, Watched, log};
 pub(crate) use clock_guard::ClockGuard;
 pub use membership::{ListInUse, OtherClients};
 
-/// Tracks the eligibility of one client's nodes. It stores the last observation of each node, and
-/// which server process may vote under which name, so that no server votes twice.
+/// Tracks which nodes may vote for one client. It stores the last observation of each node. It also
+/// stores which server process may vote under each node's name, so that no server votes twice.
 pub(crate) struct EligibilityTracker {
     names: Vec<Arc<str>>,
     quorum: Quorum,
@@ -193,9 +193,9 @@ impl EligibilityTracker {
             .read_with(|members| read(members[node.0].record_id()))
     }
 
-    /// Waits until our membership includes every connected node, and has been [announced to all
-    /// connected nodes](is_announced_to_all). Returns earlier if `is_enough` accepts the set of
-    /// nodes that have been announced so far. Cancel safe.
+    /// Waits until every connected node has been announced. A node is announced once our membership
+    /// includes it and has been [sent to all connected nodes](is_announced_to_all). Returns earlier
+    /// if `is_enough` accepts the nodes announced so far. Cancel safe.
     pub(crate) async fn wait_until_announced(&self, is_enough: impl Fn(NodeSet) -> bool) {
         let introduced = self.members.wait_for(|members| {
             let known: Vec<_> = members.iter().map(|member| member.view.clone()).collect();
@@ -442,9 +442,9 @@ impl EligibilityTracker {
             let before = member.view.take();
             let is_same = before.as_ref().is_none_or(|before| {
                 let [before, now] = [&before.record, &seen.record];
-                // After a `FLUSHALL`, the same server process has a new record id. Do not treat
-                // that as a replacement under `NewNodeAssumption::HoldNoLocks`, with which the user
-                // vouches that no lock was lost.
+                // After a `FLUSHALL`, the same server process has a new record id. With
+                // `NewNodeAssumption::HoldNoLocks`, the user vouches that no lock was lost. In that
+                // case, do not treat the node as replaced.
                 let is_vouched = self.settings.new_nodes == NewNodeAssumption::HoldNoLocks
                     && !now.run.is_empty();
                 before.id == now.id || is_vouched && before.run == now.run
@@ -495,10 +495,11 @@ impl EligibilityTracker {
 }
 
 impl TrackedNode {
-    /// Whether this node and the different server process `run_id`, which holds `record`, have the
-    /// same record id. One then has a copy of the other's data. False if this node is not admitted
-    /// to vote. Also false for a server that has moved from one name to another, because its
-    /// process is the same.
+    /// Whether this node and the server process `run_id` have copies of the same data. `record` is
+    /// that process's record. A copy shows as two different processes with the same record id.
+    ///
+    /// False if this node is not admitted to vote. Also false for a server that has only moved from
+    /// one name to another, because it is still the same process.
     fn has_copy_of_record(&self, record: &NodeRecord, run_id: &str) -> bool {
         !self.run_id.is_empty() && self.record_id() == record.id && self.run_id != run_id
     }

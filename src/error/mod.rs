@@ -244,10 +244,10 @@ pub enum LockError {
         /// The setting `max_clock_skew`.
         max: Duration,
     },
-    /// A node stores such a high score (its highest fencing token) that no larger token exists. No
-    /// client gets a token for this resource until the score is removed from every node. Tokens are
-    /// lower after the removal, so first make sure that the protected resource does not compare new
-    /// tokens with older ones.
+    /// No larger fencing token exists, because a node's score (its highest stored token) is too
+    /// high. No client gets a token for this resource until the score is removed from every node.
+    /// Tokens are lower after the removal, so first make sure that the protected resource does not
+    /// compare new tokens with older ones.
     #[error(
         "a node's score {score} for {resource:?} leaves no fencing token; \
          remove it on every node with `ZREM {key} {member}`"
@@ -353,8 +353,8 @@ impl LockError {
         }
     }
 
-    /// How long after the last attempt enough nodes leave quarantine to form a quorum. `None` if
-    /// there would be no quorum even then.
+    /// The time until enough nodes have left quarantine to form a quorum, counted from the last
+    /// attempt. `None` if there would be no quorum even then.
     #[must_use]
     pub fn quarantine(&self) -> Option<Duration> {
         if !matches!(self.reason(), Self::NoQuorum { .. } | Self::NotReady(_)) {
@@ -402,9 +402,11 @@ impl LockError {
     }
 
     /// The suggested delay before a retry, or `None` if the error is not
-    /// [retryable](Self::is_retryable). The delay is 1 s if another owner holds the lock, the rest
-    /// of the [quarantine](Self::quarantine) if that prevents a quorum, and otherwise 5 s. It is in
-    /// whole seconds, like HTTP's `Retry-After`.
+    /// [retryable](Self::is_retryable). It is in whole seconds, like HTTP's `Retry-After`:
+    ///
+    /// - 1 s if another owner holds the lock;
+    /// - the rest of the [quarantine](Self::quarantine) if that prevents a quorum;
+    /// - 5 s otherwise.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
@@ -524,13 +526,13 @@ pub enum Loss {
     Expired {
         /// The resource.
         resource: String,
-        /// The last known vote of each node: `Granted` if the node still holds the lock, the
-        /// failure if the node did not renew the lease, and `NotAwaited` if no request was sent to
-        /// the node, for example because this process was paused.
+        /// The last known vote of each node. `Granted` means that the node still holds the lock. A
+        /// node that did not renew the lease shows its failure. `NotAwaited` means that no request
+        /// was sent to the node, for example because this process was paused.
         votes: Votes,
     },
-    /// The nodes that still have the key, or may have it, are too few for a quorum. The other nodes
-    /// lost their data, or the key was removed from them.
+    /// Too few nodes can still have the key to form a quorum. The other nodes lost their data, or
+    /// the key was removed from them.
     #[error(
         "the lease on {resource:?} is gone from its nodes ({votes}{})",
         format_quarantined(quarantined)

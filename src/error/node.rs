@@ -139,10 +139,10 @@ pub enum NodeFailure {
         "other clients use it together with more nodes; name all of them, see `redlock members`"
     )]
     NodesLeftOut,
-    /// The client has no recent observation (periodic check) of the node, so the node's grants do
-    /// not count. There are two causes. The client's process was paused, or the client has just
-    /// connected to this node and has not yet announced that to all other nodes. The next
-    /// observation is about to run, and ends this state.
+    /// The node's grants do not count, because the client has no recent observation (periodic
+    /// check) of it. One cause is that the client's process was paused. The other is that the
+    /// client has just connected to this node, and has not yet told all other nodes about it. The
+    /// next observation is about to run, and ends this state.
     #[error(
         "not looked at lately, because it was just met or this process was stopped; it is about to be"
     )]
@@ -296,8 +296,7 @@ pub enum TlsCause {
     /// The server's certificate is not usable as a server certificate, regardless of its issuer: it
     /// is a CA certificate, as `openssl req -x509` creates, or a version 1 certificate.
     ServerCertificate,
-    /// The server requires a client certificate and got none, or one that the server does not
-    /// accept.
+    /// The server requires a client certificate. The client sent none, or the server rejected it.
     ClientCertificate,
     /// The server at this port does not speak TLS.
     NotTls,

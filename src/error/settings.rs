@@ -37,8 +37,8 @@ pub enum SettingsError {
         /// The expected URL syntax.
         expected: &'static str,
     },
-    /// The quorum is below a majority, so that two quorums could be disjoint, or above the number
-    /// of nodes.
+    /// The quorum is too small or too large. It must be at least a majority, or two quorums could
+    /// be disjoint. It must not exceed the number of nodes.
     #[error("quorum: {quorum} of {nodes} nodes; must be between {min} (the majority) and {nodes}")]
     Quorum {
         /// The configured quorum.
@@ -194,8 +194,8 @@ impl SettingsError {
         }
     }
 
-    /// Attaches the origin of the value, unless the error already has an origin, or the value is a
-    /// default or was set in code.
+    /// Attaches the origin of the value. Does nothing if the error already has an origin. Also does
+    /// nothing for defaults and for values set in code.
     pub(crate) fn with_origin(self, origin: &SettingOrigin) -> Self {
         if matches!(origin, SettingOrigin::Default | SettingOrigin::Code) || self.origin().is_some()
         {

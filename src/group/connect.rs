@@ -39,9 +39,11 @@ pub(crate) trait SideRuntime: Network + Send + Sync {
     fn takeover_permits(&self) -> &Semaphore;
 }
 
-/// How many watchdogs of a process may start a takeover (open their own connections and renew
-/// leases) at the same time. In a process that is overloaded by thousands of clients, the renewals
-/// of all clients are late. Opening connections for all of them at once would keep it overloaded.
+/// How many watchdogs of a process may start a takeover at the same time. In a takeover, a watchdog
+/// opens its own connections and renews the leases.
+///
+/// When thousands of clients overload a process, all their renewals are late. Opening connections
+/// for all of them at once would keep the process overloaded.
 pub(crate) const TAKEOVERS_MAX: usize = 8;
 
 /// The real network, with the watchdog on its own thread.

@@ -97,8 +97,9 @@ fn new_tracker(
 }
 
 impl NodeGroup {
-    /// Starts connecting to every node. Must be called within a tokio runtime. `check_leases` is
-    /// called to have all leases checked when their deadlines may have moved.
+    /// Starts connecting to every node. Must be called within a tokio runtime. The callback
+    /// `check_leases` must trigger a check of all leases. It runs when their deadlines may have
+    /// moved.
     pub(crate) fn start(
         settings: Settings,
         env: Arc<dyn Env>,
@@ -159,9 +160,9 @@ impl NodeGroup {
     /// completed that wait.
     pub(crate) async fn ensure_started(&self) {
         if !self.is_startup_done.load(Ordering::Relaxed) {
-            // Each caller waits separately. If callers relied on the first one, they would hang
-            // when its future is no longer polled. Boxing keeps this function's future small: every
-            // lock awaits it, and hardly any has to wait.
+            // Each caller waits separately. If all relied on the first caller, they would hang once
+            // its future is no longer polled. Boxing keeps this function's future small. That
+            // matters because every lock call awaits it, although few have to wait.
             Box::pin(self.with_timers(self.wait_for_startup())).await;
             self.is_startup_done.store(true, Ordering::Relaxed);
         }
@@ -191,12 +192,14 @@ impl NodeGroup {
         }
     }
 
-    /// Waits for the initial connection attempts and announcements. Cancel safe.
+    /// Waits until the client has connected to the nodes and announced (sent) its node list to
+    /// them. Cancel safe.
     ///
-    /// First waits until the client has tried to connect to every node, but at most one node
-    /// timeout after a quorum is connected. Then waits up to one node timeout for the client to
-    /// announce its node list to all connected nodes. Finally, if a quorum is connected, waits up
-    /// to `connect_timeout` for the announcement to reach a quorum.
+    /// 1. Waits for a first connection attempt to every node. Once a quorum is connected, the
+    ///    remaining nodes get one more node timeout.
+    /// 2. Waits up to one node timeout for the announcement to reach all connected nodes.
+    /// 3. If a quorum is connected, waits up to `connect_timeout` for the announcement to reach a
+    ///    quorum.
     async fn wait_for_startup(&self) {
         let quorum = self.settings.quorum;
         let timeout = self.settings.values.connect_timeout;
@@ -331,9 +334,9 @@ impl NodeGroup {
         let counts = Arc::new(Counters::new(&names, Arc::clone(&self.env)));
         let timeout = self.settings.values.connect_timeout;
         let nodes = self.nodes.iter().zip(&self.settings.nodes);
-        // Give each side connection its own connector. The main connector must notice when its
-        // address starts to lead to another server, and a shared one could see that change on a
-        // side connection instead.
+        // Give each side connection its own connector. The main connector must notice when the
+        // node's address starts to lead to another server. If it were shared, a side connection
+        // could see the change first, and the main connection would miss it.
         nodes
             .map(|(node, url)| {
                 node.start_side_supervisor(network.connector(url, timeout), Arc::clone(&counts))
@@ -387,9 +390,9 @@ impl NodeGroup {
 
     /// The latest time at which a lease with these terms may start.
     ///
-    /// The grant of a node whose clock has jumped counts only after a delay, and the attempt may
-    /// wait for it until this time. If the other nodes form a quorum without any delay, the result
-    /// is `now`.
+    /// After a jump of a node's clock, that node's grant counts only after a delay. The attempt may
+    /// wait for such a grant until the returned time. If the other nodes form a quorum without any
+    /// delay, the result is `now`.
     pub(crate) fn latest_lease_start(
         &self,
         links: &Links,

@@ -17,7 +17,7 @@ use crate::types::{Moment, NodeId, QuarantineCause};
 pub(crate) struct VoteFilter {
     tracker: Arc<EligibilityTracker>,
     node_timeout: Duration,
-    /// How long the start of a lease with the default settings may be delayed.
+    /// The longest allowed delay before a lease starts, under the default settings.
     default_max_delay: Duration,
 }
 
@@ -79,9 +79,9 @@ impl VoteFilter {
         })
     }
 
-    /// Like [`grant_refusal`](Self::grant_refusal), for a grant that is requested on `link`. Also
-    /// refuses the grant if `link` leads to another server process than the one whose eligibility
-    /// was checked, as after a restart.
+    /// Like [`grant_refusal`](Self::grant_refusal), for a grant that is requested on `link`.
+    /// Eligibility is checked for one specific server process. The grant is also refused if `link`
+    /// leads to a different process, for example after a restart.
     pub(crate) fn refusal_on_link(
         &self,
         node: NodeId,

@@ -23,8 +23,9 @@ static WAKE: Notify = Notify::const_new();
 struct Inbox {
     /// The tasks that the thread has not spawned yet.
     tasks: Vec<BoxFuture<'static, ()>>,
-    /// The id of the process in which the thread runs; `None` if it is not running. The child of a
-    /// fork has no such thread, and must not renew its parent's locks.
+    /// The id of the process in which the thread runs; `None` if the thread is not running. The id
+    /// reveals a fork: the child does not inherit the thread, and must not renew its parent's
+    /// locks.
     pid: Option<u32>,
 }
 

@@ -25,9 +25,9 @@ use crate::types::{
     Claim, FencingToken, Moment, NotifyTarget, Timer as _, Token, format_leader_label,
 };
 
-/// The maximum number of tries in one call of [`attempt`]. A failed try is repeated at once with
-/// another slot of a semaphore, with a new leader term, or after a reconnect. A few tries suffice:
-/// a try for a slot that was reported free fails only if another client is faster.
+/// The maximum number of tries in one call of [`attempt`]. A failed try is repeated at once in
+/// three cases: with another semaphore slot, with a new leader term, or after a reconnect. A few
+/// tries suffice. If a slot was reported free, a try fails only when another client is faster.
 const TRIES_MAX: u32 = 8;
 
 /// A caller's request for a lock.
@@ -169,9 +169,9 @@ async fn acquire_once(
     let token = new_token(nodes, request.label, fence);
     let lease = SharedLease::new(coordinator, claim, token, request.terms, fence);
     let won = run_rounds(&lease, request, attempt).await;
-    // The head (first local waiter) keeps waiting after a failure, so roll back here and notify
-    // only the waiters that our keys may have blocked. For any other caller, dropping the lease
-    // rolls back and notifies the next waiters of all keys.
+    // The first waiter in this process (the head) keeps waiting after a failure. So roll back here,
+    // and notify only the waiters that our keys may have blocked. For any other caller, dropping
+    // the lease rolls back and notifies the next waiters of all keys.
     if let Err(failure) = &won
         && attempt.rollback == NotifyTarget::Nobody
     {
@@ -365,9 +365,11 @@ fn send_acquire(
     fanout
 }
 
-/// Secures a fencing token: reads the scores (highest stored fencing tokens) from the nodes in
-/// `holders`, picks a token above all of them, and writes it to those nodes. Also returns `Ok` if
-/// another attempt raised the scores first and time remains; the caller's loop then tries again.
+/// Secures a fencing token. First reads the scores (highest stored fencing tokens) from the nodes
+/// in `holders`. Then picks a token above all scores, and writes it to those nodes.
+///
+/// `Ok` does not always mean that the token is secured. If another attempt raised the scores first
+/// and time remains, the result is also `Ok`, and the caller's loop tries again.
 ///
 /// # Cancel safety
 ///

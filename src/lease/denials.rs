@@ -152,8 +152,9 @@ fn taken_resources(
     taken.collect()
 }
 
-/// Updates the contention error of an earlier attempt with the `holder` that the queue node has
-/// reported since. Leaves the error unchanged if it names resources other than `resource`.
+/// Updates the contention error of an earlier attempt with a more recent `holder`. That holder was
+/// reported by the node that hosts the wait queue. Leaves the error unchanged if it names resources
+/// other than `resource`.
 pub(super) fn with_holder(
     coordinator: &Coordinator,
     mut error: LockError,
@@ -210,12 +211,12 @@ pub(crate) fn resource_to_wait_for(claim: &Claim, error: &LockError) -> Option<u
 /// Chooses whom to notify when a failed attempt is rolled back and its caller keeps waiting.
 /// Returns the keys whose next waiters are notified.
 ///
-/// For contention on several resources, these are all keys except the one that the caller waits for
-/// next. Our keys may have blocked other attempts, and no one else would notify their waiters.
+/// After contention on several resources, returns every key except the one that the caller waits
+/// for next. Our keys may have blocked other attempts, and no one else would notify their waiters.
 ///
-/// Two waiters cannot notify each other in a loop. Each waits for the resource that most nodes
-/// denied, and notifies only for resources that fewer nodes denied or, in a tie, that come later in
-/// the claim.
+/// Two waiters cannot notify each other in a loop, because both order the resources by the same
+/// rule: most denials first, with ties in the order of the claim. Each waits for its first
+/// resource, and notifies only for later ones.
 pub(super) fn keys_to_notify(claim: &Claim, failure: &AttemptFailure) -> KeySet {
     let goes_elsewhere = matches!(failure.retry, ImmediateRetry::WithSlot(_));
     // After a failure other than contention, notify the waiters of all keys. They may reach more
@@ -235,8 +236,9 @@ pub(super) fn keys_to_notify(claim: &Claim, failure: &AttemptFailure) -> KeySet 
     )
 }
 
-/// Returns the semaphore slot that is free on the most denying nodes, among the slots that can
-/// still reach a quorum. In a tie, picks the first slot from `start` on, wrapping around.
+/// Picks the semaphore slot to retry with. Only slots that can still reach a quorum qualify. The
+/// best is the one that the most denying nodes reported as free. In a tie, picks the first slot
+/// from `start` on, wrapping around.
 fn best_free_slot(free: &[KeySet], quorum: Quorum, slots: usize, start: usize) -> Option<usize> {
     // Reversed, because `max_by_key` returns the last of equal maxima.
     let in_order = (0..slots).rev().map(|i| (start + i) % slots);
