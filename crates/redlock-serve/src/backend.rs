@@ -20,13 +20,13 @@ use crate::transaction::{
 use crate::unconfirmed_releases::UnconfirmedReleases;
 use redlock_resp::{Reply, Request};
 
-/// The maximum number of times that a command is tried when other clients keep changing the lock
-/// between its read and its write.
+/// The maximum number of tries for one command. A command is retried if another client changes the
+/// lock after the command has read it.
 const TRIES_MAX: usize = 16;
 
 /// The minimum TTL of a lock on the nodes. A shorter TTL is raised to this one instead of being
-/// refused. Clients request such TTLs when they keep a lock until the end of a period that is
-/// almost over.
+/// refused. A client may request a tiny TTL when it keeps a lock until a fixed time, and that time
+/// has almost come.
 const MIN_TTL: Duration = Duration::from_millis(10);
 
 /// The bytes that are percent-encoded when a value is stored, in addition to non-ASCII bytes. `%`
@@ -237,9 +237,9 @@ impl LockHandle {
         }
     }
 
-    /// Runs commands on a draft of the lock, and then applies their change on the nodes, provided
-    /// that the lock is still in the state that the commands saw. The states in `guesses` are tried
-    /// first, which saves a read from the nodes if a guess is right.
+    /// Runs commands on a local copy (draft) of the lock, and then applies their change on the
+    /// nodes. The change takes effect only if the lock is still in the state that the commands saw.
+    /// The states in `guesses` are tried first: a correct guess saves a read from the nodes.
     ///
     /// # Errors
     ///
@@ -329,9 +329,10 @@ impl LockHandle {
         if is_same { reply } else { Ok(Reply::NilArray) }
     }
 
-    /// Applies a change on the nodes. The change expects the lock to be in the state `found`, which
-    /// was read or guessed. Returns `false` if the lock was in another state at some time after
-    /// `since`.
+    /// Applies a change on the nodes, provided that the lock is in the expected state `found`. That
+    /// state was either read or guessed. Returns `false` if the lock turns out to be in another
+    /// state. That finding may come from an earlier attempt to acquire the lock, but is never older
+    /// than `since`.
     async fn apply_change(
         &self,
         change: Change,
@@ -377,8 +378,9 @@ impl LockHandle {
         }
     }
 
-    /// Updates the remembered expiry of the connection's last lock, if `held` is that lock.
-    /// Otherwise a `DEL` after the old expiry would be mistaken for a late one.
+    /// Records the new expiry after a TTL change. Without this, a `DEL` after the old expiry would
+    /// be mistaken for a late one. Does nothing unless `held` is the lock that this connection last
+    /// acquired or read.
     fn update_last_lock_expiry(&self, held: &HeldLock, ttl: Duration) {
         if let Some(LastLock { token, .. }) = self.connection_last_lock()
             && value_from_token(&token) == held.value
@@ -564,10 +566,11 @@ impl LockHandle {
     }
 }
 
-/// Releases a lock by its token if that is known, and otherwise by its value. The token comes from
-/// `held`, or from the connection's last lock if that has the same value. The token is preferred
-/// because it needs a single command, which is retried until every node has replied. A release by
-/// value needs a second command.
+/// Releases a lock by its token if the token is known, and otherwise by its value.
+///
+/// The token comes from `held`. Failing that, it comes from `last`, the connection's most recent
+/// lock, if both have the same value. A release by token is preferred: it needs a single command,
+/// which is retried until every node has replied. A release by value needs a second command.
 async fn release_by_token_or_value(
     lock: TokenLock,
     held: HeldLock,

@@ -12,8 +12,9 @@ use crate::transaction::{
 use crate::{ServerState, lua};
 use redlock_resp::{Reply, Request};
 
-/// Limits for guessing a lock's current value from a script's arguments, which saves a read from
-/// the nodes. At most `GUESSES_MAX` arguments are tried, each of at most this many bytes.
+/// To save a read from the nodes, the server guesses that one of a script's arguments is the lock's
+/// current value. This is the maximum length of such an argument. At most `GUESSES_MAX` arguments
+/// are tried.
 const GUESS_BYTES_MAX: usize = 512;
 const GUESSES_MAX: usize = 3;
 

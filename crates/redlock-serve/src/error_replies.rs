@@ -69,8 +69,9 @@ impl Refusal {
         Self::Redis(format!("ERR not in a transaction: {}", self.error_text()))
     }
 
-    /// The error text for a refused `EXEC`: a single `EXECABORT` error. Clients would treat an
-    /// array of errors as success, and some recognize no other error code.
+    /// The error text for a refused `EXEC`. It is a single error, because clients would treat an
+    /// array of errors as success. Its code is `EXECABORT`, because some clients recognize no
+    /// other.
     pub(crate) fn exec_abort_text(&self) -> String {
         format!("EXECABORT Transaction discarded: {}", self.error_text())
     }

@@ -11,8 +11,8 @@ pub(crate) struct WakeupCommands {
     /// The script's first wake-up command.
     pub(crate) first: Option<Request>,
     wakeup_lists: Vec<Vec<u8>>,
-    /// Commands that delete or expire a key other than the script's lock. Such a key may be a list
-    /// that wakes waiters, which is harmless, or another lock.
+    /// Commands that delete or expire a key other than the script's lock. They are harmless if the
+    /// key is a list for waking waiters. But the key may also be another lock.
     commands_on_other_keys: Vec<Request>,
 }
 
@@ -38,8 +38,8 @@ impl WakeupCommands {
         Some(reply)
     }
 
-    /// Returns the script's first command that deletes or expires what may be another lock: a key
-    /// that the script did not use as a list for waking waiters.
+    /// Returns the script's first command that may delete or expire another lock. Any other key
+    /// counts as a possible lock, unless the script used it as a list for waking waiters.
     pub(crate) fn command_on_other_key(&self) -> Option<&Request> {
         let is_other = |request: &&Request| !self.wakeup_lists.contains(&request[1]);
         self.commands_on_other_keys.iter().find(is_other)

@@ -13,14 +13,14 @@ use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// The number of entries in one generation of the cache of last locks. The two newest generations
-/// are kept, which takes at most about 20 MB. An unreleased lock has two entries: one for its
-/// connection and one for its host. Once the entry is evicted, a late `DEL` removes the next
-/// holder's lock, as it would on a single Redis.
+/// The number of entries in one generation of the `LastLocks` cache. The cache keeps two
+/// generations, which take at most about 20 MB. An unreleased lock has two entries: one for its
+/// connection and one for its host. Eviction ends the protection: a late `DEL` then removes the
+/// next holder's lock, as it would on a single Redis.
 const GENERATION_SIZE: usize = 50_000;
 
-/// The most recent lock with a given name that a connection or a host acquired or read. It is
-/// remembered to recognize a `DEL` that arrives after this lock has expired.
+/// The lock that a connection or host most recently acquired or read. One is remembered per lock
+/// name, to recognize a `DEL` that arrives after the lock has expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LastLock {
     pub(crate) token: String,

@@ -13,16 +13,16 @@ use crate::backend::now;
 /// The maximum number of lock names that are kept. The names are only used for logging.
 const NAMES_MAX: usize = 10_000;
 
-/// How long a quorum must have been reachable again before all unconfirmed releases count as done.
-/// This leaves time for a node that was hung to work off its backlog, and then to receive the
-/// retried releases. The first two retries are one second apart.
+/// Unconfirmed releases count as done once a quorum has been reachable again for this long. A node
+/// that was hung needs this time to work off its backlog, and then to receive the retried releases.
+/// The first two retries are one second apart.
 const RELEASED_AFTER: Duration = Duration::from_secs(4);
 
 /// Interval between two checks of whether the nodes are connected again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waits until a quorum of nodes has been connected for long enough to have released every lock
-/// that has no holder.
+/// Gives pending releases time to reach the nodes. Returns once a quorum has stayed connected for
+/// long enough to complete them.
 pub async fn released(redlock: &Redlock) {
     let mut since = now();
     while now() < since + RELEASED_AFTER {

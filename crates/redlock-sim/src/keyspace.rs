@@ -149,8 +149,9 @@ impl Keyspace {
         };
     }
 
-    /// Whether the journal already has the value that the key had before `now`. If so, the caller
-    /// adds no entry. Otherwise a script that updates a hash would add one entry per field.
+    /// Whether the journal already records a change to this key at the time `now`. If so, it has
+    /// the key's previous value, and the caller adds no entry. Without this check, a script that
+    /// updates a hash would add one entry per field.
     fn is_in_journal(&self, place: &DbKey, now: WallTime) -> bool {
         self.journal
             .iter()

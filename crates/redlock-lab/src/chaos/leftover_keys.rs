@@ -18,8 +18,8 @@ use super::target_nodes::{self, ObservedKey};
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 const SCAN_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Returns the lock keys that are still on a node after [`RELEASE_TIMEOUT`], except keys of killed
-/// clients and of an earlier run.
+/// Returns the lock keys that are still on a node after [`RELEASE_TIMEOUT`]. Ignores keys that were
+/// left by a killed client or by an earlier run.
 pub(crate) async fn find_leftover_keys(
     run: &Run,
     keys: &[String],

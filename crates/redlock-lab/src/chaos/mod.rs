@@ -293,8 +293,8 @@ async fn warn_of_unusable_nodes(
 /// Starts or attaches to the nodes of a run. Uses a blocking thread, because starting servers
 /// blocks.
 ///
-/// `programs` is the number of user programs, each of which needs its own route to the nodes in
-/// addition to the clients' routes.
+/// `programs` is the number of user programs. Like a client, each program needs its own route to
+/// the nodes.
 pub(crate) async fn open_targets(
     kind: &NodeSource,
     scenario: &Scenario,

@@ -47,8 +47,8 @@ pub(crate) enum FaultAction {
     Client { client: usize, fault: ClientFault },
 }
 
-/// How often the planner draws a random fault in search of one that has a healthy node or client to
-/// hit. If all draws fail, no fault is planned for that moment.
+/// The maximum number of draws for one random fault. The planner draws again if the fault has no
+/// healthy node or client to hit. If all draws fail, no fault is planned for that moment.
 const DRAW_ATTEMPTS_MAX: u32 = 8;
 
 /// Plans all faults of a run, sorted by start time. `quarantine` is how long a node's votes do not
@@ -80,8 +80,8 @@ pub(crate) fn plan_faults(
 }
 
 impl Fault {
-    /// Returns the number of [`FaultAction`]s in one repetition of this scheduled fault, assuming
-    /// that none of its victims is already faulty.
+    /// Returns how many [`FaultAction`]s one repetition of this scheduled fault produces. Assumes
+    /// that all of its victims are healthy.
     pub(crate) fn action_count(&self, nodes: usize, clients: usize) -> usize {
         let all = match self.kind {
             FaultKind::Client(_) => clients,
@@ -111,7 +111,7 @@ impl PlannedFault {
 
 impl FaultAction {
     /// Whether the two faults must not be active at once, because they hit the same node or client.
-    /// Two faults of single clients' routes to one node do not conflict.
+    /// As an exception, two faults may share a node if each affects only one client's route to it.
     pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Client { client, .. }, Self::Client { client: other, .. }) => client == other,

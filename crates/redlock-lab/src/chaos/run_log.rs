@@ -19,8 +19,9 @@ use crate::unavailable_node_report::UnavailableNode;
 pub(crate) struct RunLog {
     /// When the first client was started.
     pub(crate) started_at: u64,
-    /// The time from which faults are scheduled: the moment when all clients were ready and a lock
-    /// had been acquired. It is 0 before that moment. A run that ends earlier gets `started_at`.
+    /// When the fault phase began. Faults are scheduled from this time. The phase begins once all
+    /// clients are ready and a lock has been acquired; until then, this is 0. If the run ends
+    /// before the phase begins, this is set to `started_at`.
     pub(crate) began_at: u64,
     /// When the last fault was healed.
     pub(crate) healed_at: u64,
@@ -474,9 +475,9 @@ impl RunLog {
         self.clients.iter().all(has_won)
     }
 
-    /// Returns each client that has been disconnected from some node ever since the time `then`,
-    /// with a description of these nodes and the reasons. A node that was connected at any point
-    /// since then is omitted, because connections come and go on a busy machine.
+    /// Returns the clients that have failed to reconnect to a node since the time `then`. Each
+    /// comes with a description of the missing nodes and the reasons. A node is omitted if it was
+    /// connected at any point since then, because connections come and go on a busy machine.
     pub(crate) fn disconnected_since(&self, then: u64) -> Vec<(usize, String)> {
         // A quarantined node is connected. Only its vote does not count.
         let is_lost = |node: usize, (_, lost): &(u64, Vec<UnavailableNode>)| {

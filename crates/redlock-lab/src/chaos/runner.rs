@@ -53,8 +53,8 @@ pub(crate) struct Setup {
     pub(crate) program: Option<Program>,
 }
 
-/// How many times the shared counter must be incremented before the run ends, even if that exceeds
-/// the run's duration. The counts are 0 for a run without the shared counter.
+/// How many times the shared counter must be incremented. The run continues beyond its planned
+/// duration until this goal is met. The counts are 0 for a run without the shared counter.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct IncrementGoal {
     pub(crate) sections: usize,
@@ -81,8 +81,8 @@ pub(crate) struct Runner<'a> {
     under_way: Vec<FaultAction>,
     /// When the last key scan finished, or `None` while a scan is running.
     scanned_at: Option<u64>,
-    /// The killed clients that await a restart, each with the log index of the fault that killed
-    /// it.
+    /// The killed clients that await a restart. Each is paired with the index of its kill fault in
+    /// the log.
     killed: Vec<(usize, usize)>,
 }
 
@@ -257,9 +257,10 @@ impl<'a> Runner<'a> {
             }
         }
         self.log.ended_at = clock::now();
-        // Stop the user's program last, because that can be slow and would distort the verdict. A
-        // client would wait that long for its write acknowledgement, and so report a lost lease too
-        // late. A leaked key could also expire before the scan.
+        // Stop the user's program last, because stopping it can be slow. During that delay, a
+        // client would get no acknowledgement for a write to the store, and so would report a lost
+        // lease too late. A leaked key could also expire before the scan. Both would distort the
+        // verdict.
         self.stop_clients(&mut ticks).await;
         if self.log.errors.is_empty() && self.log.abort_reasons.is_empty() {
             let Setup {
@@ -590,8 +591,8 @@ impl Runner<'_> {
                             .heal_fault(client, fault)
                             .map_err(|error| error.to_string()),
                         ClientFault::Kill if processes.is_alive(client) => {
-                            // The client cannot restart until its killed process is reaped, which
-                            // happens once that process's output has been read. Retry later.
+                            // Retry later: the client cannot restart until its killed process is
+                            // reaped. The process is reaped once its output has been read.
                             self.healings.push((fault_index, until));
                             continue;
                         }

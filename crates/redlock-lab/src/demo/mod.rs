@@ -28,8 +28,8 @@ use crate::seed;
 const NODES_MAX: u64 = 31;
 /// The maximum number of workers. Each worker is a client with a connection to every node.
 const WORKERS_MAX: u64 = 64;
-/// Sets how many increments the workers must still make after all nodes have recovered:
-/// `--sections` divided by this number.
+/// After all nodes have recovered, the workers must make some more increments. The required number
+/// is `--sections` divided by this value.
 const AFTER_HEALING_DIVISOR: usize = 10;
 
 /// See the lock at work while nodes are killed and paused.

@@ -21,8 +21,8 @@ const SECOND_FAULT_DELAY: (f64, f64) = (0.3, 1.2);
 /// The pause between the two faults if only one node may be down at a time. It lets clients
 /// reconnect to the first node.
 const PAUSE_BETWEEN_FAULTS: Duration = Duration::from_secs(2);
-/// The demo extends its run by a quarter of the time that its faults take. That quarter is the last
-/// fifth of the whole run, which the runner keeps free of faults.
+/// Makes room for the fault-free phase, which takes the last fifth of a run. The demo therefore
+/// adds a quarter to the time that its faults take.
 const FAULT_FREE_DIVISOR: u32 = 4;
 
 /// The lock settings of the demo.

@@ -7,8 +7,8 @@ use redlock_console::output::percentile;
 use super::super::event::{COUNTER_RESOURCE, FIRST_LONG_RESOURCE};
 use super::super::run_log::RunLog;
 
-/// The acquisition latencies of the briefly held locks. Locks with long holds are excluded, because
-/// their latency would only measure the previous hold.
+/// How long it took to acquire the locks that are held briefly. Locks that are held for long are
+/// excluded: their latency would only show how long the previous holder kept them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Latency {
     /// When each lock was acquired and how long that took, in order of acquisition.

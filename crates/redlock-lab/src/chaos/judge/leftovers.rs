@@ -47,8 +47,9 @@ pub(super) fn check_leaked_keys(log: &RunLog, guarantees: &Guarantees) -> Verdic
     check_left_keys(&[], &left)
 }
 
-/// Whether a leftover key is not the library's fault. That is so if no chaos client wrote it, or if
-/// a fault blocked its release: the client was killed or paused, or the node was faulty.
+/// Whether the library is blameless for a leftover key. It is blameless if no chaos client wrote
+/// the key, or if a fault blocked the release: the client was killed or paused, or the node was
+/// faulty.
 fn is_leftover_excused(
     log: &RunLog,
     guarantees: &Guarantees,

@@ -7,8 +7,8 @@ use super::super::run_log::{ClientLog, FailedWait, RunLog, WaitOutcome};
 use super::availability::AvailabilityGap;
 use crate::unavailable_node_report::UnavailableNode;
 
-/// A period in which a client waited for a lock in vain. A wait counts only if no live client held
-/// the lock meanwhile, or if the waiting client acquired no lock in the whole run.
+/// A period in which a client waited for a lock in vain. This counts as starvation in two cases: no
+/// live client held the lock meanwhile, or the waiting client acquired no lock in the whole run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Starvation {
     pub(crate) client: usize,

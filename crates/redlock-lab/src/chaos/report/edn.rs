@@ -62,14 +62,15 @@ pub(super) fn render(log: &RunLog) -> String {
     text
 }
 
-/// Returns the Jepsen process number for one process (life) of a client. As in Jepsen, a killed
-/// process never comes back, and its client continues under a new number.
+/// Returns the number that identifies a client's process in the Jepsen history. `life` counts the
+/// client's processes from 1. In Jepsen, a killed process never comes back, so a restarted client
+/// gets a new number.
 fn jepsen_process_number(log: &RunLog, client: usize, life: usize) -> usize {
     client + (life - 1) * log.clients.len()
 }
 
-/// Returns the history lines of one hold: the call that acquired the lock, and an instantaneous
-/// release at the moment when the holder stopped relying on the lock.
+/// Returns the history lines of one hold: the call that acquired the lock, and the release. The
+/// release is recorded as instantaneous, at the moment when the holder stopped relying on the lock.
 fn hold_history_lines(hold: &Hold, process: usize) -> Vec<Line> {
     let resource = resource_name(hold.resource);
     let (acquire, release, key) = match (hold.sharing, hold.slot) {

@@ -32,8 +32,8 @@ const FAULT_FREE_DIVISOR: u32 = 5;
 const NODES_MAX: usize = 31;
 /// The maximum number of clients. Each client is a process with a connection to every node.
 pub(crate) const CLIENTS_MAX: usize = redlock_testing::MAX_CLIENTS;
-/// The maximum number of briefly held resources, and likewise of long-held ones. With more, locks
-/// would never be contended. The long-held resources are numbered from this value upwards.
+/// The maximum number of resources of each kind: briefly held and long-held. With more resources,
+/// locks would never be contended. The long-held resources are numbered from this value upwards.
 const RESOURCES_MAX: usize = super::event::FIRST_LONG_RESOURCE;
 /// The minimum duration of a run. A shorter run would end before the first client is ready.
 const DURATION_MIN: Duration = Duration::from_secs(1);
@@ -124,8 +124,8 @@ pub(crate) struct Workload {
     /// The lower bound for the TTL of a lease, which is drawn between this value and the `ttl`
     /// setting. If this is zero, every lease uses the `ttl` setting.
     pub(crate) shortest_ttl: Duration,
-    /// The maximum delay between the last lease check of a hold and the arrival of its final write
-    /// at the store.
+    /// The maximum simulated delay of a hold's final write to the store. The client checks its
+    /// lease before this delay, so the write may arrive after the lease has ended.
     pub(crate) write_takes: Duration,
 }
 
