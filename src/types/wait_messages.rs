@@ -25,7 +25,8 @@ impl Ticket {
 pub(crate) enum ReaderPrecedence {
     /// The reader is new, and must not bypass waiting writers.
     New,
-    /// The reader's turn has come, and it bypasses the writers, which arrived later.
+    /// The reader has waited in the queue and is now due. It bypasses the waiting writers, because
+    /// they arrived later.
     InTurn,
     /// The reader already holds the lock, and bypasses writers to restore its key on a node that
     /// has lost it.
@@ -37,7 +38,7 @@ pub(crate) enum ReaderPrecedence {
 pub(crate) enum QueueReply {
     /// The lock is free on this node, and no waiter is ahead of the client.
     OurTurn,
-    /// The lock is free on this node, but the node gave no waiter the turn, because the client
+    /// The lock is free on this node. The node did not notify any waiter, because the client
     /// registered with [`NotifyTarget::Nobody`].
     Free,
     /// The lock is free, but another client was notified and is expected to acquire it within this
@@ -54,9 +55,9 @@ pub(crate) enum QueueReply {
 pub(crate) enum NotifyTarget {
     /// Notify the first subscribed waiter, which may be the client that has just registered.
     Next,
-    /// Notify no waiter. A release uses this when the client has a local waiter for the lock. A
-    /// registration uses it when the client's last attempt failed although the lock was free on
-    /// this node.
+    /// Notify no waiter. A release uses this when another task of the same client is waiting for
+    /// the lock. A registration uses it when the lock was free on this node, but the client's last
+    /// attempt still failed.
     Nobody,
 }
 
@@ -88,8 +89,8 @@ pub(crate) struct RegisterReply {
     pub(crate) slot: Option<usize>,
     /// The client's rank: how many clients are ahead of it, up to 30; `None` if the lock is free.
     pub(crate) rank: Option<usize>,
-    /// The value of the lock's key, which identifies the holder; `None` if the lock is free, and
-    /// for a semaphore.
+    /// The value of the lock's key, which identifies the holder. `None` if the lock is free or is a
+    /// semaphore.
     pub(crate) holder: Option<LockValue>,
     /// Whether the holder is a reader.
     pub(crate) is_held_by_reader: bool,
@@ -99,8 +100,9 @@ pub(crate) struct RegisterReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subscription {
     Active,
-    /// The node speaks only RESP2, our user may not subscribe or publish, or the node's memory was
-    /// full. Waiters then rely on polling.
+    /// The client receives no notifications, so its waiters rely on polling. Possible causes: the
+    /// node speaks only RESP2, our Redis user may not subscribe or publish, or the node's memory
+    /// was full.
     Absent,
 }
 
@@ -122,7 +124,8 @@ impl Channel {
         let (_, owner) = name
             .strip_prefix(&internal_key(CHANNEL_PREFIX))?
             .split_once(':')?;
-        // Text that another client wrote must not control a terminal.
+        // Another client wrote this label. Reject control characters, because it may be printed to
+        // a terminal.
         Some(owner).filter(|owner| !owner.chars().any(char::is_control))
     }
 

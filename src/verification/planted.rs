@@ -51,8 +51,8 @@ pub(crate) enum Fault {
     NoClockGuard,
     /// A different server at a node's address is treated as the server that was there before.
     StrangerBelieved,
-    /// An observation of a node whose reply was late replaces a newer observation. In addition, a
-    /// vote counts even if it comes from a server process other than the observed one.
+    /// An observation whose reply arrives late replaces a newer observation of the same node. In
+    /// addition, a vote counts even if it does not come from the observed server process.
     LateObservation,
     /// The result of a load-balancer probe is reused for every address of the server.
     ProbeOfAnyAddress,
@@ -63,8 +63,8 @@ pub(crate) enum Fault {
     /// After a membership change is closed, it still contains the placeholder for a dead node. Any
     /// new node id then matches that placeholder.
     DeadNodeMatchesAll,
-    /// Nodes refuse a new voter set whenever their records still contain a larger set that includes
-    /// it. They do so even if clients of the smaller set have already had votes.
+    /// A node refuses a new voter set as long as its record contains a larger set that includes the
+    /// new one. It does so even if it has already voted for clients of the smaller set.
     LongerListRemembered,
     /// A node that has lost its data prefers the voter set of the first client to reconnect,
     /// instead of the voter set that has been in use for longer.

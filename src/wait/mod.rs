@@ -21,19 +21,19 @@ use crate::types::{
 
 pub(crate) use waiter::Waiter;
 
-/// A node is late if its round trip is this much longer than the time in which a quorum replies. A
-/// late node is not chosen to host a lock's wait queue.
+/// How much slower than a quorum a node may reply before it counts as late. A late node is not
+/// chosen to host a lock's wait queue.
 const LATE_MARGIN: Duration = Duration::from_millis(30);
 
 /// All wait queues of a client.
 pub(crate) struct Queues {
     pub(crate) nodes: Arc<NodeGroup>,
     local: Mutex<LocalQueues>,
-    /// A random value for the tokens of intents (keys by which a waiting writer keeps new readers
-    /// out). Each token combines it with the intent's number.
+    /// The random part of this client's intent tokens. An intent is a key that a waiting writer
+    /// sets to keep new readers out. Its token combines this value with the intent's number.
     random: u128,
-    /// For each node, the time until which it is not used as a queue node, in nanoseconds of our
-    /// clock. Zero if the node has never been avoided.
+    /// When each node may host a wait queue again, in nanoseconds of our clock. Zero if the node
+    /// has never been avoided.
     avoided_until: Box<[AtomicU64]>,
 }
 
@@ -103,8 +103,8 @@ impl Queues {
         }
     }
 
-    /// Decides through which nodes the release of `claim` notifies the next waiter, for each key in
-    /// `keys`.
+    /// Chooses the nodes that notify the next waiter when `claim` is released. The choice is made
+    /// separately for each key in `keys`.
     pub(crate) fn notify_targets(&self, claim: &Claim, keys: KeySet) -> NotifyTargets {
         let mut notifying = NotifyTargets::NOBODY;
         for key in keys.iter() {
@@ -147,8 +147,9 @@ impl Queues {
             .with_record_id(node, |id| rendezvous_hash(key, id))
     }
 
-    /// Wakes the next waiters after the releases of a lock were queued: local waiters for the keys
-    /// in `handed_over`, and other clients through the nodes in `notifying`.
+    /// Wakes the next waiters once a lock's release commands have been queued. For the keys in
+    /// `handed_over`, it wakes this client's own waiters. It notifies other clients through the
+    /// nodes in `notifying`.
     pub(crate) fn handle_released(
         &self,
         claim: &Claim,
@@ -229,7 +230,8 @@ impl Queues {
 
 impl Listener for Queues {
     /// Handles a notification from `node`. The message is the key of a lock that we may now
-    /// acquire. A newline before the key means instead that we are now first in line.
+    /// acquire. If the message starts with a newline, it means only that we are now first in that
+    /// lock's wait queue.
     fn handle_notified(&self, node: NodeId, message: &str) {
         let NodeGroup { settings, .. } = &*self.nodes;
         let told = message.strip_prefix('\n');

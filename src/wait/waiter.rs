@@ -93,8 +93,9 @@ impl<'a> Waiter<'a> {
         tracing::trace!(elapsed = ?began.until(self.queues.nodes.now()), "woken");
     }
 
-    /// Sleeps until `until`. Returns [`RegisterOutcome::Lost`] if the connection to the watched
-    /// queue node closes, or if the queue has moved to another node by the end of the sleep.
+    /// Sleeps up to the time `until`. Returns [`RegisterOutcome::Lost`] early if the connection to
+    /// the watched queue node closes. Also returns it after the sleep if the queue has moved to
+    /// another node.
     async fn sleep_watching_queue_node(
         &self,
         began: Moment,

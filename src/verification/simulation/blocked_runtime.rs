@@ -37,9 +37,9 @@ const LATE_ACROSS_UNBLOCK_SHARE: f64 = 0.6;
 /// The probability that a server restarts while its replies are in flight.
 const CRASH_SHARE: f64 = 0.4;
 
-/// In some seeds, adds faults that block a client's runtime, and meanwhile delay the replies on
-/// some connections. Replies from one node then arrive out of order across the client's connection
-/// and the watchdog's connection.
+/// In some seeds, adds faults that block a client's runtime and meanwhile delay the replies on some
+/// connections. The client and its watchdog have separate connections to a node, so that node's
+/// replies can then arrive out of order.
 pub(super) fn add_faults(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
     if !random.random_bool(BLOCKED_RUNTIME_SHARE) {
         return;

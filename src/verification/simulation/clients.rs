@@ -55,8 +55,8 @@ pub(super) struct World {
     pub(super) kinds: LockKindMix,
     /// Whether the run ends with a calm phase, in which clients contend without faults.
     pub(super) has_calm_phase: bool,
-    /// The kind of stalled waiter that gets in the way of other waiters after the calm (fault-free)
-    /// phase, if the run has one.
+    /// The kind of stalled waiter that the run adds after the calm (fault-free) phase, to obstruct
+    /// the other waiters. `None` if the run adds none.
     pub(super) obstacle: Option<Obstacle>,
     pub(super) barrier: ClientBarrier,
     pub(super) node_lists: NodeLists,
@@ -481,9 +481,9 @@ async fn wait_until_all_nodes_vote(world: &World, redlock: &Redlock) {
             || redlock.nodes().iter().any(|node| node.failure().is_some())
             || !queues.can_all_nodes_notify()
     };
-    // Keep waiting while the clock guard reports a recent jump, for up to one more lease. A
-    // recorded clock offset can stay in effect that long, because its age is measured by a node's
-    // clock, which a failover may have set back by seconds (seed 25352).
+    // While the clock guard reports a recent jump, wait for up to one more lease length. A recorded
+    // clock offset can stay in effect that long. Its age is measured by a node's clock, and a
+    // failover may have set that clock back by seconds (seed 25352).
     let may_heed_clocks = || {
         time.now() < limit + world.lease_lengths.longest_max_ttl()
             && nodes

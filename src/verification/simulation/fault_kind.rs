@@ -49,7 +49,7 @@ pub(super) enum FaultKind {
     /// A replica attaches to the server.
     AttachReplica(usize),
     /// The server at the address gets a replica. When the fault is healed, the replica is promoted
-    /// and takes over the address, without the writes of the last `lag`.
+    /// and takes over the address. It lacks the most recent writes, going back by `lag`.
     Failover { address: usize, lag: Duration },
     /// The server denies all users the permission to run this command.
     RevokeCommand(usize, &'static str),

@@ -17,8 +17,8 @@ const NAMES: usize = 500;
 const GC_BATCH_SIZE: usize = 100;
 const MINUTE: Duration = Duration::from_secs(60);
 const RETENTION: Duration = Duration::from_secs(10 * 60);
-/// How much earlier a client must connect than the others to become the one that periodically
-/// updates the node records.
+/// A client that connects this much earlier than the others takes on the periodic updates of the
+/// node records.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 async fn lock_each_name_once(redlock: &Redlock) {

@@ -94,9 +94,9 @@ fn exact_clock() -> MachineClock {
     }
 }
 
-/// After a power cut, the nodes have lost a lock whose holder is still running, and all services
-/// start at once. The bug: a client abandoned a busy server after a second and reconnected, so that
-/// no client acquired a lock for half a minute, or at all.
+/// After a power cut, all services start at once. The nodes have lost a lock, but its holder is
+/// still running. The bug: a client abandoned a busy server after a second and reconnected. As a
+/// result, no client acquired a lock for half a minute, or ever.
 #[tokio::test(start_paused = true)]
 async fn many_clients_start_at_servers_that_have_just_restarted() {
     let fleet = Fleet::new();

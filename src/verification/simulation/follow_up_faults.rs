@@ -13,11 +13,11 @@ use super::fault_schedule::{Fault, WorldSize, log_uniform_duration};
 
 /// The probability that a crash with data loss, or a killed client, has a follow-up fault.
 const FOLLOW_UP_SHARE: f64 = 0.7;
-/// A fault that gets a follow-up fault is shortened to at most a duration from this range.
+/// Limits the duration of a fault that gets a follow-up fault. The limit is drawn from this range.
 const FIRST_FAULT_DURATION: Range<Duration> = Duration::from_millis(50)..Duration::from_secs(4);
 /// The delay from the end of a crash until a replica attaches.
 const REPLICA_AFTER: Range<Duration> = Duration::from_millis(30)..Duration::from_secs(1);
-/// The delay from the time at which a killed client may restart until the nodes are wiped.
+/// The delay before the nodes are wiped. It starts when the killed client is allowed to restart.
 const WIPED_AFTER: Range<Duration> = Duration::from_millis(30)..Duration::from_secs(3);
 const FOLLOW_UP_DURATION: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(500);
 

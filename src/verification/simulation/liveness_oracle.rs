@@ -74,8 +74,8 @@ impl LivenessOracle {
         })
     }
 
-    /// Records a new holder of `resources`. Returns the longest time for which any waiter for these
-    /// resources has been waiting although its lock was free.
+    /// Records a new holder of `resources`. For each waiter for these resources, measures how long
+    /// its lock has been free while it waited. Returns the longest such time.
     pub(super) fn handle_acquired(&mut self, resources: &[String], now: Duration) -> Duration {
         let meets = |waiter: &&Waiter| waiter.wants.iter().any(|wanted| resources.contains(wanted));
         let waiters = self.waiters.values().filter(meets);

@@ -29,11 +29,12 @@ const MISTAKE_SHARE: f64 = 0.03;
 const RESTARTS_MAX: usize = 2;
 /// How long a node is down when the operator restarts it.
 const RESTART_DOWNTIME: Range<Duration> = Duration::from_millis(5)..Duration::from_secs(4);
-/// The share of node list changes by the documented (`Careful`) procedure that are later reverted.
+/// The probability that a `Careful` change of the node list (the documented procedure) is later
+/// reverted.
 const REVERT_SHARE: f64 = 0.2;
 /// The share of planned changes that use [`ChangeProcedure::Hurried`].
 const HURRY_SHARE: f64 = 0.4;
-/// In a `Hurried` change, the upper bound of the random pause between client restarts is raised to
+/// The pause between client restarts is random, up to a limit. In a `Hurried` change, that limit is
 /// at least this value. Shorter pauses would cause a connection storm.
 const HURRIED_PAUSE_MAX_MS: u64 = 3_000;
 /// How often the operator polls the status of the nodes.

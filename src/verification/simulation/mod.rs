@@ -88,8 +88,9 @@ const LONG_FAULTS_END: Range<Duration> = Duration::from_secs(10)..Duration::from
 const RUN_TIMEOUT: Duration = Duration::from_secs(3600);
 /// All lock keys must be gone this long after the clients have shut down.
 const LOCK_CLEANUP_MAX: Duration = Duration::from_secs(1);
-/// All temporary keys other than lock keys, and all tasks, must be gone this long after the check
-/// for lock keys. It allows for a long wait queue, which expires after 50 s.
+/// The extra time for full cleanup, counted from the check for lock keys. After it, all other
+/// temporary keys and all tasks must be gone. It allows for a long wait queue, which expires after
+/// 50 s.
 const FULL_CLEANUP_MAX: Duration = Duration::from_secs(55);
 /// The share of runs in which the nodes are declared new, so that they vote from the start.
 const DECLARED_SHARE: f64 = 0.85;
@@ -106,7 +107,7 @@ const BALANCER_SHARE: f64 = 0.03;
 const CALM_SHARE: f64 = 0.5;
 /// How often the oracle checks all leases.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// The keys on the servers are checked once per this many checks of the leases.
+/// How many lease checks run for each check of the keys on the servers.
 const LEASE_CHECKS_PER_KEY_CHECK: u64 = 10;
 /// The names of the locks that the clients contend for.
 const RESOURCES: [&str; 2] = ["r0", "r1"];
@@ -223,7 +224,8 @@ async fn simulate(plan: &RunConfig) -> Outcome {
     };
     list.retain(|fault| left_seed.is_none() || !is_undetectable(fault.kind));
     // A membership change does not wait for leases of more than 20 s (see docs/safety.md). So in a
-    // run with a change, the oracle exempts such leases however many nodes have their keys.
+    // run with a change, the oracle tolerates a second holder for such a lease. The number of nodes
+    // that still have its key does not matter.
     let minority = if members.has_change() {
         usize::MAX
     } else {
@@ -351,8 +353,8 @@ async fn check_for_leaks(world: &World) {
             oracle.report_violation(&format!("server {server} still has {key} of {owner}"));
         }
     }
-    // A killed process retries its releases for up to two lease lengths: until its last command can
-    // no longer be executed, and then until a key set by that command has expired.
+    // A killed process retries its releases for up to two lease lengths. During the first, its last
+    // command may still be executed. During the second, a key set by that command may still exist.
     tokio::time::sleep(FULL_CLEANUP_MAX.max(world.lease_lengths.longest_max_ttl() * 2)).await;
     for (i, server) in world.network.servers().iter().enumerate() {
         let mut left = server.keys();

@@ -131,8 +131,9 @@ async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
     }
 }
 
-/// After a node was replaced, its replacement is down, and a client with the former node list
-/// connects. Regression test: the service adopted that retired list, and was then refused too.
+/// A node has been replaced. A client with the former node list connects, and the replacement node
+/// goes down. Regression test: the service adopted the former list, and was then refused along with
+/// that client.
 #[tokio::test(start_paused = true)]
 async fn a_client_does_not_take_over_a_list_that_was_given_up() {
     let deployment = Deployment::new();

@@ -35,8 +35,8 @@ const RESTARTS: usize = 4;
 /// The time between two restarts.
 const RESTART_INTERVAL_MS: Range<u64> = 5_000..12_000;
 const DOWNTIME_MS: Range<u64> = 5..1_000;
-/// The TTLs of the leases. They exceed the 9 s or so after which a node that has restarted without
-/// data votes again, because a shorter lease might expire before then.
+/// The TTLs of the leases. A node that restarts without data votes again after about 9 s. The TTLs
+/// are longer than that, because a shorter lease might expire before the node votes.
 const TTL_MS: Range<u64> = 10_000..20_000;
 const HOLD_TIME_MS: Range<u64> = 10_000..120_000;
 /// Long enough to outlast any restart.

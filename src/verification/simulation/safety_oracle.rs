@@ -464,9 +464,9 @@ impl TrackedLease {
             (true, None) => {}
             (true, Some((_, at))) => {
                 self.ended_at = None;
-                // An ended lease that is valid again is a violation, unless the holder's clock is
-                // still before the end. That can happen after a machine freeze, which also stops
-                // the clock that measures `max_hold`.
+                // A lease must not become valid again after it has ended. The exception is a holder
+                // whose clock has not reached the end time yet. That can happen after a machine
+                // freeze, because a freeze also stops the clock that measures `max_hold`.
                 if clock >= at {
                     return Some(format!(
                         "the lease of {} is valid after its end",

@@ -14,8 +14,8 @@ use super::network::{SimServer, SimulatedNetwork};
 /// For each kind of stalled waiter (`Obstacle`), the share of runs that add it after the calm
 /// phase.
 const OBSTACLE_SHARE: f64 = 0.2;
-/// The possible numbers of dead wait queue entries that a crash-looping waiter leaves per round.
-/// Some exceed 100, the most that one script call removes.
+/// How many dead entries a crash-looping waiter leaves in a wait queue per round. The number is
+/// drawn from this list. Some values exceed 100, the most that one script call removes.
 const DEAD_ENTRIES: [usize; 4] = [1, 10, 150, 400];
 /// The number of rounds in which a crash loop leaves entries, and the maximum pause before each
 /// round, in milliseconds.

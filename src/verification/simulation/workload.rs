@@ -24,11 +24,12 @@ const WORKERS: usize = 2;
 const HOLD_AFTER_FAULTS_MAX: Duration = Duration::from_millis(500);
 /// The probability that a lease without automatic renewal is extended just before its deadline.
 const LATE_EXTENSION_SHARE: f64 = 0.3;
-/// Every client must acquire a free lock within this time after the last fault has been healed and
-/// the last misconfigured client has gone.
+/// The time limit for every client to acquire a free lock. It starts once the last fault has been
+/// healed and the last misconfigured client has gone.
 const SERVED_WITHIN: Duration = Duration::from_secs(60);
-/// The minimum time that a client waits for a lock after the faults are healed. A client may start
-/// to acquire only after its time limit has passed, and may still have to wait for other clients.
+/// The minimum time that a client waits for a lock after the faults are healed. The client's time
+/// limit may already have passed when it starts to acquire. It still needs time to wait for other
+/// clients.
 const HEALED_WAIT_MIN: Duration = Duration::from_secs(3);
 /// How many locks each worker acquires in the calm phase.
 const CALM_LOCKS: usize = 2;
@@ -37,8 +38,9 @@ const CALM_LOCKS: usize = 2;
 /// faults. `GAP_MAX` is the longest such gap, in milliseconds.
 const GAP_SHARE: f64 = 0.1;
 const GAP_MAX: u64 = 2000;
-/// How long an acquire call waits in the calm (fault-free) phase. This exceeds the oracle's limit
-/// for a free lock with a waiter, so the oracle detects a missed wake-up before the call gives up.
+/// How long an acquire call waits in the calm (fault-free) phase. The oracle limits how long a lock
+/// may stay free while it has a waiter. This wait is longer, so that the oracle detects a missed
+/// wake-up before the call gives up.
 const CALM_WAIT: Duration = Duration::from_secs(40);
 
 /// How long [`contend_continuously`] runs.

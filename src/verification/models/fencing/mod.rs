@@ -71,8 +71,8 @@ enum Keys {
     Permits,
 }
 
-/// The node lists of which an attempt needs a quorum. During a membership change there is a current
-/// list and a next list, and the first node is on both.
+/// Which node lists must each give the attempt a quorum. During a membership change there is a
+/// current list and a next list. The first node is on both.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum RequiredQuorums {
     /// The next list, which consists of all three nodes.
@@ -83,7 +83,8 @@ enum RequiredQuorums {
     BothLists,
 }
 
-/// Whether nodes garbage-collect scores, and how a removed score is accounted for.
+/// Whether nodes garbage-collect scores (stored fencing tokens), and how clients allow for a
+/// removed score.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum ScoreRemoval {
     /// Nodes keep their scores.

@@ -38,8 +38,8 @@ const STEP: Duration = Duration::from_secs(10);
 const SEARCH_START: u8 = 3;
 /// The TTL of all leases, in steps: 20 s, the default of [`Observation`].
 const TTL: u8 = 2;
-/// For how many steps after an observation a node's grants count. This is longer than in the
-/// library.
+/// How long a node's grants count after the client has observed the node, in steps. The library
+/// uses a shorter time.
 const OBSERVATION_VALIDITY: u8 = 1;
 
 const ONE_HOLDER: &str = "one holder at a time";
@@ -92,8 +92,8 @@ struct Client {
     /// (old and new) may observe once per time step, and the other clients once per search.
     has_observed: bool,
     has_attempted: bool,
-    /// The client's latest observation of each node: its time, the reason why the node has no vote
-    /// (if any), and the progress of the change.
+    /// The client's latest observation of each node. It holds the time of the observation, the
+    /// reason why the node has no vote (if any), and the progress of the membership change.
     seen: [Option<(u8, Option<MembershipRefusal>, ChangeProgress)>; NODES],
     /// The time step at which the client's lease expires, or 0 if it has no lease.
     holds_until: u8,

@@ -35,13 +35,13 @@ const ONE_HOLDER: &str = "one holder at a time";
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
     Shipped,
-    /// After a restart, a node votes without a quarantine, even though no client had recorded that
-    /// the previous server process persisted every write.
+    /// A restarted node is assumed to have persisted every write, and votes without a quarantine.
+    /// This happens even if no client had recorded that the previous server process was durable.
     DurabilityAssumed,
     /// The promotion of a replica is not treated as a state loss.
     PromotionIgnored,
-    /// A node that restarted without its node record is assumed to have lost no locks, however
-    /// recently the record was created again.
+    /// A node that restarted without its node record is assumed to have lost no locks. This happens
+    /// even if its new record was created only moments ago.
     RecreatedRecordTrusted,
     /// Clients do not notice that a different server has replaced a node's server.
     ReplacementNotNoticed,

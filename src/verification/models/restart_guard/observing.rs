@@ -218,7 +218,8 @@ impl RestartGuardModel {
             counts.start = counts.start.saturating_sub(STEP + STEP / 2);
         }
         // Under these two wrong rules, let votes count forever. Otherwise the client would have to
-        // observe the nodes again to announce them to each other, which would hide the bug.
+        // observe the nodes again, to tell each node about the others. That extra observation would
+        // hide the bug.
         if is_left_out(&[Rule::ReplacementNotNoticed, Rule::TtlNotReadAgain]) {
             counts.end = Moment::NEVER;
         }
