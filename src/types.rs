@@ -211,9 +211,9 @@ impl Epoch {
         Self(self.0.wrapping_add(1))
     }
 
-    /// The first epoch of an additional series of connections to a node, such as the watchdog's. A
-    /// random start keeps its epochs distinct from those of the main connections, without a shared
-    /// counter.
+    /// Returns the first epoch for an extra series of connections to a node, such as the
+    /// watchdog's. The value is random, so that the series differs from the main connections'
+    /// epochs without a shared counter.
     pub(crate) fn random_first(random: u128) -> Self {
         Self(random as u64)
     }
@@ -307,9 +307,9 @@ pub(crate) trait Timer: Send {
 /// it rejects every token lower than the highest it has seen, it is safe from late writes of
 /// earlier holders.
 ///
-/// A token is unique among all grants of its resource, and larger than the token of every grant
-/// that had ended before the attempt for this token began. Tokens have gaps, and tokens of
-/// different resources cannot be compared. A token is at most 2^52.
+/// Each grant of a resource has a unique token. If one grant ended before the attempt for another
+/// began, the later grant has the larger token. Tokens have gaps, and tokens of different resources
+/// cannot be compared. A token is at most 2^52.
 ///
 /// **In a database** the token is a `BIGINT`: [`guard.fence()`](crate::Guard::fence), or
 /// `i64::from(token)`. Check the token in the statement that writes, so that the check and the

@@ -56,9 +56,9 @@ impl Claim {
         })
     }
 
-    /// Returns an equivalent claim for which a denying node also reports the current holder. An
-    /// exclusive claim becomes a `Many` claim with one key, because its plain `SET` would not
-    /// report the holder. Used by callers that do not retry repeatedly.
+    /// Returns an equivalent claim that makes nodes report the current holder when they deny it. An
+    /// exclusive claim becomes a `Many` claim with one key, because a plain `SET` would not report
+    /// the holder. Used by callers that do not keep retrying.
     pub(crate) fn with_holder_in_denial(&self) -> Self {
         match self {
             Self::Exclusive { key } => Self::Many {

@@ -18,7 +18,7 @@ pub(crate) enum NewNodeAssumption {
     HoldNoLocks,
 }
 
-/// Whether a node may vote if it can evict locks when its memory is full.
+/// Whether to accept votes from a node that can evict locks when its memory is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Eviction {
     Refused,

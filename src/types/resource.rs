@@ -23,8 +23,8 @@ pub(crate) struct Resource {
 /// The prefix of a semaphore's key. While a permit is held, that key stores the number of permits,
 /// for people who inspect the node.
 const SEMAPHORE: &str = "semaphore:";
-/// The prefix of a slot's key. It is followed by the slot's number, and by the key that a mutex of
-/// the same name would have.
+/// The prefix of a slot's key. The slot's number follows, and then the key that a mutex with the
+/// semaphore's name would have.
 const SLOT: &str = "slot:";
 
 impl Resource {

@@ -68,8 +68,8 @@ pub(crate) struct NodeRecord {
     pub(crate) state_loss: StateLoss,
     /// Whether an operator has declared that no lock was held on the node at `intact_since`.
     pub(crate) is_declared_new: bool,
-    /// When the server process started, if no client had used it before the state loss was recorded
-    /// at `intact_since`. `None` if a client may have used it.
+    /// The start time of the server process. Set only if no client had used the process before
+    /// `intact_since`, when the state loss was recorded.
     pub(crate) unused_since: Option<u64>,
     /// The number of keys that the current server process has evicted.
     pub(crate) evicted_keys: u64,
@@ -84,8 +84,8 @@ pub(crate) struct NodeRecord {
     pub(crate) peers: BTreeMap<String, KnownPeer>,
     /// The offsets of the node's clock from its peers' clocks, by peer id.
     pub(crate) clock_offsets: BTreeMap<String, ClockOffset>,
-    /// The longest fencing token retention that any client has announced, in seconds, and the time
-    /// of its last announcement.
+    /// A pair: the longest announced retention time for fencing tokens, in seconds, and when a
+    /// client last announced it.
     pub(crate) retention: Option<(u64, u64)>,
 }
 
@@ -158,8 +158,9 @@ pub(crate) struct Observation<'a> {
     /// Whether the client is read-only. Such a client takes no locks, so other clients need not
     /// know its lease length or its membership.
     pub(crate) is_read_only: bool,
-    /// Whether the client wants to take locks, but its voter set is [excluded by an older
-    /// superset](super::membership::find_excluding_superset).
+    /// Whether the client wants to take locks but is excluded, because earlier clients use all of
+    /// its nodes and more. See
+    /// [`find_excluding_superset`](super::membership::find_excluding_superset).
     pub(crate) is_excluded: bool,
     /// The client's longest lease, capped at
     /// [`ANNOUNCED_TTL_MAX`](super::intervals::ANNOUNCED_TTL_MAX).
@@ -175,8 +176,8 @@ pub(crate) struct Observation<'a> {
     /// The membership that the client last announced to this node, if it now uses a different one.
     /// Empty otherwise.
     pub(crate) previous_membership: Membership,
-    /// Whether the client's membership change has reached `Closed` on a quorum of the voter set
-    /// that it starts from.
+    /// Whether the client's membership change is `Closed` on a quorum of the old voter set. A node
+    /// in that state excludes clients that use only the old set.
     pub(crate) is_present_closed: bool,
     /// The client's other nodes: the id of each, and the latest version of its record that the
     /// client has seen.
@@ -242,10 +243,10 @@ impl NodeRecord {
         }
     }
 
-    /// Returns the longest pause between announcements after which a membership still counts as
-    /// continuously in use. It equals the quarantine for the shortest announced lease, without
-    /// drift. Within that time, a client with different nodes cannot have got votes, because its
-    /// nodes were still in quarantine.
+    /// Returns how long announcements may pause while a membership still counts as continuously in
+    /// use. The limit is the quarantine for the shortest announced lease, without drift. A client
+    /// with different nodes cannot get votes during such a pause, because its nodes are still in
+    /// quarantine.
     pub(crate) fn max_announcement_gap(&self) -> Duration {
         let shortest = self.announced_ttls.keys().next().copied();
         quarantine_length(shortest.map(Ttl::from_millis).unwrap_or_default(), 0.0)
@@ -339,10 +340,9 @@ impl NodeRecord {
                 self.push_past_run(lacking.clone());
             }
         }
-        // Store the start time of a process that no client had used. Do so even if this observation
-        // found no state loss, because a client that connected at the same time may have recorded
-        // it first. Skip it if `intact_since` is before the start: the data then survived the
-        // restart.
+        // If no client had used the process, store its start time. Do so even if this observation
+        // found no state loss: a concurrent client may have recorded the loss first. Skip this if
+        // `intact_since` is before the start, because the data then survived the restart.
         if let Some(unused_for) = observation.unused_for {
             let started = observation
                 .now
@@ -422,9 +422,9 @@ impl NodeRecord {
             .announced_ttls
             .entry(observation.max_ttl.as_millis())
             .or_insert(AnnouncementTimes { first, last: now });
-        // A client that has been running since before the recorded first announcement may have held
-        // leases of this length on other nodes, so move that time back. Differences within the
-        // tolerance arise between the observations of a single client, and are not written.
+        // Move the first announcement back to the client's start, because the client may have held
+        // such leases on other nodes since then. Ignore differences within the tolerance: they
+        // occur even between two observations by the same client.
         if first + saturating_micros(FIRST_ANNOUNCEMENT_TOLERANCE) < times.first {
             times.first = first;
         }

@@ -35,7 +35,8 @@ pub(crate) struct RestartGuard {
     /// The lease length that the client announces: its own `max_ttl`, capped at
     /// [`ANNOUNCED_TTL_MAX`](super::intervals::ANNOUNCED_TTL_MAX).
     pub(crate) max_ttl: Ttl,
-    /// Whether all nodes have addresses on this machine, which cannot lead to a different server.
+    /// Whether all nodes have addresses on this machine. Such an address cannot be redirected to a
+    /// different server.
     pub(crate) all_nodes_local: bool,
 }
 
@@ -53,11 +54,11 @@ pub(crate) struct NodeView {
     /// The membership that we announced in the observation, or would have announced if we took
     /// locks.
     pub(crate) announced_membership: Membership,
-    /// Whether we withheld the announcement, because our voter set is [excluded by an older
-    /// superset](super::membership::find_excluding_superset).
+    /// Whether we withheld the announcement, because earlier clients use all of our nodes and more.
+    /// See [`find_excluding_superset`](super::membership::find_excluding_superset).
     pub(crate) is_excluded: bool,
-    /// When this client last found that the node's name leads to a server with a different record
-    /// id.
+    /// When this client last found a different server behind the node's name. A changed record id
+    /// reveals this.
     pub(crate) replaced_at: Option<Moment>,
 }
 
@@ -205,8 +206,8 @@ pub(crate) fn missing_versions<'a>(
         .collect()
 }
 
-/// Whether we have announced, to `node` and to every other connected node, a membership that
-/// includes `node`.
+/// Whether our announced membership includes `node`. This must be true on `node` itself and on
+/// every other connected node.
 ///
 /// Until then, our leases must not rely on `node`. If another server replaced it, no node record
 /// would tell other clients about those leases. Nor would the records show that we are changing the
@@ -329,8 +330,8 @@ impl EligibilityCheck<'_> {
         })
     }
 
-    /// Returns the quarantine for a node that has replaced another server, on which clients' leases
-    /// may still rely.
+    /// Returns the quarantine for a node that has replaced another server. Clients' leases may
+    /// still rely on the former server.
     ///
     /// The evidence is a [membership without this node](Self::memberships_without_node) in a peer's
     /// record. For each such peer, the quarantine lasts until both of these hold:
@@ -365,16 +366,16 @@ impl EligibilityCheck<'_> {
         })
     }
 
-    /// Whether we withheld our announcement from this node or from another connected node, because
-    /// earlier clients use all of our nodes and more, with quorums that can miss ours.
+    /// Whether we withheld our announcement from this node or from another connected node. We do so
+    /// when earlier clients use all of our nodes and more, and their quorums need not overlap ours.
     fn is_excluded_by_superset(&self) -> bool {
         let mut reached = self.other_nodes().filter(|other| other.is_up);
         self.own.is_excluded || reached.any(|other| other.is_excluded)
     }
 
-    /// Whether other clients must have a different node list from ours. The sign is that they keep
-    /// using one of our other nodes without this node, long after every client with our list would
-    /// have noticed this node. This node's quarantine lasts for as long as those clients run.
+    /// Whether other clients evidently use a different node list. They do if they keep using one of
+    /// our other nodes without this node, although a client with our list would have noticed this
+    /// node long ago. This node stays in quarantine for as long as those clients run.
     fn has_membership_conflict(&self) -> bool {
         self.other_nodes().any(|other| {
             let Some(met) = other.record.peers.get(&self.own.record.id) else {
@@ -397,8 +398,8 @@ impl EligibilityCheck<'_> {
             .filter_map(|(_, other)| other.as_ref())
     }
 
-    /// Returns the usage of each membership in the record of `other` that lacks this node, and so
-    /// suggests that this node has replaced another server.
+    /// Looks in the record of `other` for signs that this node has replaced another server. The
+    /// sign is a membership that lacks this node. Returns the usage of each such membership.
     ///
     /// Example: our nodes are `d`, `b` and `c`, this node is `d`, and `other` is `b`. Depending on
     /// the memberships in the record of `b`, the result is:
@@ -454,9 +455,9 @@ impl EligibilityCheck<'_> {
         !is_late && (list.is_complete() || self.has_foreign_nodes(list))
     }
 
-    /// Whether a membership with unseen nodes certainly includes a node that is not one of ours.
-    /// Each id in it that we do not know could belong to a node that we have not seen yet. So the
-    /// result is true only if such ids outnumber our unseen nodes.
+    /// Whether an incomplete membership certainly includes a node that is not ours. An id that we
+    /// do not know could still belong to one of our nodes that we have not seen yet. So the result
+    /// is true only if the unknown ids outnumber our unseen nodes.
     ///
     /// For example, suppose that we have seen all of our nodes `b`, `c` and `d`. The unseen node in
     /// `2 of b c ~` may be `d`, so that membership proves nothing. In `2 of b x ~`, the node `x`

@@ -14,7 +14,8 @@
 /// clock in microseconds reaches half of that in the year 2112.
 pub(crate) const TOKEN_MAX: u64 = 1 << 52;
 
-/// The effect on a node's score of the fencing token t that was sent with an acquire request.
+/// How the fencing token t of an acquire request affected a node's score. The score is the highest
+/// token that the node has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum RaiseOutcome {
     /// The score was lower, and is now t.

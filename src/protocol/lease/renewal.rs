@@ -67,9 +67,8 @@ impl RenewalState {
         this
     }
 
-    /// Returns since when `node` has owed us a reply to a renewal, or `None` if it owes none. The
-    /// result is the start of the current cycle, although an unresponsive node may have got the
-    /// renewal in an earlier cycle.
+    /// Returns the start of the current cycle if `node` still owes a reply to a renewal, and `None`
+    /// otherwise. An unresponsive node may have owed the reply since an earlier cycle.
     pub(crate) fn unanswered_since(&self, node: NodeId) -> Option<Moment> {
         self.in_flight.contains(node).then_some(self.cycle_start)
     }
@@ -97,9 +96,9 @@ impl RenewalState {
         asked
     }
 
-    /// Returns the `live` nodes to which the watchdog (the thread that renews while the runtime is
-    /// blocked) sends a renewal. These are all that have not voted in this cycle. A renewal in
-    /// flight does not exclude a node, because the watchdog uses its own connections.
+    /// Returns the nodes that the watchdog should renew: all `live` nodes that have not voted in
+    /// this cycle. The watchdog is the thread that renews while the runtime is blocked. It uses its
+    /// own connections, so a node is included even if it has a renewal in flight.
     pub(crate) fn nodes_to_renew_on_takeover(&mut self, live: NodeSet, now: Moment) -> NodeSet {
         self.nodes_to_renew(NodeSet::EMPTY, now);
         match self.cycle {

@@ -42,8 +42,8 @@ pub(crate) struct LeaseState {
     fence: FenceProposal,
     /// The nodes that raised their score to our fencing token when they granted the lock.
     raised: NodeSet,
-    /// A random amount added to the next fencing token, to outbid competing attempts. Zero until a
-    /// round that raises the nodes' scores (their highest tokens) has failed.
+    /// A random amount added to the next fencing token, to outbid competing attempts. It stays zero
+    /// until we have tried and failed to raise the nodes' scores (their highest tokens).
     fence_margin: u64,
     /// The renewal state; `None` if the lease is not renewed automatically.
     renewal: Option<RenewalState>,
@@ -75,9 +75,9 @@ enum Stage {
     /// The acquire round is in progress: the nodes are to set our keys and accept our fencing
     /// token.
     Acquiring,
-    /// Too few nodes accepted the fencing token, because their scores (the highest tokens they have
-    /// seen) were already as high. Since `began`, we have been reading the scores and raising them
-    /// to a new token, which exceeds all of them by `fence_margin`.
+    /// We are reading the nodes' scores (their highest tokens) and raising them to a new token.
+    /// This began at `began`, after too few nodes accepted our token because their scores were
+    /// already as high. The new token exceeds all scores by `fence_margin`.
     Raising { began: Moment },
     /// A quorum has raised its scores to the new fencing token.
     Raised,
@@ -155,8 +155,7 @@ enum VoteState {
     /// The node granted the lock and then lost our keys. The grant still counts, because the node's
     /// quarantine keeps other clients from getting its vote until the grant has expired.
     LostInQuarantine(Grant),
-    /// The node does not have our keys, according to its reply to a command that was queued after
-    /// this time.
+    /// The node replied that it does not have our keys. The command was queued after this time.
     Denied(Moment),
 }
 
@@ -232,8 +231,9 @@ impl LeaseState {
         set.take_if(|set| matches!(set, SetStatus::Unanswered(_)));
     }
 
-    /// Handles the reply of `node` to the acquire request, however late it arrives. After a clock
-    /// jump on the node, a grant counts only once every lease whose keys expired early has ended.
+    /// Handles the reply of `node` to the acquire request, however late it arrives. A clock jump on
+    /// the node may have expired the keys of other leases early. The grant then counts only after
+    /// those leases have ended.
     pub(crate) fn handle_acquire_reply(
         &mut self,
         node: NodeId,
@@ -246,8 +246,8 @@ impl LeaseState {
             Vote::Denied => self.nodes[node.0].set_status = None,
             Vote::Unknown => {}
         }
-        // A node in quarantine is already marked as having no vote, so its reply is ignored. If it
-        // has lost locks, it may also have lost fencing tokens.
+        // Ignore the reply of a node in quarantine, which is already marked as having no vote. Such
+        // a node may have lost fencing tokens along with its locks.
         if self.nodes[node.0].vote != VoteState::Pending {
             return;
         }
@@ -642,8 +642,8 @@ impl LeaseState {
         self.longest_ttl
     }
 
-    /// Returns since when a renewal on `node` has been awaiting its reply; `None` if none is in
-    /// flight.
+    /// Returns the time since which `node` has owed a reply to a renewal; `None` if no renewal is
+    /// in flight.
     pub(crate) fn unanswered_since(&self, node: NodeId) -> Option<Moment> {
         self.renewal.as_ref()?.unanswered_since(node)
     }
@@ -681,8 +681,8 @@ impl LeaseState {
         }
     }
 
-    /// Returns the grant of `node`. Includes a grant that the node has lost, while its quarantine
-    /// keeps other clients from getting its vote.
+    /// Returns the grant of `node`. A grant that the node has lost still counts, because the node's
+    /// quarantine keeps other clients from getting its vote.
     fn grant_of(&self, node: NodeId) -> Option<Grant> {
         match self.nodes[node.0].vote {
             VoteState::Granted(grant) | VoteState::LostInQuarantine(grant) => Some(grant),

@@ -163,8 +163,8 @@ impl Quorum {
 }
 
 impl ListQuorum {
-    /// Creates the rule for a list of which only `nodes` are known to us, and of which `needed`
-    /// nodes must agree. The quorum size is not validated.
+    /// Creates the rule for a partly known list. `nodes` are the members that we know, and `needed`
+    /// is the quorum size. The size is not validated.
     pub(crate) fn from_known_nodes(nodes: NodeSet, needed: usize) -> Self {
         Self { nodes, needed }
     }

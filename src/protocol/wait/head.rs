@@ -17,8 +17,8 @@ const EXPIRY_MARGIN: Duration = Duration::from_millis(2);
 /// once.
 const EXPIRY_JITTER: Duration = Duration::from_millis(8);
 
-/// The approximate limit on a waiter's sleep while nodes are in quarantine, because a quarantine
-/// may end early.
+/// Roughly the longest that a waiter sleeps while nodes are in quarantine. The sleep is limited
+/// because a quarantine may end early.
 const QUARANTINE_SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// How many clients at the front of the queue poll as soon as the holder's TTL expires. More than
@@ -32,9 +32,9 @@ const IMMEDIATE_REGISTRATIONS: usize = 10;
 /// A client that cannot receive notifications polls at this interval, multiplied by its position in
 /// the queue. One step is about the time in which the lock passes to the next client.
 const UNSUBSCRIBED_POLL_STEP: Duration = Duration::from_millis(5);
-/// The longest poll interval of the first client in line if no node can notify it. It is below the
-/// default node timeout of 250 ms, which is how long the other clients leave a free lock to the
-/// first.
+/// The longest poll interval for the first client in line when no node can notify it. The other
+/// clients leave a free lock to that client for one node timeout, 250 ms by default. This interval
+/// is shorter, so that the client polls in time.
 const UNSUBSCRIBED_FIRST_POLL_MAX: Duration = Duration::from_millis(200);
 /// Without notifications, the poll interval grows while the queue does not move: it is the time
 /// since the last move, divided by this number. A long-held lock is thus polled less often. After
@@ -62,8 +62,8 @@ enum WakeReason {
     Release,
 }
 
-/// The progress of one process's wait for a lock. The wait queue owns this state, so that when the
-/// head leaves, the next head continues from it.
+/// The progress of one process's wait for a lock. The head (first local waiter) acts on this state.
+/// The wait queue owns it, so that the next head can continue when the current one leaves.
 #[derive(Clone, Debug)]
 pub(super) struct HeadState {
     /// The action after the sleep: attempt or register.
@@ -77,12 +77,12 @@ pub(super) struct HeadState {
     wake_reason: WakeReason,
     /// The number of consecutive failed attempts. Reset when a poll finds the lock held.
     failures: u32,
-    /// Our rank on the queue node at the last poll that found the lock held; `None` if there was no
-    /// such poll since our last attempt.
+    /// How many clients were ahead of us on the queue node when a poll last found the lock held.
+    /// Each attempt resets it to `None`.
     rank: Option<usize>,
     /// When `rank` last changed.
     rank_since: Moment,
-    /// Whether the queue node has notified us that we are first in line since our last poll.
+    /// Whether a "first in line" notification has arrived from the queue node since our last poll.
     is_told_first: bool,
 }
 
@@ -296,8 +296,8 @@ impl HeadState {
             equal_jitter(interval, random)
         };
         // The first client in line periodically attempts on all nodes, even though the queue node
-        // reports the lock as held. That key may be stale: its holder may have exited while the
-        // queue node was hung, and so failed to release it on that node.
+        // reports the lock as held. The queue node's key may be stale: the holder may have exited
+        // while that node was hung, without releasing the key there.
         let next = if is_next && self.rank_since.until(now) >= POLL_INTERVAL {
             HeadAction::Attempt
         } else {
@@ -342,8 +342,8 @@ fn equal_jitter(longest: Duration, random: u64) -> Duration {
     longest / 2 + full_jitter(longest / 2, random)
 }
 
-/// Returns how long to sleep in order to poll just after an expiry that a node reported to be
-/// `wait` away. The result is `wait` plus a margin and jitter.
+/// Returns how long to sleep so that we poll just after an expiry. `wait` is the remaining time
+/// that a node reported. The result adds a margin and jitter.
 fn delay_past_expiry(wait: Duration, random: u64) -> Duration {
     wait + EXPIRY_MARGIN + full_jitter(EXPIRY_JITTER, random)
 }

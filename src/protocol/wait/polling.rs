@@ -27,10 +27,9 @@ pub(crate) const SLOW_RANK: u64 = 4;
 /// second half of this time refreshes the TTL.
 pub(crate) const QUEUE_TTL: Duration = Duration::from_secs(10);
 
-/// The TTL of a queue that has a client at [`SLOW_RANK`] or beyond, which polls rarely. While such
-/// a client sleeps, the queue's remaining TTL stays above [`QUEUE_TTL`]. From that, `tell_first` in
-/// `notify.lua` knows that the client that has become first in line may be in a long sleep, and
-/// notifies it.
+/// The TTL of a queue with a client at [`SLOW_RANK`] or beyond. Such a client polls rarely. While
+/// it sleeps, the queue's remaining TTL stays above [`QUEUE_TTL`]. `tell_first` in `notify.lua`
+/// takes this as a sign that the new first client may be in a long sleep, and notifies that client.
 pub(crate) const SLOW_QUEUE_TTL: Duration = POLL_MAX.saturating_add(QUEUE_TTL).saturating_mul(2);
 
 /// Returns the longest time between two polls for a waiter with `rank` waiters ahead of it.

@@ -41,14 +41,15 @@ pub(super) struct WaitQueue<W, E> {
     pub(super) free_slot: Option<usize>,
     /// Whether readers held the lock at the head's last poll.
     pub(super) is_held_by_readers: bool,
-    /// Waiters with a number below this belong to this process's current turn: a local release may
-    /// hand the lock straight to them. A new queue starts without a turn, even if this process has
-    /// just had one.
+    /// The end of this process's turn. During a turn, a local release may hand the lock straight to
+    /// a waiter whose number is below this one. A new queue starts without a turn, even if this
+    /// process has just had one.
     turn_until: u64,
-    /// Whether this client is first on the queue node, so that the next release is for our head.
+    /// Whether this client is first in line on the queue node. If so, the next release is for our
+    /// head (first local waiter).
     is_first_in_line: bool,
-    /// The number of local releases that will hand the lock over to a local waiter, but have not
-    /// yet been queued on the connections.
+    /// The number of pending hand-overs to local waiters. A hand-over is pending until its release
+    /// has been queued on the connections.
     promised_hand_overs: usize,
 }
 
@@ -57,13 +58,14 @@ struct WaiterEntry<W> {
     waker: W,
     sharing: Sharing,
     follower_state: FollowerState,
-    /// The latest time at which a timer or a reply ends the waiter's current step.
+    /// The deadline of the waiter's current step. A timer or a reply ends the step by then.
     due: Moment,
     /// Whether the waiter was woken as head since its current step began.
     is_woken: bool,
 }
 
-/// The head's progress, from which followers determine whether the head is stalled.
+/// The progress of the head (first waiter). The waiters behind it, called followers, use this to
+/// detect that the head is stalled.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HeadProgress {
     pub(super) number: u64,
@@ -291,8 +293,8 @@ impl<W: Clone, E> WaitQueue<W, E> {
         head.filter(|_| is_ready)
     }
 
-    /// Returns the followers whose turn it is, that can share the lock with the head, and that are
-    /// not attempting yet.
+    /// Returns the followers that may attempt now. Such a follower belongs to the current turn, can
+    /// share the lock with the head, and is not attempting yet.
     fn ready_followers(&self) -> impl Iterator<Item = u64> {
         self.waiters
             .range(..self.turn_until)

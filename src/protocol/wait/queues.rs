@@ -81,9 +81,9 @@ impl<W: Clone, E> WaitQueues<W, E> {
         for_us.map(|(i, _)| i).collect()
     }
 
-    /// Hands a released lock over to a local waiter, as `promise_hand_over` planned. Also gives the
-    /// head (first local waiter) a fresh timeout before it counts as stalled, because the holder
-    /// may have blocked the runtime until now.
+    /// Hands a released lock over to a local waiter, as `promise_hand_over` planned. Also restarts
+    /// the stall timeout of the head (first local waiter), because the holder may have blocked the
+    /// runtime until now.
     pub(crate) fn handle_released(
         &mut self,
         resource: &Resource,

@@ -35,8 +35,9 @@ use crate::types::{
     ReaderPrecedence, RegisterReply, Resource, Subscription, Ticket,
 };
 
-/// How long a waiting writer's intent (the key that keeps new readers out) outlasts the writer's
-/// next poll. If the writer dies, new readers stay blocked until the intent expires.
+/// How long an intent lasts beyond its writer's next poll. An intent is the key with which a
+/// waiting writer keeps new readers out. If the writer dies, new readers stay blocked until the
+/// intent expires.
 const INTENT_MARGIN: Duration = Duration::from_secs(1);
 
 /// The state of one waiter. `W` is the handle that wakes the caller, and `E` the error of an
@@ -52,19 +53,19 @@ pub(crate) struct WaiterState<'a, W, E> {
     resource_index: usize,
     /// Our number in that resource's wait queue; `None` while we are not queued.
     number: Option<u64>,
-    /// The number of attempts that failed while we were the head (first local waiter) or used a
-    /// backoff strategy.
+    /// The number of failed attempts. Only attempts made as the head (first local waiter) or under
+    /// a backoff strategy count.
     failures: u32,
     /// A backoff pause to take before the next step.
     pause: Option<Duration>,
     /// The error of the last attempt, unless it is stored in our wait queue.
     error: Option<E>,
-    /// Our intent, by which a waiting writer keeps new readers out: its number, and the keys that
-    /// it covers.
+    /// The number of our intent, and the keys that it covers. A waiting writer sets an intent to
+    /// keep new readers out.
     intent: Option<(u64, KeySet)>,
     /// The resources in whose queues we have already had our turn.
     had_turn: KeySet,
-    /// The queue to return to once we have had our turn in all the others: the index of the first
+    /// Where to return after we have had our turn in all other queues. Holds the index of the first
     /// resource that we waited for, and our ticket (place in line) on its queue node.
     return_to: Option<(usize, Option<Ticket>)>,
     reservation: Option<Reservation>,
@@ -72,9 +73,9 @@ pub(crate) struct WaiterState<'a, W, E> {
     due: Moment,
 }
 
-/// Keeps a resource free for a short time for a waiter that needs several. The waiter stays in the
-/// queue of the last resource that it waited for, while it returns to the queue of the first. The
-/// last resource's queue node still expects this client, so it notifies no other.
+/// Briefly keeps one resource free for a waiter that needs several. When the waiter returns to its
+/// first queue, it also stays in its last one. That queue's node still expects this client, and so
+/// notifies no other client.
 struct Reservation {
     resource_index: usize,
     number: u64,
@@ -734,8 +735,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
                 self.had_turn = KeySet::EMPTY;
                 // Start over at the first contended resource. All waiters visit the queues in the
                 // same order, so that none reserves a resource that another is waiting for. The
-                // resource whose queue we leave may be free, so that queue's next head attempts at
-                // once.
+                // resource that we stop waiting for may be free, so its next head attempts at once.
                 self.move_to_queue(
                     queues,
                     self.first_wanted_resource(queues).unwrap_or(taken),
