@@ -26,8 +26,8 @@ pub(super) struct Dialer {
     pub(super) config: Arc<NodeContext>,
     /// The step that the latest connection attempt has reached.
     pub(super) step: Mutex<ConnectStep>,
-    /// How many more consecutive load-balancer probes must find a single master before the node is
-    /// used. Set when a probe finds several masters.
+    /// Keeps the node out of use after a load-balancer probe has found several masters. This many
+    /// more probes in a row must find a single master.
     pub(super) clean_probes_needed: AtomicU32,
 }
 

@@ -20,17 +20,16 @@ use crate::types::{internal_key, saturating_micros};
 
 /// The maximum pause between two garbage collection steps.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The pause after a garbage collection step that has removed tokens, per other connection to the
-/// server. Scaling the pause this way makes all clients together remove about 100,000 tokens per
-/// second, regardless of their number.
+/// After a step that removed tokens, the garbage collection pauses this long for each other
+/// connection to the server. All clients together then remove about 100,000 tokens per second,
+/// however many clients there are.
 const PAUSE_UNIT: Duration = Duration::from_millis(1);
 
 /// The settings and state of the garbage collection of fencing tokens on one node.
 pub(crate) struct FenceGc {
     /// How long the fencing token of an unused resource is kept.
     retention: Duration,
-    /// The maximum skew between the client's and the node's clock at which tokens are still
-    /// removed.
+    /// Tokens are removed only if the client's and the node's clock differ by at most this much.
     max_clock_skew: Duration,
     /// Whether the last step found a full batch of old tokens, so that more may be left.
     has_backlog: AtomicBool,
@@ -45,8 +44,8 @@ impl FenceGc {
         })
     }
 
-    /// Builds the script call for one garbage collection step. `wall_micros` is our wall clock,
-    /// which decides which tokens are old, so a quorum of nodes must have confirmed it.
+    /// Builds the script call for one garbage collection step. `wall_micros` is our wall clock. It
+    /// decides which tokens are old, so a quorum of nodes must have confirmed it.
     fn build_step(&self, wall_micros: u64) -> ScriptCall {
         ScriptCall::new(&TRIM, 256)
             .key(&internal_key(FENCES))

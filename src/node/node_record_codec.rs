@@ -21,9 +21,9 @@ use crate::protocol::{
 };
 use crate::types::internal_key;
 
-/// How many times an update of the record is tried when other clients write first. Each failed try
-/// means that another client has succeeded, so when many clients connect at once, most of them soon
-/// find nothing left to write.
+/// The maximum number of tries to update the record. A try fails if another client writes first, so
+/// each failure means that some client has succeeded. When many clients connect at once, most of
+/// them therefore soon find nothing left to write.
 pub(super) const WRITE_TRIES_MAX: usize = 32;
 
 const TTL_PREFIX: &str = "ttl:";
@@ -167,9 +167,9 @@ fn encode_record(record: &NodeRecord) -> EncodedFields {
     let optional = [
         ("durable", record.is_durable.then(|| "1".to_owned())),
         ("declared", record.is_declared_new.then(|| "1".to_owned())),
-        // Store `unused_since` with the `intact_since` to which it applies, so that an outdated
-        // value can be recognised. Clients of 0.1.0 and 0.1.1 update `intact_since` but leave
-        // `unused` unchanged.
+        // Store the current `intact_since` next to `unused_since`, so that readers can tell when
+        // `unused_since` is outdated. That happens because clients of 0.1.0 and 0.1.1 update
+        // `intact_since` but leave the `unused` field unchanged.
         (
             "unused",
             record.unused_since.map(|first| {

@@ -108,8 +108,8 @@ impl ReconnectBackoff {
     }
 }
 
-/// How many distinct failures are remembered as logged per node. Further failures are treated as
-/// repetitions.
+/// The log limiter remembers up to this many distinct failures per node. It treats any further
+/// failure as a repetition.
 const REASONS_MAX: usize = 8;
 /// The interval after which a repeated failure is logged again, with the number of suppressed
 /// lines. The interval doubles after each such line, up to `REPEAT_LOG_INTERVAL_MAX`.

@@ -229,9 +229,9 @@ const RETRY_BACKOFFS: [Duration; BACKOFF_LEVELS - 1] = [
     Duration::from_secs(60),
 ];
 const BACKOFF_LEVELS: usize = 6;
-/// The highest backoff level of a release that is repeated because a `SET` from an abandoned
-/// connection may still run. The next constant is the same limit for a release that the node
-/// refuses.
+/// The highest backoff levels. `REPEATED_LEVEL_MAX` applies when a release is repeated because a
+/// `SET` from an abandoned connection may still run. `REFUSED_LEVEL_MAX` applies when the node
+/// refuses the release.
 const REPEATED_LEVEL_MAX: usize = BACKOFF_LEVELS - 2;
 const REFUSED_LEVEL_MAX: usize = BACKOFF_LEVELS - 1;
 
@@ -315,8 +315,8 @@ impl Backlog {
         taken
     }
 
-    /// Discards the releases whose keys would have expired by now if the node had been reachable
-    /// all along. Used after the client has been dropped.
+    /// Discards the releases whose keys should have expired by now. This ignores that a delayed
+    /// `SET` may still run on an unreachable node. Used after the client has been dropped.
     pub(super) fn drop_expired(&mut self, now: Moment) {
         for level in &mut self.levels {
             level.retain(|(_, release)| now < release.expires);

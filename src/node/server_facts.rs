@@ -348,10 +348,10 @@ impl NodeFacts {
         }
     }
 
-    /// Whether the server may corrupt a pub/sub message that a connection publishes to itself. Our
-    /// connections do that when a release notifies a waiter in the same process. Valkey has this
-    /// bug with I/O threads up to 9.0.5, and with names of more than 16 KB up to 9.1.1
-    /// (valkey-io/valkey#4231).
+    /// Whether the server may corrupt a pub/sub message that a connection publishes to itself. We
+    /// publish such a message when a release notifies a waiter in the same process. Valkey up to
+    /// 9.0.5 has this bug when it uses I/O threads. Valkey up to 9.1.1 has it for names of more
+    /// than 16 KB (valkey-io/valkey#4231).
     pub(super) fn may_corrupt_own_messages(&self) -> bool {
         self.software == "Valkey"
             && matches!(parse_version(&self.version), (9, 0, ..=5) | (9, 1, ..=1))

@@ -78,7 +78,8 @@ fn parse_register(mut replies: Replies) -> Result<RegisterReply, NodeFailure> {
         && let Ok(ticket) = std::str::from_utf8(ticket)
     {
         let slot = std::str::from_utf8(key).ok().and_then(parse_slot_key);
-        // A key that is not a lock (`readers == 2`) blocks the lock, but has no holder value.
+        // `readers == 2` means that the key exists but is not a lock. Such a key has no holder
+        // value, but still blocks the lock.
         let is_held = !holder.is_empty() || *readers == 2;
         return Ok(RegisterReply {
             reply: decode_queue_reply(*wait, *ahead),
@@ -163,9 +164,9 @@ fn ignore_reply(mut replies: Replies) -> Result<(), NodeFailure> {
 
 /// Builds the command that sets or withdraws a writer's intent, which keeps new readers out.
 ///
-/// `wait` is a token unique to this wait, so that a writer that withdraws does not let readers in
-/// while another writer still waits. The intent expires after `lasts`, which limits the delay if
-/// the writer dies. `None` withdraws the intent.
+/// `wait` is a token unique to this wait. A writer withdraws only its own token, so readers stay
+/// out while another writer still waits. The intent expires after `lasts`, which limits the delay
+/// if the writer dies. Passing `None` as `lasts` withdraws the intent.
 pub(crate) fn set_intent(key: &Resource, wait: &Token, lasts: Option<Duration>) -> Command<()> {
     let key = intent_key(key);
     let Some(lasts) = lasts else {

@@ -2,8 +2,8 @@
 
 use redis::{Cmd, PushKind, ToRedisArgs, Value};
 
-/// The earliest Unix time whose seconds have ten digits, in microseconds. The decoder turns a
-/// `TIME` reply into one integer. No other integer reply is this large, so the value identifies it.
+/// The threshold for recognising a decoded `TIME` reply, which is one integer of microseconds. No
+/// other integer reply is this large. The value is the first Unix time with ten-digit seconds.
 pub(super) const TIME_MIN: i64 = 1_000_000_000_000_000;
 
 /// A command, and the expected shape of its reply.
@@ -16,8 +16,8 @@ pub(crate) struct Request {
 impl Request {
     /// Creates a request for the command `name`. `shape` is the shape of a successful reply.
     pub(crate) fn new(name: &str, shape: ReplyShape) -> Self {
-        // Preallocate for the usual arguments. A buffer that grows on demand is copied five times
-        // before it holds a release.
+        // Preallocate for the usual arguments. Otherwise the buffer would grow five times while a
+        // release command is built.
         let mut cmd = Cmd::with_capacity(8, 256);
         cmd.arg(name);
         Self { cmd, shape }
@@ -74,11 +74,11 @@ pub(crate) enum ReplyShape {
     Subscribed,
     /// A string with one digit, 0 or 1, for each of this many keys.
     Digits(usize),
-    /// The integer 1 if all keys succeeded, or a string with one digit, 0 to 3, for each of this
-    /// many keys.
+    /// The reply for this many keys. It is the integer 1 if all keys succeeded, or a string with
+    /// one digit (0 to 3) per key.
     OneOrDigits(usize),
-    /// The integer 1 if all callers succeeded, or an array with one result for each of this many
-    /// callers.
+    /// The reply for this many callers. It is the integer 1 if all callers succeeded, or an array
+    /// with one result per caller.
     OneOrEach(usize),
 }
 

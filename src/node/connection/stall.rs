@@ -12,9 +12,9 @@ use futures::future::FutureExt as _;
 use tokio::task::unconstrained;
 use tokio::time::{Sleep, sleep};
 
-/// The number of intervals into which the stall timeout is split, so that a pause of our own
-/// process does not look like a stall. During such a pause, replies may arrive and stay unread.
-/// However long it is, the pause uses up only one interval, and the others leave time to read them.
+/// The stall timeout is split into this many intervals, so that a pause of our own process does not
+/// look like a stall. Replies may arrive and stay unread during such a pause. A pause of any length
+/// uses up only one interval. The remaining intervals leave time to read the replies.
 const INTERVALS_PER_TIMEOUT: u32 = 4;
 
 /// Detects a connection on which bytes were written but nothing has been read for too long.

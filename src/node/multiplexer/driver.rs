@@ -45,8 +45,8 @@ pub(crate) struct Driver {
     written: usize,
     is_flushed: bool,
     /// Whether the driver has already yielded to let callers queue more commands for the next
-    /// write. It yields only once per write, so that callers that keep hinting at more cannot delay
-    /// others.
+    /// write. It yields only once per write. Otherwise callers could delay the write by repeatedly
+    /// hinting that more commands follow.
     has_yielded: bool,
 }
 

@@ -147,10 +147,10 @@ fn tag_commands(mut commands: &[u8], out: &mut Vec<u8>) -> Option<()> {
         let keys = key_positions(&args)?;
         for (i, arg) in args.iter().enumerate() {
             let is_name = match &keys {
-                // Tag the keys, and also internal names among the other arguments, which scripts
-                // use as keys. A lock value that looks like such a name gets tagged too. That is
-                // harmless, because every command tags it alike. A value that already starts with
-                // the tag gets a second one, because one is removed from replies.
+                // Tag the keys. Also tag any other argument that is an internal name, because
+                // scripts use those as keys. A lock value that looks like such a name gets tagged
+                // too. That is harmless, because every command tags it alike. A value that already
+                // starts with the tag gets a second tag, because we strip one from replies.
                 Some(keys) => {
                     keys.contains(&i)
                         || arg.starts_with(INTERNAL_PREFIX.as_bytes())
@@ -192,8 +192,8 @@ fn untag_replies(replies: &[u8], out: &mut Vec<u8>) -> usize {
     {
         let (line, rest) = replies[complete..].split_at(end + 2);
         let text = match line[0] {
-            // Pass on nil, which has a negative length, and an excessive length, which the decoder
-            // rejects.
+            // Leave the value unchanged if its length is negative (nil) or excessive. The decoder
+            // rejects an excessive length.
             b'$' | b'=' | b'!' => parse_number(&line[1..end]).filter(|length| *length <= REPLY_MAX),
             _ => None,
         };
@@ -207,7 +207,8 @@ fn untag_replies(replies: &[u8], out: &mut Vec<u8>) -> usize {
         };
         complete += line.len() + text.len();
         let text = &text[..length];
-        // The notification that a client is first in a queue has a line feed before the name.
+        // One notification puts a line feed before the name. It tells a client that it is first in
+        // a wait queue.
         let (before, name) = text.split_at(usize::from(text.starts_with(b"\n")));
         match name.strip_prefix(TAG.as_bytes()) {
             Some(name) if line[0] == b'$' => push_joined(out, before, name),

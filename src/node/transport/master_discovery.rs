@@ -95,8 +95,8 @@ pub(crate) struct MasterReport {
     pub(super) members: Vec<Server>,
 }
 
-/// The tally of a discovery round, for failure messages: how many voters were queried, reported a
-/// master, exist, and make a majority.
+/// The voter counts of a discovery round, for failure messages. Of `all` voters, `asked` were
+/// queried and `knowing` reported a master. `majority` is the number that must agree.
 pub(crate) struct VoterTally {
     pub(super) asked: usize,
     pub(super) knowing: usize,

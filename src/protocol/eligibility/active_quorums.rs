@@ -8,8 +8,8 @@ use crate::types::NodeId;
 
 /// The quorum rules under which clients may hold locks, one for each voter set in use.
 ///
-/// The observing client may know only some nodes of a voter set, and one client may use a voter set
-/// that others do not use, or not yet.
+/// Clients may use different voter sets at the same time. Our client may know only some of the
+/// nodes in another client's set.
 #[derive(Clone, Debug)]
 pub(crate) struct ActiveQuorums(Vec<(ListQuorum, ForeignNodeCount)>);
 

@@ -15,8 +15,9 @@ use crate::protocol::Drift;
 use crate::types::Moment;
 
 /// The upper limit for the constant part of the allowed drift: Redis' granularity of 1 ms, plus our
-/// rounding. A client may configure a larger drift floor to cover its own round trips. That floor
-/// does not apply here, because the round trips of other clients may be shorter.
+/// rounding. A client may configure a larger constant (the drift floor) to cover its own round
+/// trips. That setting does not raise this limit, because other clients' round trips may be
+/// shorter.
 const SLACK_MAX: Duration = Duration::from_millis(2);
 
 /// The highest drift rate that is not treated as a clock jump, in parts per million. It equals the

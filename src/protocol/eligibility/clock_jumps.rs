@@ -31,8 +31,8 @@ use crate::protocol::Quorum;
 use crate::types::sync::{AtomicU64, Mutex, MutexGuard};
 use crate::types::{Moment, NodeId};
 
-/// Old jumps of one node that fall into the same period of this length are merged into one log
-/// entry. Without merging the log could grow very large, because a clock may jump at every reading.
+/// The log keeps one merged entry per node and period for old jumps. This is the period's length.
+/// Without merging the log could grow very large, because a clock may jump at every reading.
 const MERGE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
 /// The clock jumps that one client has noticed on all its nodes. The client's leases share this
@@ -165,9 +165,9 @@ impl ClockJumps {
         by > self.undetectable_jump
     }
 
-    /// Stores the jumps that the clock offsets in the node records reveal at `now`. Each entry of
-    /// `ahead` is a node whose clock is ahead of the others, by how much, and until when that
-    /// matters. `lasts` is how long the longest lease may last.
+    /// Stores the jumps found at `now` from the clock offsets in the node records. Each entry of
+    /// `ahead` has a node, its clock's lead over the other nodes, and the time until which that
+    /// lead matters. `lasts` is how long the longest lease may last.
     pub(crate) fn handle_recorded_offsets(
         &self,
         lasts: Duration,

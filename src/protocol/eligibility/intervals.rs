@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::types::Ttl;
 
-/// The time by which a quarantine exceeds the longest lease plus its drift. The margin covers the
-/// uncertainty about a node's clock, which is up to a round trip, and the time between an
-/// announcement and the first grant.
+/// A quarantine lasts for the longest lease, plus its drift, plus this margin. The margin covers
+/// two things. One is the uncertainty about a node's clock, which is up to a round trip. The other
+/// is the time between a client's announcement to the nodes and its first grant.
 pub(super) const QUARANTINE_MARGIN: Duration = Duration::from_secs(2);
 
 /// The upper limit for `max_ttl`. A lock that outlives its crashed holder by more than a day is a
@@ -49,8 +49,8 @@ pub(crate) const fn observation_validity(observe_every: Duration) -> Duration {
 pub(super) const ALL_CLIENTS_OBSERVE_WITHIN: Duration =
     observation_validity(OBSERVATION_INTERVAL_MAX);
 
-/// The tolerance for the recorded time at which a lease length was first announced: the true time
-/// may be this much earlier.
+/// A node records when each lease length was first announced. The recorded time may be later than
+/// the true time by up to this tolerance.
 ///
 /// A client computes that time by subtracting its own age from the node's clock. The result varies,
 /// because the two clocks drift apart by up to 1 %. The tolerance avoids rewriting the node record

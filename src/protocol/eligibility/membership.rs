@@ -36,9 +36,8 @@ use crate::types::saturating_micros;
 /// configuration error.
 pub(super) const MEMBERSHIPS_MAX: usize = 16;
 
-/// The maximum number of changes that may replace one recorded change when the ids of its unseen
-/// nodes are filled in. This is half of a node record's capacity, which leaves the other half for
-/// the memberships in use.
+/// Filling in the ids of unseen nodes can turn one recorded change into several. This limits their
+/// number to half of a node record's capacity. The other half is left for the memberships in use.
 const COMPLETIONS_MAX: usize = MEMBERSHIPS_MAX / 2;
 
 /// The placeholder for an unseen node in the text form of a voter set.
@@ -117,8 +116,8 @@ pub(crate) enum MembershipRefusal {
 impl MembershipUsage {
     /// Whether the membership was last announced at most `gap` before `now`.
     ///
-    /// With [`NodeRecord::max_announcement_gap`] as `gap`, a tolerated pause is no longer than a
-    /// quarantine. A replacement node starts in quarantine, so it cannot have voted during the
+    /// If `gap` is [`NodeRecord::max_announcement_gap`], announcements may pause for no longer than
+    /// a quarantine. A replacement node starts in quarantine, so it cannot have voted during the
     /// pause.
     pub(crate) fn is_in_use(&self, now: u64, gap: Duration) -> bool {
         Duration::from_micros(now - self.last_announced.min(now)) <= gap
@@ -133,9 +132,8 @@ impl MembershipUsage {
     }
 }
 
-/// Checks whether a membership change in `record` denies the node's vote at `now` to a client that
-/// has announced the membership `membership`. Returns the reason, or `None` if no change denies the
-/// vote.
+/// Returns why the node may not vote at `now` for a client that has announced `membership`. Only
+/// the membership changes in `record` are checked. Returns `None` if none of them denies the vote.
 pub(crate) fn membership_refusal(
     membership: &Membership,
     record: &NodeRecord,
@@ -157,10 +155,10 @@ pub(crate) fn membership_refusal(
     })
 }
 
-/// Returns the older superset that excludes a client with the membership `named`, if there is one.
-/// `records` are the records of the client's nodes, each with the time up to which it is
-/// [complete](NodeRecord::memberships_known_until). An excluded client announces nothing and gets
-/// no votes.
+/// Checks whether an older, larger voter set excludes the client, and returns that set. An excluded
+/// client announces nothing and gets no votes. `named` is the client's membership. `records` are
+/// the records of its nodes, each paired with the time up to which the record is
+/// [complete](NodeRecord::memberships_known_until).
 ///
 /// A client is excluded by another voter set if all of the following hold:
 ///
@@ -220,8 +218,8 @@ impl NodeRecord {
             .unwrap_or(now)
     }
 
-    /// Whether the subset `subset` has priority over its superset `superset` on this node, because
-    /// `subset` was in use first or is the target of a membership change.
+    /// Whether `subset` has priority over `superset` on this node. It does if it was in use first,
+    /// or if it is the target of a membership change.
     fn subset_has_priority(&self, subset: &VoterSet, superset: &Membership, now: u64) -> bool {
         let theirs = self
             .memberships_in_use(now)
@@ -408,9 +406,9 @@ impl NodeRecord {
                 if is_alone && saturating_micros(horizon) < now - change.first_announced =>
             {
                 change.progress = ChangeProgress::Closed;
-                // Remove the changes that ours reverses only once, when ours becomes closed.
-                // Otherwise a client that still announces our change could later remove a newer
-                // change.
+                // Our change may reverse earlier changes. Remove those only once, when ours becomes
+                // closed. Otherwise a client that still announces our change could later remove a
+                // newer change.
                 self.remove_reverted_changes(&observation.membership, next, now);
             }
             ChangeProgress::Closed if is_alone && observation.is_present_closed => {
@@ -426,9 +424,9 @@ impl NodeRecord {
         }
     }
 
-    /// Returns the state of the client's change on this node. A change that is new to the record
-    /// inherits the state of the same change as announced by clients that have seen more or fewer
-    /// of its nodes.
+    /// Returns the state of the client's change on this node. Clients that have seen more or fewer
+    /// nodes announce the same change in a different form. A form that is new to the record
+    /// inherits the state of the recorded forms.
     ///
     /// Two different changes look the same if they differ only in unseen nodes, so inheriting is
     /// not always safe. A new change starts at `Begun` in either of these cases:
@@ -643,17 +641,16 @@ impl VoterSet {
             > self.shared_node_count(other)
     }
 
-    /// Whether this voter set [intersects](Self::intersects) `list`, whichever nodes the unseen
-    /// nodes of `list` turn out to be. `list` is one voter set of a change, and `other` is the
-    /// other voter set of that change.
+    /// Whether this voter set is certain to [intersect](Self::intersects) `list`, even though
+    /// `list` may have unseen nodes. `list` and `other` are the two voter sets of one change.
     ///
     /// Example: clients change from `3 of a b c d e` to `2 of c d e` while `d` is unreachable.
     /// Until `d` is back, the only quorum of the next set is `c` and `e`, and every quorum of the
     /// current set contains one of them. Once `d` is back, the quorum `a`, `b` and `d` contains
     /// neither.
     fn reliably_intersects(&self, list: &Self, other: &Self) -> bool {
-        // Being possibly equal to `list` proves nothing if we may equal `other` as well. A voter
-        // set with unseen nodes can match both.
+        // A voter set with unseen nodes can match both `list` and `other`. A match with `list`
+        // therefore counts only if `other` does not match too.
         self.may_equal(list) && !self.may_equal(other) || self.intersects_with_any_unseen(list)
     }
 
