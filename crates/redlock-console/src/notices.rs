@@ -24,7 +24,7 @@ const HELP_HEADING: &str = "Output";
 
 /// The log filter without `--verbose`: the events that a waiting user should see anyway.
 const DEFAULT_LOG_FILTER: &str =
-    "redlock_quorum::lease::wait=warn,redlock_quorum::config=warn,redlock_serve=info";
+    "redlock_quorum::lease::acquire=warn,redlock_quorum::config=warn,redlock_serve=info";
 
 /// How much to print.
 #[derive(Clone, Copy, Debug, clap::Args)]
