@@ -235,7 +235,8 @@ impl FieldCodec for AnnouncementTimes {
     }
 }
 
-/// Encoded as `AT LEAST MOST`: the values of the fields `at`, `least` and `most`.
+/// Encoded as three integers, `<at> <least> <most>`: the time of the measurement, then the lower
+/// and upper bounds of the offset.
 impl FieldCodec for ClockOffset {
     fn from_text(text: &str) -> Option<Self> {
         let mut numbers = text.split(' ');

@@ -678,8 +678,8 @@ impl VoterSet {
             .saturating_sub(self.members.len() - self.shared_node_count(other))
     }
 
-    /// Whether the two voter sets may be the same, and differ only in which nodes their clients
-    /// have seen.
+    /// Whether the two voter sets could be the same set: every difference can be explained by nodes
+    /// that one client has not seen yet.
     fn may_equal(&self, other: &Self) -> bool {
         self == other
             || !self.is_complete() && self.is_same_size_subset_of(other)

@@ -20,8 +20,8 @@ use crate::{ListInUse, NodeStatus, OtherClients, Redlock};
 
 /// The share of seeds with a planned change of the node list.
 const CHANGES_SHARE: f64 = 0.02;
-/// Among the seeds without a planned change of the node list, the share in which nodes die and are
-/// then removed from the list.
+/// The probability that nodes die and are replaced, in a run without a planned change of the node
+/// list.
 const REPLACEMENT_SHARE: f64 = 0.01;
 /// Among the seeds whose node list never changes, the share in which one client has a wrong list.
 const MISTAKE_SHARE: f64 = 0.03;

@@ -664,10 +664,10 @@ fn notify_next(
     Some(channel)
 }
 
-/// Publishes a message to the first subscribed client in the queue, and returns its channel.
-/// Disconnected clients ahead of it are removed. The caller's own channel, `me`, counts as
-/// subscribed but gets no message. If `behind` is given, the search starts after that ticket (a
-/// waiter's registration time).
+/// Publishes `message` to the first waiter in the queue that is still subscribed, and returns that
+/// waiter's channel. Removes disconnected waiters on the way. If the search reaches the caller's
+/// own channel, `me`, it returns that without publishing. If the ticket `behind` is given, only
+/// later waiters are considered.
 fn publish_to_first(
     redis: &mut Redis<'_>,
     queue: &[u8],

@@ -71,8 +71,8 @@ impl<'a> RunningMaxToken<'a> {
         Self(events)
     }
 
-    /// Returns the section with the highest token up to `instant`, if that token is larger than the
-    /// token of `later`. An equal token is reported separately, as reuse.
+    /// Among the sections recorded at or before `instant`, returns the one with the highest token,
+    /// if that token exceeds `later`'s. Equal tokens are reported separately, as reuse.
     fn section_with_larger_token(&self, later: &Section, instant: u64) -> Option<&'a Section> {
         let count = self.0.partition_point(|(at, _)| *at <= instant);
         let (_, highest) = self.0[..count].last()?;

@@ -66,7 +66,8 @@ struct MembershipModel {
     rule: Rule,
     /// The last time step of the search.
     steps: u8,
-    /// Whether the old-list client becomes active again during the search.
+    /// Whether the client that knows only the old node list, idle since step 0, may act again in
+    /// the states that the model checker explores.
     old_client_returns: bool,
     /// The sets of nodes that the client with both node lists (old and new) may reach, as bit sets.
     both_reaches: Vec<u8>,

@@ -47,8 +47,8 @@ enum Rule {
     ReplacementNotNoticed,
     /// A quarantine covers only the client's own `max_ttl`, and not those of other clients.
     OwnTtlOnly,
-    /// Before a node's quarantine ends, clients do not check again whether the other nodes have
-    /// recorded a longer `max_ttl`.
+    /// Clients end a node's quarantine without first checking whether the other nodes have recorded
+    /// a longer `max_ttl`.
     TtlNotReadAgain,
     /// A node that the operator declared new stays exempt from quarantine even after it loses data.
     DeclarationKept,
