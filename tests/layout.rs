@@ -90,7 +90,7 @@ const CIRCLES: &[(&str, &[&str])] = &[
     ),
     (
         "protocol::eligibility",
-        &["clock_offsets", "membership", "quarantine", "record"],
+        &["clock_offsets", "membership", "node_record", "quarantine"],
     ),
 ];
 
