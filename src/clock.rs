@@ -41,7 +41,7 @@ impl Env for SystemEnv {
     fn now(&self) -> Moment {
         static ORIGIN: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
         let origin = ORIGIN.get_or_init(std::time::Instant::now);
-        Moment::from_nanos(START) + origin.elapsed()
+        Moment::from_nanos(MONOTONIC_OFFSET_NANOS) + origin.elapsed()
     }
 
     #[expect(
