@@ -130,15 +130,15 @@ const DEFAULT_ROWS: usize = 24;
 /// and the verdict comes last.
 fn render_screen(text: &str, width: usize, rows: usize) -> String {
     // The last row is reserved for the cursor.
-    let room = if rows == 0 { DEFAULT_ROWS } else { rows } - 1;
+    let usable_rows = if rows == 0 { DEFAULT_ROWS } else { rows } - 1;
     let height = |line: &str| visible_width(line).div_ceil(width).max(1);
     let lines: Vec<&str> = text.lines().collect();
-    let mut first = lines_that_fit(lines.iter().map(|line| height(line)), room);
+    let mut first = lines_that_fit(lines.iter().map(|line| height(line)), usable_rows);
     let mut last = 0;
     if first < lines.len() {
-        last = lines_that_fit(lines.iter().rev().map(|line| height(line)), room / 3);
+        last = lines_that_fit(lines.iter().rev().map(|line| height(line)), usable_rows / 3);
         let taken: usize = lines.iter().rev().take(last).map(|line| height(line)).sum();
-        let left = room.saturating_sub(taken + 1);
+        let left = usable_rows.saturating_sub(taken + 1);
         first = lines_that_fit(lines.iter().map(|line| height(line)), left);
     }
     let left_out = lines.len() - first - last;

@@ -280,7 +280,7 @@ impl LockHandle {
 
     /// Makes one try of [`run_transaction`](Self::run_transaction), assuming that the lock is in
     /// the state `found`. `started_at` is when the read of that state began. Returns `None` if the
-    /// lock is no longer in that state.
+    /// lock has left that state.
     async fn try_transaction(
         &self,
         found: Option<&HeldLock>,

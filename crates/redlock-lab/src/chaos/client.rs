@@ -32,7 +32,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const CHECKS_PER_WRITE: u32 = 10;
 /// How long a client waits after losing its lease before it checks that the lease is still invalid.
 const WATCH_AFTER_LOSS: Duration = Duration::from_millis(60);
-/// The shortest pause between two locks of a job (a client that connects anew for each lock).
+/// The shortest pause between two locks of a job (a client that reconnects for each lock).
 const JOB_PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The capacity of the channel for write acknowledgements. Only one write is in flight at a time.
 const ACK_CAPACITY: usize = 4;
@@ -104,7 +104,7 @@ pub async fn run(mut args: Args) -> Result<Exit, Failure> {
     let settings = args.build_settings()?;
     let redlock = settings.clone().connect().await;
     // Only long-lived clients watch for changes of the nodes and of the leader. A job (a client
-    // that connects anew for each lock) is too short-lived for that.
+    // that reconnects for each lock) is too short-lived for that.
     let watches = args.work.lead_one_in > 0;
     let watched = (!args.is_job).then(|| redlock.clone());
     let counter = args.counter.as_deref().map(Counter::open).transpose();

@@ -24,7 +24,7 @@ use self::toml_reader::{SourceFile, TableReader};
 pub(crate) use self::values::DurationRange;
 
 /// A run ends with a fault-free phase, in which clients have to acquire locks again. That phase
-/// takes a fifth of the run, but no longer than this.
+/// takes a fifth of the run, but at most this long.
 const FAULT_FREE_MAX: Duration = Duration::from_secs(3);
 const FAULT_FREE_DIVISOR: u32 = 5;
 
