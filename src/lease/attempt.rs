@@ -19,11 +19,9 @@ use crate::error::{LockError, NodeVote};
 use crate::group::{Fanout, NodeGroup, PendingAcquire, vote_of};
 use crate::node::{AcquireOutcome, Denial, acquire as acquire_keys, raise_fence};
 use crate::protocol::{
-    Attempt, AttemptStep, Decision, FenceProposal, NodeSet, Retry, Round, RoundFailure,
+    Attempt, AttemptStep, Decision, FenceProposal, NodeSet, Retry, Role, Round, RoundFailure,
 };
-use crate::types::{
-    Claim, FencingToken, Moment, NotifyTarget, Timer as _, Token, format_leader_label,
-};
+use crate::types::{Claim, FencingToken, Moment, Timer as _, Token, format_leader_label};
 
 /// The maximum number of tries in one call of [`attempt`]. A failed try is repeated at once in
 /// three cases: with another semaphore slot, with a new leader term, or after a reconnect. A few
@@ -173,7 +171,7 @@ async fn acquire_once(
     // and notify only the waiters that our keys may have blocked. For any other caller, dropping
     // the lease rolls back and notifies the next waiters of all keys.
     if let Err(failure) = &won
-        && attempt.rollback == NotifyTarget::Nobody
+        && attempt.role == Role::Head
     {
         lease.roll_back(keys_to_notify(claim, failure));
     }

@@ -48,6 +48,6 @@ pub(crate) use wait::polling::{QUEUE_TTL, SLOW_QUEUE_TTL, SLOW_RANK};
 pub(crate) use wait::queue_node::{QueueNodeHealth, nodes_to_notify, rendezvous_hash};
 pub(crate) use wait::queues::{QueueMessage, WaitQueues};
 pub(crate) use wait::state::{
-    Attempt, RegisterOutcome, Registration, RetryableFailure, SleepWatch, WaitMode, WaitStep,
+    Attempt, RegisterOutcome, Registration, RetryableFailure, Role, SleepWatch, WaitMode, WaitStep,
     WaitTerms, WaiterState,
 };

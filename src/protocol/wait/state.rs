@@ -143,10 +143,21 @@ pub(crate) struct Attempt {
     /// Whether denying nodes should report the holder. A queued waiter learns the holder from the
     /// queue node instead.
     pub(crate) reports_holder: bool,
-    /// Whom to notify when the keys of a failed attempt are released. `Nobody` for the head (first
-    /// local waiter), because it will try again itself. The next waiter is notified only when the
-    /// head leaves the queue.
-    pub(crate) rollback: NotifyTarget,
+    pub(crate) role: Role,
+}
+
+/// The role in which a waiter makes an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The caller has no place in a wait queue to keep: it is not queued, or it is first and makes
+    /// a single attempt. The rollback of a failed attempt notifies the next waiter.
+    Independent,
+    /// The first waiter of a wait queue, which keeps its place if the attempt fails. The rollback
+    /// does not notify the next waiter, because the head will try again itself.
+    Head,
+    /// A later waiter for a read lock or a semaphore, which attempts concurrently with the head.
+    /// The rollback of a failed attempt notifies the next waiter.
+    Follower,
 }
 
 /// The parameters of a request to register on the queue node.
@@ -200,7 +211,7 @@ impl Attempt {
             slot: None,
             precedence: ReaderPrecedence::New,
             reports_holder: true,
-            rollback: NotifyTarget::Next,
+            role: Role::Independent,
         }
     }
 
@@ -211,7 +222,7 @@ impl Attempt {
     /// Even-numbered attempts wait for all nodes, because a late vote may be needed to outvote a
     /// stale key.
     pub(crate) fn fails_early(&self) -> bool {
-        self.rollback == NotifyTarget::Nobody && self.number % 2 == 1
+        self.role == Role::Head && self.number % 2 == 1
     }
 }
 
@@ -305,6 +316,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
                 slot,
                 precedence: ReaderPrecedence::InTurn,
                 reports_holder: false,
+                role: Role::Follower,
                 ..attempt
             });
         }
@@ -409,7 +421,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         attempt.slot = queue.free_slot.take();
         if waits {
             attempt.reports_holder = false;
-            attempt.rollback = NotifyTarget::Nobody;
+            attempt.role = Role::Head;
             if queue.head_state.is_prompted_attempt() {
                 attempt.precedence = ReaderPrecedence::InTurn;
             }
@@ -680,7 +692,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
                 self.move_to_queue(queues, self.resource_index, true);
                 self.store_error_in_queue(queues, error);
             }
-            (WaitMode::InQueue, Some(number)) if attempt.rollback == NotifyTarget::Next => {
+            (WaitMode::InQueue, Some(number)) if attempt.role == Role::Follower => {
                 if let Some(queue) = queues.queue_mut(self.awaited_resource()) {
                     queue.handle_follower_failed(number);
                 }
