@@ -191,6 +191,43 @@ fn the_commands_of_a_node_neither_send_nor_wait() {
     }
 }
 
+/// The functions of `counters/` that other parts can call, and that return something. Only `stats`
+/// and `ended_attempts`, which exists for the simulation, return the value of a counter.
+const COUNTER_FUNCTIONS_WITH_RESULTS: &[&str] = &[
+    "ended_attempts",
+    "new",
+    "node",
+    "run_counted_attempt",
+    "start_wait_timer",
+    "stats",
+];
+
+/// The library cannot read a counter, except to hand all of them to the user in `Redlock::stats`.
+#[test]
+fn statistics_steer_nothing() {
+    let mut with_results = BTreeSet::new();
+    let mut readers = Vec::new();
+    for file in shipped_sources(&source_dir()) {
+        let text = fs::read_to_string(&file).unwrap();
+        let code = code_lines(&text).collect::<Vec<_>>().join(" ");
+        if part_of(&file) != "counters" {
+            readers.extend(code.matches(".stats(").map(|_| part_of(&file)));
+            continue;
+        }
+        for item in code.split("pub(crate) ").skip(1) {
+            let head = item.split(['{', ';']).next().unwrap();
+            assert!(!head.contains("Atomic"), "{}: {head}", file.display());
+            if let Some((_, function)) = head.split_once("fn ")
+                && function.contains("->")
+            {
+                with_results.insert(function.split(['(', '<']).next().unwrap().to_owned());
+            }
+        }
+    }
+    assert_eq!(Vec::from_iter(with_results), COUNTER_FUNCTIONS_WITH_RESULTS);
+    assert_eq!(readers, ["client"]);
+}
+
 #[test]
 fn foreign_words_stay_where_they_are_hidden() {
     for file in sources(&source_dir()) {
@@ -265,6 +302,14 @@ fn part_of(file: &Path) -> String {
 
 fn source_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
+}
+
+/// The sources without the tests.
+fn shipped_sources(directory: &Path) -> Vec<PathBuf> {
+    let mut files = sources(directory);
+    files.retain(|file| !file.to_string_lossy().ends_with("tests.rs"));
+    files.retain(|file| part_of(file) != "verification");
+    files
 }
 
 fn sources(directory: &Path) -> Vec<PathBuf> {

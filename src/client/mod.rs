@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::clock::SystemEnv;
 use crate::config::{NodeOptions, RedlockBuilder, Settings, check_runtime, ensure_in_range};
-use crate::counters::Stats;
+use crate::counters::{NodeGauges, Stats};
 #[cfg(feature = "config")]
 use crate::error::SettingOrigin;
 use crate::error::{LockError, ReadyError, SettingsError};
@@ -405,14 +405,13 @@ impl Redlock {
     #[must_use]
     pub fn stats(&self) -> Stats {
         let nodes = &self.coordinator.nodes;
-        let failures = nodes.node_statuses().into_iter();
-        let mut stats = nodes
-            .counters
-            .stats(failures.map(|known| known.failure().cloned()));
-        for (node, stats) in nodes.node_ids().zip(&mut stats.nodes) {
-            stats.releases_pending = nodes.node(node).pending_release_count() as u64;
-        }
-        stats
+        let statuses = nodes.node_ids().zip(nodes.node_statuses());
+        let gauges = statuses.map(|(node, status)| NodeGauges {
+            failure: status.failure().cloned(),
+            releases_pending: nodes.node(node).pending_release_count(),
+            round_trip: nodes.node(node).mean_round_trip(),
+        });
+        nodes.counters.stats(gauges)
     }
 
     /// Measures every node, for operators and monitoring. The survey reads each node's time 50

@@ -1,5 +1,5 @@
 //! The counters of a client, which feed both [`Stats`] and the `metrics` feature. Counting takes no
-//! lock and never waits.
+//! lock and never waits. The client only writes them: no decision depends on a counter.
 
 mod metrics;
 mod node;
@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::error::{LockError, Loss, NodeFailure, NodeVote};
+use crate::error::{LockError, Loss, NodeVote};
 use crate::types::{Env, Moment, NodeId};
 
 use metrics::{MetricUpdate, update_metric};
-pub(crate) use node::NodeCounters;
+pub(crate) use node::{NodeCounters, NodeGauges};
 pub use stats::{Attempts, Losses, NodeStats, Renewals, Stats, VoteCounts};
 
 /// The outcome of an attempt or a wait, in the order of the fields of [`Attempts`].
@@ -71,7 +71,7 @@ impl Outcome {
 }
 
 pub(crate) struct Counters {
-    pub(crate) env: Arc<dyn Env>,
+    env: Arc<dyn Env>,
     totals: Totals,
     nodes: Box<[NodeCounters]>,
 }
@@ -180,9 +180,8 @@ impl Counters {
         }
     }
 
-    /// Returns a snapshot of the counters. `failures` yields each node's current failure, in node
-    /// order.
-    pub(crate) fn stats(&self, failures: impl Iterator<Item = Option<NodeFailure>>) -> Stats {
+    /// Returns a snapshot of the counters. `gauges` yields each node's values, in node order.
+    pub(crate) fn stats(&self, gauges: impl Iterator<Item = NodeGauges>) -> Stats {
         let totals = &self.totals;
         let [won, contended, no_quorum, too_late, refused, cancelled] =
             totals.attempts.each_ref().map(load_counter);
@@ -209,8 +208,8 @@ impl Counters {
             nodes: self
                 .nodes
                 .iter()
-                .zip(failures)
-                .map(|(node, failure)| node.stats(failure))
+                .zip(gauges)
+                .map(|(node, gauges)| node.stats(gauges))
                 .collect(),
         }
     }

@@ -8,18 +8,19 @@ use super::metrics::{self, Labels, MetricUpdate};
 use super::{NodeStats, Renewals, VoteCounts, increment_counter, load_counter};
 use crate::error::{NodeFailure, NodeVote};
 use crate::protocol::Vote;
-use crate::types::Moment;
-
-/// The smoothing factor of the mean round trip: the latest sample has a weight of 1/8, as in TCP's
-/// estimate (RFC 6298).
-const ROUND_TRIP_SMOOTHING: u64 = 8;
-/// The gap between the starts of two samples after which the mean round trip is outdated. If the
-/// new sample is faster than an outdated mean, it replaces the mean. Otherwise one pause would make
-/// a rarely used node look slow for a long time.
-const ROUND_TRIP_STALE_AFTER: Duration = Duration::from_millis(250);
 
 /// The labels of votes, in the order of [`Vote`].
 const VOTE_LABELS: [&str; 3] = ["granted", "denied", "unknown"];
+
+/// The current values that the statistics report for a node. The node owns them, because they also
+/// steer the client.
+pub(crate) struct NodeGauges {
+    /// Why the node currently has no vote.
+    pub(crate) failure: Option<NodeFailure>,
+    pub(crate) releases_pending: usize,
+    /// The mean round trip; zero before the first reply.
+    pub(crate) round_trip: Duration,
+}
 
 #[derive(Default)]
 pub(crate) struct NodeCounters {
@@ -29,14 +30,8 @@ pub(crate) struct NodeCounters {
     renewals: [AtomicU64; VOTE_LABELS.len()],
     restored: AtomicU64,
     connected: AtomicU64,
+    /// The value last reported to the gauge of pending releases.
     releases_pending: AtomicU64,
-    /// When the oldest unanswered bytes were written, in nanoseconds of our clock; 0 if no reply is
-    /// outstanding.
-    sent_at: AtomicU64,
-    /// The value of `sent_at` for the previous round-trip sample.
-    previous_sent_at: AtomicU64,
-    /// The mean round trip in nanoseconds; 0 before the first sample.
-    round_trip: AtomicU64,
 }
 
 impl NodeCounters {
@@ -112,8 +107,6 @@ impl NodeCounters {
             &[("reason", failure.kind())],
             MetricUpdate::Counter(1),
         );
-        // The outstanding replies will never arrive.
-        self.sent_at.store(0, Ordering::Relaxed);
     }
 
     /// Records that the connection was closed because the client was dropped.
@@ -132,57 +125,20 @@ impl NodeCounters {
         }
     }
 
-    /// Starts a round-trip sample when bytes are about to be written. Does nothing if a sample is
-    /// already running. Only the connection's driver calls this method and
-    /// [`finish_round_trip_sample`](Self::finish_round_trip_sample).
-    pub(crate) fn start_round_trip_sample(&self, now: Moment) {
-        if load_counter(&self.sent_at) == 0 {
-            self.sent_at.store(now.as_nanos(), Ordering::Relaxed);
-        }
+    pub(crate) fn record_round_trip(&self, sample: Duration) {
+        let update = MetricUpdate::Histogram(sample);
+        self.update_metric("redlock_round_trip_seconds", &[], update);
     }
 
-    /// Ends the round-trip sample when bytes are read from the node. The sample counts even if no
-    /// caller awaits the reply: measuring only the replies that decide attempts would leave out the
-    /// slowest node.
-    pub(crate) fn finish_round_trip_sample(&self, now: Moment) {
-        let asked_at = load_counter(&self.sent_at);
-        if asked_at == 0 {
-            return;
-        }
-        self.sent_at.store(0, Ordering::Relaxed);
-        let nanos = now.as_nanos().saturating_sub(asked_at);
-        let asked_before = self.previous_sent_at.swap(asked_at, Ordering::Relaxed);
-        let mean = match load_counter(&self.round_trip) {
-            0 => nanos,
-            mean => mean - mean / ROUND_TRIP_SMOOTHING + nanos / ROUND_TRIP_SMOOTHING,
-        };
-        let is_over =
-            Duration::from_nanos(asked_at.saturating_sub(asked_before)) >= ROUND_TRIP_STALE_AFTER;
-        let mean = if is_over { mean.min(nanos) } else { mean };
-        self.round_trip.store(mean.max(1), Ordering::Relaxed);
-        self.update_metric(
-            "redlock_round_trip_seconds",
-            &[],
-            MetricUpdate::Histogram(Duration::from_nanos(nanos)),
-        );
-    }
-
-    /// The node's mean round trip; zero before the first reply.
-    pub(crate) fn mean_round_trip(&self) -> Duration {
-        Duration::from_nanos(load_counter(&self.round_trip))
-    }
-
-    /// Returns a snapshot of the node's counters. `failure` is the reason why the node currently
-    /// has no vote.
-    pub(crate) fn stats(&self, failure: Option<NodeFailure>) -> NodeStats {
-        let round_trip = load_counter(&self.round_trip);
+    /// Returns a snapshot of the node's counters, together with its current state.
+    pub(super) fn stats(&self, state: NodeGauges) -> NodeStats {
         let restored = load_counter(&self.restored);
         let [granted, denied, unknown] = self.votes.each_ref().map(load_counter);
         let [renewed, not_renewed, unanswered] = self.renewals.each_ref().map(load_counter);
         #[allow(deprecated, reason = "`healed` is the deprecated name of `restored`")]
         NodeStats {
             name: self.name.to_string(),
-            failure,
+            failure: state.failure,
             votes: VoteCounts {
                 granted,
                 denied,
@@ -196,11 +152,8 @@ impl NodeCounters {
             restored,
             healed: restored,
             connected: load_counter(&self.connected),
-            releases_pending: load_counter(&self.releases_pending),
-            round_trip: (round_trip > 0).then_some(Duration::from_nanos(round_trip)),
+            releases_pending: state.releases_pending as u64,
+            round_trip: Some(state.round_trip).filter(|mean| !mean.is_zero()),
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

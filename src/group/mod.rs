@@ -135,6 +135,7 @@ impl NodeGroup {
                 // because the clients that wrote them may be gone.
                 fence_gc: (!values.is_read_only)
                     .then(|| FenceGc::new(values.fence_retention(), values.max_clock_skew)),
+                round_trip: Arc::default(),
                 node: NodeId(i),
                 tracker: Arc::clone(&tracker),
                 counters: Arc::clone(&counts),

@@ -122,7 +122,7 @@ impl Queues {
         let are_near = self
             .nodes
             .node_ids()
-            .all(|node| self.nodes.counters.node(node).mean_round_trip() <= LATE_MARGIN / 2);
+            .all(|node| self.nodes.node(node).mean_round_trip() <= LATE_MARGIN / 2);
         let health = if are_near && self.can_all_nodes_notify() {
             QueueNodeHealth::All
         } else {
@@ -204,7 +204,7 @@ impl Queues {
         if avoided_until != 0 && self.nodes.now() < Moment::from_nanos(avoided_until) {
             return false;
         }
-        let round_trip = self.nodes.counters.node(node).mean_round_trip();
+        let round_trip = self.nodes.node(node).mean_round_trip();
         // Usually no node is late, and the first test avoids computing the quorum's round trip.
         round_trip <= LATE_MARGIN || round_trip <= self.late_threshold()
     }
@@ -214,7 +214,7 @@ impl Queues {
     pub(crate) fn late_threshold(&self) -> Duration {
         let nodes = self.nodes.settings.quorum;
         let of_quorum = nodes.highest_reached_by_quorum(|node| {
-            Some(Reverse(self.nodes.counters.node(node).mean_round_trip()))
+            Some(Reverse(self.nodes.node(node).mean_round_trip()))
         });
         of_quorum.unwrap_or_default().0 + LATE_MARGIN
     }

@@ -105,7 +105,7 @@ fn acquire(claim: &Claim, precedence: ReaderPrecedence) -> Command<AcquireReply>
 }
 
 fn answered(fence: RaiseOutcome) -> Result<AcquireReply, NodeFailure> {
-    let now = Still::default().now();
+    let now = Still::default().handle_read();
     let reading = ClockReading {
         sent: now,
         received: now,

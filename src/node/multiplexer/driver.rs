@@ -153,8 +153,7 @@ impl Driver {
     ) -> Poll<RedisResult<()>> {
         ready!(self.read_buffer.poll_fill(cx, stream))?;
         self.stall_detector.handle_read();
-        let received = self.client.now();
-        self.client.counts().finish_round_trip_sample(received);
+        let received = self.client.handle_read();
         loop {
             if self.batcher.is_time_reply_at(self.replies.len())
                 && let Some(time) = self.read_buffer.next_time_reply()
@@ -249,8 +248,7 @@ impl Driver {
         self.stall_timeout = state.stall_timeout;
         self.batcher.delete = state.delete.take().unwrap_or(self.batcher.delete);
         drop(state);
-        let sent = self.client.now();
-        self.client.counts().start_round_trip_sample(sent);
+        let sent = self.client.handle_write();
         self.written = 0;
         self.batcher
             .encode(self.calls.drain(..), sent, || self.client.step_along());

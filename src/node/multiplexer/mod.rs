@@ -31,7 +31,6 @@ use super::commands::lock::{DeleteReply, parse_delete};
 use super::commands::script_call::ScriptCall;
 use super::connection::{ConnectionStatus, MonitoredStream, PendingCalls, Pipeline, Request};
 use super::release_retry::SentRelease;
-use crate::counters::NodeCounters;
 use crate::error::NodeFailure;
 use crate::protocol::ClockReading;
 use crate::types::Moment;
@@ -46,9 +45,11 @@ const RETRIES_MAX: u8 = 2;
 
 /// The callbacks through which a connection's driver reaches the client.
 pub(super) trait DriverCallbacks: Send + Sync + 'static {
-    fn now(&self) -> Moment;
+    /// Called before commands are written. Returns the current time.
+    fn handle_write(&self) -> Moment;
 
-    fn counts(&self) -> &NodeCounters;
+    /// Called after bytes were read. Returns the current time.
+    fn handle_read(&self) -> Moment;
 
     /// Called once for each reading of the node's clock, before the calls that requested it
     /// complete.

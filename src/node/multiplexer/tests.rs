@@ -37,17 +37,16 @@ pub(super) fn connected_by(client: Arc<Still>) -> (Multiplexer, DuplexStream) {
 #[derive(Default)]
 pub(super) struct Still {
     pub(super) has_old_tokens: bool,
-    pub(super) counts: NodeCounters,
     pub(super) pushes: std::sync::Mutex<Vec<PushKind>>,
 }
 
 impl DriverCallbacks for Still {
-    fn now(&self) -> Moment {
+    fn handle_write(&self) -> Moment {
         Moment::from_nanos(1)
     }
 
-    fn counts(&self) -> &NodeCounters {
-        &self.counts
+    fn handle_read(&self) -> Moment {
+        Moment::from_nanos(1)
     }
 
     fn handle_reading(&self, _: ClockReading) {}
