@@ -168,15 +168,27 @@ fn named_after(code: &str, path: &str) -> BTreeSet<String> {
         .collect()
 }
 
+/// These modules name only `connection/`, the errors and the basic types. The tests of the
+/// multiplexer may use the commands of locks.
 #[test]
 fn the_lower_modules_of_a_node_know_nothing_of_locks() {
-    for module in ["connection", "transport"] {
-        for file in sources(&source_dir().join("node").join(module)) {
+    let node = source_dir().join("node");
+    for module in ["connection", "multiplexer", "transport"] {
+        let files = match module {
+            "multiplexer" => shipped_sources(&node.join(module)),
+            _ => sources(&node.join(module)),
+        };
+        for file in files {
             let text = fs::read_to_string(&file).unwrap();
             let mut named = named_after(&text, "crate::node::");
-            named.retain(|name| name != "connection");
+            named.extend(named_parts(&text));
+            named.retain(|name| !["connection", "error", "node", "types"].contains(&name.as_str()));
             assert!(named.is_empty(), "{}: {named:?}", file.display());
-            assert!(!named_parts(&text).contains(&"protocol".to_owned()));
+            // A relative path must not leave the module either.
+            let depth = file.strip_prefix(&node).unwrap().iter().count();
+            let way_out = "super::".repeat(depth - usize::from(file.ends_with("mod.rs")));
+            let leaves = code_lines(&text).any(|line| line.contains(&way_out));
+            assert!(!leaves, "{}: {way_out}", file.display());
         }
     }
 }

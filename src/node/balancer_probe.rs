@@ -16,7 +16,7 @@ use super::NodeContext;
 use super::commands::RECORD_KEY;
 use super::connection::{Pipeline, ReplyShape, Request, read_time};
 use super::dial::Dialer;
-use super::multiplexer::Multiplexer;
+use super::lock_multiplexer::Multiplexer;
 use super::server_facts::NodeFacts;
 use crate::types::{Login, Moment, internal_key};
 

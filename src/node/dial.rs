@@ -7,7 +7,7 @@ use redis::ProtocolVersion;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::{CLUSTER_MODE, MonitoredStream};
-use super::multiplexer::Multiplexer;
+use super::lock_multiplexer::{LockBatching, Multiplexer};
 use super::reconnect::PeerResponse;
 use super::server_facts::not_standalone_failure;
 use super::transport::{Certificate, ClusterMemberAction, OpenedStream, TaggedStream, log_in};
@@ -164,7 +164,8 @@ impl Dialer {
         if is_member {
             stream.wrap_inner(TaggedStream::new);
         }
-        let (connection, driver) = Multiplexer::new(stream, self.config.clone());
+        let batching = LockBatching::new(self.config.clone());
+        let (connection, driver) = Multiplexer::new(stream, batching);
         let driver = AbortOnDropHandle::new(self.config.spawn(driver));
         Ok(LoggedInConnection {
             connection,

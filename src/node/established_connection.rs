@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::multiplexer::Multiplexer;
+use super::lock_multiplexer::Multiplexer;
 use super::server_facts::NodeFacts;
 use super::transport::Certificate;
 use super::{NodeContext, node_record_codec};

@@ -15,7 +15,7 @@ use super::commands::fencing::{FENCES, FLOOR, GC_STEP_SIZE};
 use super::commands::script_call::ScriptCall;
 use super::commands::scripts::TRIM;
 use super::connection::{ReplyShape, Request};
-use super::multiplexer::Multiplexer;
+use super::lock_multiplexer::Multiplexer;
 use crate::types::{internal_key, saturating_micros};
 
 /// The maximum pause between two garbage collection steps.

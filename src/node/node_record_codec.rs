@@ -13,7 +13,7 @@ use super::commands::command::{Command, Replies};
 use super::commands::script_call::ScriptCall;
 use super::commands::scripts::{DECLARE, WRITE_RECORD};
 use super::connection::{self, ReplyShape, Request};
-use super::multiplexer::Multiplexer;
+use super::lock_multiplexer::Multiplexer;
 use crate::error::NodeFailure;
 use crate::protocol::{
     AnnouncementTimes, ChangeProgress, ClockOffset, KnownPeer, Membership, MembershipUsage,

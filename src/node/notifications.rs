@@ -8,7 +8,7 @@ use redis::{PushInfo, PushKind, Value};
 use tracing::warn;
 
 use super::connection::{ReplyShape, Request, classify_errors};
-use super::multiplexer::Multiplexer;
+use super::lock_multiplexer::Multiplexer;
 use crate::types::{Channel, Claim, KeySet, NodeId, Subscription};
 
 /// The receiver of the nodes' events about waiters.

@@ -5,14 +5,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use redis::{ErrorKind, PushInfo, PushKind, RedisResult, Value};
+use redis::{ErrorKind, RedisResult};
 use tokio::io::AsyncWrite;
 
-use super::{DeferredWake, DriverCallbacks, EncodedCall, Shared};
-use crate::node::classify_errors;
-use crate::node::commands::batch::Batcher;
+use super::{Batching, DeferredWake, LockedCalls, Shared};
 use crate::node::connection::{
-    MonitoredStream, ReadBuffer, StallDetector, closed_connection_error,
+    MonitoredStream, ReadBuffer, StallDetector, classify_errors, closed_connection_error,
 };
 
 /// Maximum number of read and write rounds in one poll before the driver yields. Without a limit, a
@@ -25,23 +23,21 @@ const TURNS_MAX: usize = 16;
 const WRITE_BYTES_MAX: usize = 64 * 1024;
 
 /// A future that performs a connection's IO until the connection closes. If runtime shutdown drops
-/// the driver earlier, the stream is kept for sending releases.
-pub(crate) struct Driver {
-    shared: Arc<Shared>,
-    client: Arc<dyn DriverCallbacks>,
-    batcher: Batcher,
+/// the driver earlier, the stream is kept for sending cleanup commands.
+pub(crate) struct Driver<B: Batching> {
+    shared: Arc<Shared<B>>,
+    batching: B,
     /// The stream; `None` once the connection has closed.
     stream: Option<MonitoredStream>,
     read_buffer: ReadBuffer,
     stall_detector: StallDetector,
     /// A copy of the stall timeout in the shared state, taken at the last write.
     stall_timeout: Option<Duration>,
-    /// Scratch buffers for decoded replies and the resulting wake-ups. Empty between polls.
-    replies: Vec<Value>,
-    ready: Vec<DeferredWake>,
+    /// Scratch buffer for the wake-ups that result from a read. Empty between polls.
+    ready: Vec<DeferredWake<B>>,
     /// Scratch buffer for the calls of the next write. Empty between polls.
-    calls: Vec<(usize, EncodedCall)>,
-    /// How many of the batcher's bytes have been written.
+    calls: Vec<(usize, B::Commands)>,
+    /// How many of the encoded bytes have been written.
     written: usize,
     is_flushed: bool,
     /// Whether the driver has already yielded to let callers queue more commands for the next
@@ -50,12 +46,12 @@ pub(crate) struct Driver {
     has_yielded: bool,
 }
 
-impl Drop for Driver {
-    /// Keeps the stream open, so that releases can still be sent during runtime shutdown. After a
-    /// partial write the stream is closed instead, because nothing can follow half a command. A
-    /// write that has not begun is discarded, because it may acquire locks.
+impl<B: Batching> Drop for Driver<B> {
+    /// Keeps the stream open, so that cleanup commands can still be sent during runtime shutdown.
+    /// After a partial write the stream is closed instead, because nothing can follow half a
+    /// command. A write that has not begun is discarded, because it may hold other commands.
     fn drop(&mut self) {
-        let is_between_writes = self.written == 0 || self.written == self.batcher.bytes.len();
+        let is_between_writes = self.written == 0 || self.written == self.batching.encoded().len();
         let stream = self
             .stream
             .take()
@@ -64,7 +60,7 @@ impl Drop for Driver {
     }
 }
 
-impl Future for Driver {
+impl<B: Batching> Future for Driver<B> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -84,33 +80,21 @@ impl Future for Driver {
     }
 }
 
-impl Driver {
-    pub(super) fn new(
-        shared: Arc<Shared>,
-        stream: MonitoredStream,
-        client: Arc<dyn DriverCallbacks>,
-    ) -> Self {
+impl<B: Batching> Driver<B> {
+    pub(super) fn new(shared: Arc<Shared<B>>, stream: MonitoredStream, batching: B) -> Self {
         Self {
             shared,
-            client,
-            batcher: Batcher::new(),
+            batching,
             stream: Some(stream),
             read_buffer: ReadBuffer::default(),
             stall_detector: StallDetector::default(),
             stall_timeout: None,
-            replies: Vec::new(),
             ready: Vec::new(),
             calls: Vec::new(),
             written: 0,
             is_flushed: true,
             has_yielded: false,
         }
-    }
-
-    /// Calls every script by its hash, as if the connection had already sent all of them.
-    #[cfg(test)]
-    pub(super) fn assume_cached_scripts(&mut self) {
-        self.batcher.uncached = crate::node::commands::scripts::UncachedScripts::none();
     }
 
     /// Reads and writes as much as possible without blocking. The two alternate, because a peer may
@@ -153,41 +137,12 @@ impl Driver {
     ) -> Poll<RedisResult<()>> {
         ready!(self.read_buffer.poll_fill(cx, stream))?;
         self.stall_detector.handle_read();
-        let received = self.client.handle_read();
-        loop {
-            if self.batcher.is_time_reply_at(self.replies.len())
-                && let Some(time) = self.read_buffer.next_time_reply()
-            {
-                self.replies.push(time);
-                continue;
-            }
-            match self.read_buffer.next_reply()? {
-                // The reply to `SUBSCRIBE` is also a push, but is handled as an ordinary reply.
-                Some(Value::Push { kind, data }) if kind != PushKind::Subscribe => {
-                    self.client.handle_push(PushInfo { kind, data });
-                }
-                Some(reply) => self.replies.push(reply),
-                None => break,
-            }
-        }
-        self.batcher.check_reply_shapes(&self.replies)?;
-        // Report clock readings before taking the `state` mutex, because the callback runs code
-        // outside the multiplexer.
-        for reading in self.batcher.clock_readings(&self.replies, received) {
-            self.client.handle_reading(reading);
-        }
+        self.batching.decode(&mut self.read_buffer)?;
         let mut state = self.shared.state.lock();
-        for reply in self.replies.drain(..) {
-            let (mut answers, calls) = self.batcher.handle_reply(reply, received);
-            for (slot, keys) in calls {
-                let exchange = state.calls.get(slot);
-                answers.deliver_next(keys, &mut exchange.replies);
-                exchange.outstanding_replies -= 1;
-                if exchange.outstanding_replies == 0 {
-                    self.ready.push(state.handle_replied(slot));
-                }
-            }
-        }
+        self.batching.deliver(&mut LockedCalls {
+            state: &mut state,
+            deferred: &mut self.ready,
+        });
         drop(state);
         self.ready.drain(..).for_each(DeferredWake::run);
         Poll::Ready(Ok(()))
@@ -200,14 +155,15 @@ impl Driver {
         stream: &mut MonitoredStream,
         cx: &mut Context<'_>,
     ) -> Poll<RedisResult<()>> {
-        if self.written == self.batcher.bytes.len() {
+        if self.written == self.batching.encoded().len() {
             if !self.is_flushed {
                 ready!(Pin::new(&mut *stream).poll_flush(cx))?;
                 self.is_flushed = true;
             }
             ready!(self.poll_encode_calls(cx));
         }
-        match ready!(Pin::new(stream).poll_write(cx, &self.batcher.bytes[self.written..]))? {
+        let unwritten = &self.batching.encoded()[self.written..];
+        match ready!(Pin::new(stream).poll_write(cx, unwritten))? {
             0 => Poll::Ready(Err(closed_connection_error())),
             written => {
                 self.written += written;
@@ -234,11 +190,13 @@ impl Driver {
         self.has_yielded = false;
         let mut bytes = 0;
         while bytes < WRITE_BYTES_MAX
-            && let Some((slot, exchange)) =
-                state.calls.dequeue_next(|call| call.packed.is_release())
+            && let Some((slot, call)) = state
+                .calls
+                .dequeue_next(|call| B::is_cleanup(B::commands(call)))
         {
-            bytes += exchange.packed.len();
-            self.calls.push((slot, exchange.packed.clone()));
+            let commands = B::commands(call);
+            bytes += B::size(commands);
+            self.calls.push((slot, commands.clone()));
         }
         if self.calls.is_empty() {
             state.driver = Some(cx.waker().clone());
@@ -246,12 +204,12 @@ impl Driver {
         }
         state.waits_for_more = self.calls.len() > 1;
         self.stall_timeout = state.stall_timeout;
-        self.batcher.delete = state.delete.take().unwrap_or(self.batcher.delete);
+        if let Some(setting) = state.setting.take() {
+            self.batching.apply_setting(setting);
+        }
         drop(state);
-        let sent = self.client.handle_write();
         self.written = 0;
-        self.batcher
-            .encode(self.calls.drain(..), sent, || self.client.step_along());
+        self.batching.encode(self.calls.drain(..));
         Poll::Ready(())
     }
 }

@@ -1,19 +1,20 @@
 //! The multiplexer, through which any number of callers share one connection after the login.
-//! Commands are written in the order in which they were queued, and replies arrive in the same
-//! order.
+//! Calls are written in the order in which they were queued, and replies arrive in the same order.
+//! The multiplexer knows nothing about locks: what a call means is up to its [`Batching`].
 //!
-//! The path of a command:
+//! The path of a call:
 //!
-//! 1. [`Multiplexer::send`] queues the encoded command in [`PendingCalls`], and wakes the driver.
-//! 2. [`Driver`], the connection's task, takes all queued commands, batches them into as few as
-//!    possible (`commands/batch.rs`), and sends them in one write.
-//! 3. The driver decodes the replies (`connection/decode.rs`) and distributes them to the calls. A
-//!    call whose script the node did not run is queued again.
-//! 4. [`PendingReply`] returns the result to the caller.
+//! 1. [`Multiplexer::enqueue`] queues the call in [`PendingCalls`], and wakes the driver.
+//! 2. [`Driver`], the connection's task, has the [`Batching`] encode all queued calls, and sends
+//!    them in one write.
+//! 3. The driver reads, and has the [`Batching`] decode the replies and deliver them. A call that
+//!    has all its replies is finished, or queued again.
+//! 4. [`QueuedCall`] returns the finished call to the caller.
 //!
-//! redis-rs only encodes rare commands and decodes rare replies. Its own multiplexed connection
-//! costs a channel per reply and two task wake-ups per command.
+//! The multiplexed connection of redis-rs costs a channel per reply and two task wake-ups per
+//! command.
 
+mod batching;
 mod driver;
 mod shutdown;
 
@@ -22,63 +23,36 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use futures::future::FutureExt as _;
-use redis::{PushInfo, RedisError, RedisResult, Value};
+use redis::{RedisError, RedisResult};
 
-use super::classify_errors;
-use super::commands::command::{Command, CompareAndDelete, EncodedCall, Replies};
-use super::commands::lock::{DeleteReply, parse_delete};
-use super::commands::script_call::ScriptCall;
-use super::connection::{ConnectionStatus, MonitoredStream, PendingCalls, Pipeline, Request};
-use super::release_retry::SentRelease;
-use crate::error::NodeFailure;
-use crate::protocol::ClockReading;
-use crate::types::Moment;
+use crate::node::connection::{ConnectionStatus, MonitoredStream, PendingCalls};
 use crate::types::sync::Mutex;
-use driver::Driver;
 use shutdown::DetachedStream;
 
-/// Maximum number of retries of a call whose script the node did not run. There is one retry for
-/// each cause. If another call made the batch fail, the retry is sent unbatched. If the node has
-/// dropped the script from its cache, the retry carries the script's text.
-const RETRIES_MAX: u8 = 2;
+pub(super) use batching::Batching;
+pub(super) use driver::Driver;
 
-/// The callbacks through which a connection's driver reaches the client.
-pub(super) trait DriverCallbacks: Send + Sync + 'static {
-    /// Called before commands are written. Returns the current time.
-    fn handle_write(&self) -> Moment;
+/// A cheaply cloneable handle through which callers queue calls on a shared connection.
+pub(crate) struct Multiplexer<B: Batching>(Arc<Shared<B>>);
 
-    /// Called after bytes were read. Returns the current time.
-    fn handle_read(&self) -> Moment;
-
-    /// Called once for each reading of the node's clock, before the calls that requested it
-    /// complete.
-    fn handle_reading(&self, reading: ClockReading);
-
-    /// Called for each push message from the node.
-    fn handle_push(&self, push: PushInfo);
-
-    /// Returns a script call that garbage-collects old fencing tokens, if there are any. The call
-    /// is piggybacked on a write of new tokens.
-    fn step_along(&self) -> Option<ScriptCall>;
+impl<B: Batching> Clone for Multiplexer<B> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
 }
 
-/// A cheaply cloneable handle through which callers send commands on a shared connection.
-#[derive(Clone)]
-pub(crate) struct Multiplexer(Arc<Shared>);
-
-struct Shared {
-    state: Mutex<State>,
-    activity: Arc<ConnectionStatus>,
+struct Shared<B: Batching> {
+    state: Mutex<State<B>>,
+    status: Arc<ConnectionStatus>,
 }
 
 /// The state that callers and the driver share.
-struct State {
-    calls: PendingCalls<CallState>,
+struct State<B: Batching> {
+    calls: PendingCalls<B::Call>,
     /// The driver's waker. `None` unless the driver is waiting for commands.
     driver: Option<Waker>,
-    /// A new compare-and-delete command, which the driver adopts at its next write.
-    delete: Option<CompareAndDelete>,
+    /// A new setting, which the driver applies before its next write.
+    setting: Option<B::Setting>,
     /// The stall timeout, after which the connection is abandoned. `None` waits indefinitely.
     stall_timeout: Option<Duration>,
     /// Whether the driver yields before its next write, so that runnable tasks can queue their
@@ -88,50 +62,37 @@ struct State {
     waits_for_more: bool,
     /// Why the connection has closed; `None` while it is open.
     ended: Option<RedisError>,
-    /// The detached stream, kept for releases after the driver was dropped.
-    detached: Option<DetachedStream>,
+    /// The detached stream, kept for cleanup commands after the driver was dropped.
+    detached: Option<DetachedStream<B>>,
 }
 
-/// The commands of one call, and their replies.
-struct CallState {
-    packed: EncodedCall,
-    replies: Replies,
-    /// The number of replies that are still outstanding.
-    outstanding_replies: usize,
-    /// How often the call has been retried.
-    retries: u8,
-    /// The release that this call performs, kept until the call is finished.
-    release: Option<SentRelease>,
+/// Work to do after unlocking the `state` mutex: pass on the report of a finished call, and then
+/// wake a caller or the driver.
+struct DeferredWake<B: Batching> {
+    report: Option<B::Report>,
+    waker: Option<Waker>,
 }
 
-/// Work to do after unlocking the `state` mutex: report the result of a release, and then wake a
-/// caller or the driver.
-struct DeferredWake(
-    Option<(SentRelease, Result<DeleteReply, NodeFailure>)>,
-    Option<Waker>,
-);
-
-impl DeferredWake {
-    /// Reports the release's result and wakes the task. Do not hold the `state` mutex, because both
-    /// steps run code outside the multiplexer.
+impl<B: Batching> DeferredWake<B> {
+    /// Do not hold the `state` mutex, because both steps run code outside the multiplexer.
     fn run(self) {
-        if let Some((release, answer)) = self.0 {
-            release.handle_reply(&answer);
+        if let Some(report) = self.report {
+            B::report(report);
         }
-        if let Some(waker) = self.1 {
+        if let Some(waker) = self.waker {
             waker.wake();
         }
     }
 }
 
-impl Multiplexer {
+impl<B: Batching> Multiplexer<B> {
     /// Creates a multiplexer for a logged-in stream. The returned driver is a future that performs
     /// the IO, and completes when the connection closes.
-    pub(super) fn new(stream: MonitoredStream, client: Arc<dyn DriverCallbacks>) -> (Self, Driver) {
+    pub(super) fn new(stream: MonitoredStream, batching: B) -> (Self, Driver<B>) {
         let state = State {
             calls: PendingCalls::new(),
             driver: None,
-            delete: None,
+            setting: None,
             stall_timeout: None,
             waits_for_more: false,
             ended: None,
@@ -139,90 +100,22 @@ impl Multiplexer {
         };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
-            activity: Arc::clone(stream.status()),
+            status: Arc::clone(stream.status()),
         });
         (
             Self(Arc::clone(&shared)),
-            Driver::new(shared, stream, client),
+            Driver::new(shared, stream, batching),
         )
     }
 
-    /// Queues a command. It is ordered before every command that is queued later on this
-    /// connection.
-    pub(crate) fn send<R>(&self, command: Command<R>) -> PendingReply<R> {
-        self.send_with_release(command, None)
-    }
-
-    /// Like [`send`](Self::send), for a command that releases a lock. Passes the node's reply, or
-    /// the loss of the connection, to `release`, which decides whether to retry.
-    pub(super) fn send_with_release<R>(
-        &self,
-        command: Command<R>,
-        release: Option<SentRelease>,
-    ) -> PendingReply<R> {
-        PendingReply {
-            call: self.enqueue_call(command.packed, release),
-            read: command.read,
-        }
-    }
-
-    /// Sends a request and awaits its reply. An error reply is returned as `Err`.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future has the same effect as dropping a [`PendingReply`].
-    pub(super) async fn request(&self, request: &Request) -> RedisResult<Value> {
-        let mut replies = self.enqueue_call(request.into(), None).await?;
-        replies.take_first()?.extract_error()
-    }
-
-    /// Sends the commands of a pipeline, and awaits the replies to all of them.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future has the same effect as dropping a [`PendingReply`].
-    pub(super) async fn request_all(&self, pipeline: Pipeline) -> RedisResult<Vec<Value>> {
-        Ok(self
-            .enqueue_call(pipeline.into(), None)
-            .await?
-            .into_values())
-    }
-
-    pub(super) fn status(&self) -> &ConnectionStatus {
-        &self.0.activity
-    }
-
-    /// Sets the compare-and-delete command for releases. It is used until the server refuses it.
-    pub(super) fn set_delete_command(&self, delete: CompareAndDelete) {
-        self.0.state.lock().delete = Some(delete);
-    }
-
-    /// Sets the stall timeout: from the next write on, the connection is abandoned if no reply
-    /// arrives for this long.
-    pub(super) fn set_stall_timeout(&self, stall_timeout: Duration) {
-        self.0.state.lock().stall_timeout = Some(stall_timeout);
-    }
-
-    /// Hints that this process is about to queue more commands: another release, or an attempt on
-    /// the released lock. The driver then tries to send them in one write, which saves the server a
-    /// wake-up.
-    pub(crate) fn hint_more_commands(&self) {
-        self.0.state.lock().waits_for_more = true;
-    }
-
-    /// Queues a call. On a closed connection the call fails at once, but a release is still written
-    /// if the stream was detached during runtime shutdown.
-    fn enqueue_call(&self, packed: EncodedCall, release: Option<SentRelease>) -> Call {
+    /// Queues a call. On a closed connection the call fails at once, but cleanup commands are still
+    /// written if the stream was detached during runtime shutdown.
+    pub(super) fn enqueue(&self, call: B::Call) -> QueuedCall<B> {
         let mut state = self.0.state.lock();
         let is_ended = state.ended.is_some();
-        let late = (is_ended && packed.is_release()).then(|| packed.clone());
-        let slot = state.calls.insert(CallState {
-            outstanding_replies: packed.reply_count(),
-            packed,
-            replies: Replies::default(),
-            retries: 0,
-            release,
-        });
+        let commands = B::commands(&call);
+        let late = (is_ended && B::is_cleanup(commands)).then(|| commands.clone());
+        let slot = state.calls.insert(call);
         let ready = if is_ended {
             state.finish(slot)
         } else {
@@ -233,63 +126,58 @@ impl Multiplexer {
             self.0.drive_detached(late);
         }
         ready.run();
-        Call {
+        QueuedCall {
             shared: Arc::clone(&self.0),
             slot: Some(slot),
         }
     }
-}
 
-/// A future for the reply to a queued command.
-///
-/// # Cancel safety
-///
-/// Dropping the future withdraws the command if it has not been written yet, unless it is a
-/// release. A command that has been written may or may not run, and is not sent again.
-pub(crate) struct PendingReply<R> {
-    call: Call,
-    read: fn(Replies) -> Result<R, NodeFailure>,
-}
+    pub(super) fn status(&self) -> &ConnectionStatus {
+        &self.0.status
+    }
 
-impl<R> PendingReply<R> {
-    /// Cancels the call, as dropping it does. Returns `true` if no byte of the command has left the
-    /// process.
-    pub(crate) fn withdraw(mut self) -> bool {
-        self.call.withdraw()
+    /// Passes a setting to the [`Batching`], before the next write.
+    pub(super) fn change_setting(&self, setting: B::Setting) {
+        self.0.state.lock().setting = Some(setting);
+    }
+
+    /// Sets the stall timeout: from the next write on, the connection is abandoned if no reply
+    /// arrives for this long.
+    pub(super) fn set_stall_timeout(&self, stall_timeout: Duration) {
+        self.0.state.lock().stall_timeout = Some(stall_timeout);
+    }
+
+    /// Hints that this process is about to queue more commands. The driver then tries to send them
+    /// in one write, which saves the server a wake-up.
+    pub(crate) fn hint_more_commands(&self) {
+        self.0.state.lock().waits_for_more = true;
     }
 }
 
-impl<R> Future for PendingReply<R> {
-    type Output = Result<R, NodeFailure>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let replies =
-            ready!(self.call.poll_unpin(cx)).map_err(classify_errors::from_command_error)?;
-        let answer = (self.read)(replies);
-        if let Err(NodeFailure::ReadOnly { .. } | NodeFailure::Cluster { .. }) = answer {
-            // The server has stopped being the master since we observed it.
-            self.call.shared.activity.signal_node_changed();
-        }
-        Poll::Ready(answer)
-    }
-}
-
-/// A future for all replies to a call. Fails if the connection closes first.
-struct Call {
-    shared: Arc<Shared>,
-    /// `None` once the replies were taken.
+/// A future that returns a call with all its replies. Fails if the connection closes first.
+/// Dropping the future [withdraws](Self::withdraw) the call.
+pub(super) struct QueuedCall<B: Batching> {
+    shared: Arc<Shared<B>>,
+    /// `None` once the call was returned or withdrawn.
     slot: Option<usize>,
 }
 
-impl Call {
-    fn withdraw(&mut self) -> bool {
+impl<B: Batching> QueuedCall<B> {
+    /// Cancels the call. It is not written from now on, unless it is a cleanup. Returns `true` if
+    /// it has not been written so far.
+    pub(super) fn withdraw(&mut self) -> bool {
         let slot = self.slot.take();
         slot.is_some_and(|slot| !self.shared.state.lock().calls.cancel(slot))
     }
+
+    /// The status of the call's connection.
+    pub(super) fn status(&self) -> &ConnectionStatus {
+        &self.shared.status
+    }
 }
 
-impl Future for Call {
-    type Output = RedisResult<Replies>;
+impl<B: Batching> Future for QueuedCall<B> {
+    type Output = RedisResult<B::Call>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { shared, slot } = &mut *self;
@@ -297,60 +185,62 @@ impl Future for Call {
             return Poll::Pending;
         };
         let mut state = shared.state.lock();
-        let exchange = ready!(state.calls.poll(at, cx));
+        let call = ready!(state.calls.poll(at, cx));
         *slot = None;
-        let cause = state
-            .ended
-            .as_ref()
-            .filter(|_| exchange.outstanding_replies > 0)
-            .cloned();
+        let ended = state.ended.as_ref();
+        let cause = ended.filter(|_| B::awaits_reply(&call)).cloned();
         drop(state);
-        Poll::Ready(cause.map_or(Ok(exchange.replies), Err))
+        Poll::Ready(cause.map_or(Ok(call), Err))
     }
 }
 
-impl Drop for Call {
+impl<B: Batching> Drop for QueuedCall<B> {
     fn drop(&mut self) {
         self.withdraw();
     }
 }
 
-impl State {
-    fn enqueue(&mut self, slot: usize) -> DeferredWake {
+/// The pending calls, while the driver holds their mutex to [deliver](Batching::deliver) replies.
+pub(crate) struct LockedCalls<'a, B: Batching> {
+    state: &'a mut State<B>,
+    deferred: &'a mut Vec<DeferredWake<B>>,
+}
+
+impl<B: Batching> LockedCalls<'_, B> {
+    pub(super) fn get(&mut self, slot: usize) -> &mut B::Call {
+        self.state.calls.get(slot)
+    }
+
+    /// Hands a call back to its caller.
+    pub(super) fn finish(&mut self, slot: usize) {
+        self.deferred.push(self.state.finish(slot));
+    }
+
+    /// Queues a call again, behind all calls that are queued now.
+    pub(super) fn retry(&mut self, slot: usize) {
+        self.deferred.push(self.state.enqueue(slot));
+    }
+}
+
+impl<B: Batching> State<B> {
+    fn enqueue(&mut self, slot: usize) -> DeferredWake<B> {
         self.calls.enqueue(slot);
-        DeferredWake(None, self.driver.take())
-    }
-
-    /// Handles the last reply to a call: finishes the call, or queues it again if the node did not
-    /// run its script.
-    fn handle_replied(&mut self, slot: usize) -> DeferredWake {
-        let exchange = self.calls.get(slot);
-        let may_go_again = exchange.packed.is_retryable() && exchange.retries < RETRIES_MAX;
-        if !exchange.replies.needs_retry || !may_go_again {
-            return self.finish(slot);
+        DeferredWake {
+            report: None,
+            waker: self.driver.take(),
         }
-        exchange.retries += 1;
-        exchange.replies = Replies::default();
-        exchange.outstanding_replies = exchange.packed.reply_count();
-        self.enqueue(slot)
     }
 
-    fn finish(&mut self, slot: usize) -> DeferredWake {
-        let CallState {
-            release, replies, ..
-        } = self.calls.get(slot);
-        let release = release
-            .take()
-            .map(|release| (release, parse_delete(replies)));
-        DeferredWake(release, self.calls.finish(slot))
+    fn finish(&mut self, slot: usize) -> DeferredWake<B> {
+        DeferredWake {
+            report: B::take_report(self.calls.get(slot)),
+            waker: self.calls.finish(slot),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests;
-
-#[cfg(test)]
-mod batch_tests;
 
 #[cfg(all(test, redlock_shuttle))]
 mod shuttle_tests;

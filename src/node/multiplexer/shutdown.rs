@@ -1,17 +1,17 @@
-//! Sending releases during runtime shutdown, after a connection's driver has been dropped. No other
-//! command is sent. Without the releases, other clients would wait for the locks until the TTL
-//! expires.
+//! Sending [cleanup commands](Batching::is_cleanup) during runtime shutdown, after a connection's
+//! driver has been dropped. No other command is sent.
 //!
-//! A runtime drops its oldest tasks first, so drivers are dropped before most tasks that hold
-//! locks. The multiplexer therefore keeps the stream until the runtime has shut down completely.
+//! A runtime drops its oldest tasks first, so drivers are dropped before most tasks that have
+//! something to clean up. The multiplexer therefore keeps the stream until the runtime has shut
+//! down completely.
 //!
-//! No reply is decoded, so a `NOSCRIPT` would go unnoticed. Each script is therefore sent as text
-//! with its first release, and releases that were written but have no reply yet are repeated.
+//! No reply is decoded, so a reply that asks for a retry would go unnoticed. Cleanup commands that
+//! were written but have no reply yet are therefore repeated.
 //!
-//! Nothing here blocks, so a node may miss releases, whose keys then expire with their TTL. This
-//! happens if the node hangs with full buffers. It also happens if the node replies to an earlier
-//! command after we have closed the connection: the connection is then reset, and the node drops
-//! the releases that it has not read yet.
+//! Nothing here blocks, so a server may miss commands. This happens if the server hangs with full
+//! buffers. It also happens if the server replies to an earlier command after we have closed the
+//! connection: the connection is then reset, and the server drops the commands that it has not read
+//! yet.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -22,52 +22,52 @@ use redis::RedisError;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::unconstrained;
 
-use super::{CallState, DeferredWake, EncodedCall, Shared};
-use crate::node::commands::scripts::UncachedScripts;
+use super::{Batching, DeferredWake, Shared};
 use crate::node::connection::{MonitoredStream, PendingCalls};
 
-/// `CLIENT REPLY OFF`, encoded, which keeps the server from replying to the releases. A reply would
-/// hit our closed connection, and the server would then drop the releases that it has not read yet.
-/// A server reads only 16 KB at a time, about 100 releases.
+/// `CLIENT REPLY OFF`, encoded, which keeps the server from replying to the commands. A reply would
+/// hit our closed connection, and the server would then drop the commands that it has not read yet.
+/// A server reads only 16 KB at a time, about 100 commands.
 const REPLY_OFF: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$5\r\nREPLY\r\n$3\r\nOFF\r\n";
 
 /// Maximum number of consecutive reads, of up to 1 KB each. If the peer sends more, the stream is
 /// closed.
 const READS_MAX: usize = 256;
 
-/// The stream of a connection whose driver was dropped, and the releases still to be written to it.
-pub(super) struct DetachedStream {
+/// The stream of a connection whose driver was dropped, and the commands still to be written to it.
+pub(super) struct DetachedStream<B: Batching> {
     /// The stream; `None` while a thread is doing IO on it.
     stream: Option<MonitoredStream>,
-    /// The encoded releases that wait to be written.
-    releases: Vec<u8>,
-    uncached: UncachedScripts,
+    /// The encoded cleanup commands that wait to be written.
+    unwritten: Vec<u8>,
+    encoder: B::CleanupEncoder,
     /// Whether new work has arrived since the thread that does the IO last checked.
     has_work: bool,
 }
 
-impl DetachedStream {
-    fn new(stream: MonitoredStream, calls: &mut PendingCalls<CallState>) -> Self {
-        let mut releases = Vec::new();
-        let mut uncached = UncachedScripts::default();
+impl<B: Batching> DetachedStream<B> {
+    fn new(stream: MonitoredStream, calls: &mut PendingCalls<B::Call>) -> Self {
+        let mut unwritten = Vec::new();
+        let mut encoder = B::CleanupEncoder::default();
         for slot in calls.occupied_slots() {
             let call = calls.get(slot);
-            if call.outstanding_replies > 0 && call.packed.is_release() {
-                call.packed.write_unbatched(&mut releases, &mut uncached);
+            let commands = B::commands(call);
+            if B::awaits_reply(call) && B::is_cleanup(commands) {
+                B::encode_cleanup(&mut encoder, commands, &mut unwritten);
             }
         }
         Self {
             stream: Some(stream),
-            releases,
-            uncached,
+            unwritten,
+            encoder,
             has_work: false,
         }
     }
 }
 
-impl Shared {
-    /// Finishes all calls. If a usable `stream` is given, detaches it and sends the releases that
-    /// have no reply yet.
+impl<B: Batching> Shared<B> {
+    /// Finishes all calls. If a usable `stream` is given, detaches it and sends the cleanup
+    /// commands that have no reply yet.
     pub(super) fn close(self: &Arc<Self>, cause: RedisError, stream: Option<MonitoredStream>) {
         let mut state = self.state.lock();
         state.ended.get_or_insert(cause);
@@ -79,19 +79,19 @@ impl Shared {
         ready.into_iter().for_each(DeferredWake::run);
     }
 
-    /// Writes pending releases, including `release`, to the detached stream, and discards incoming
+    /// Writes pending commands, including `cleanup`, to the detached stream, and discards incoming
     /// bytes until no work is left.
     ///
     /// Does nothing if the stream is closed. If another thread is using the stream, that thread
     /// does the work. The `state` mutex is not held during IO, because the stream calls code
     /// outside the multiplexer.
-    pub(super) fn drive_detached(self: &Arc<Self>, release: Option<EncodedCall>) {
+    pub(super) fn drive_detached(self: &Arc<Self>, cleanup: Option<B::Commands>) {
         let mut state = self.state.lock();
         let Some(detached) = &mut state.detached else {
             return;
         };
-        if let Some(release) = release {
-            release.write_unbatched(&mut detached.releases, &mut detached.uncached);
+        if let Some(commands) = cleanup {
+            B::encode_cleanup(&mut detached.encoder, &commands, &mut detached.unwritten);
         }
         detached.has_work = true;
         let Some(mut stream) = detached.stream.take() else {
@@ -108,9 +108,9 @@ impl Shared {
                 detached.stream = Some(stream);
                 return;
             }
-            let releases = std::mem::take(&mut detached.releases);
+            let commands = std::mem::take(&mut detached.unwritten);
             drop(state);
-            if !write_and_drain(&mut stream, &releases, &waker) {
+            if !write_and_drain(&mut stream, &commands, &waker) {
                 self.state.lock().detached = None;
                 return;
             }
@@ -120,10 +120,10 @@ impl Shared {
 
 /// A waker that drains the detached stream itself, because no task is left to do so. The runtime
 /// wakes it when data arrives, and a last time when it shuts down all IO. That last wake-up closes
-/// the stream, which would otherwise keep receiving notifications of free locks.
-struct DrainWaker(Weak<Shared>);
+/// the stream, which would otherwise keep receiving pub/sub messages.
+struct DrainWaker<B: Batching>(Weak<Shared<B>>);
 
-impl Wake for DrainWaker {
+impl<B: Batching> Wake for DrainWaker<B> {
     fn wake(self: Arc<Self>) {
         if let Some(shared) = self.0.upgrade() {
             shared.drive_detached(None);
@@ -131,18 +131,18 @@ impl Wake for DrainWaker {
     }
 }
 
-/// Writes releases and discards incoming bytes, without blocking. Returns whether the stream is
+/// Writes commands and discards incoming bytes, without blocking. Returns whether the stream is
 /// still usable.
-fn write_and_drain(stream: &mut MonitoredStream, releases: &[u8], waker: &Waker) -> bool {
+fn write_and_drain(stream: &mut MonitoredStream, commands: &[u8], waker: &Waker) -> bool {
     let mut bytes = Vec::new();
-    if !releases.is_empty() {
+    if !commands.is_empty() {
         bytes.extend_from_slice(REPLY_OFF);
-        bytes.extend_from_slice(releases);
+        bytes.extend_from_slice(commands);
     }
     let exchange = poll_fn(|cx| {
         Poll::Ready(write_nonblocking(stream, &bytes, cx) && discard_incoming(stream, cx))
     });
-    // The task that drops a lock may have exhausted its tokio budget, which would make all IO on
+    // The task that queues the commands may have exhausted its tokio budget, which would make all IO on
     // the stream return `Pending`.
     let exchange = pin!(unconstrained(exchange));
     matches!(

@@ -1,10 +1,15 @@
 //! Schedules of callers, of one that is dropped, and of the task that moves the bytes.
 
+use futures::future::FutureExt as _;
+use redis::Value;
 use shuttle::future;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
-use super::tests::{echo, wired};
+use super::tests::{call_of, echo};
 use super::*;
+use crate::node::commands::command::EncodedCall;
+use crate::node::lock_multiplexer::Multiplexer;
+use crate::node::lock_multiplexer::tests::wired;
 use crate::verification::shuttle_harness::{ALL_WAIT, explore, finds};
 
 /// A wire, and its peer.
@@ -72,7 +77,7 @@ fn the_end_of_the_connection_ends_all_calls() {
 fn a_caller_that_is_not_woken_is_found() {
     finds(ALL_WAIT, || {
         let mux = answered();
-        let mut call = mux.enqueue_call(EncodedCall::from(&echo("1")), None);
+        let mut call = mux.enqueue(call_of(EncodedCall::from(&echo("1"))));
         let nobody = Waker::noop();
         let _ = future::block_on(std::future::poll_fn(|_| {
             call.poll_unpin(&mut Context::from_waker(nobody))

@@ -3,62 +3,17 @@
 use std::future::poll_fn;
 
 use futures::future::{FutureExt, join};
-use redis::PushKind;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+use redis::{PushKind, Value};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::time::sleep;
 
 use super::*;
-use crate::node::commands::scripts::TRIM;
-use crate::node::connection::ReplyShape;
+use crate::node::commands::command::EncodedCall;
+use crate::node::connection::{Pipeline, ReplyShape, Request, classify_errors};
+use crate::node::lock_multiplexer::tests::{PIPE, Still, connected, connected_by, wired};
+use crate::node::lock_multiplexer::{CallState, Multiplexer};
 use crate::node::{acquire, delete_key};
 use crate::types::{Claim, KeySet, ReaderPrecedence, Token, Ttl};
-
-/// The bytes that fit between us and the peer.
-const PIPE: usize = 64 * 1024;
-
-/// A wire, its driver, which does not run yet, and its peer.
-pub(super) fn wired(client: Arc<Still>) -> (Multiplexer, Driver, DuplexStream) {
-    let (ours, peer) = duplex(PIPE);
-    let (mux, driver) = Multiplexer::new(MonitoredStream::new(Box::new(ours)), client);
-    (mux, driver, peer)
-}
-
-pub(super) fn connected() -> (Multiplexer, DuplexStream) {
-    connected_by(Arc::default())
-}
-
-pub(super) fn connected_by(client: Arc<Still>) -> (Multiplexer, DuplexStream) {
-    let (mux, driver, peer) = wired(client);
-    tokio::spawn(driver);
-    (mux, peer)
-}
-
-/// A client whose clock stands still.
-#[derive(Default)]
-pub(super) struct Still {
-    pub(super) has_old_tokens: bool,
-    pub(super) pushes: std::sync::Mutex<Vec<PushKind>>,
-}
-
-impl DriverCallbacks for Still {
-    fn handle_write(&self) -> Moment {
-        Moment::from_nanos(1)
-    }
-
-    fn handle_read(&self) -> Moment {
-        Moment::from_nanos(1)
-    }
-
-    fn handle_reading(&self, _: ClockReading) {}
-
-    fn handle_push(&self, push: PushInfo) {
-        self.pushes.lock().unwrap().push(push.kind);
-    }
-
-    fn step_along(&self) -> Option<ScriptCall> {
-        self.has_old_tokens.then(|| ScriptCall::new(&TRIM, 0))
-    }
-}
 
 /// Any command, to which any reply belongs.
 pub(super) fn echo(text: &str) -> Request {
@@ -67,6 +22,10 @@ pub(super) fn echo(text: &str) -> Request {
 
 fn packed(text: &str) -> EncodedCall {
     EncodedCall::from(&echo(text))
+}
+
+pub(super) fn call_of(packed: EncodedCall) -> CallState {
+    CallState::new(packed, None)
 }
 
 /// How many bytes the command has.
@@ -112,7 +71,7 @@ async fn commands_go_out_in_order_and_replies_come_back_in_order() {
 #[tokio::test]
 async fn the_reply_to_a_call_that_was_dropped_goes_to_nobody_else() {
     let (mux, mut peer) = connected();
-    let call = mux.enqueue_call(packed("a"), None);
+    let call = mux.enqueue(call_of(packed("a")));
     answer(&mut peer, length("a"), "").await;
     drop(call);
     let reply = ask(&mux, &mut peer, ":1\r\n:2\r\n").await;
@@ -127,8 +86,8 @@ async fn a_write_waits_for_the_command_that_is_expected() {
     let first_read = tokio::spawn(async move { peer.read(&mut [0; 100]).await.unwrap() });
     tokio::task::yield_now().await;
     mux.hint_more_commands();
-    let _first = mux.enqueue_call(packed("a"), None);
-    let _second = tokio::spawn(async move { mux.enqueue_call(packed("b"), None).await });
+    let _first = mux.enqueue(call_of(packed("a")));
+    let _second = tokio::spawn(async move { mux.enqueue(call_of(packed("b"))).await });
     assert_eq!(first_read.await.unwrap(), 2 * length("a"));
 }
 
@@ -136,7 +95,7 @@ async fn a_write_waits_for_the_command_that_is_expected() {
 async fn a_write_waits_once_however_often_more_is_expected() {
     let (mux, mut peer) = connected();
     mux.hint_more_commands();
-    let call = mux.enqueue_call(packed("a"), None);
+    let call = mux.enqueue(call_of(packed("a")));
     let mut turns = 0;
     let restless = poll_fn(move |cx| {
         mux.hint_more_commands();
@@ -157,11 +116,11 @@ async fn a_write_waits_once_however_often_more_is_expected() {
 async fn commands_that_have_not_left_are_withdrawn() {
     let (mux, mut peer) = connected();
     let long = "x".repeat(2 * PIPE);
-    let under_way = mux.enqueue_call(packed(&long), None);
+    let under_way = mux.enqueue(call_of(packed(&long)));
     // The driver is stuck with the first command from here on.
     tokio::task::yield_now().await;
     for _ in 0..100 {
-        drop(mux.enqueue_call(packed("withdrawn"), None));
+        drop(mux.enqueue(call_of(packed("withdrawn"))));
     }
     let kept = echo("kept");
     let bytes = length(&long) + length("kept");
@@ -170,7 +129,7 @@ async fn commands_that_have_not_left_are_withdrawn() {
     assert!(sent.ends_with("kept\r\n") && !sent.contains("withdrawn"));
     assert_eq!(reply.unwrap(), Value::Int(2));
     let first = under_way.await;
-    assert_eq!(first.unwrap().take_first().unwrap(), Value::Int(1));
+    assert_eq!(first.unwrap().replies.take_first().unwrap(), Value::Int(1));
 }
 
 #[tokio::test]
@@ -207,13 +166,13 @@ fn release(name: &str) -> EncodedCall {
 #[tokio::test]
 async fn a_driver_that_is_dropped_lets_releases_out_and_nothing_else() {
     let (mux, driver, mut peer) = wired(Arc::default());
-    let awaited = [set("awaited"), release("kept")].map(|packed| mux.enqueue_call(packed, None));
+    let awaited = [set("awaited"), release("kept")].map(|packed| mux.enqueue(call_of(packed)));
     for packed in [set("gone"), release("gone")] {
-        drop(mux.enqueue_call(packed, None));
+        drop(mux.enqueue(call_of(packed)));
     }
     drop(driver);
     for packed in [set("late"), release("late")] {
-        drop(mux.enqueue_call(packed, None));
+        drop(mux.enqueue(call_of(packed)));
     }
     // The stream is closed with the last handle.
     drop((awaited, mux));
@@ -230,15 +189,15 @@ async fn a_driver_that_is_dropped_lets_releases_out_and_nothing_else() {
 async fn a_driver_that_is_dropped_repeats_unanswered_releases_with_their_script() {
     let (mux, mut driver, mut peer) = wired(Arc::default());
     let mut written = vec![0; PIPE];
-    let answered = mux.enqueue_call(release("answered"), None);
+    let answered = mux.enqueue(call_of(release("answered")));
     assert!((&mut driver).now_or_never().is_none());
     assert!(peer.read(&mut written).await.unwrap() > 0);
     peer.write_all(b":1\r\n").await.unwrap();
-    drop(mux.enqueue_call(release("unanswered"), None));
+    drop(mux.enqueue(call_of(release("unanswered"))));
     assert!((&mut driver).now_or_never().is_none());
     assert!(peer.read(&mut written).await.unwrap() > 0);
     drop(driver);
-    drop(mux.enqueue_call(release("late"), None));
+    drop(mux.enqueue(call_of(release("late"))));
     drop((answered, mux));
     let mut sent = String::new();
     peer.read_to_string(&mut sent).await.unwrap();
@@ -252,10 +211,10 @@ async fn a_driver_that_is_dropped_repeats_unanswered_releases_with_their_script(
 #[tokio::test]
 async fn nothing_goes_out_behind_half_of_a_command() {
     let (mux, mut driver, mut peer) = wired(Arc::default());
-    let under_way = mux.enqueue_call(packed(&"x".repeat(2 * PIPE)), None);
+    let under_way = mux.enqueue(call_of(packed(&"x".repeat(2 * PIPE))));
     assert!((&mut driver).now_or_never().is_none());
     answer(&mut peer, PIPE / 2, "").await;
-    drop(mux.enqueue_call(release("behind"), None));
+    drop(mux.enqueue(call_of(release("behind"))));
     drop((driver, under_way, mux));
     let mut sent = String::new();
     peer.read_to_string(&mut sent).await.unwrap();
@@ -368,7 +327,7 @@ async fn a_single_unanswered_write_ends_the_connection_and_silence_after_an_answ
     ask(&mux, &mut peer, "+OK\r\n").await.unwrap();
     sleep(LIMIT * 100).await;
     assert!(!is_closed(&mux));
-    let mut call = mux.enqueue_call(packed("a"), None);
+    let mut call = mux.enqueue(call_of(packed("a")));
     sleep(LIMIT * 9 / 10).await;
     assert!((&mut call).now_or_never().is_none());
     sleep(LIMIT / 5).await;
@@ -381,14 +340,12 @@ async fn a_single_unanswered_write_ends_the_connection_and_silence_after_an_answ
 async fn slow_answers_keep_the_connection_and_their_end_is_noticed_soon() {
     let (mux, mut peer) = connected();
     mux.set_stall_timeout(LIMIT);
-    let _calls: Vec<_> = (0..50)
-        .map(|_| mux.enqueue_call(packed("a"), None))
-        .collect();
+    let _calls: Vec<_> = (0..50).map(|_| mux.enqueue(call_of(packed("a")))).collect();
     let mut more = Vec::new();
     for _ in 0..50 {
         sleep(LIMIT * 9 / 10).await;
         answer(&mut peer, length("a"), "+OK\r\n").await;
-        more.push(mux.enqueue_call(packed("a"), None));
+        more.push(mux.enqueue(call_of(packed("a"))));
     }
     assert!(!is_closed(&mux));
     sleep(LIMIT * 3 / 2).await;
@@ -402,7 +359,7 @@ async fn slow_answers_keep_the_connection_and_their_end_is_noticed_soon() {
 async fn a_driver_that_does_not_run_takes_no_server_for_hung() {
     let (mux, mut driver, mut peer) = wired(Arc::default());
     mux.set_stall_timeout(LIMIT);
-    let call = mux.enqueue_call(packed("a"), None);
+    let call = mux.enqueue(call_of(packed("a")));
     for _ in 0..2 {
         assert!((&mut driver).now_or_never().is_none());
         sleep(LIMIT * 10).await;

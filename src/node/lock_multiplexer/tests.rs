@@ -1,22 +1,73 @@
 //! What goes out with one write, against a peer that the tests play.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{FutureExt, JoinAll, join, join_all};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
-use super::tests::{Still, connected, connected_by, wired};
-use super::{Command, CompareAndDelete, DriverCallbacks as _, Multiplexer, PendingReply};
-use crate::error::NodeFailure;
+use super::*;
 use crate::node::commands::lock::{
     self as commands, AcquireOutcome, AcquireReply, DeleteReply, Denial, KeyReply, TakenKey,
     delete_key,
 };
-use crate::protocol::{ClockReading, RaiseOutcome};
+use crate::node::commands::scripts::TRIM;
+use crate::node::connection::MonitoredStream;
+use crate::node::multiplexer::Driver;
+use crate::protocol::RaiseOutcome;
 use crate::types::{
     Claim, FencingToken, KeySet, LockValue, ReaderPrecedence, Resource, Token, Ttl,
 };
+
+/// The bytes that fit between us and the peer.
+pub(crate) const PIPE: usize = 64 * 1024;
+
+/// A wire, its driver, which does not run yet, and its peer.
+pub(crate) fn wired(client: Arc<Still>) -> (Multiplexer, Driver<LockBatching>, DuplexStream) {
+    wired_with(LockBatching::new(client))
+}
+
+fn wired_with(batching: LockBatching) -> (Multiplexer, Driver<LockBatching>, DuplexStream) {
+    let (ours, peer) = duplex(PIPE);
+    let (mux, driver) = Multiplexer::new(MonitoredStream::new(Box::new(ours)), batching);
+    (mux, driver, peer)
+}
+
+pub(crate) fn connected() -> (Multiplexer, DuplexStream) {
+    connected_by(Arc::default())
+}
+
+pub(crate) fn connected_by(client: Arc<Still>) -> (Multiplexer, DuplexStream) {
+    let (mux, driver, peer) = wired(client);
+    tokio::spawn(driver);
+    (mux, peer)
+}
+
+/// A client whose clock stands still.
+#[derive(Default)]
+pub(crate) struct Still {
+    has_old_tokens: bool,
+    pub(crate) pushes: std::sync::Mutex<Vec<PushKind>>,
+}
+
+impl DriverCallbacks for Still {
+    fn handle_write(&self) -> Moment {
+        Moment::from_nanos(1)
+    }
+
+    fn handle_read(&self) -> Moment {
+        Moment::from_nanos(1)
+    }
+
+    fn handle_reading(&self, _: ClockReading) {}
+
+    fn handle_push(&self, push: PushInfo) {
+        self.pushes.lock().unwrap().push(push.kind);
+    }
+
+    fn step_along(&self) -> Option<ScriptCall> {
+        self.has_old_tokens.then(|| ScriptCall::new(&TRIM, 0))
+    }
+}
 
 /// A node that the tests play, and the connection to it.
 struct Node {
@@ -27,8 +78,9 @@ struct Node {
 impl Node {
     /// A node to which the connection has sent all scripts.
     fn new() -> Self {
-        let (mux, mut driver, peer) = wired(Arc::default());
-        driver.assume_cached_scripts();
+        let mut batching = LockBatching::new(Arc::<Still>::default());
+        batching.batcher.uncached = UncachedScripts::none();
+        let (mux, driver, peer) = wired_with(batching);
         tokio::spawn(driver);
         Self { mux, peer }
     }
