@@ -29,7 +29,8 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::error::{
-    ExtendError, LockError, Loss, ReadyError, ReleaseError, Released, RunError, SettingsError,
+    Drained, ExtendError, LockError, Loss, ReadyError, ReleaseError, Released, RunError,
+    SettingsError,
 };
 use crate::{Holder, Inspection, LeaderState, NodeOptions, RedlockBuilder, Retry};
 
@@ -242,6 +243,7 @@ methods! { Redlock:
     wrap_result election(name: impl AsRef<str>) -> Result<Election, SettingsError>;
     wait holder(name: impl AsRef<str>) -> Result<Option<Holder>, LockError>;
     wait inspect(name: impl AsRef<str>) -> Result<Inspection, SettingsError>;
+    wait drain(timeout: Duration) -> Drained;
     wait ready(limit: Duration) -> Result<(), ReadyError>;
 }
 

@@ -60,7 +60,7 @@ pub struct Losses {
     pub denied: u64,
     /// The lock had been held for `max_hold`.
     pub max_hold: u64,
-    /// The client was shut down.
+    /// The client was shut down, or its drain timed out.
     pub shut_down: u64,
     /// The runtime of the client had ended.
     pub runtime_ended: u64,

@@ -312,7 +312,8 @@ pub enum LockError {
         "the client only looks and takes no locks; take them with a client that is built without `only_looks`"
     )]
     OnlyLooks,
-    /// [`Redlock::shutdown`](crate::Redlock::shutdown) was called.
+    /// [`Redlock::drain`](crate::Redlock::drain) or [`Redlock::shutdown`](crate::Redlock::shutdown)
+    /// was called.
     #[error("the client is shut down")]
     ShutDown,
     /// The tokio runtime in which the client was connected has ended, and the client's connections
@@ -488,6 +489,21 @@ impl fmt::Display for Released {
     }
 }
 
+/// The outcome of [`Redlock::drain`](crate::Redlock::drain).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Drained {
+    /// No lock was held any more when the drain ended.
+    InTime,
+    /// Locks were still held at the timeout. Their guards report [`Loss::ShutDown`], and their keys
+    /// stay on the nodes until they expire.
+    TimedOut {
+        /// The name of each of these locks, as [`Guard::resource`](crate::Guard::resource) returns
+        /// it.
+        abandoned: Vec<String>,
+    },
+}
+
 /// Why a release is not confirmed. The release continues in the background until each node has
 /// confirmed it or the TTL has passed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -554,7 +570,8 @@ pub enum Loss {
         /// The setting `max_hold`.
         max_hold: Duration,
     },
-    /// [`Redlock::shutdown`](crate::Redlock::shutdown) has released the lock.
+    /// [`Redlock::shutdown`](crate::Redlock::shutdown) has released the lock, or
+    /// [`Redlock::drain`](crate::Redlock::drain) has timed out and left the lock to expire.
     #[error("the lease on {resource:?} ended with its client, which is shut down")]
     ShutDown {
         /// The resource.

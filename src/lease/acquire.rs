@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::sleep;
 use tracing::{Instrument as _, warn};
 
 use super::attempt::{LockRequest, attempt};
@@ -115,7 +116,7 @@ async fn wait_and_acquire(
             },
             WaitStep::Register(registration) => waiter.register(registration).await,
             WaitStep::Sleep(until, watch) => waiter.sleep(until, watch).await,
-            WaitStep::Pause(pause) => tokio::time::sleep(pause).await,
+            WaitStep::Pause(pause) => coordinator.drain.interrupt(sleep(pause)).await?,
             WaitStep::GiveUp if is_once => {
                 return Err(give_up_error(coordinator, request.claim, &waiter));
             }

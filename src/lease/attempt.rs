@@ -153,6 +153,7 @@ async fn acquire_once(
         fence_allocator: tokens,
         ..
     } = &**coordinator;
+    coordinator.drain.check_not_begun()?;
     coordinator.check_not_shut_down()?;
     if let TokenLabel::Leader(_) = request.label {
         let give_up = nodes.now() + attempt.limit;
@@ -201,8 +202,10 @@ async fn run_rounds(
     request: &LockRequest<'_>,
     attempt: Attempt,
 ) -> Result<(), AttemptFailure> {
+    let Coordinator { nodes, drain, .. } = &*lease.coordinator;
+    // Check again, because a drain may have begun and returned before the lease was created.
+    drain.check_not_begun()?;
     let votes = acquire_round(lease, request, attempt).await?;
-    let nodes = &lease.coordinator.nodes;
     let claim = lease.claim();
     loop {
         let next = lease.lock_state().state.next_step(nodes.now());
@@ -210,7 +213,8 @@ async fn run_rounds(
             AttemptStep::Held => return Ok(()),
             AttemptStep::Wait(until) => {
                 let mut alarm = TokioTimer::new(Arc::clone(&nodes.env));
-                poll_fn(|cx| alarm.poll_reached(until, cx)).await;
+                let reached = poll_fn(|cx| alarm.poll_reached(until, cx));
+                drain.interrupt(reached).await?;
             }
             AttemptStep::Raise(holders) => raise_scores(lease, holders).await?,
             AttemptStep::RetryWithNewTerm => {

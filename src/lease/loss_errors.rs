@@ -29,7 +29,7 @@ pub(super) fn build_loss(
     let votes = nodes.named_votes(votes.collect());
     Some(match end {
         EndReason::Released => return None,
-        EndReason::ShutDown => Loss::ShutDown { resource },
+        EndReason::ShutDown | EndReason::Abandoned => Loss::ShutDown { resource },
         EndReason::RuntimeEnded => Loss::RuntimeEnded { resource },
         EndReason::MaxHold => Loss::MaxHold {
             resource,

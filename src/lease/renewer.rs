@@ -29,7 +29,11 @@ pub(super) fn register_lease(
     let coordinator = &lease.coordinator;
     let check_at = lease.handle_won(hold_options);
     let schedule = &coordinator.schedule;
-    let renewer_status = schedule.add(check_at, lease.number, Arc::clone(lease));
+    let renewer_status = if coordinator.drain.has_begun() {
+        Err(EndReason::ShutDown)
+    } else {
+        schedule.add(check_at, lease.number, Arc::clone(lease))
+    };
     let renewer_status = renewer_status.map_err(|closed| {
         lease.end(EndReason::Released);
         closed_error(closed)

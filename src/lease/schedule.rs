@@ -171,6 +171,13 @@ impl<L: Clone> Schedule<L> {
         leases
     }
 
+    /// Like [`close`](Self::close), but waits for the renewer's current check, and so returns all
+    /// leases. See [`wait_for_check`](Self::wait_for_check).
+    pub(super) fn close_after_check(&self, end: EndReason) -> Vec<L> {
+        let _checking = self.checking.lock();
+        self.close(end)
+    }
+
     /// Handles a panic of the renewer: removes and returns all leases. The next lease starts a new
     /// renewer.
     pub(super) fn handle_panic(&self) -> Vec<L> {

@@ -10,6 +10,7 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Coordinator;
 use super::loss_errors::build_loss;
@@ -73,6 +74,8 @@ pub(super) struct LeaseInner {
     check_at: Moment,
     /// Why the lease was lost. Boxed, because most leases are released and never need it.
     loss: Option<Box<Loss>>,
+    /// Makes a drain wait until the releases of this lease are queued, or the lease is dropped.
+    unreleased: Option<TaskTrackerToken>,
 }
 
 impl SharedLease {
@@ -93,6 +96,7 @@ impl SharedLease {
             late_replies: Vec::new(),
             check_at: Moment::NEVER,
             loss: None,
+            unreleased: Some(coordinator.drain.track_lease()),
         };
         Arc::new(Self {
             number: coordinator.schedule.next_lease_number(),
@@ -462,10 +466,12 @@ impl SharedLease {
         handed_over: KeySet,
     ) -> Fanout<PendingReply<DeleteReply>> {
         let nodes = &self.coordinator.nodes;
-        let hold = &mut self.lock_state().state;
+        let mut state = self.lock_state();
+        let unreleased = state.unreleased.take();
+        let hold = &mut state.state;
         let ttl = hold.longest_ttl();
         let expires = nodes.now() + ttl.as_duration();
-        send_releases(nodes, handed_over, |node| {
+        let fanout = send_releases(nodes, handed_over, |node| {
             Some(Release {
                 set_status: hold.take_needed_release(node)?,
                 claim: self.claim().clone(),
@@ -474,7 +480,11 @@ impl SharedLease {
                 ttl,
                 expires,
             })
-        })
+        });
+        // Unlock first, because this may wake a drain, and wakers run foreign code.
+        drop(state);
+        drop(unreleased);
+        fanout
     }
 }
 

@@ -73,7 +73,7 @@ impl Election {
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn campaign(&self) -> Result<Leadership, LockError> {
         self.check_value()?;
-        let nodes = &self.locking.coordinator.nodes;
+        let Coordinator { nodes, drain, .. } = &*self.locking.coordinator;
         let until = nodes.now() + self.locking.max_wait;
         let mut locking = self.locking.clone();
         let mut is_warned = false;
@@ -93,7 +93,8 @@ impl Election {
                         tracing::warn!(%error, "this candidate cannot lead");
                     }
                     let left = nodes.now().until(until);
-                    tokio::time::sleep(CAMPAIGN_RETRY_DELAY.min(left)).await;
+                    let delay = tokio::time::sleep(CAMPAIGN_RETRY_DELAY.min(left));
+                    drain.interrupt(delay).await?;
                 }
                 Err(LockError::Timeout { last, .. }) => {
                     let max_wait = self.locking.max_wait;
@@ -143,8 +144,10 @@ impl Election {
     ///
     /// # Errors
     ///
-    /// As [`campaign`](Self::campaign); a lost leadership is not an error. After
-    /// [`Redlock::shutdown`](crate::Redlock::shutdown) the error is [`LockError::ShutDown`].
+    /// As [`campaign`](Self::campaign); a lost leadership is not an error. Once the client is
+    /// [draining](crate::Redlock::drain) or shut down, a candidate that does not lead fails with
+    /// [`LockError::ShutDown`]. A leader's `body` should return when
+    /// [`is_draining`](Guard::is_draining) turns true.
     ///
     /// # Cancel safety
     ///
@@ -159,11 +162,12 @@ impl Election {
     /// let election = redlock.election("reports")?.value("10.0.0.7:8080");
     /// election
     ///     .lead(async |leadership| -> std::io::Result<()> {
-    ///         let mut number = 0; // in here, because it begins anew with each leadership
-    ///         loop {
+    ///         let mut number = 0; // in here, because it restarts with each leadership
+    ///         while !leadership.is_draining() {
     ///             number += 1;
     ///             send_report(number, leadership.fence()).await?;
     ///         }
+    ///         Ok(())
     ///     })
     ///     .await??; // the error of the election, and that of the work
     /// # Ok(())

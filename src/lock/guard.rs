@@ -86,6 +86,24 @@ impl Guard {
         self.held.loss().map_or(Ok(()), Err)
     }
 
+    /// Whether the client is [draining](crate::Redlock::drain), which asks the holder to finish.
+    /// The lock stays held meanwhile. A loop under a lock checks this before each round:
+    /// `while !guard.is_draining() { ... }`.
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        self.held.coordinator.drain.has_begun()
+    }
+
+    /// Waits until [`is_draining`](Self::is_draining) is true. Use it in a `select!` beside a sleep
+    /// or a wait for work. The future does not borrow the guard, so a helper task can await it.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub fn draining(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.held.coordinator.drain.begun()
+    }
+
     /// The shared lease, which the simulation inspects.
     #[cfg(test)]
     pub(crate) fn shared_lease(&self) -> &Arc<SharedLease> {

@@ -113,11 +113,11 @@ impl LockOptions {
     }
 
     /// Waits until the client has made its first attempt to connect to the nodes and read their
-    /// state. Fails outside of a runtime, and after a fork.
+    /// state. Fails outside of a runtime, after a fork, and if the client drains meanwhile.
     async fn wait_until_connected(&self) -> Result<(), LockError> {
         self.coordinator.settings().check_runtime()?;
-        self.coordinator.nodes.ensure_ready().await;
-        Ok(())
+        let Coordinator { nodes, drain, .. } = &*self.coordinator;
+        drain.interrupt(nodes.ensure_ready()).await
     }
 
     fn build_request(&self) -> Result<LockRequest<'_>, LockError> {
@@ -256,7 +256,8 @@ macro_rules! lock_methods {
             ///   [`LockError::FenceTooHigh`](crate::LockError::FenceTooHigh): there is no valid
             ///   fencing token; waiting does not help.
             /// - [`LockError::OnlyLooks`](crate::LockError::OnlyLooks): the client takes no locks.
-            /// - [`LockError::ShutDown`](crate::LockError::ShutDown): the client is shut down.
+            /// - [`LockError::ShutDown`](crate::LockError::ShutDown): the client is draining or shut
+            ///   down.
             /// - [`LockError::RuntimeEnded`](crate::LockError::RuntimeEnded): the runtime in which
             ///   the client was connected has ended.
             ///

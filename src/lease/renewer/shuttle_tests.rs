@@ -62,7 +62,11 @@ fn shut_down_beside_a_check(close: fn(&Coordinator)) {
 
 #[test]
 fn no_lease_outlives_the_shutdown() {
-    explore(|| shut_down_beside_a_check(Coordinator::end_all_leases));
+    explore(|| {
+        shut_down_beside_a_check(|coordinator| {
+            coordinator.end_all_leases(EndReason::ShutDown);
+        });
+    });
 }
 
 /// The search can fail: it finds a shutdown that does not wait for leases under check.

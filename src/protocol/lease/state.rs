@@ -117,6 +117,8 @@ pub(crate) enum EndReason {
     Denied,
     /// The client was shut down.
     ShutDown,
+    /// The client has stopped waiting for the holder to finish. The keys are left to expire.
+    Abandoned,
     /// The runtime that was to renew the lease has ended.
     RuntimeEnded,
 }
@@ -124,7 +126,7 @@ pub(crate) enum EndReason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct NodeLease {
     /// The status of the command that sets our keys on this node. `None` if there is nothing to
-    /// release: no such command was ever queued, or the node denied it.
+    /// release: no such command was ever queued, the node denied it, or the lease was abandoned.
     set_status: Option<SetStatus>,
     vote: VoteState,
 }
@@ -572,6 +574,13 @@ impl LeaseState {
             return lost;
         }
         self.stage = Stage::Over;
+        if reason == EndReason::Abandoned {
+            // The holder may still be working, so no node gets a release. The keys keep other
+            // clients out until the last deadline that the holder has seen.
+            for node in &mut self.nodes {
+                node.set_status = None;
+            }
+        }
         Some(reason)
     }
 

@@ -113,7 +113,7 @@ pub(crate) enum WaitStep {
     Register(Registration),
     /// Sleep until this time, or until woken.
     Sleep(Moment, SleepWatch),
-    /// Sleep for this long, ignoring wake-ups.
+    /// Sleep for this long, ignoring wake-ups. Only closing the queues ends the pause early.
     Pause(Duration),
     /// Give up. [`WaiterState::give_up_reason`] provides the error.
     GiveUp,

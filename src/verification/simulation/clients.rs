@@ -23,6 +23,7 @@ use super::workload::{
 };
 use crate::Redlock;
 use crate::config::RedlockBuilder;
+use crate::error::Drained;
 use crate::lease::Coordinator;
 use crate::protocol::NodeView;
 use crate::types::Watched;
@@ -44,6 +45,8 @@ const SPARE_DECLARED_SHARE: f64 = 0.5;
 const JOB_DURATION_MS: Range<u64> = 50..1000;
 /// The time between the end of one job and the start of the next.
 const JOB_INTERVAL_MS: Range<u64> = 10..1000;
+/// The timeout of a drain. Some locks are held for longer, so that both outcomes occur.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The state and the parameters of a run that all clients share.
 pub(super) struct World {
@@ -340,11 +343,22 @@ impl Client {
                 .wait_for(Option::is_some)
                 .await;
         };
+        let stopping = async {
+            tokio::select! {
+                biased;
+                () = self.shutdown_requests.wait_for_change_since(requests) => {}
+                () = tokio::time::sleep(lasts), if is_job => {}
+            }
+            drain_in_some_processes(oracle, process, redlock).await;
+        };
         let exit = tokio::select! {
             biased;
-            () = self.shutdown_requests.wait_for_change_since(requests) => ProcessExit::ShutDown,
-            () = tokio::time::sleep(lasts), if is_job => ProcessExit::ShutDown,
-            () = working => ProcessExit::RunFinished,
+            () = stopping => ProcessExit::ShutDown,
+            () = working => if redlock.is_draining() {
+                ProcessExit::ShutDown
+            } else {
+                ProcessExit::RunFinished
+            },
             never = quarantine_oracle::check_votes_continuously(world, process, redlock) => match never {},
         };
         if exit == ProcessExit::RunFinished {
@@ -383,6 +397,25 @@ impl Client {
         }
         collector.redlock.shutdown().await;
         exit
+    }
+}
+
+/// Drains every second process while its workload keeps running. The other processes cancel their
+/// workload at once.
+async fn drain_in_some_processes(oracle: &Oracle, process: &Process, redlock: &Redlock) {
+    if (process.client + process.number).is_multiple_of(2) {
+        return;
+    }
+    let drained = redlock.drain(DRAIN_TIMEOUT).await;
+    let owner = process.owner_label();
+    oracle.log(&format!("{owner} has drained: {drained:?}"));
+    let counter = match drained {
+        Drained::InTime => "drains in time",
+        Drained::TimedOut { .. } => "drains that timed out",
+    };
+    oracle.with_outcome(|outcome| outcome.add_to_counter(counter, 1));
+    if oracle.has_valid_lease(process) {
+        oracle.report_violation(&format!("{owner} holds a lock after its drain"));
     }
 }
 

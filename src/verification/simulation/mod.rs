@@ -19,6 +19,7 @@ mod balancer;
 mod blocked_runtime;
 mod clients;
 mod clock;
+mod drain_scenarios;
 mod fault_kind;
 mod fault_schedule;
 mod fence_gc_scenarios;

@@ -373,6 +373,14 @@ impl Oracle {
             || seen.terminated_owners.iter().any(|owner| token.split(':').any(|part| part == owner))
     }
 
+    /// Returns whether `process` holds a lease that is still valid.
+    pub(super) fn has_valid_lease(&self, process: &Process) -> bool {
+        let owner = process.owner_label();
+        let seen = self.state.lock().unwrap();
+        let mut held = seen.held.values();
+        held.any(|held| held.process.owner_label() == owner && held.is_valid())
+    }
+
     /// Returns whether this token belongs to a held lock that also excludes readers.
     pub(super) fn excludes_readers(&self, token: &str) -> bool {
         let seen = self.state.lock().unwrap();

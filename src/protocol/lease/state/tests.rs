@@ -105,6 +105,19 @@ fn a_late_grant_never_revives_a_lock_that_was_lost() {
 }
 
 #[test]
+fn an_abandoned_lease_sends_no_release_unless_it_was_lost_before() {
+    let mut hold = held();
+    let reason = EndReason::Abandoned;
+    assert_eq!(hold.end(reason, at(10)), Some(reason));
+    assert_eq!(hold.deadline(at(10)), None);
+    assert_eq!(hold.releases(), []);
+
+    let mut hold = held();
+    assert_eq!(hold.end(reason, at(2000)), Some(EndReason::Expired));
+    assert_eq!(hold.releases().len(), 3);
+}
+
+#[test]
 fn a_lock_is_held_from_its_quorum_to_its_release() {
     let mut hold = held();
     assert_eq!(hold.fence(), Some(TOKEN));

@@ -1,0 +1,154 @@
+//! Scenarios in which a client drains while it holds locks and waits for others.
+
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use tokio::time::sleep;
+
+use super::fleet_scenarios::{Fleet, NODES};
+use crate::{Drained, LockError, Loss, Redlock, Retry};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// The default TTL.
+const TTL: Duration = Duration::from_secs(10);
+/// Longer than the quarantine of new nodes, and than any wait in these scenarios.
+const LONG: Duration = Duration::from_secs(120);
+/// Long enough for the few round trips of a hand-over, and shorter than any poll interval.
+const ROUND_TRIPS: Duration = Duration::from_millis(100);
+const KEY: &str = "job";
+
+/// Returns a fleet and two of its clients.
+async fn two_clients() -> (Fleet, Redlock, Redlock) {
+    let fleet = Fleet::new();
+    let (first, second) = join(fleet.connect(0), fleet.connect(1)).await;
+    for client in [&first, &second] {
+        client.ready(LONG).await.unwrap();
+    }
+    sleep(SECOND * 5).await;
+    (fleet, first, second)
+}
+
+fn nodes_with_key(fleet: &Fleet) -> usize {
+    let servers = fleet.network.servers().iter();
+    servers
+        .filter(|server| !server.holder_tokens(KEY).is_empty())
+        .count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_is_renewed_until_its_guard_ends_and_then_passes_on() {
+    let (fleet, stopping, other) = two_clients().await;
+    let guard = stopping.lock(KEY).await.unwrap();
+    let own_waiter = tokio::spawn(stopping.lock(KEY).max_wait(LONG));
+    sleep(SECOND).await;
+    let next = tokio::spawn(other.lock(KEY).max_wait(LONG));
+    assert!(!guard.is_draining());
+    let work = async {
+        guard.draining().await;
+        assert!(guard.is_draining());
+        sleep(TTL * 3).await;
+        assert!(!next.is_finished());
+        guard.check().unwrap();
+        drop(guard);
+        fleet.time.now()
+    };
+    let (drained, released_at) = join(stopping.drain(LONG), work).await;
+    assert_eq!(drained, Drained::InTime);
+    assert_eq!(own_waiter.await.unwrap().unwrap_err(), LockError::ShutDown);
+    drop(next.await.unwrap().unwrap());
+    assert!(fleet.time.now() - released_at < ROUND_TRIPS);
+    assert_eq!(stopping.stats().lost.total(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_the_timeout_a_lock_is_lost_and_its_keys_stay_until_they_expire() {
+    let (fleet, stopping, other) = two_clients().await;
+    let guard = stopping.lock(KEY).await.unwrap();
+    let next = tokio::spawn(other.lock(KEY).max_wait(LONG));
+    let timeout = TTL * 2;
+    let last_deadline = async {
+        sleep(timeout - ROUND_TRIPS).await;
+        fleet.time.now() + guard.remaining()
+    };
+    let (drained, last_deadline) = join(stopping.drain(timeout), last_deadline).await;
+    let abandoned = vec![KEY.to_owned()];
+    assert_eq!(drained, Drained::TimedOut { abandoned });
+    assert!(matches!(guard.check(), Err(Loss::ShutDown { .. })));
+    // Neither of these releases the keys.
+    assert!(matches!(guard.finish().await, Err(LockError::Lost(_))));
+    stopping.shutdown().await;
+    assert_eq!(nodes_with_key(&fleet), NODES);
+    drop(next.await.unwrap().unwrap());
+    let acquired_at = fleet.time.now();
+    assert!((last_deadline..last_deadline + TTL).contains(&acquired_at));
+}
+
+/// The waits are in a queue, in a backoff pause, and between two tries of a campaign.
+#[tokio::test(start_paused = true)]
+async fn every_kind_of_wait_ends_at_once() {
+    let (fleet, stopping, other) = two_clients().await;
+    let _held = other.lock(KEY).await.unwrap();
+    let _permit = other.permit(KEY, 1).await.unwrap();
+    let locks = [
+        stopping.lock(KEY),
+        stopping.lock(KEY).retry(Retry::fixed(5, TTL)),
+        stopping.lock_shared(KEY),
+        stopping.lock_all([KEY, "free"]),
+        stopping.permit(KEY, 1),
+    ];
+    let election = stopping.election(KEY).unwrap();
+    let candidates = [election.clone(), election.retry(Retry::fixed(1, TTL))];
+    let leads = candidates.iter().map(|it| it.lead(async |_| ()));
+    let waits = join(join_all(locks), join_all(leads));
+    let drain = async {
+        sleep(SECOND * 5 / 2).await;
+        let began = fleet.time.now();
+        assert_eq!(stopping.drain(LONG).await, Drained::InTime);
+        began
+    };
+    let ((locks, leads), began) = join(waits, drain).await;
+    assert!(fleet.time.now() - began < ROUND_TRIPS);
+    let locks = locks.into_iter().map(|lock| lock.map(drop));
+    for result in locks.chain(leads) {
+        assert_eq!(result, Err(LockError::ShutDown));
+    }
+    let refused = Some(LockError::ShutDown);
+    assert_eq!(stopping.try_lock("free").await.err(), refused);
+    let token_lock = stopping.token_lock("free").unwrap();
+    assert_eq!(token_lock.take("", SECOND).await.err(), refused);
+}
+
+/// The process may exit as soon as `drain` returns. Keys of an attempt that was in flight would
+/// then block the lock for their TTL.
+#[tokio::test(start_paused = true)]
+async fn an_attempt_in_flight_is_released_before_the_drain_returns() {
+    let (fleet, stopping, _) = two_clients().await;
+    let mut attempt = stopping.lock(KEY);
+    assert!(futures::poll!(&mut attempt).is_pending());
+    let attempt = tokio::spawn(attempt);
+    assert_eq!(stopping.drain(LONG).await, Drained::InTime);
+    assert_eq!(stopping.stats().attempts.won, 1);
+    assert_eq!(nodes_with_key(&fleet), 0);
+    assert_eq!(attempt.await.unwrap().unwrap_err(), LockError::ShutDown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_does_not_wait_for_the_guard_of_a_lost_lock() {
+    let (fleet, stopping, _) = two_clients().await;
+    let _guard = stopping.lock(KEY).keep_alive(false).await.unwrap();
+    let began = fleet.time.now();
+    assert_eq!(stopping.drain(Duration::MAX).await, Drained::InTime);
+    assert!(fleet.time.now() - began < TTL + ROUND_TRIPS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_ends_a_drain_and_releases_the_locks() {
+    let (fleet, stopping, _) = two_clients().await;
+    let guard = stopping.lock(KEY).await.unwrap();
+    let cancelled = tokio::time::timeout(TTL * 2, stopping.drain(LONG)).await;
+    assert!(cancelled.is_err() && guard.is_valid() && guard.is_draining());
+    let began = fleet.time.now();
+    join(stopping.drain(LONG), stopping.shutdown()).await;
+    assert!(fleet.time.now() - began < ROUND_TRIPS);
+    assert_eq!(nodes_with_key(&fleet), 0);
+}
