@@ -231,7 +231,8 @@ impl Redlock {
         self.lock_shared(name).into_try_lock()
     }
 
-    /// Locks several names at once: all or none. Their order does not matter. See [`Multi`].
+    /// Locks several names at once: all or none. Their order does not matter, and a name that is
+    /// given twice counts once. See [`Multi`].
     pub fn lock_all<I>(&self, names: I) -> Lock
     where
         I: IntoIterator,
@@ -276,13 +277,13 @@ impl Redlock {
         Mutex::new(Arc::clone(&self.coordinator), name.as_ref())
     }
 
-    /// Creates a lock on several resources, which are acquired all or none: 1 to 64 names, in any
-    /// order. Each name follows the rules of [`mutex`](Redlock::mutex), and is the same lock as the
-    /// mutex with that name.
+    /// Creates a lock on several resources, which are acquired all or none: 1 to 64 different
+    /// names, in any order. Each name follows the rules of [`mutex`](Redlock::mutex), and is the
+    /// same lock as the mutex with that name.
     ///
     /// # Errors
     ///
-    /// [`SettingsError::Resource`] when a name breaks these rules or occurs twice, and
+    /// [`SettingsError::Resource`] when a name breaks these rules, and
     /// [`SettingsError::OutOfRange`] when there is no name or there are too many.
     ///
     /// # Examples

@@ -15,10 +15,10 @@ use crate::types::{Claim, KEYS_MAX};
 /// one of its names, and another `Multi` that shares a name. On each node, one script acquires all
 /// names or none.
 ///
-/// The order of the names does not matter. Two `Multi` locks with common names cannot deadlock,
-/// because a waiter holds nothing until it holds everything. Combine only names that have to change
-/// together: a waiter gets them only when all are free at the same time, so it may starve while
-/// other clients keep acquiring single names.
+/// The order of the names does not matter, and a name that is given twice counts once. Two `Multi`
+/// locks with common names cannot deadlock, because a waiter holds nothing until it holds
+/// everything. Combine only names that have to change together: a waiter gets them only when all
+/// are free at the same time, so it may starve while other clients keep acquiring single names.
 ///
 /// The guard has one [fencing token](crate::Guard::fencing_token), which is valid for every name.
 #[derive(Clone)]
@@ -35,11 +35,15 @@ impl Multi {
     {
         let settings = coordinator.settings();
         let mut names = names.into_iter();
-        let keys = names
-            .by_ref()
-            .take(KEYS_MAX)
-            .map(|name| settings.parse_resource(name.as_ref()));
-        let keys = keys.collect::<Result<Vec<_>, _>>()?;
+        let mut keys = Vec::with_capacity(names.size_hint().0.min(KEYS_MAX));
+        while keys.len() <= KEYS_MAX
+            && let Some(name) = names.next()
+        {
+            let key = settings.parse_resource(name.as_ref())?;
+            if !keys.contains(&key) {
+                keys.push(key);
+            }
+        }
         let count = keys.len() + names.count();
         let is_allowed = (1..=KEYS_MAX).contains(&count);
         ensure_in_range(
@@ -48,12 +52,8 @@ impl Multi {
             is_allowed,
             format_args!("between 1 and {KEYS_MAX}"),
         )?;
-        let claim = Claim::many(keys).map_err(|twice| SettingsError::Resource {
-            name: twice.name().to_owned(),
-            problem: "must not occur twice among the names",
-        })?;
         Ok(Self {
-            locking: LockOptions::new(coordinator, claim),
+            locking: LockOptions::new(coordinator, Claim::many(keys)),
         })
     }
 }

@@ -38,22 +38,15 @@ pub(crate) struct Slot {
 pub(crate) const KEYS_MAX: usize = u64::BITS as usize;
 
 impl Claim {
-    /// Creates a claim on several resources, given in any order.
-    ///
-    /// # Errors
-    ///
-    /// Returns a resource that occurs twice.
-    pub(crate) fn many(mut keys: Vec<Resource>) -> Result<Self, Resource> {
+    /// Creates a claim on several resources, which must be distinct and may be in any order.
+    pub(crate) fn many(mut keys: Vec<Resource>) -> Self {
         keys.sort_unstable_by(|one, other| one.key().cmp(other.key()));
-        if let Some(twice) = keys.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Err(twice[0].clone());
-        }
         let names: Vec<_> = keys.iter().map(Resource::name).collect();
         let name = names.join(", ").into();
-        Ok(Self::Many {
+        Self::Many {
             keys: keys.into(),
             name,
-        })
+        }
     }
 
     /// Returns an equivalent claim that makes nodes report the current holder when they deny it. An

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use redlock_quorum::testing::InProcessCluster;
 use redlock_quorum::{ExtendError, LockError};
 
 use crate::support::{
@@ -185,4 +186,16 @@ async fn a_lock_that_was_lost_before_it_was_left_leaves_no_name_taken() {
     assert!(matches!(left, Err(ExtendError::Lost { .. })), "{left:?}");
     let is_free = || (0..NODES).all(|node| value(&cluster, node, "b").is_none());
     eventually(SLACK, "the other name is free", is_free).await;
+}
+
+/// A transfer from an account to itself names that account twice.
+#[tokio::test(start_paused = true)]
+async fn a_name_that_is_given_twice_is_one_lock() {
+    let redlock = InProcessCluster::new().connect().await;
+    let guard = redlock.lock_all(["b", "a", "b"]).await.unwrap();
+    assert_eq!(guard.resources().collect::<Vec<_>>(), ["a", "b"]);
+    assert!(redlock.try_lock("b").await.unwrap().is_none());
+    guard.finish().await.unwrap();
+    let guard = redlock.lock_all(["a"; 100]).await.unwrap();
+    assert_eq!(guard.resource(), "a");
 }

@@ -8,7 +8,7 @@ fn resource(name: &str) -> Resource {
 }
 
 fn claim() -> Claim {
-    Claim::many(["a", "b", "c"].map(resource).into()).unwrap()
+    Claim::many(["a", "b", "c"].map(resource).into())
 }
 
 /// What one node says: the taken keys and their owners.

@@ -54,7 +54,7 @@ async fn every_line_has_the_same_error() {
         redlock.lock("").await.map(drop),
         redlock.try_lock("a\n").await.map(drop),
         redlock.lock_shared("").await.map(drop),
-        redlock.lock_all(["a", "a"]).await.map(drop),
+        redlock.lock_all(["a", ""]).await.map(drop),
         redlock.permit("a", 0).await.map(drop),
         redlock.holder("").await.map(drop),
         redlock.lock("job").ttl(short).await.map(drop),

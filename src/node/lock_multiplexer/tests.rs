@@ -140,7 +140,7 @@ fn readers(names: &str) -> Vec<Claim> {
 /// One lock of several names.
 fn many(names: &str) -> Claim {
     let names = names.split(' ').map(Resource::named);
-    Claim::many(names.collect()).unwrap()
+    Claim::many(names.collect())
 }
 
 fn acquire(claim: &Claim, precedence: ReaderPrecedence) -> Command<AcquireReply> {

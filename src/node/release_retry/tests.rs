@@ -107,7 +107,7 @@ fn several_keys_count_as_several() {
     for i in 0..5 {
         let mut several = release(SetStatus::Answered, at(1000));
         let keys = (0..50).map(|key| Resource::named(&format!("{i} {key}")));
-        several.claim = Claim::many(keys.collect()).unwrap();
+        several.claim = Claim::many(keys.collect());
         backlog.push(0, several, at(0));
     }
     let taken = [0, 1, 2].map(|second| backlog.take_due(at(second)).len());

@@ -20,16 +20,12 @@ fn resources(names: &[&str]) -> Vec<Resource> {
 }
 
 #[test]
-fn several_resources_are_sorted_and_differ() {
-    let claim = Claim::many(resources(&["c", "a", "b"])).unwrap();
-    assert_eq!(claim, Claim::many(resources(&["b", "c", "a"])).unwrap());
+fn several_resources_are_sorted() {
+    let claim = Claim::many(resources(&["c", "a", "b"]));
+    assert_eq!(claim, Claim::many(resources(&["b", "c", "a"])));
     assert_eq!(
         (claim.name(), claim.first_resource().name()),
         ("a, b, c", "a")
-    );
-    assert_eq!(
-        Claim::many(resources(&["a", "b", "a"])),
-        Err(resources(&["a"]).remove(0))
     );
 }
 
@@ -43,7 +39,7 @@ fn a_set_of_keys_has_each_place() {
     assert!(some.without(all).is_empty());
     let names: Vec<String> = (0..KEYS_MAX).map(|i| format!("{i:02}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let claim = Claim::many(resources(&names)).unwrap();
+    let claim = Claim::many(resources(&names));
     assert_eq!(
         claim
             .resources_in(some)

@@ -65,11 +65,6 @@ fn settings_that_cannot_be_used_are_78_and_show_no_password() {
             "…permits: 0; must be between 1 and 64…",
         ),
         (
-            "run a b a",
-            node,
-            "…\"a\": must not occur twice among the names…",
-        ),
-        (
             "elect --set fencing=false k",
             node,
             "…must be true for an election…",

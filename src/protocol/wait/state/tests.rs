@@ -406,7 +406,7 @@ fn a_slot_beyond_our_permits_is_passed_on() {
 #[test]
 fn a_waiter_for_two_wanted_names_has_its_turn_at_each_and_comes_back() {
     let [a, b] = ["a", "b"].map(Resource::named);
-    let claim = Claim::many(vec![a.clone(), b.clone()]).unwrap();
+    let claim = Claim::many(vec![a.clone(), b.clone()]);
     let mut queues = Queues::new();
     queues.mark_wanted_by_others(&a);
     queues.mark_wanted_by_others(&b);
