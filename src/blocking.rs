@@ -314,6 +314,11 @@ macro_rules! lock_settings {
                 self.map(|lock| lock.max_hold(max_hold))
             }
 
+            /// See [`Mutex::owner`](crate::Mutex::owner).
+            pub fn owner(self, owner: impl AsRef<str>) -> Self {
+                self.map(|lock| lock.owner(owner))
+            }
+
             /// See [`Mutex::retry`](crate::Mutex::retry).
             pub fn retry(self, retry: Retry) -> Self {
                 self.map(|lock| lock.retry(retry))

@@ -50,7 +50,7 @@ pub use settings::{Fencing, Settings};
 pub(crate) use credentials::{Credentials, Password};
 pub(crate) use node_url::{Address, Location, NodeUrl};
 pub(crate) use nodes::Transport;
-pub(crate) use settings::{HoldOptions, LeaseTerms, ensure_in_range};
+pub(crate) use settings::{HoldOptions, LeaseTerms, check_lock_owner, ensure_in_range};
 #[cfg(feature = "tls")]
 pub(crate) use tls::TlsClient;
 

@@ -4,6 +4,7 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tracing::{Instrument as _, debug};
@@ -44,6 +45,8 @@ pub(crate) struct LockRequest<'a> {
 pub(crate) enum TokenLabel<'a> {
     /// The owner label of the client.
     Client,
+    /// An owner label for this lock alone.
+    Owner(&'a str),
     Value(&'a str),
     /// The value of a leader candidate. The label also includes the term and its start time.
     Leader(&'a str),
@@ -163,8 +166,13 @@ async fn acquire_once(
     let fence = match (tokens.propose_token(claim).await?, request.label) {
         (None, _) => FenceProposal::Off,
         (Some(term), TokenLabel::Leader(_)) => FenceProposal::Term(term),
-        (Some(token), TokenLabel::Client | TokenLabel::Value(_)) => FenceProposal::Token(token),
+        (Some(token), TokenLabel::Client | TokenLabel::Owner(_) | TokenLabel::Value(_)) => {
+            FenceProposal::Token(token)
+        }
     };
+    if let TokenLabel::Owner(_) = request.label {
+        coordinator.has_lock_owners.store(true, Ordering::Relaxed);
+    }
     let token = new_token(nodes, request.label, fence);
     let lease = SharedLease::new(coordinator, claim, token, request.terms, fence);
     let won = run_rounds(&lease, request, attempt).await;
@@ -186,6 +194,7 @@ fn new_token(nodes: &NodeGroup, label: TokenLabel<'_>, fence: FenceProposal) -> 
     let random = nodes.env.random();
     match (label, fence) {
         (TokenLabel::Value(value), _) => Token::with_value(value, wall_micros, random),
+        (TokenLabel::Owner(owner), _) => Token::with_timestamp(owner, wall_micros, random),
         (TokenLabel::Leader(value), FenceProposal::Term(term)) => {
             let label = format_leader_label(term, wall_micros / 1000, value);
             Token::with_timestamp(&label, wall_micros, random)

@@ -1,6 +1,8 @@
 //! Interpretation of the denials of a failed attempt: who holds which resource, and which slots of
 //! a semaphore are free.
 
+use std::sync::atomic::Ordering;
+
 use std::borrow::Borrow;
 
 use super::Coordinator;
@@ -178,11 +180,12 @@ pub(super) fn with_holder(
 /// Whether this client holds a lock with this value.
 fn is_held_by_this_client(coordinator: &Coordinator, value: &LockValue) -> bool {
     let owner = &*coordinator.nodes.settings.owner;
+    let has_lock_owners = coordinator.has_lock_owners.load(Ordering::Relaxed);
     // Check the label first, because searching all leases is slower.
-    value
-        .label()
-        .is_some_and(|label| label == owner || LeaderLabel::parse(label).is_some())
-        && coordinator.holds_lock_with_value(value)
+    let may_be_ours = value.label().is_some_and(|label| {
+        has_lock_owners || label == owner || LeaderLabel::parse(label).is_some()
+    });
+    may_be_ours && coordinator.holds_lock_with_value(value)
 }
 
 /// Picks a random slot of a semaphore that has `slots` slots.

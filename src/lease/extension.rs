@@ -10,7 +10,7 @@ use super::shared_lease::SharedLease;
 use crate::error::{ExtendError, Released};
 use crate::node::{extend, leave_to_expire};
 use crate::protocol::Decision;
-use crate::types::{Claim, EndedLabel, KeySet, Token, Ttl};
+use crate::types::{Claim, EndedLabel, KeySet, LeaderLabel, LockValue, Token, Ttl};
 use crate::wait::NotifyTargets;
 
 impl SharedLease {
@@ -153,10 +153,12 @@ impl SharedLease {
             return self.token.clone();
         }
         let nodes = &self.coordinator.nodes;
+        let value = LockValue::new(self.token.as_bytes());
+        let owner = value.label().filter(|it| LeaderLabel::parse(it).is_none());
         let ended = EndedLabel {
             at_ms: nodes.env.wall_micros() / 1000,
             exit_code,
-            owner: &nodes.settings.owner,
+            owner: owner.unwrap_or(&nodes.settings.owner),
         };
         self.token.with_label(&ended.to_string())
     }

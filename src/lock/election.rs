@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Guard;
 use super::guard::is_a_guard;
+use super::label::Label;
 use super::leader::{LeaderState, LeaderWatch};
 use super::options::{LockOptions, lock_settings};
 use super::run::run_until_lost;
@@ -12,10 +13,6 @@ use crate::config::{Fencing, ensure_in_range};
 use crate::error::{LockError, SettingsError};
 use crate::lease::Coordinator;
 use crate::types::FencingToken;
-
-/// Maximum length of a leader's value in bytes. The value is part of the leader's token, and so is
-/// sent with each of its commands.
-const VALUE_BYTES_MAX: usize = 256;
 
 /// The delay before a candidate campaigns again after an error, such as a missing quorum. An
 /// ordinary lock would return that error to its caller instead.
@@ -47,7 +44,7 @@ impl Election {
         let claim = settings.exclusive_claim(name)?;
         let owner = Arc::clone(&settings.owner);
         let mut locking = LockOptions::new(coordinator, claim);
-        locking.leader_value = Some(owner);
+        locking.label = Label::Leader(owner);
         locking.max_wait = Duration::MAX;
         Ok(Self { locking })
     }
@@ -55,9 +52,8 @@ impl Election {
     /// Sets the value that this candidate publishes as leader, such as its address: any text of at
     /// most 256 bytes. The default is the client's [`owner`](crate::RedlockBuilder::owner) label.
     /// [`campaign`](Election::campaign) returns [`LockError::Invalid`] for a longer value.
-    pub fn value(mut self, value: impl AsRef<str>) -> Self {
-        self.locking.leader_value = Some(value.as_ref().into());
-        self
+    pub fn value(self, value: impl AsRef<str>) -> Self {
+        self.owner(value)
     }
 
     /// Waits until this candidate becomes the leader.
@@ -72,7 +68,6 @@ impl Election {
     ///
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn campaign(&self) -> Result<Leadership, LockError> {
-        self.check_value()?;
         let Coordinator { nodes, drain, .. } = &*self.locking.coordinator;
         let until = nodes.now() + self.locking.max_wait;
         let mut locking = self.locking.clone();
@@ -116,21 +111,9 @@ impl Election {
     ///
     /// As [`Mutex::try_lock`](crate::Mutex::try_lock).
     pub async fn try_campaign(&self) -> Result<Leadership, LockError> {
-        self.check_value()?;
         Ok(Leadership {
             guard: self.locking.try_lock().await?,
         })
-    }
-
-    fn check_value(&self) -> Result<(), SettingsError> {
-        let value = self.locking.leader_value.as_ref();
-        let bytes = value.map_or(0, |value| value.len());
-        ensure_in_range(
-            "value of a leader",
-            format_args!("{bytes} bytes"),
-            bytes <= VALUE_BYTES_MAX,
-            format_args!("at most {VALUE_BYTES_MAX} bytes"),
-        )
     }
 
     /// Campaigns, and runs `body` while this candidate is the leader. When the leadership is lost,

@@ -3,6 +3,7 @@
 mod election;
 mod future;
 mod guard;
+mod label;
 mod leader;
 mod lease;
 mod multi;

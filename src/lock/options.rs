@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Guard;
+use super::label::Label;
 use crate::config::HoldOptions;
 use crate::error::LockError;
-use crate::lease::{Coordinator, LockRequest, TokenLabel, lock, try_lock};
+use crate::lease::{Coordinator, LockRequest, lock, try_lock};
 use crate::protocol::Retry;
 use crate::types::Claim;
 
@@ -27,8 +28,7 @@ pub(crate) struct LockOptions {
     pub(super) max_wait: Duration,
     pub(super) retry: Retry,
     pub(super) keep: HoldOptions,
-    /// The value to publish as leader, if this lock is an election.
-    pub(super) leader_value: Option<Arc<str>>,
+    pub(super) label: Label,
 }
 
 impl LockOptions {
@@ -42,7 +42,7 @@ impl LockOptions {
             max_wait: settings.values.max_wait,
             retry: settings.values.retry,
             keep: settings.values.keep,
-            leader_value: None,
+            label: Label::Client,
             coordinator,
         }
     }
@@ -134,10 +134,7 @@ impl LockOptions {
             keep: self.keep,
             retry: self.retry,
             max_wait: self.max_wait,
-            label: self
-                .leader_value
-                .as_deref()
-                .map_or(TokenLabel::Client, TokenLabel::Leader),
+            label: self.label.validate()?,
         })
     }
 
@@ -189,6 +186,20 @@ macro_rules! setters {
         /// sees [`Loss::MaxHold`](crate::Loss::MaxHold).
         pub fn max_hold(self, max_hold: std::time::Duration) -> Self {
             self.set(|locking| locking.keep.max_hold = Some(max_hold))
+        }
+
+        /// Sets the label that names the holder of this lock, such as a user or a request,
+        /// overriding the client's [`owner`](crate::RedlockBuilder::owner). Other clients see the
+        /// label in [`Holder::owner`](crate::Holder::owner), in their errors, and in
+        /// `redlock list`. The label grants nothing: two locks with the same label still exclude
+        /// each other.
+        ///
+        /// The label has 1 to 128 bytes without control characters; otherwise locking fails with
+        /// [`LockError::Invalid`](crate::LockError::Invalid). For an election, this method is the
+        /// same as [`value`](crate::Election::value).
+        #[doc(alias = "label")]
+        pub fn owner(self, owner: impl AsRef<str>) -> Self {
+            self.set(|locking| locking.label.set_text(owner.as_ref()))
         }
 
         /// Sets the strategy for waiting for the lock, overriding the client's default.

@@ -35,6 +35,7 @@ mod managed;
 mod membership;
 mod multi;
 mod notifications;
+mod owner_labels;
 mod prefixes;
 mod process_pause;
 mod rate_limits;
