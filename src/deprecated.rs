@@ -1,6 +1,9 @@
 //! Deprecated aliases, kept for programs that use them. Each deprecation note names the
 //! replacement.
 //!
+//! The guards also have the method names of other lock libraries here, so that the compiler names
+//! our method in a warning. `#[doc(alias)]` alone does not: the compiler ignores it in other crates.
+//!
 //! The crate `redlock-testing` has a similar file. A setting and a metric also have deprecated
 //! names: `in-turn` in `config/registry.rs`, and `redlock_healed_total` in `counters/metrics.rs`.
 
@@ -8,7 +11,8 @@ use std::collections::BTreeSet;
 
 use crate::config::Settings;
 use crate::eligibility::OtherClients;
-use crate::error::{NodeFailure, SettingOrigin, SettingsError, Votes};
+use crate::error::{NodeFailure, ReleaseError, Released, SettingOrigin, SettingsError, Votes};
+use crate::lock::{Guard, Leadership, Permit, WriteGuard};
 use crate::monitoring::{KeyContent, NodeInspection, NodeResult, NodeStatus, Removal};
 use crate::protocol::Retry;
 
@@ -108,3 +112,36 @@ impl Votes {
             .collect()
     }
 }
+
+impl Guard {
+    /// Other libraries' name for [`resource`](Self::resource).
+    #[doc(hidden)]
+    #[must_use]
+    #[deprecated(note = "is `resource`")]
+    pub fn name(&self) -> &str {
+        self.resource()
+    }
+}
+
+/// Defines `unlock`, other libraries' name for `release`, on the async and the blocking guards.
+macro_rules! unlock_methods {
+    ($($guard:ident)+) => {$(
+        impl $guard {
+            #[doc(hidden)]
+            #[deprecated(note = "is `release`; `finish` also reports a lost lock as an error")]
+            pub async fn unlock(self) -> Result<Released, ReleaseError> {
+                self.release().await
+            }
+        }
+
+        #[cfg(feature = "blocking")]
+        impl crate::blocking::$guard {
+            #[doc(hidden)]
+            #[deprecated(note = "is `release`; `finish` also reports a lost lock as an error")]
+            pub fn unlock(self) -> Result<Released, ReleaseError> {
+                self.release()
+            }
+        }
+    )+};
+}
+unlock_methods!(Guard Leadership Permit WriteGuard);

@@ -307,3 +307,16 @@ async fn each_step_of_long_work_can_ask_for_the_loss() {
         })
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_is_the_end_of_a_wait_whatever_its_cause() {
+    let (cluster, redlock) = service().await;
+    let taken = redlock.mutex("taken").unwrap().max_wait(WAIT);
+    assert!(taken.lock().await.unwrap_err().is_timeout());
+    assert!(!taken.try_lock().await.unwrap_err().is_timeout());
+    let ran = taken.run(async |_| Ok::<_, NoTable>(())).await;
+    assert!(ran.unwrap_err().is_timeout());
+    cluster.cut_off();
+    let outage = redlock.lock("free").max_wait(WAIT).await.unwrap_err();
+    assert!(outage.is_timeout() && !outage.is_contended());
+}

@@ -394,6 +394,13 @@ impl LockError {
         matches!(self.reason(), Self::Contended { .. })
     }
 
+    /// Whether a wait has ended because `max_wait` has elapsed, whatever the cause. To tell a busy
+    /// lock from an outage, use [`is_contended`](Self::is_contended).
+    #[must_use]
+    pub fn is_timeout(&self) -> bool {
+        matches!(self, Self::Timeout { .. })
+    }
+
     /// Whether the same request may succeed later, on this or another instance of the service. If
     /// not, a setting, the program, or the data on a node has to be corrected. After a
     /// [loss](Self::Lost), the work may be partly done: repeat it only if that is harmless.

@@ -39,6 +39,12 @@ impl<E> RunError<E> {
         matches!(self, Self::NotAcquired(error) if error.is_contended())
     }
 
+    /// Whether the wait for the lock has timed out; see [`LockError::is_timeout`].
+    #[must_use]
+    pub fn is_timeout(&self) -> bool {
+        matches!(self, Self::NotAcquired(error) if error.is_timeout())
+    }
+
     /// Whether the lock was lost while the body ran.
     #[must_use]
     pub fn is_lost(&self) -> bool {

@@ -37,6 +37,7 @@ impl Guard {
     /// The name of the lock. For a lock on several resources, their names in alphabetical order,
     /// separated by commas.
     #[must_use]
+    #[doc(alias = "name", alias = "key")]
     pub fn resource(&self) -> &str {
         self.held.claim().name()
     }
@@ -200,6 +201,7 @@ impl Guard {
     /// # Cancel safety
     ///
     /// When the future is dropped, the release continues in the background.
+    #[doc(alias = "unlock")]
     pub async fn release(self) -> Result<Released, ReleaseError> {
         self.held.release().await
     }

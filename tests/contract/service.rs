@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use redlock_quorum::testing::{Data, LocalCluster};
-use redlock_quorum::{ExtendError, Loss, Redlock};
+use redlock_quorum::testing::{Data, InProcessCluster, LocalCluster};
+use redlock_quorum::{ExtendError, Loss, Redlock, Released};
 
 use crate::keep_alive::{KEY, TTL, hold, keeper};
 use crate::support::{
@@ -179,4 +179,14 @@ async fn a_lock_future_that_nobody_polls_keeps_no_other_waiting() {
     assert!(futures::poll!(&mut parked).is_pending());
     let guard = tokio::time::timeout(SLACK, redlock.lock("job").into_future());
     give_back(guard.await.unwrap().unwrap()).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[expect(deprecated, reason = "the warnings name our methods")]
+async fn the_method_names_of_other_libraries_work_with_a_warning() {
+    let redlock = InProcessCluster::new().connect().await;
+    let guard = redlock.lock(KEY).await.unwrap();
+    assert_eq!(guard.name(), KEY);
+    assert_eq!(guard.unlock().await, Ok(Released::InTime));
+    assert_eq!(redlock.holder(KEY).await.unwrap(), None);
 }
