@@ -52,6 +52,8 @@ pub type Guard = Blocking<crate::Guard>;
 pub type WriteGuard = Blocking<crate::WriteGuard>;
 /// A [permit](crate::Permit) of a semaphore.
 pub type Permit = Blocking<crate::Permit>;
+/// A [campaign](crate::Campaign) in the background.
+pub type Campaign = Blocking<crate::Campaign>;
 /// A [leadership](crate::Leadership).
 pub type Leadership = Blocking<crate::Leadership>;
 
@@ -262,7 +264,12 @@ methods! { Semaphore:
 methods! { Election:
     wait_for_guard campaign() -> Result<Leadership, LockError>;
     wait_for_guard try_campaign() -> Result<Leadership, LockError>;
+    wrap_result spawn() -> Result<Campaign, LockError>;
     wait leader() -> LeaderState;
+}
+
+methods! { Campaign:
+    wait resign() -> ();
 }
 
 impl Election {

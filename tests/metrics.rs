@@ -216,3 +216,19 @@ async fn a_node_that_was_never_reached_is_not_connected() {
         assert!(page.render().contains(&line), "{}", page.render());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_gauge_says_whether_a_background_campaign_leads() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let page = recorder.handle();
+    let _recorder = metrics::set_default_local_recorder(&recorder);
+    let redlock = InProcessCluster::new().connect().await;
+    let campaign = redlock.election("mails").unwrap().spawn().unwrap();
+    let following = "redlock_leader{election=\"mails\"} 0";
+    assert!(page.render().contains(following), "{}", page.render());
+    let mut terms = campaign.subscribe();
+    while terms.changed().await.unwrap().is_none() {}
+    assert_eq!(value(&page, "redlock_leader, election=mails"), 1.0);
+    campaign.resign().await;
+    assert!(page.render().contains(following), "{}", page.render());
+}

@@ -1,7 +1,7 @@
 //! Metrics on the `metrics` facade. Without the `metrics` feature, all functions do nothing.
 //!
-//! No label contains a resource name: there may be millions of names, and each would create its own
-//! time series.
+//! No label contains the name of an ordinary lock: there may be millions of names, and each would
+//! create its own time series. Background campaigns are few, so their gauge names the election.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Every metric with its kind and description. Tests compare `docs/operations.md` and the dashboard
 /// with this table.
 #[cfg(any(feature = "metrics", test))]
-pub(super) const METRICS: [(&str, MetricKind, &str); 14] = [
+pub(super) const METRICS: [(&str, MetricKind, &str); 15] = [
     (
         "redlock_attempts_total",
         MetricKind::Counter,
@@ -39,6 +39,11 @@ pub(super) const METRICS: [(&str, MetricKind, &str); 14] = [
         "redlock_leases_held",
         MetricKind::Gauge,
         "Locks that are held now",
+    ),
+    (
+        "redlock_leader",
+        MetricKind::Gauge,
+        "Background campaigns that lead now, by election",
     ),
     (
         "redlock_losses_total",
@@ -113,19 +118,31 @@ pub(super) enum MetricUpdate {
     Histogram(Duration),
 }
 
-/// The labels of a metric, other than `node`.
+/// The labels of a metric whose values are constants.
 pub(super) type Labels<'a> = &'a [(&'static str, &'static str)];
 
-/// Updates a metric. The metric is looked up on each update, because a recorder may drop an idle
-/// metric, and a cached handle would not notice. Gauges are updated by increments, so a recorder
-/// must not drop them: their value would be wrong afterwards.
+/// Updates a metric of the whole client, or of one node.
+pub(super) fn update_metric(
+    name: &'static str,
+    node: Option<&Arc<str>>,
+    labels: Labels<'_>,
+    change: MetricUpdate,
+) {
+    update_named_metric(name, node.map(|node| ("node", node)), labels, change);
+}
+
+/// Updates a metric. `subject` is the label that names a node or an election, and its value.
+///
+/// The metric is looked up on each update, because a recorder may drop an idle metric, and a cached
+/// handle would not notice. Gauges are updated by increments, so a recorder must not drop them:
+/// their value would be wrong afterwards.
 #[cfg_attr(
     not(feature = "metrics"),
     expect(unused_variables, reason = "nobody is told")
 )]
-pub(super) fn update_metric(
+pub(super) fn update_named_metric(
     name: &'static str,
-    node: Option<&Arc<str>>,
+    subject: Option<(&'static str, &Arc<str>)>,
     labels: Labels<'_>,
     change: MetricUpdate,
 ) {
@@ -134,9 +151,9 @@ pub(super) fn update_metric(
     #[cfg(feature = "metrics")]
     macro_rules! tell {
         ($($facade:ident)+) => {$({
-            let node = node.map(|node| $facade::Label::new("node", Arc::clone(node)));
+            let subject = subject.map(|(key, value)| $facade::Label::new(key, Arc::clone(value)));
             let labels = labels.iter().map(|(key, value)| $facade::Label::from_static_parts(key, value));
-            let labels: Vec<_> = node.into_iter().chain(labels).collect();
+            let labels: Vec<_> = subject.into_iter().chain(labels).collect();
             match change {
                 MetricUpdate::Counter(by) => $facade::counter!(name, labels).increment(by as u64),
                 MetricUpdate::Gauge(by) => $facade::gauge!(name, labels).increment(by),

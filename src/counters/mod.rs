@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::error::{LockError, Loss, NodeVote};
 use crate::types::{Env, Moment, NodeId};
 
-use metrics::{MetricUpdate, update_metric};
+use metrics::{MetricUpdate, update_metric, update_named_metric};
 pub(crate) use node::{NodeCounters, NodeGauges};
 pub use stats::{Attempts, Losses, NodeStats, Renewals, Stats, VoteCounts};
 
@@ -53,6 +53,7 @@ impl Outcome {
             | LockError::NotReleased(_)
             | LockError::NotReady(_)
             | LockError::OnlyLooks
+            | LockError::Resigned
             | LockError::ShutDown
             | LockError::RuntimeEnded => Self::Refused,
         }
@@ -223,6 +224,17 @@ impl Counters {
     pub(crate) fn record_lease_start(&self) {
         self.totals.held.fetch_add(1, Ordering::Relaxed);
         update_metric("redlock_leases_held", None, &[], MetricUpdate::Gauge(1.0));
+    }
+
+    /// Adds `change` to the number of background campaigns that lead `election`.
+    pub(crate) fn record_leader_change(&self, election: &str, change: f64) {
+        let label = ("election", &election.into());
+        update_named_metric(
+            "redlock_leader",
+            Some(label),
+            &[],
+            MetricUpdate::Gauge(change),
+        );
     }
 
     /// Counts the end of a lease: as lost if `loss` is given, otherwise as released.

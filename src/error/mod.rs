@@ -316,6 +316,10 @@ pub enum LockError {
     /// was called.
     #[error("the client is shut down")]
     ShutDown,
+    /// The background [`Campaign`](crate::Campaign) has resigned, or was dropped. Only
+    /// [`TermWatch::changed`](crate::TermWatch::changed) returns this.
+    #[error("the campaign has ended, because its candidate has resigned")]
+    Resigned,
     /// The tokio runtime in which the client was connected has ended, and the client's connections
     /// have ended with it. Connect once in each runtime, as in each `#[tokio::test]`, or keep that
     /// runtime running.
@@ -349,6 +353,7 @@ impl LockError {
             | Self::FenceTooHigh { .. }
             | Self::Invalid(_)
             | Self::OnlyLooks
+            | Self::Resigned
             | Self::ShutDown
             | Self::RuntimeEnded => None,
         }
@@ -436,6 +441,7 @@ impl LockError {
             | Self::NotExtended(_)
             | Self::NotReleased(_)
             | Self::OnlyLooks
+            | Self::Resigned
             | Self::RuntimeEnded => None,
             Self::Timeout { last, .. } => last.retry_after(),
         }

@@ -26,11 +26,17 @@ const CAMPAIGN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// which is larger than every earlier term. The term and the leader's [value](Election::value) are
 /// stored in the lock's key on the nodes, so both exist exactly as long as the leader's lease.
 ///
+/// | to | call |
+/// |---|---|
+/// | run work while this candidate leads | [`lead`](Election::lead) |
+/// | ask at any time whether this candidate leads | [`spawn`](Election::spawn) |
+/// | get the guard of one term | [`campaign`](Election::campaign) |
+///
 /// A candidate waits indefinitely unless [`max_wait`](Election::max_wait) is set.
 #[derive(Clone)]
 #[must_use = "an election does nothing until somebody campaigns"]
 pub struct Election {
-    locking: LockOptions,
+    pub(super) locking: LockOptions,
 }
 
 lock_settings!(Election);

@@ -1,5 +1,6 @@
 //! The public lock types, and the [`Guard`] of a held lock.
 
+mod campaign;
 mod election;
 mod future;
 mod guard;
@@ -13,6 +14,7 @@ mod run;
 mod rwlock;
 mod semaphore;
 
+pub use campaign::{Campaign, TermWatch};
 pub use election::{Election, Leadership};
 pub use future::Lock;
 pub use guard::Guard;

@@ -120,7 +120,8 @@ impl LockOptions {
         drain.interrupt(nodes.ensure_ready()).await
     }
 
-    fn build_request(&self) -> Result<LockRequest<'_>, LockError> {
+    /// Validates the options, and returns the request for them.
+    pub(super) fn build_request(&self) -> Result<LockRequest<'_>, LockError> {
         if self.coordinator.settings().values.is_read_only {
             return Err(LockError::OnlyLooks);
         }

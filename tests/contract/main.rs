@@ -17,6 +17,7 @@ mod clock_guard;
 mod cluster;
 mod common_cases;
 mod desynchronized_replies;
+mod draining;
 mod election;
 mod extensions;
 mod fairness;

@@ -17,6 +17,7 @@
 
 mod balancer;
 mod blocked_runtime;
+mod campaign_scenarios;
 mod clients;
 mod clock;
 mod drain_scenarios;

@@ -1,0 +1,115 @@
+//! Scenarios with candidates that campaign in the background.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::clock::ClientEnv;
+use super::fleet_scenarios::Fleet;
+use crate::{Campaign, Drained, LockError, Redlock};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// The default TTL.
+const TTL: Duration = Duration::from_secs(10);
+/// Longer than the quarantine of new nodes.
+const LONG: Duration = Duration::from_secs(120);
+/// Long enough for the few round trips of a hand-over, and shorter than any poll interval.
+const ROUND_TRIPS: Duration = Duration::from_millis(100);
+
+/// Starts a campaign, and gives it time to win or to join the queue.
+async fn campaign(redlock: &Redlock) -> Campaign {
+    redlock.ready(LONG).await.unwrap();
+    let campaign = redlock.election("mails").unwrap().spawn().unwrap();
+    sleep(SECOND * 5).await;
+    campaign
+}
+
+fn set_nodes_paused(fleet: &Fleet, is_paused: bool) {
+    for server in fleet.network.servers() {
+        server.set_paused(is_paused);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leadership_passes_on_at_a_resignation_a_drop_and_a_drain() {
+    let fleet = Fleet::new();
+    let draining = fleet.connect(2).await;
+    let first = campaign(&fleet.connect(0).await).await;
+    let second = campaign(&fleet.connect(1).await).await;
+    let third = campaign(&draining).await;
+    let fourth = campaign(&fleet.connect(3).await).await;
+    sleep(TTL * 3).await;
+    let first_term = first.term().unwrap();
+    assert!(!second.is_leader() && !third.is_leader());
+
+    let mut terms = first.subscribe();
+    assert_eq!(terms.changed().await, Ok(Some(first_term)));
+    first.resign().await;
+    assert!(!first.is_leader());
+    assert_eq!(terms.changed().await, Ok(None));
+    assert_eq!(terms.changed().await, Err(LockError::Resigned));
+    sleep(ROUND_TRIPS).await;
+    assert!(second.term() > Some(first_term));
+
+    let terms = second.subscribe();
+    drop(second);
+    sleep(ROUND_TRIPS).await;
+    assert!(terms.term().is_none() && third.is_leader());
+
+    assert_eq!(draining.drain(LONG).await, Drained::InTime);
+    sleep(ROUND_TRIPS).await;
+    assert!(!third.is_leader() && fourth.is_leader());
+    let mut terms = third.subscribe();
+    assert_eq!(terms.changed().await, Ok(None));
+    assert_eq!(terms.changed().await, Err(LockError::ShutDown));
+    let refused = draining.election("mails").unwrap().spawn();
+    assert_eq!(refused.unwrap_err(), LockError::ShutDown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_candidate_campaigns_again_after_an_outage() {
+    let fleet = Fleet::new();
+    let candidate = campaign(&fleet.connect(0).await).await;
+    let mut terms = candidate.subscribe();
+    let first_term = terms.changed().await.unwrap().unwrap();
+    set_nodes_paused(&fleet, true);
+    assert_eq!(terms.changed().await, Ok(None));
+    sleep(LONG).await;
+    set_nodes_paused(&fleet, false);
+    assert!(terms.changed().await.unwrap() > Some(first_term));
+}
+
+/// Neither the campaign's task nor the renewer runs, and the watchdog reaches no node.
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_runtime_is_blocked_ceases_to_lead_at_its_deadline() {
+    let fleet = Fleet::new();
+    let env = fleet.new_env(0);
+    let settings = Fleet::builder().settings_or_first_error().unwrap();
+    let sockets = fleet.new_sockets(0);
+    let redlock = settings.connect_via(Arc::<ClientEnv>::clone(&env), &sockets);
+    let leader = campaign(&redlock.await).await;
+    let mut terms = leader.subscribe();
+    assert!(terms.changed().await.unwrap().is_some());
+    env.block_runtime();
+    set_nodes_paused(&fleet, true);
+    let blocked_at = fleet.time.now();
+    assert_eq!(terms.changed().await, Ok(None));
+    assert!(!leader.is_leader());
+    assert!(fleet.time.now() - blocked_at < TTL);
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_are_returned_at_the_start_or_through_the_watch() {
+    let fleet = Fleet::new();
+    let redlock = fleet.connect(0).await;
+    let _leader = campaign(&redlock).await;
+    let election = redlock.election("mails").unwrap();
+    let refused = election.clone().ttl(LONG).spawn();
+    assert!(matches!(refused, Err(LockError::Invalid(_))));
+    let impatient = election.max_wait(SECOND).spawn().unwrap();
+    let mut terms = impatient.subscribe();
+    assert_eq!(terms.changed().await, Ok(None));
+    assert!(terms.changed().await.unwrap_err().is_timeout());
+    impatient.resign().await;
+}

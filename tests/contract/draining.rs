@@ -1,0 +1,97 @@
+//! Draining and background campaigns on real servers. The simulation tests their timing.
+
+use std::time::Duration;
+
+use redlock_quorum::{Drained, LockError, Loss};
+
+use crate::support::{
+    LONG, SLACK, client, eventually, key_set, no_keys, runtime, servers, tasks, value,
+};
+
+const KEY: &str = "job";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_finishes_its_work_and_a_follower_stops() {
+    let cluster = servers(3);
+    let redlock = client(&cluster).await;
+    let lead = || {
+        let election = redlock.election(KEY).unwrap();
+        tokio::spawn(async move {
+            let work = election.lead(async |leader| {
+                leader.draining().await;
+                leader.check()
+            });
+            work.await
+        })
+    };
+    let leader = lead();
+    eventually(SLACK, "it leads", || redlock.stats().leases_held == 1).await;
+    let follower = lead();
+    eventually(SLACK, "it waits", || redlock.stats().waiting == 1).await;
+    assert_eq!(redlock.drain(LONG).await, Drained::InTime);
+    assert_eq!(leader.await.unwrap(), Ok(Ok(())));
+    assert_eq!(follower.await.unwrap(), Err(LockError::ShutDown));
+    no_keys(&cluster).await;
+    drop(redlock);
+    eventually(SLACK, "the client has ended", || tasks() == 0).await;
+}
+
+/// The end of a runtime normally releases all locks.
+#[test]
+fn the_keys_of_an_abandoned_lock_outlast_its_guard_and_its_runtime() {
+    let cluster = servers(1);
+    let token = runtime().block_on(async {
+        let redlock = client(&cluster).await;
+        let guard = redlock.lock(KEY).await.unwrap();
+        key_set(&cluster, 0, KEY).await;
+        let drained = redlock.drain(Duration::ZERO).await;
+        let abandoned = vec![KEY.to_owned()];
+        assert_eq!(drained, Drained::TimedOut { abandoned });
+        assert!(matches!(guard.lost().await, Loss::ShutDown { .. }));
+        let token = guard.token().to_owned();
+        drop(guard);
+        redlock.shutdown().await;
+        token
+    });
+    assert_eq!(value(&cluster, 0, KEY), Some(token));
+}
+
+#[test]
+fn a_campaign_ends_with_the_runtime_of_its_client() {
+    let cluster = servers(1);
+    let (campaign, mut terms) = runtime().block_on(async {
+        let election = client(&cluster).await.election(KEY).unwrap();
+        let campaign = election.spawn().unwrap();
+        let mut terms = campaign.subscribe();
+        while terms.changed().await.unwrap().is_none() {}
+        (campaign, terms)
+    });
+    assert!(!campaign.is_leader());
+    runtime().block_on(async {
+        assert_eq!(terms.changed().await, Ok(None));
+        assert_eq!(terms.changed().await, Err(LockError::RuntimeEnded));
+        campaign.resign().await;
+    });
+}
+
+#[cfg(feature = "blocking")]
+#[test]
+fn threads_drain_and_campaign_without_a_runtime() {
+    let cluster = servers(1);
+    let redlock = crate::support::builder(&cluster).connect_blocking();
+    let redlock = redlock.unwrap();
+    let campaign = redlock.election("leader").unwrap().spawn().unwrap();
+    let mut terms = campaign.subscribe();
+    while campaign.wait(terms.changed()).unwrap().is_none() {}
+    assert!(campaign.is_leader());
+    campaign.resign();
+    assert!(!campaign.is_leader());
+
+    let guard = redlock.lock(KEY).unwrap();
+    let worker = std::thread::spawn(move || {
+        guard.wait(guard.draining());
+        guard.finish()
+    });
+    assert_eq!(redlock.drain(LONG), Drained::InTime);
+    assert_eq!(worker.join().unwrap(), Ok(()));
+}
