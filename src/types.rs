@@ -311,16 +311,20 @@ pub(crate) trait Timer: Send {
 /// began, the later grant has the larger token. Tokens have gaps, and tokens of different resources
 /// cannot be compared. A token is at most 2^52.
 ///
-/// **In a database** the token is a `BIGINT`: [`guard.fence()`](crate::Guard::fence), or
-/// `i64::from(token)`. Check the token in the statement that writes, so that the check and the
-/// write are atomic. The column must not be `NULL`. If no row changes, either a later holder has
-/// already written, or the row does not exist:
+/// **Stamp the token on the data before or with the first read.** If only writes stamp, an earlier
+/// holder can still write between your read and your write, and your write then erases its update.
+///
+/// In a database the token is a `BIGINT NOT NULL`: [`guard.fence()`](crate::Guard::fence), or
+/// `i64::from(token)`. If a statement below changes no row, either a later holder has stamped the
+/// row, or the row does not exist.
 ///
 /// ```no_run
-/// # async fn execute(_: &str, _: i64) -> Result<u64, std::io::Error> { Ok(1) }
+/// # async fn query_one(_: &str, _: &[i64]) -> Result<i64, std::io::Error> { Ok(1) }
 /// # async fn example(guard: redlock_quorum::Guard) -> Result<(), Box<dyn std::error::Error>> {
-/// let write = "UPDATE invoice SET paid = true, fence = $1 WHERE id = 42 AND fence <= $1";
-/// let rows = execute(write, guard.fence()).await?;
+/// let read = "UPDATE account SET fence = $1 WHERE id = 7 AND fence <= $1 RETURNING balance";
+/// let balance = query_one(read, &[guard.fence()]).await?;
+/// let write = "UPDATE account SET balance = $2 WHERE id = 7 AND fence = $1 RETURNING balance";
+/// query_one(write, &[guard.fence(), balance - 10]).await?;
 /// # Ok(())
 /// # }
 /// ```
