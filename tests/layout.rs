@@ -51,14 +51,15 @@ const ARROWS: &[(&str, &[&str])] = &[
             "clock", "config", "error", "group", "node", "protocol", "types", "wait",
         ],
     ),
+    ("fenced", &["config", "error", "lock", "types"]),
     ("lock", &["config", "error", "lease", "protocol", "types"]),
 ];
 
-/// Names that only one part may use, because that part hides them.
-const FOREIGN: &[(&str, &str)] = &[
-    ("redis::", "node"),
-    ("SysRng", "clock"),
-    ("clock_gettime", "clock"),
+/// Names that only some parts may use. `node` and `clock` hide them; `fenced` is the API for users of redis-rs.
+const FOREIGN: &[(&str, &[&str])] = &[
+    ("redis::", &["node", "fenced"]),
+    ("SysRng", &["clock"]),
+    ("clock_gettime", &["clock"]),
 ];
 
 #[test]
@@ -245,11 +246,11 @@ fn foreign_words_stay_where_they_are_hidden() {
     for file in sources(&source_dir()) {
         let part = part_of(&file);
         let text = fs::read_to_string(&file).unwrap();
-        for (word, home) in FOREIGN {
+        for (word, homes) in FOREIGN {
             let is_named = code_lines(&text).any(|line| line.contains(word));
             assert!(
-                part == *home || !is_named,
-                "{}: only {home} names {word}",
+                homes.contains(&part.as_str()) || !is_named,
+                "{}: only {homes:?} may name {word}",
                 file.display()
             );
         }

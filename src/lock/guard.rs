@@ -105,6 +105,12 @@ impl Guard {
         self.held.coordinator.drain.begun()
     }
 
+    /// The resources that are held, and in which mode.
+    #[cfg(feature = "redis-rs")]
+    pub(crate) fn claim(&self) -> &crate::types::Claim {
+        self.held.claim()
+    }
+
     /// The shared lease, which the simulation inspects.
     #[cfg(test)]
     pub(crate) fn shared_lease(&self) -> &Arc<SharedLease> {

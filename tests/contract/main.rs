@@ -23,6 +23,8 @@ mod extensions;
 mod fairness;
 mod fake_parity;
 mod faults;
+#[cfg(feature = "redis-rs")]
+mod fenced_commands;
 mod foreign_formats;
 mod holders;
 mod in_process;
