@@ -83,9 +83,10 @@ package: ## pack the crates in the order of publishing into target/package, and 
 patch:
 	git apply --check tests/planted.patch
 
-# The package outside of the workspace, whose lock file a change of the library's dependencies outdates.
+# The packages outside of the workspace, whose lock files a change of the library's dependencies outdates.
 locks:
 	$(CARGO) update --quiet --workspace --locked --manifest-path fuzz/Cargo.toml
+	$(CARGO) update --quiet --workspace --locked --manifest-path examples/stores/Cargo.toml
 
 released: setup ## compile programs for released versions, and let their clients and ours contend on nodes that die and restart
 	@sh scripts/released.sh

@@ -17,6 +17,7 @@ parts() {
     cat <<'END'
 alerts       1  docs/prometheus|tests/alerts             sh scripts/alerts.sh
 deny         1  Cargo|deny                               sh scripts/deny.sh
+stores       3  examples/stores|src/fenced|docs/fencing  sh scripts/stores.sh
 features     3  src|Cargo                                make features
 examples     4  examples                                 cargo test --locked -p redlock-examples
 platforms    4  Cargo                                    sh scripts/platforms.sh

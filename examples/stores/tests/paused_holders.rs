@@ -1,0 +1,213 @@
+//! A stale holder and the current holder each make a read-modify-write. The tests pause both before
+//! each request, in every order, and check that no accepted update is lost.
+//!
+//! `scripts/stores.sh` runs the tests, with a PostgreSQL server in `POSTGRES`.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::future::maybe_done;
+use object_store::memory::InMemory;
+use object_store::path::Path;
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
+use redis::Cmd;
+use redis::cluster::ClusterClient;
+use redlock_quorum::testing::{ClusterMode, LocalCluster};
+use redlock_quorum::{Guard, Redlock};
+use redlock_stores::objects::{self, FencedObject};
+use redlock_stores::postgres;
+use tokio_postgres::{Client, NoTls};
+
+const STALE: usize = 0;
+const CURRENT: usize = 1;
+
+/// Returns the guard of a lease that has expired, and the guard of the next holder.
+async fn stale_and_current() -> [Guard; 2] {
+    let nodes = LocalCluster::start(3).unwrap();
+    let redlock = Redlock::connect(nodes.urls()).await.unwrap();
+    let lock = || redlock.lock("lock:account").ttl(Duration::from_secs(2));
+    let stale = lock().keep_alive(false).await.unwrap();
+    let current = lock().await.unwrap();
+    assert!(!stale.is_valid());
+    [stale, current]
+}
+
+/// Every sequence of `steps` choices of the holder that continues.
+fn orders(steps: usize) -> impl Iterator<Item = Vec<usize>> {
+    (0..1 << steps).map(move |bits| (0..steps).map(|step| bits >> step & 1).collect())
+}
+
+/// The orders in which each holder takes two steps: its read and its write.
+fn read_write_orders() -> impl Iterator<Item = Vec<usize>> {
+    orders(4).filter(|order| order.iter().sum::<usize>() == 2)
+}
+
+/// A recipe for a row of PostgreSQL.
+#[derive(Clone, Copy)]
+enum Recipe {
+    Documented,
+    /// The control: only writes compare and stamp.
+    StampOnWrite,
+}
+
+impl Recipe {
+    /// Returns the balance, or `None` if the holder is refused.
+    async fn read(self, database: &Client, fence: i64) -> Option<i64> {
+        match self {
+            Self::Documented => unless_stale(postgres::read_balance(database, fence, 7).await),
+            Self::StampOnWrite => Some(stored_balance(database).await),
+        }
+    }
+
+    /// Returns whether the write is accepted.
+    async fn write(self, database: &Client, fence: i64, balance: i64) -> bool {
+        match self {
+            Self::Documented => {
+                unless_stale(postgres::write_balance(database, fence, 7, balance).await).is_some()
+            }
+            Self::StampOnWrite => {
+                let write = "UPDATE account SET balance = $2, fence = $1 WHERE fence <= $1";
+                database.execute(write, &[&fence, &balance]).await.unwrap() == 1
+            }
+        }
+    }
+
+    /// Lets both holders withdraw 10 in this order. Returns whether an update was lost.
+    async fn loses_update(self, database: &Client, guards: &[Guard; 2], order: &[usize]) -> bool {
+        let reset = "TRUNCATE account; INSERT INTO account VALUES (7, 100)";
+        database.batch_execute(reset).await.unwrap();
+        let mut reads = [None; 2];
+        let mut accepted = Vec::new();
+        for &holder in order {
+            let fence = guards[holder].fence();
+            match reads[holder] {
+                None => reads[holder] = Some(self.read(database, fence).await),
+                Some(Some(balance)) => {
+                    let is_accepted = self.write(database, fence, balance - 10).await;
+                    accepted.extend(is_accepted.then_some(holder));
+                }
+                Some(None) => {}
+            }
+        }
+        assert!(accepted.contains(&CURRENT), "{order:?}");
+        stored_balance(database).await != 100 - 10 * accepted.len() as i64
+    }
+}
+
+fn unless_stale<T>(result: Result<T, postgres::Error>) -> Option<T> {
+    match result {
+        Err(postgres::Error::Stale) => None,
+        result => Some(result.unwrap()),
+    }
+}
+
+async fn stored_balance(database: &Client) -> i64 {
+    let row = database.query_one("SELECT balance FROM account", &[]).await;
+    row.unwrap().get(0)
+}
+
+#[tokio::test]
+async fn postgres_loses_no_update_if_reads_stamp() {
+    let server = std::env::var("POSTGRES").expect("scripts/stores.sh sets POSTGRES");
+    let (database, connection) = tokio_postgres::connect(&server, NoTls).await.unwrap();
+    tokio::spawn(connection);
+    database.batch_execute(postgres::TABLE).await.unwrap();
+    let guards = stale_and_current().await;
+    let mut lost_by_control = Vec::new();
+    for order in read_write_orders() {
+        let is_lost = Recipe::Documented.loses_update(&database, &guards, &order);
+        assert!(!is_lost.await, "{order:?}");
+        let is_lost = Recipe::StampOnWrite.loses_update(&database, &guards, &order);
+        if is_lost.await {
+            lost_by_control.push(order);
+        }
+    }
+    assert!(lost_by_control.contains(&vec![STALE, CURRENT, STALE, CURRENT]));
+}
+
+#[test]
+fn the_page_has_the_tested_statements() {
+    let page = include_str!("../../../docs/fencing.md");
+    assert!(page.contains(postgres::READ) && page.contains(postgres::WRITE));
+}
+
+/// How long a request to the object store waits before it takes effect.
+const REQUEST_DELAY: Duration = Duration::from_millis(1);
+
+/// Appends the holder's number to the object. Returns whether the write is accepted.
+async fn append(store: &ThrottledStore<InMemory>, path: &Path, fence: i64, holder: usize) -> bool {
+    let appended = async {
+        let (mut object, mut data) = FencedObject::open(store, path, fence).await?;
+        data.push(holder as u8);
+        object.write(&data).await
+    };
+    match appended.await {
+        Err(objects::Error::Stale) => false,
+        appended => appended.map(|()| true).unwrap(),
+    }
+}
+
+/// A holder's future sleeps before each request, so each poll after a sleep makes one request. Ten
+/// steps cover both holders, including the repeated stamps.
+#[tokio::test]
+async fn an_object_store_loses_no_update() {
+    let fences = stale_and_current().await.map(|guard| guard.fence());
+    tokio::time::pause();
+    let delays = ThrottleConfig {
+        wait_get_per_call: REQUEST_DELAY,
+        wait_put_per_call: REQUEST_DELAY,
+        ..ThrottleConfig::default()
+    };
+    let path = Path::from("log");
+    let mut outcomes = Vec::new();
+    for exists in [false, true] {
+        for order in orders(10) {
+            let store = ThrottledStore::new(InMemory::new(), delays);
+            if exists {
+                FencedObject::open(&store, &path, 0).await.unwrap();
+            }
+            let stale = pin!(maybe_done(append(&store, &path, fences[STALE], STALE)));
+            let current = pin!(maybe_done(append(&store, &path, fences[CURRENT], CURRENT)));
+            let mut holders = [stale, current];
+            for &holder in [STALE, CURRENT].iter().chain(&order) {
+                let _ = futures::poll!(&mut holders[holder]);
+                tokio::time::sleep(REQUEST_DELAY * 2).await;
+            }
+            let mut accepted = Vec::new();
+            for (number, mut holder) in (0..).zip(holders) {
+                holder.as_mut().await;
+                if holder.take_output().unwrap() {
+                    accepted.push(number);
+                }
+            }
+            let (_, data) = FencedObject::open(&store, &path, i64::MAX).await.unwrap();
+            assert_eq!(data, accepted, "{order:?}");
+            outcomes.push(accepted);
+        }
+    }
+    outcomes.sort();
+    outcomes.dedup();
+    assert_eq!(outcomes, [&[0, 1][..], &[1]]);
+}
+
+/// The library's own tests have no Cluster client, which has to route the script by the stamp's key.
+#[tokio::test]
+async fn a_cluster_client_routes_fenced_commands_to_the_master_of_their_slot() {
+    let cluster = LocalCluster::builder().nodes(3);
+    let cluster = cluster.cluster_mode(ClusterMode::Joined { masters: 3 });
+    let cluster = cluster.start().unwrap();
+    let client = ClusterClient::new([("127.0.0.1", cluster.port(0))]).unwrap();
+    let mut connection = client.get_async_connection().await.unwrap();
+    let guards = stale_and_current().await;
+    // These tags belong to different masters.
+    for tag in ["a", "b", "c"] {
+        let increment = Cmd::incr(format!("{{{tag}}}:count"), 1);
+        let mut counts = Vec::new();
+        for holder in [STALE, CURRENT, STALE, CURRENT] {
+            let fenced = guards[holder].fenced(format!("{{{tag}}}:fence")).unwrap();
+            let count = fenced.query_async::<i64>(&increment, &mut connection).await;
+            counts.push(count.map_err(|error| error.is_stale()));
+        }
+        assert_eq!(counts, [Ok(1), Ok(2), Err(true), Ok(3)]);
+    }
+}
